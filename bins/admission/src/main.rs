@@ -4,9 +4,9 @@ use std::future::{Ready, ready};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, admit};
+use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, run_admission};
 use bloodraven_kubernetes::{GroupEvent, KubernetesHolds, watch_groups, watch_holds, watch_terminating_pods};
-use bloodraven_runtime::{BusOnlyConfig, Clients, lead};
+use bloodraven_runtime::{BusOnlyConfig, Clients, run_as_leader};
 use bloodraven_service::{BoxError, Context};
 use bloodraven_types::RunId;
 use futures::StreamExt;
@@ -19,16 +19,16 @@ fn main() -> ExitCode {
         "admission",
         env!("CARGO_PKG_VERSION"),
         "Turns planned-failover annotations into requests and deletes expired deployment holds.",
-        |context| lead(context, start),
+        |context| run_as_leader(context, start),
     )
 }
 
 /// Starts watching groups and their deployment holds when this replica becomes the leader.
 fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Ready<Result<(), BoxError>> {
-    let ready_groups = context.health.check("groups");
-    let heartbeat = context.health.heartbeat("requests", HEARTBEAT_TIMEOUT);
+    let ready_groups = context.health.register_check("groups");
+    let heartbeat = context.health.register_heartbeat("requests", HEARTBEAT_TIMEOUT);
     let ids = context.ids;
-    let requests = Requests::new(clients.bus.clone(), move || RunId::new(ids.fresh()));
+    let requests = Requests::new(clients.bus.clone(), move || RunId::new(ids.next_id()));
     let holds = Holds::new(
         KubernetesHolds::new(clients.client.clone()),
         clients.store.clone(),
@@ -37,11 +37,11 @@ fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Ready<Result<(), 
     let groups = watch_groups(clients.client.clone(), clients.namespace.as_deref()).filter_map(move |event| {
         let input = match event {
             GroupEvent::Listed => {
-                ready_groups.ready();
+                ready_groups.set_ready();
                 None
             }
             GroupEvent::Applied(group) => Some(AdmissionInput::Group(group)),
-            GroupEvent::Deleted { key, .. } => Some(AdmissionInput::Gone(key)),
+            GroupEvent::Deleted { key, .. } => Some(AdmissionInput::Deleted(key)),
             GroupEvent::Unreadable { key, problem } => {
                 tracing::warn!(group = %key, problem, "cannot parse the group; its annotations are not processed until it is readable");
                 None
@@ -56,9 +56,14 @@ fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Ready<Result<(), 
     // Ending the stream, instead of dropping the task, lets a send in progress finish.
     let input = select(groups, events).take_until(context.cancel.clone().cancelled_owned());
     context.tasks.spawn_loop("requests", async move {
-        Box::pin(admit(requests, holds, triggers, clients.clock, input, move || {
-            heartbeat.beat()
-        }))
+        Box::pin(run_admission(
+            requests,
+            holds,
+            triggers,
+            clients.clock,
+            input,
+            move || heartbeat.beat(),
+        ))
         .await;
         Ok::<(), BoxError>(())
     });

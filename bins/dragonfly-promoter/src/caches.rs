@@ -9,7 +9,7 @@ use bloodraven_controllers::dragonfly_promoter::{
 use bloodraven_service::Context;
 use bloodraven_types::Group;
 
-use bloodraven_runtime::{Clients, group_news};
+use bloodraven_runtime::{Clients, watch_group_events};
 use bloodraven_types::group::CACHE_READY_CONDITION;
 use futures::StreamExt;
 
@@ -17,25 +17,25 @@ use crate::config::PromoterConfig;
 use crate::passwords::Passwords;
 use crate::work::PromoterContext;
 
-const PROMOTIONS: &str = "bloodraven_dragonfly_promotions_total";
+const PROMOTIONS_METRIC: &str = "bloodraven_dragonfly_promotions_total";
 const SITE_UP: &str = "bloodraven_dragonfly_site_up";
 
-const READY: &str = "bloodraven_dragonfly_ready";
+const READY_METRIC: &str = "bloodraven_dragonfly_ready";
 const MASTER_UP: &str = "bloodraven_dragonfly_master_up";
-const LOSSES: &str = "bloodraven_dragonfly_session_losses_total";
+const SESSION_LOSSES_METRIC: &str = "bloodraven_dragonfly_session_losses_total";
 
-pub(crate) fn describe() {
+pub(crate) fn describe_metrics() {
     metrics::describe_gauge!(
-        READY,
+        READY_METRIC,
         "Whether one cache of a group is the master and all others replicate from it."
     );
     metrics::describe_gauge!(MASTER_UP, "Whether the cache master of a group responds.");
     metrics::describe_counter!(
-        LOSSES,
+        SESSION_LOSSES_METRIC,
         "Failures of a cache master that may have lost sessions, by group."
     );
     metrics::describe_counter!(
-        PROMOTIONS,
+        PROMOTIONS_METRIC,
         "Cache promotions outside planned failovers, by group, target site and result."
     );
     metrics::describe_gauge!(SITE_UP, "Whether a site's cache responds, by group and site.");
@@ -43,7 +43,7 @@ pub(crate) fn describe() {
 
 /// Watches the groups and reconciles the caches of each.
 pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: PromoterContext, passwords: Passwords) {
-    let news = group_news(context, clients, "caches").map(ignore_cacheless_group);
+    let news = watch_group_events(context, clients, "caches").map(ignore_cacheless_group);
     answer_inquiries(context, clients, ctx.clone(), passwords.clone());
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let caches = watched_groups::supervise_groups(
@@ -56,14 +56,14 @@ pub(crate) fn spawn(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
                 let passwords = passwords.clone();
                 async move { passwords.refresh(&group).await }
             };
-            let reconciler = run_cache_reconciler(ctx.clone(), feed.subscribe(), read_password, report);
+            let reconciler = run_cache_reconciler(ctx.clone(), feed.subscribe(), read_password, report_pass);
             let (cancel, key) = (cancel.clone(), feed.latest().key.clone());
             tasks.spawn(name, async move {
                 cancel.run_until_cancelled(reconciler).await;
                 // The exporter cannot remove a series, and the last value of a deleted group would keep its alert firing.
                 metrics::gauge!(MASTER_UP, "namespace" => key.namespace.clone(), "group" => key.name.clone())
                     .set(f64::NAN);
-                metrics::gauge!(READY, "namespace" => key.namespace, "group" => key.name).set(f64::NAN);
+                metrics::gauge!(READY_METRIC, "namespace" => key.namespace, "group" => key.name).set(f64::NAN);
             });
         },
     );
@@ -75,7 +75,7 @@ fn answer_inquiries(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
     let (connection, cancel) = (clients.connection.clone(), context.cancel.clone());
     context.tasks.spawn("cache inquiries", async move {
         let (ctx, passwords) = (&ctx, &passwords);
-        let answering = bloodraven_bus::answer_caches(&connection, |inquiry| async move {
+        let answering = bloodraven_bus::serve_cache_checks(&connection, |inquiry| async move {
             Box::pin(check_cache(ctx, &inquiry, |group| async move {
                 passwords.refresh(&group).await
             }))
@@ -87,20 +87,20 @@ fn answer_inquiries(context: &Context<PromoterConfig>, clients: &Clients, ctx: P
     });
 }
 
-fn report(group: &Group, outcome: &PassReport) {
+fn report_pass(group: &Group, outcome: &PassReport) {
     let (namespace, name) = (&group.key.namespace, &group.key.name);
     // Increment by zero too: a counter that first appears with the value 1 shows no increase.
-    metrics::counter!(LOSSES, "namespace" => namespace.clone(), "group" => name.clone())
+    metrics::counter!(SESSION_LOSSES_METRIC, "namespace" => namespace.clone(), "group" => name.clone())
         .increment(u64::from(outcome.lost_sessions));
     metrics::gauge!(MASTER_UP, "namespace" => namespace.clone(), "group" => name.clone())
         .set(f64::from(outcome.has_master));
     if let Some(ready) = group.condition(CACHE_READY_CONDITION) {
-        metrics::gauge!(READY, "namespace" => namespace.clone(), "group" => name.clone())
+        metrics::gauge!(READY_METRIC, "namespace" => namespace.clone(), "group" => name.clone())
             .set(f64::from(ready.status == "True"));
     }
     if let Some((target, result)) = &outcome.promoted {
         metrics::counter!(
-            PROMOTIONS,
+            PROMOTIONS_METRIC,
             "namespace" => group.key.namespace.clone(), "group" => group.key.to_string(),
             "target_site" => target.to_string(), "result" => result.label()
         )

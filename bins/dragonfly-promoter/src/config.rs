@@ -113,7 +113,7 @@ impl Config for PromoterConfig {
             ("cache.connect-timeout", self.cache.connect_timeout),
             ("cache.command-timeout", self.cache.command_timeout),
         ] {
-            problems.duration_within(key, value, bounds[0], bounds[1]);
+            problems.check_duration_range(key, value, bounds[0], bounds[1]);
         }
         let tls = &self.cache.tls;
         for (key, file) in [

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use bloodraven_cache::{CacheOptions, CachePasswords, RedisCache};
 use bloodraven_controllers::dragonfly_promoter::CacheContext;
 use bloodraven_kubernetes::KubernetesCaches;
-use bloodraven_runtime::{Clients, lead, serve};
+use bloodraven_runtime::{Clients, run_as_leader, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, Service};
 
@@ -25,8 +25,8 @@ fn main() -> ExitCode {
         env!("CARGO_PKG_VERSION"),
         "Moves the cache master with the MySQL primary, and manages the caches between failovers.",
     )
-    .describe(caches::describe)
-    .run(|context| lead(context, start))
+    .describe(caches::describe_metrics)
+    .run(|context| run_as_leader(context, start))
 }
 
 /// Starts serving commands and reconciling caches once this pod is the leader.
@@ -44,7 +44,7 @@ async fn start(context: Context<PromoterConfig>, clients: Clients) -> Result<(),
         labels,
         ctx: clients.step_context(context.binary, &context.config.common().mysql),
         gate: Default::default(),
-        memory: Default::default(),
+        takeovers: Default::default(),
     };
     caches::spawn(&context, &clients, ctx.clone(), passwords.clone());
     serve(&context, &clients, Promoter::new(ctx, passwords)).await

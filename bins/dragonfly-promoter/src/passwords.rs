@@ -1,6 +1,6 @@
 //! The caches' passwords: read from the groups' Secrets, kept in memory only.
 
-use bloodraven_cache::{CacheLogin, CachePasswords};
+use bloodraven_cache::{CacheCredentials, CachePasswords};
 use bloodraven_kubernetes::KubernetesCaches;
 use bloodraven_types::Group;
 
@@ -22,10 +22,10 @@ impl Passwords {
             Ok(password) => {
                 let auth = group.spec.dragonfly.as_ref().and_then(|cache| cache.auth.as_ref());
                 let username = auth.and_then(|auth| auth.username.clone());
-                if self
-                    .known
-                    .set(&group.key, password.map(|password| CacheLogin { username, password }))
-                {
+                if self.known.set(
+                    &group.key,
+                    password.map(|password| CacheCredentials { username, password }),
+                ) {
                     tracing::info!(group = %group.key, "loaded the cache password");
                 }
             }

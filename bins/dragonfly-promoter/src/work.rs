@@ -1,10 +1,10 @@
 //! The command handler: wraps `DragonflyPromoter` and loads a group's cache password before a run needs it.
 
 use bloodraven_cache::RedisCache;
-use bloodraven_controllers::common::commands::Work;
+use bloodraven_controllers::common::commands::CommandHandler;
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::dragonfly_promoter::{CacheContext, DragonflyPromoter};
-use bloodraven_controllers::{CancelFlag, GivenCommand};
+use bloodraven_controllers::{CancelFlag, ReceivedCommand};
 use bloodraven_kubernetes::{KubernetesCaches, KubernetesStore};
 use bloodraven_mysql::MysqlDatabase;
 use bloodraven_service::SystemClock;
@@ -17,11 +17,11 @@ pub(crate) type PromoterContext =
     CacheContext<RedisCache, KubernetesCaches, MysqlDatabase, KubernetesStore, SystemClock>;
 
 /// The promoter with the production adapters.
-type Procedures = DragonflyPromoter<RedisCache, KubernetesCaches, MysqlDatabase, KubernetesStore, SystemClock>;
+type ProductionPromoter = DragonflyPromoter<RedisCache, KubernetesCaches, MysqlDatabase, KubernetesStore, SystemClock>;
 
 /// The promoter and the cache passwords.
 pub(crate) struct Promoter {
-    work: Procedures,
+    work: ProductionPromoter,
     passwords: Passwords,
 }
 
@@ -34,18 +34,18 @@ impl Promoter {
     }
 }
 
-impl Work for Promoter {
-    const COMMANDS: &'static [&'static str] = Procedures::COMMANDS;
+impl CommandHandler for Promoter {
+    const COMMANDS: &'static [&'static str] = ProductionPromoter::COMMANDS;
 
-    async fn carry_out(&self, given: GivenCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
-        self.work.carry_out(given, cancel).await
+    async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
+        self.work.execute(given, cancel).await
     }
 
-    async fn afterwards(&self, about: &RunRef, fact: &Fact) {
-        self.work.afterwards(about, fact).await;
+    async fn follow_up(&self, about: &RunRef, fact: &Fact) {
+        self.work.follow_up(about, fact).await;
     }
 
-    async fn warm(&self, group: &GroupKey) {
+    async fn warm_connections(&self, group: &GroupKey) {
         if let Some(group) = self.work.group_with_caches(group).await {
             self.passwords.refresh(&group).await;
             self.work.connect(&group).await;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use bloodraven_controllers::fencer::Fencer;
-use bloodraven_runtime::{Clients, DatabaseConfig, lead, serve};
+use bloodraven_runtime::{Clients, DatabaseConfig, run_as_leader, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context};
 
@@ -12,7 +12,7 @@ fn main() -> ExitCode {
         "fencer",
         env!("CARGO_PKG_VERSION"),
         "Fences, drains and unfences the source of a planned failover.",
-        |context| lead(context, start),
+        |context| run_as_leader(context, start),
     )
 }
 

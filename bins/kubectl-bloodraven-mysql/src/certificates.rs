@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use bloodraven_prerequisites::wire::{Certified, Issue, Made, Order, Outcome, Wanted};
-use bloodraven_sidecar_api::{certificate_end, verify_certificate_chain, verify_certificate_identity};
+use bloodraven_sidecar_api::{certificate_expiry, verify_certificate_chain, verify_certificate_identity};
 use bloodraven_types::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -23,12 +23,12 @@ const RENEWAL_WINDOW: Duration = DAY.saturating_mul(30);
 /// The tolerated clock skew between hosts.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
 /// The CA's common name. A renewed CA keeps its name and key, so that the certificates it signed stay valid.
-const AUTHORITY: &str = "bloodraven-sidecar-authority";
+const CA_COMMON_NAME: &str = "bloodraven-sidecar-authority";
 
 /// Issues the certificates that are missing, invalid or about to expire.
-pub(crate) fn certify(order: &Order) -> anyhow::Result<Issue> {
+pub(crate) fn issue_certificates(order: &Order) -> anyhow::Result<Issue> {
     let assessed: Vec<Assessment> = order.wanted.iter().map(|wanted| assess(order, wanted)).collect();
-    let renewed = renewed(order)?;
+    let renewed = renew_ca_if_expiring(order)?;
     let is_needed = renewed.is_some() || assessed.iter().any(|one| matches!(one, Assessment::Stale(_)));
     if !is_needed {
         let trusted = order.authority.as_ref().map(|authority| authority.certificate.clone());
@@ -47,7 +47,7 @@ pub(crate) fn certify(order: &Order) -> anyhow::Result<Issue> {
         }
         (None, _) => Some(Made {
             why: "does not exist".to_owned(),
-            certified: authority(order.now, &KeyPair::generate().context("generating the CA key")?)?,
+            certified: create_ca(order.now, &KeyPair::generate().context("generating the CA key")?)?,
         }),
         (Some(_), renewed) => renewed,
     };
@@ -59,9 +59,9 @@ pub(crate) fn certify(order: &Order) -> anyhow::Result<Issue> {
         .zip(assessed)
         .map(|(wanted, assessed)| match assessed {
             // Each Secret includes the CA certificate, so each must be reissued with the renewed one.
-            Assessment::Sound if made.is_some() => issue_certificate(order.now, signer, wanted, "its CA was renewed"),
+            Assessment::Valid if made.is_some() => issue_certificate(order.now, signer, wanted, "its CA was renewed"),
             Assessment::Stale(why) => issue_certificate(order.now, signer, wanted, &why),
-            other @ (Assessment::Sound | Assessment::Foreign(_)) => Ok(other.into_unchanged_outcome()),
+            other @ (Assessment::Valid | Assessment::Foreign(_)) => Ok(other.into_unchanged_outcome()),
         });
     Ok(Issue {
         certificates: certificates.collect::<Result<_, _>>()?,
@@ -73,7 +73,7 @@ pub(crate) fn certify(order: &Order) -> anyhow::Result<Issue> {
 /// The state of an existing certificate.
 enum Assessment {
     /// The certificate is valid for long enough.
-    Sound,
+    Valid,
     /// The certificate must be reissued for this reason.
     Stale(String),
     /// The certificate was not signed by our CA, and has this problem.
@@ -83,7 +83,7 @@ enum Assessment {
 impl Assessment {
     fn into_unchanged_outcome(self) -> Outcome {
         match self {
-            Self::Sound => Outcome::Sound,
+            Self::Valid => Outcome::Sound,
             Self::Stale(why) | Self::Foreign(why) => Outcome::Left(why),
         }
     }
@@ -93,16 +93,16 @@ fn assess(order: &Order, wanted: &Wanted) -> Assessment {
     let Some((present, bundled_ca)) = &wanted.present else {
         return Assessment::Stale("does not exist".to_owned());
     };
-    let end = certificate_end(&present.certificate);
+    let end = certificate_expiry(&present.certificate);
     let ends = end.filter(|end| *end <= order.now.after(RENEWAL_WINDOW));
     let ends = ends.map(|end| format!("it expires at {end}"));
     let authority = order.authority.as_ref();
     if authority.is_some_and(|authority| authority.certificate == present.certificate) {
         // This is the CA itself. Only its expiry is checked, because it is renewed at its source.
-        return ends.map_or(Assessment::Sound, Assessment::Foreign);
+        return ends.map_or(Assessment::Valid, Assessment::Foreign);
     }
     // Verify an expired certificate as of a time when it was still valid.
-    let at = end.filter(|end| *end <= order.now).map_or(order.now, before);
+    let at = end.filter(|end| *end <= order.now).map_or(order.now, shortly_before);
     let foreign = |why: &str| match &ends {
         Some(ends) => Assessment::Foreign(format!("{ends}, and {why}")),
         None => Assessment::Foreign(why.to_owned()),
@@ -114,7 +114,7 @@ fn assess(order: &Order, wanted: &Wanted) -> Assessment {
         return foreign(&format!("it is not signed by the current CA ({why})"));
     }
     // Reissuing helps only if the CA expires later, because no certificate outlives its CA.
-    if let Some(ends) = ends.filter(|_| end < certificate_end(&authority.certificate)) {
+    if let Some(ends) = ends.filter(|_| end < certificate_expiry(&authority.certificate)) {
         return Assessment::Stale(ends);
     }
     let proves =
@@ -126,34 +126,34 @@ fn assess(order: &Order, wanted: &Wanted) -> Assessment {
         Err(why) if !bundled_ca.is_empty() => {
             Assessment::Stale(format!("verification against its ca.crt failed: {why}"))
         }
-        Ok(()) | Err(_) => Assessment::Sound,
+        Ok(()) | Err(_) => Assessment::Valid,
     }
 }
 
 /// A time shortly before the expiry `end`.
-fn before(end: Timestamp) -> Timestamp {
+fn shortly_before(end: Timestamp) -> Timestamp {
     Timestamp::from_unix_seconds(end.inner().as_second() - 60)
 }
 
 /// Renews the CA if the plugin manages it and it expires soon.
-fn renewed(order: &Order) -> anyhow::Result<Option<Made>> {
+fn renew_ca_if_expiring(order: &Order) -> anyhow::Result<Option<Made>> {
     let Some(present) = order.authority.as_ref().filter(|_| order.is_own) else {
         return Ok(None);
     };
-    let end = certificate_end(&present.certificate).context("cannot parse the CA certificate")?;
+    let end = certificate_expiry(&present.certificate).context("cannot parse the CA certificate")?;
     if end > order.now.after(RENEWAL_WINDOW) {
         return Ok(None);
     }
     let key = KeyPair::from_pem(&present.key).context("parsing the CA key")?;
     Ok(Some(Made {
         why: format!("it expires at {end}"),
-        certified: authority(order.now, &key)?,
+        certified: create_ca(order.now, &key)?,
     }))
 }
 
-fn authority(now: Timestamp, key: &KeyPair) -> anyhow::Result<Certified> {
+fn create_ca(now: Timestamp, key: &KeyPair) -> anyhow::Result<Certified> {
     let mut parameters = CertificateParams::new(Vec::<String>::new()).context("building the CA certificate")?;
-    parameters.distinguished_name.push(DnType::CommonName, AUTHORITY);
+    parameters.distinguished_name.push(DnType::CommonName, CA_COMMON_NAME);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut parameters, now, now.after(CERTIFICATE_LIFETIME))?;
@@ -170,7 +170,7 @@ fn issue_certificate(now: Timestamp, signer: &Certified, wanted: &Wanted, why: &
     let doing = || format!("issuing a certificate for {name}");
     let authority_key = KeyPair::from_pem(&signer.key).context("parsing the CA key")?;
     let issuer = Issuer::from_ca_cert_pem(&signer.certificate, authority_key).context("parsing the CA certificate")?;
-    let end = certificate_end(&signer.certificate).context("cannot parse the CA certificate")?;
+    let end = certificate_expiry(&signer.certificate).context("cannot parse the CA certificate")?;
     if end <= now {
         bail!(
             "the CA expired at {end}; renew it at its source, delete the Secrets with its certificates, and run \
@@ -215,7 +215,7 @@ mod tests {
         "2026-04-20T14:40:00Z".parse().unwrap()
     }
 
-    fn later(days: u32) -> Timestamp {
+    fn days_from_now(days: u32) -> Timestamp {
         now().after(DAY * days)
     }
 
@@ -231,7 +231,7 @@ mod tests {
         }
     }
 
-    fn made(issue: &Issue) -> &Made {
+    fn issued_certificate(issue: &Issue) -> &Made {
         match issue.certificates.as_slice() {
             [Outcome::Made(made)] => made,
             other => panic!("{other:?}"),
@@ -242,9 +242,9 @@ mod tests {
     /// nothing.
     #[test]
     fn what_is_missing_is_made_once() {
-        let first = certify(&order(None, None, now())).unwrap();
+        let first = issue_certificates(&order(None, None, now())).unwrap();
         let (own, authority) = (
-            made(&first).certified.clone(),
+            issued_certificate(&first).certified.clone(),
             first.authority.clone().unwrap().certified,
         );
         assert_eq!(first.trusted, authority.certificate);
@@ -257,10 +257,10 @@ mod tests {
             now(),
         )
         .unwrap_err();
-        let second = certify(&order(
+        let second = issue_certificates(&order(
             Some(&authority),
             Some((own, first.trusted.clone())),
-            later(3000),
+            days_from_now(3000),
         ))
         .unwrap();
         assert_eq!((second.authority, second.certificates), (None, vec![Outcome::Sound]));
@@ -270,20 +270,23 @@ mod tests {
     /// still trust each other.
     #[test]
     fn what_ends_soon_is_renewed() {
-        let first = certify(&order(None, None, now())).unwrap();
+        let first = issue_certificates(&order(None, None, now())).unwrap();
         let (old, authority) = (
-            made(&first).certified.clone(),
+            issued_certificate(&first).certified.clone(),
             first.authority.clone().unwrap().certified,
         );
-        let soon = later(3640);
-        let renewed = certify(&order(
+        let soon = days_from_now(3640);
+        let renewed = issue_certificates(&order(
             Some(&authority),
             Some((old.clone(), first.trusted.clone())),
             soon,
         ))
         .unwrap();
-        let own = &made(&renewed).certified;
-        assert!(certificate_end(&own.certificate).unwrap() > later(7000), "{renewed:?}");
+        let own = &issued_certificate(&renewed).certified;
+        assert!(
+            certificate_expiry(&own.certificate).unwrap() > days_from_now(7000),
+            "{renewed:?}"
+        );
         verify_certificate_identity(&own.certificate, &own.key, &first.trusted, NAME, soon).unwrap();
         verify_certificate_identity(&old.certificate, &old.key, &renewed.trusted, NAME, soon).unwrap();
     }
@@ -291,27 +294,27 @@ mod tests {
     /// An external CA that expires soon is reported, and still signs missing certificates until its own expiry. They
     /// are not reissued on every run.
     #[test]
-    fn an_authority_that_ends_soon_signs_until_then() {
-        let first = certify(&order(None, None, now())).unwrap();
+    fn certificates_expire_no_later_than_their_ca() {
+        let first = issue_certificates(&order(None, None, now())).unwrap();
         let authority = first.authority.unwrap().certified;
-        let soon = later(3640);
+        let soon = days_from_now(3640);
         let ask = |present| {
             let mut order = order(Some(&authority), present, soon);
             order.is_own = false;
             order.wanted.push(Wanted {
-                name: AUTHORITY.to_owned(),
+                name: CA_COMMON_NAME.to_owned(),
                 present: Some((authority.clone(), String::new())),
             });
-            certify(&order).unwrap().certificates
+            issue_certificates(&order).unwrap().certificates
         };
-        let expiry_note = Outcome::Left(format!("it expires at {}", later(3650)));
+        let expiry_note = Outcome::Left(format!("it expires at {}", days_from_now(3650)));
         let first = ask(None);
         let [Outcome::Made(made), ends] = first.as_slice() else {
             panic!("no certificate was issued")
         };
         assert_eq!(
-            (certificate_end(&made.certified.certificate), ends),
-            (Some(later(3650)), &expiry_note)
+            (certificate_expiry(&made.certified.certificate), ends),
+            (Some(days_from_now(3650)), &expiry_note)
         );
         let again = ask(Some((made.certified.clone(), authority.certificate.clone())));
         assert_eq!(again, [Outcome::Sound, expiry_note]);
@@ -319,12 +322,16 @@ mod tests {
 
     /// A certificate from another CA is kept. If the CA is unknown, no second CA is created.
     #[test]
-    fn what_another_authority_has_signed_is_left_alone() {
-        let other = certify(&order(None, None, now())).unwrap();
-        let theirs = Some((made(&other).certified.clone(), other.trusted.clone()));
-        let ours = certify(&order(None, None, now())).unwrap().authority.unwrap().certified;
+    fn certificates_from_another_ca_are_left_alone() {
+        let other = issue_certificates(&order(None, None, now())).unwrap();
+        let theirs = Some((issued_certificate(&other).certified.clone(), other.trusted.clone()));
+        let ours = issue_certificates(&order(None, None, now()))
+            .unwrap()
+            .authority
+            .unwrap()
+            .certified;
         for authority in [Some(&ours), None] {
-            let issue = certify(&order(authority, theirs.clone(), now())).unwrap();
+            let issue = issue_certificates(&order(authority, theirs.clone(), now())).unwrap();
             assert_eq!(issue.authority, None);
             assert!(matches!(issue.certificates.as_slice(), [Outcome::Left(_)]), "{issue:?}");
         }
@@ -333,27 +340,27 @@ mod tests {
             name: "pdx.orders.shop.sidecar.bloodraven".to_owned(),
             present: None,
         });
-        let refused = certify(&two).unwrap_err();
+        let refused = issue_certificates(&two).unwrap_err();
         assert!(refused.to_string().contains("specify it"), "{refused}");
     }
 
     /// A certificate that our CA did not sign is kept, even if it is empty or has no `ca.crt`. One that our CA signed
     /// is valid without `ca.crt`, which may come from elsewhere.
     #[test]
-    fn only_what_our_authority_has_signed_is_made_anew() {
-        let first = certify(&order(None, None, now())).unwrap();
+    fn only_certificates_from_our_ca_are_reissued() {
+        let first = issue_certificates(&order(None, None, now())).unwrap();
         let authority = first.authority.clone().unwrap().certified;
-        let other = certify(&order(None, None, now())).unwrap();
+        let other = issue_certificates(&order(None, None, now())).unwrap();
         let nothing = Certified {
             certificate: String::new(),
             key: String::new(),
         };
         for (present, is_ours) in [
-            (made(&first).certified.clone(), true),
-            (made(&other).certified.clone(), false),
+            (issued_certificate(&first).certified.clone(), true),
+            (issued_certificate(&other).certified.clone(), false),
             (nothing, false),
         ] {
-            let issue = certify(&order(Some(&authority), Some((present, String::new())), now())).unwrap();
+            let issue = issue_certificates(&order(Some(&authority), Some((present, String::new())), now())).unwrap();
             let is_left = matches!(issue.certificates.as_slice(), [Outcome::Left(_)]);
             assert_eq!(
                 (is_left, issue.certificates == [Outcome::Sound]),
@@ -365,17 +372,17 @@ mod tests {
 
     /// A certificate with the wrong name or key is reissued.
     #[test]
-    fn what_proves_nothing_is_made_anew() {
-        let first = certify(&order(None, None, now())).unwrap();
+    fn invalid_certificates_are_reissued() {
+        let first = issue_certificates(&order(None, None, now())).unwrap();
         let (own, authority) = (
-            made(&first).certified.clone(),
+            issued_certificate(&first).certified.clone(),
             first.authority.clone().unwrap().certified,
         );
         let torn = Certified {
             key: authority.key.clone(),
             ..own
         };
-        let again = certify(&order(Some(&authority), Some((torn, first.trusted.clone())), now())).unwrap();
-        assert!(made(&again).why.contains("key"), "{again:?}");
+        let again = issue_certificates(&order(Some(&authority), Some((torn, first.trusted.clone())), now())).unwrap();
+        assert!(issued_certificate(&again).why.contains("key"), "{again:?}");
     }
 }

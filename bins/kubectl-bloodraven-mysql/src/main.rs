@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bloodraven_mysql::{Administrator, AdministratorError, ClientTls, MysqlOptions};
 use bloodraven_ports::{Password, ServerAddress};
-use bloodraven_prerequisites::wire::{CertifyError, Encryption, PROTOCOL, Reply, Request, Target};
+use bloodraven_prerequisites::wire::{CertifyError, Encryption, PROTOCOL_VERSION, Reply, Request, Target};
 use bloodraven_types::tls::TlsMode;
 use tokio::runtime::Runtime;
 
@@ -48,19 +48,19 @@ fn main() -> ExitCode {
 /// Handles requests one at a time, because the plugin waits for each response.
 fn serve(runtime: &Runtime) -> anyhow::Result<()> {
     let mut answers = std::io::stdout().lock();
-    writeln!(answers, "{PROTOCOL}")?;
+    writeln!(answers, "{PROTOCOL_VERSION}")?;
     let mut sessions = BTreeMap::new();
     for line in std::io::stdin().lock().lines() {
         // Drop the parse error, because it may quote the line, which may contain a password.
         let request: Request = serde_json::from_str(&line?).map_err(|_| anyhow::anyhow!("cannot parse a request"))?;
-        let answer = runtime.block_on(answer(&mut sessions, request));
+        let answer = runtime.block_on(handle_request(&mut sessions, request));
         writeln!(answers, "{}", serde_json::to_string(&answer)?)?;
         answers.flush()?;
     }
     Ok(())
 }
 
-async fn answer(sessions: &mut BTreeMap<String, Administrator>, request: Request) -> Reply {
+async fn handle_request(sessions: &mut BTreeMap<String, Administrator>, request: Request) -> Reply {
     match request {
         Request::Connect { session, login } => match connect(&session, login).await {
             Ok(opened) => {
@@ -70,7 +70,7 @@ async fn answer(sessions: &mut BTreeMap<String, Administrator>, request: Request
             Err(error) => error_reply(error),
         },
         Request::Ask { session, text } => match sessions.get_mut(&session) {
-            Some(open) => open.ask(&text.0).await.map_or_else(error_reply, Reply::Done),
+            Some(open) => open.query(&text.0).await.map_or_else(error_reply, Reply::Done),
             None => Reply::Silent("no open session with this server".to_owned()),
         },
         Request::Close { session } => {
@@ -79,9 +79,9 @@ async fn answer(sessions: &mut BTreeMap<String, Administrator>, request: Request
             }
             Reply::Done(Vec::new())
         }
-        Request::Certify(order) => {
-            Reply::Certified(certificates::certify(&order).map_err(|error| CertifyError(format!("{error:#}"))))
-        }
+        Request::Certify(order) => Reply::Certified(
+            certificates::issue_certificates(&order).map_err(|error| CertifyError(format!("{error:#}"))),
+        ),
     }
 }
 
@@ -106,6 +106,6 @@ async fn connect(session: &str, login: Target) -> Result<Administrator, Administ
 fn error_reply(error: AdministratorError) -> Reply {
     match error {
         AdministratorError::Refused { code, detail } => Reply::Refused { code, detail },
-        AdministratorError::Silent(detail) => Reply::Silent(detail),
+        AdministratorError::Unreachable(detail) => Reply::Silent(detail),
     }
 }

@@ -17,7 +17,7 @@ const MAX_LISTED_NAMES: usize = 10;
 
 impl Server {
     /// Builds the message for a missing group, with a hint at the likely cause.
-    pub(crate) async fn absent(&self, name: &str) -> String {
+    pub(crate) async fn missing_group_message(&self, name: &str) -> String {
         let missing = format!("group {name} not found in namespace {}", self.namespace());
         if let Ok(Some(lease)) = self.lease(&format!("mysql-{name}-writer")).await
             && is_held(&lease, clock::now())
@@ -61,7 +61,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
 
     const GROUPS: &str = "GET /apis/shipstream.io/v1alpha1/namespaces/default/mysqlfailovergroups";
     const LEASE: &str = "GET /apis/coordination.k8s.io/v1/namespaces/default/leases/mysql-orders-writer";
@@ -81,7 +81,7 @@ mod tests {
 
     /// The message for a missing group gives a next step, and detects a deleted group whose sidecars still run.
     #[tokio::test]
-    async fn the_way_on_is_told() {
+    async fn the_message_suggests_a_next_step() {
         let long_ago = Timestamp::from_unix_seconds(0);
         let cases = [
             (
@@ -90,7 +90,11 @@ mod tests {
                 "; available groups: order, web",
             ),
             ("another namespace", vec![(GROUPS, groups(&[]))], "--all-namespaces"),
-            ("no permission", vec![(GROUPS, refusal(403))], "in namespace default"),
+            (
+                "no permission",
+                vec![(GROUPS, error_response(403))],
+                "in namespace default",
+            ),
             (
                 "deleted",
                 vec![(LEASE, lease(clock::now())), (GROUPS, groups(&[]))],
@@ -103,7 +107,7 @@ mod tests {
             ),
         ];
         for (name, answers, expected) in cases {
-            let said = api_server(answers).await.absent("orders").await;
+            let said = api_server(answers).await.missing_group_message("orders").await;
             assert!(said.contains(expected), "{name}: {said}");
         }
     }

@@ -11,8 +11,8 @@ use kube::{Api, Client};
 use serde_json::{Value, json};
 
 use crate::args::Cluster;
-use crate::kubeconfig::configuration;
-use crate::render::Seen;
+use crate::kubeconfig::load_config;
+use crate::render::GroupSnapshot;
 
 /// An API client and the selected namespace.
 #[derive(Clone)]
@@ -25,11 +25,11 @@ pub(crate) struct Server {
 
 /// The result of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Written {
+pub(crate) enum WriteOutcome {
     /// The write succeeded.
     Done,
     /// Another writer changed the object first, and nothing was written.
-    Changed,
+    Conflict,
 }
 
 /// An Event with its resource version, which changes each time the Event repeats.
@@ -47,7 +47,7 @@ pub(crate) struct NewestEvent {
 impl Server {
     /// Creates a client from the kubeconfig.
     pub(crate) async fn connect(cluster: &Cluster) -> anyhow::Result<Self> {
-        let config = configuration(cluster).await?;
+        let config = load_config(cluster).await?;
         let namespace = cluster
             .namespace
             .clone()
@@ -80,7 +80,7 @@ impl Server {
     }
 
     /// Fetches a group as raw JSON. `None` if it does not exist.
-    pub(crate) async fn stored(&self, name: &str) -> anyhow::Result<Option<Value>> {
+    pub(crate) async fn get_raw_group(&self, name: &str) -> anyhow::Result<Option<Value>> {
         let is_outside = |c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.';
         if name.is_empty() || name.contains(is_outside) {
             bail!("invalid group name {name:?}: only a-z, 0-9, - and . are allowed");
@@ -96,7 +96,7 @@ impl Server {
     }
 
     /// Lists the groups in the selected namespace, or in all namespaces, as raw JSON.
-    pub(crate) async fn all_stored(&self, all_namespaces: bool) -> anyhow::Result<Vec<Value>> {
+    pub(crate) async fn list_raw_groups(&self, all_namespaces: bool) -> anyhow::Result<Vec<Value>> {
         let api = if all_namespaces {
             Api::all_with(self.client.clone(), &resource())
         } else {
@@ -106,7 +106,7 @@ impl Server {
         let types = found.types;
         let value = |mut object: DynamicObject| {
             // The server leaves the type out of the items of a list.
-            object.types = object.types.or_else(|| singular(&types));
+            object.types = object.types.or_else(|| item_type_of_list(&types));
             serde_json::to_value(object).context("parsing the response")
         };
         found.items.into_iter().map(value).collect()
@@ -114,16 +114,16 @@ impl Server {
 
     /// Fetches a group. Fails if it does not exist.
     pub(crate) async fn group(&self, name: &str) -> anyhow::Result<Group> {
-        let stored = self.stored(name).await?;
+        let stored = self.get_raw_group(name).await?;
         match stored {
             Some(stored) => Ok(bloodraven_crd::read(stored)?),
-            None => Err(anyhow!(self.absent(name).await)),
+            None => Err(anyhow!(self.missing_group_message(name).await)),
         }
     }
 
     /// Sets an annotation, or removes it if `value` is `None`, provided that the object has not changed since it was
     /// read.
-    pub(crate) async fn annotate(&self, group: &Group, key: &str, value: Option<&str>) -> anyhow::Result<Written> {
+    pub(crate) async fn annotate(&self, group: &Group, key: &str, value: Option<&str>) -> anyhow::Result<WriteOutcome> {
         let patch = json!({ "metadata": {
             "uid": group.uid,
             "resourceVersion": group.resource_version,
@@ -138,14 +138,14 @@ impl Server {
             .patch(&group.key.name, &params, &Patch::Merge(&patch))
             .await
         {
-            Ok(_) => Ok(Written::Done),
-            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(Written::Changed),
+            Ok(_) => Ok(WriteOutcome::Done),
+            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(WriteOutcome::Conflict),
             Err(error) => Err(anyhow!(error).context(format!("writing annotation {key} of {}", group.key))),
         }
     }
 
     /// Watches one group. Yields each new version, and `None` when it is deleted. Reconnects automatically.
-    pub(crate) fn versions(&self, name: &str) -> impl Stream<Item = anyhow::Result<Option<Group>>> + use<> {
+    pub(crate) fn watch_group(&self, name: &str) -> impl Stream<Item = anyhow::Result<Option<Group>>> + use<> {
         let config = watcher::Config::default().fields(&format!("metadata.name={name}"));
         let groups: Api<StoredGroup> = Api::namespaced(self.client.clone(), &self.namespace);
         let events = watcher(groups, config).default_backoff();
@@ -210,12 +210,12 @@ pub(crate) async fn namespace(cluster: &Cluster) -> String {
     if let Some(namespace) = &cluster.namespace {
         return namespace.clone();
     }
-    let configured = configuration(cluster).await.map(|config| config.default_namespace);
+    let configured = load_config(cluster).await.map(|config| config.default_namespace);
     configured.unwrap_or_else(|_| "default".to_owned())
 }
 
 /// Parses a stored object for rendering.
-pub(crate) fn seen(stored: Value) -> anyhow::Result<Seen> {
+pub(crate) fn parse_snapshot(stored: Value) -> anyhow::Result<GroupSnapshot> {
     let created = stored.pointer("/metadata/creationTimestamp").and_then(Value::as_str);
     let created = created.and_then(|text| text.parse::<Timestamp>().ok());
     let name = stored
@@ -224,14 +224,14 @@ pub(crate) fn seen(stored: Value) -> anyhow::Result<Seen> {
         .unwrap_or_default()
         .to_owned();
     let group = bloodraven_crd::read(stored).with_context(|| format!("reading group {name}"))?;
-    Ok(Seen { group, created })
+    Ok(GroupSnapshot { group, created })
 }
 
 fn resource() -> ApiResource {
     ApiResource::erase::<MysqlFailoverGroup>(&())
 }
 
-fn singular(list: &kube::api::TypeMeta) -> Option<kube::api::TypeMeta> {
+fn item_type_of_list(list: &kube::api::TypeMeta) -> Option<kube::api::TypeMeta> {
     let kind = list.kind.strip_suffix("List")?.to_owned();
     Some(kube::api::TypeMeta {
         api_version: list.api_version.clone(),

@@ -11,12 +11,12 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::api::Server;
 
 /// Responses keyed by method and path, such as `GET /api/v1/…`.
-type Answers = BTreeMap<String, Value>;
+type Responses = BTreeMap<String, Value>;
 
 /// Starts a mock server and returns a client for it. Any other request gets a 404.
 pub(crate) async fn api_server(answers: Vec<(&str, Value)>) -> Server {
     let answers = answers.into_iter().map(|(asked, answer)| (asked.to_owned(), answer));
-    let answers: Arc<Answers> = Arc::new(answers.collect());
+    let answers: Arc<Responses> = Arc::new(answers.collect());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -29,15 +29,15 @@ pub(crate) async fn api_server(answers: Vec<(&str, Value)>) -> Server {
 }
 
 /// An API server error response with this status code.
-pub(crate) fn refusal(code: u16) -> Value {
+pub(crate) fn error_response(code: u16) -> Value {
     let reason = if code == 403 { "Forbidden" } else { "NotFound" };
     json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "refused", "reason": reason, "code": code })
 }
 
 /// Serves one request and closes the connection.
-async fn serve(mut connection: TcpStream, answers: Arc<Answers>) {
-    let asked = request(&mut connection).await.unwrap();
-    let answer = answers.get(&asked).cloned().unwrap_or_else(|| refusal(404));
+async fn serve(mut connection: TcpStream, answers: Arc<Responses>) {
+    let asked = read_request(&mut connection).await.unwrap();
+    let answer = answers.get(&asked).cloned().unwrap_or_else(|| error_response(404));
     let code = answer.get("code").and_then(Value::as_u64).unwrap_or(200);
     let body = answer.to_string();
     let head = format!(
@@ -48,7 +48,7 @@ async fn serve(mut connection: TcpStream, answers: Arc<Answers>) {
 }
 
 /// Reads a whole request and returns its method and path.
-async fn request(connection: &mut TcpStream) -> std::io::Result<String> {
+async fn read_request(connection: &mut TcpStream) -> std::io::Result<String> {
     let mut reader = BufReader::new(connection);
     let (mut first, mut length) = (String::new(), 0_usize);
     reader.read_line(&mut first).await?;

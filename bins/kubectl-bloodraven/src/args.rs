@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     #[arg(long, global = true)]
     pub(crate) context: Option<String>,
     /// Namespace of the group. Default: the namespace of the context.
-    #[arg(long, short, global = true, value_parser = namespace)]
+    #[arg(long, short, global = true, value_parser = parse_namespace)]
     pub(crate) namespace: Option<String>,
 }
 
@@ -182,7 +182,7 @@ pub(crate) struct Promote {
     #[arg(long)]
     pub(crate) wait: bool,
     /// Maximum time to wait.
-    #[arg(long, value_parser = duration, default_value = "10m")]
+    #[arg(long, value_parser = parse_duration, default_value = "10m")]
     pub(crate) timeout: Duration,
 }
 
@@ -195,7 +195,7 @@ pub(crate) struct Rollout {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Maximum time for one step, such as a restart and the catch-up that follows it.
-    #[arg(long, value_parser = duration, default_value = "10m")]
+    #[arg(long, value_parser = parse_duration, default_value = "10m")]
     pub(crate) timeout: Duration,
 }
 
@@ -295,7 +295,7 @@ pub(crate) struct Claim {
     #[arg(long)]
     pub(crate) site: Option<String>,
     /// Time after which the claim expires unless it is renewed. Default: no expiry.
-    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) ttl: Option<Duration>,
 }
 
@@ -356,7 +356,7 @@ pub(crate) struct Hold {
     #[command(flatten)]
     pub(crate) name: HoldName,
     /// Time after which the hold expires unless it is renewed, 5s to 2m.
-    #[arg(long, value_parser = config_duration, default_value = "60s", value_name = "DURATION")]
+    #[arg(long, value_parser = parse_config_duration, default_value = "60s", value_name = "DURATION")]
     pub(crate) ttl: ConfigDuration,
 }
 
@@ -386,15 +386,15 @@ pub(crate) struct Stability {
     pub(crate) output: Output,
 }
 
-pub(crate) fn namespace(text: &str) -> Result<String, String> {
+pub(crate) fn parse_namespace(text: &str) -> Result<String, String> {
     names::namespace_problem(text).map_or_else(|| Ok(text.to_owned()), |problem| Err(problem.to_owned()))
 }
 
-fn config_duration(text: &str) -> Result<ConfigDuration, String> {
+fn parse_config_duration(text: &str) -> Result<ConfigDuration, String> {
     text.parse::<ConfigDuration>().map_err(|error| error.to_string())
 }
 
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     text.parse::<ConfigDuration>()
         .map(ConfigDuration::get)
         .map_err(|error| error.to_string())

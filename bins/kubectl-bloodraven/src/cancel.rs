@@ -4,12 +4,12 @@ use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, SCHEDULED_FAILOVER};
 use bloodraven_types::{Group, Phase, RunId};
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::Cancel;
 use crate::exit;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 
 /// How to cancel a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,9 +24,9 @@ pub(crate) enum Withdrawal<'a> {
 
 /// Runs `cancel` and returns the exit code.
 pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
-        let (what, written) = match withdrawable(&group) {
+        let (what, written) = match plan_withdrawal(&group) {
             Ok(Withdrawal::Request(value)) => {
                 let written = server.annotate(&group, PLANNED_FAILOVER, None).await?;
                 (format!("{value:?}"), written)
@@ -45,7 +45,7 @@ pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8>
                 return Ok(exit::NOT_STARTED);
             }
         };
-        if written == Written::Done {
+        if written == WriteOutcome::Done {
             println!("canceled {what} for {}", group.key);
             return Ok(exit::SUCCESS);
         }
@@ -55,7 +55,7 @@ pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8>
 }
 
 /// Determines how to cancel the waiting request, or why there is none to cancel.
-pub(crate) fn withdrawable(group: &Group) -> anyhow::Result<Withdrawal<'_>> {
+pub(crate) fn plan_withdrawal(group: &Group) -> anyhow::Result<Withdrawal<'_>> {
     let name = &group.key.name;
     match group.run().filter(|run| !run.phase.is_terminal()) {
         // A deferred run is canceled by removing its annotation.

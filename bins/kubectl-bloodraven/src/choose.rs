@@ -6,12 +6,12 @@ use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::Choose;
 use crate::exit;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 
 /// A choice that is valid for the current emergency failover.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub(crate) struct Choice {
 /// Runs `choose`. Writes the annotation only if `--accept-loss` is given.
 pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8> {
     let site = SiteName::new(&options.site);
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
         let name = &group.key.name;
         let choice = match validate_choice(&group, &site) {
@@ -41,7 +41,7 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
             return Ok(exit::NOT_STARTED);
         }
         let value = format!("{}:site={site}", choice.run_id);
-        if server.annotate(&group, EMERGENCY_CHOICE, Some(&value)).await? == Written::Done {
+        if server.annotate(&group, EMERGENCY_CHOICE, Some(&value)).await? == WriteOutcome::Done {
             println!("chose {site}; accepted loss: {}", choice.loss);
             println!("follow it with: kubectl bloodraven status {name}");
             return Ok(exit::SUCCESS);
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
     use crate::fixture::{Fixture, RUN};
 
-    fn waits(reason: &str) -> Group {
+    fn waiting_group(reason: &str) -> Group {
         let site = |name: &str, extra: Value| json!({ "name": name, "extraTransactionCount": 3, "extraGtid": extra });
         let emergency = json!({
             "runID": RUN, "revision": 4, "epoch": 2, "phase": "Surveying", "cause": "PrimaryUnreachable",
@@ -174,10 +174,10 @@ mod tests {
     /// spec: PF-TOP-01. report: B11
     #[test]
     fn a_choice_names_its_loss() {
-        let chosen = validate_choice(&waits("IncomparableCandidates"), &"pdx".into()).unwrap();
+        let chosen = validate_choice(&waiting_group("IncomparableCandidates"), &"pdx".into()).unwrap();
         assert_eq!(chosen.run_id, RUN.parse().unwrap());
         assert_eq!(chosen.loss, "3 transactions that only iad has (a:1-3)");
-        let unknown = validate_choice(&waits("AckersSilent"), &"pdx".into()).unwrap();
+        let unknown = validate_choice(&waiting_group("AckersSilent"), &"pdx".into()).unwrap();
         assert!(
             unknown.loss.contains("only unreachable sites have (ord is silent)"),
             "{}",
@@ -188,7 +188,7 @@ mod tests {
     /// The transactions that a stale site lacks are reported even if no reachable site has them. report: B14
     #[test]
     fn an_outdated_site_names_what_it_lacks() {
-        let mut group = waits("IncomparableCandidates");
+        let mut group = waiting_group("IncomparableCandidates");
         let run = group.status.emergency.as_mut().unwrap();
         run.candidates.remove(0);
         run.candidates[0].reason = Some(Unpromotable::Recloning);
@@ -202,9 +202,9 @@ mod tests {
     fn a_choice_without_a_question_is_refused() {
         let problem = |group: &Group, site: &str| validate_choice(group, &site.into()).unwrap_err().to_string();
         assert!(problem(&Fixture::idle().group(), "pdx").contains("no emergency"));
-        let group = waits("IncomparableCandidates");
+        let group = waiting_group("IncomparableCandidates");
         assert!(problem(&group, "ord").contains("never promoted"));
         assert!(problem(&group, "sjc").contains("no site sjc"));
-        assert!(problem(&waits("LeaseNotEnded"), "pdx").contains("LeaseNotEnded"));
+        assert!(problem(&waiting_group("LeaseNotEnded"), "pdx").contains("LeaseNotEnded"));
     }
 }

@@ -8,17 +8,17 @@
 //! ordered update and an in-place restore check for deployment holds before and after the write, so if a claim and a
 //! hold race, at least one sees the other.
 
-use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant, Taken};
+use bloodraven_failover::ownership::claimant::{self, AcquiredClaim, ClaimRefusal, Claimant};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::{Claim, Kind, Release};
 use crate::clock;
-use crate::exit::{self, refuse};
+use crate::exit::{self, report_error};
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 
 /// Acquires the claim, or renews it if the owner already holds it.
 pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8> {
@@ -29,7 +29,7 @@ pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8
         ttl: options.ttl.map(ConfigDuration::new),
     };
     if let Some(problem) = usage_error(&claimant) {
-        return Ok(refuse(exit::USAGE, &problem));
+        return Ok(report_error(exit::USAGE, &problem));
     }
     match acquire(server, &options.group, options.kind, &claimant).await? {
         Ok((group, taken)) => {
@@ -37,8 +37,8 @@ pub(crate) async fn claim(server: &Server, options: &Claim) -> anyhow::Result<u8
             println!("{}", claim_message(&group, &claim, taken.renewed, options));
             Ok(exit::SUCCESS)
         }
-        Err(problem @ ClaimRefusal::UnknownSite { .. }) => Ok(refuse(exit::USAGE, &problem.to_string())),
-        Err(problem) => Ok(refuse(exit::NOT_STARTED, &format!("not claimed: {problem}"))),
+        Err(problem @ ClaimRefusal::UnknownSite { .. }) => Ok(report_error(exit::USAGE, &problem.to_string())),
+        Err(problem) => Ok(report_error(exit::NOT_STARTED, &format!("not claimed: {problem}"))),
     }
 }
 
@@ -48,22 +48,22 @@ pub(crate) async fn acquire(
     name: &str,
     kind: Kind,
     claimant: &Claimant,
-) -> anyhow::Result<Result<(Group, Taken), ClaimRefusal>> {
-    for _ in 0..ATTEMPTS {
+) -> anyhow::Result<Result<(Group, AcquiredClaim), ClaimRefusal>> {
+    for _ in 0..MAX_ATTEMPTS {
         let mut group = server.group(name).await?;
-        group.holds = server.standing_holds(&group).await?;
+        group.holds = server.active_holds(&group).await?;
         let taken = match claimant::take(&group, claimant, clock::now()) {
             Ok(taken) => taken,
             Err(refusal) => return Ok(Err(refusal)),
         };
         let claim = taken.status.claim.clone().unwrap_or_default();
-        if server.write_claim(&group, &claim).await? == Written::Changed {
+        if server.write_claim(&group, &claim).await? == WriteOutcome::Conflict {
             continue;
         }
         if claimant.kind.honours_holds() && !taken.renewed {
-            group.holds = server.standing_holds(&group).await?;
-            if let Some(holding) = bloodraven_failover::ownership::hold::holding(&group) {
-                give_back(server, name, kind, claimant).await?;
+            group.holds = server.active_holds(&group).await?;
+            if let Some(holding) = bloodraven_failover::ownership::hold::summarize_holds(&group) {
+                release_if_held(server, name, kind, claimant).await?;
                 return Ok(Err(ClaimRefusal::Deployment {
                     kind: claimant.kind,
                     detail: holding.detail,
@@ -78,32 +78,37 @@ pub(crate) async fn acquire(
 /// Releases the claim if the owner holds it.
 pub(crate) async fn release(server: &Server, options: &Release) -> anyhow::Result<u8> {
     let kind = options.kind.to_claim_kind();
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
         let status = match claimant::release(&group, kind, &options.owner) {
             Ok(status) => status,
-            Err(problem) => return Ok(refuse(exit::NOT_STARTED, &format!("not released: {problem}"))),
+            Err(problem) => return Ok(report_error(exit::NOT_STARTED, &format!("not released: {problem}"))),
         };
         let claim = status.claim.unwrap_or_default();
-        if server.write_claim(&group, &claim).await? == Written::Done {
+        if server.write_claim(&group, &claim).await? == WriteOutcome::Done {
             println!("released the claim of {} for {kind} (epoch {})", group.key, claim.epoch);
             return Ok(exit::SUCCESS);
         }
     }
-    Ok(refuse(
+    Ok(report_error(
         exit::UNAVAILABLE,
         "not released: the group kept changing; try again",
     ))
 }
 
 /// Releases the claim, if the claimant still has it.
-pub(crate) async fn give_back(server: &Server, name: &str, kind: Kind, claimant: &Claimant) -> anyhow::Result<()> {
-    for _ in 0..ATTEMPTS {
+pub(crate) async fn release_if_held(
+    server: &Server,
+    name: &str,
+    kind: Kind,
+    claimant: &Claimant,
+) -> anyhow::Result<()> {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(name).await?;
         let Ok(status) = claimant::release(&group, claimant.kind, &claimant.owner) else {
             return Ok(());
         };
-        if server.write_claim(&group, &status.claim.unwrap_or_default()).await? == Written::Done {
+        if server.write_claim(&group, &status.claim.unwrap_or_default()).await? == WriteOutcome::Done {
             return Ok(());
         }
     }

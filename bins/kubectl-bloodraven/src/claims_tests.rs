@@ -9,21 +9,21 @@ use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
 
 use crate::args::{Arguments, Claim, Verb};
-use crate::deployment::{check_renewable, hold_message, stability_text, stability_value, usage};
+use crate::deployment::{check_renewable, hold_message, stability_text, stability_value, usage_message};
 use crate::fixture::{Fixture, now};
 
-fn parsed(line: &str) -> Verb {
+fn parse_command_line(line: &str) -> Verb {
     Arguments::try_parse_from(line.split(' ')).unwrap().verb
 }
 
 fn claim_arguments(line: &str) -> Claim {
-    let Verb::Claim(options) = parsed(line) else {
+    let Verb::Claim(options) = parse_command_line(line) else {
         panic!("{line} is not a claim command")
     };
     options
 }
 
-fn taken(group: &Group, options: &Claim) -> (Group, bool) {
+fn acquire_claim(group: &Group, options: &Claim) -> (Group, bool) {
     let claimant = Claimant {
         kind: options.kind.to_claim_kind(),
         owner: options.owner.clone(),
@@ -48,7 +48,7 @@ fn request(holder: &str) -> HoldRequest {
 }
 
 /// The hold as an API server would store it.
-fn stored(group: &Group, holder: &str) -> Lease {
+fn stored_lease(group: &Group, holder: &str) -> Lease {
     let mut lease = request(holder).lease(group, now()).unwrap();
     lease.metadata.uid = Some("lease-1".to_owned());
     lease.metadata.resource_version = Some("9".to_owned());
@@ -83,12 +83,12 @@ fn kinds_have_their_words() {
 #[test]
 fn a_claim_is_told() {
     let options = claim_arguments("kubectl-bloodraven claim orders --kind update --owner ci --ttl 30s");
-    let (held, renewed) = taken(&Fixture::idle().group(), &options);
+    let (held, renewed) = acquire_claim(&Fixture::idle().group(), &options);
     let first = crate::claim::claim_message(&held, held.status.claim.as_ref().unwrap(), renewed, &options);
-    let (again, renewed) = taken(&held, &options);
+    let (again, renewed) = acquire_claim(&held, &options);
     let second = crate::claim::claim_message(&again, again.status.claim.as_ref().unwrap(), renewed, &options);
     let endless = claim_arguments("kubectl-bloodraven claim orders --kind keyring-rotation --owner vault");
-    let (rotating, renewed) = taken(&Fixture::idle().group(), &endless);
+    let (rotating, renewed) = acquire_claim(&Fixture::idle().group(), &endless);
     let third = crate::claim::claim_message(&rotating, rotating.status.claim.as_ref().unwrap(), renewed, &endless);
     insta::assert_snapshot!([first, second, third].join("\n"));
 }
@@ -105,9 +105,9 @@ fn a_refused_claim_names_its_holder() {
     };
     let idle = Fixture::idle().group();
     let groups = [
-        taken(&idle, &options).0,
+        acquire_claim(&idle, &options).0,
         Fixture::running("Promoting").group(),
-        Fixture::running("Failed").held().group(),
+        Fixture::running("Failed").with_automation_hold().group(),
     ];
     let mut output: Vec<String> = groups
         .iter()
@@ -125,7 +125,7 @@ fn a_refused_claim_names_its_holder() {
 #[test]
 fn only_the_own_hold_is_renewed() {
     let group = Fixture::idle().status("topologyGeneration", json!(3)).group();
-    let lease = stored(&group, "ci");
+    let lease = stored_lease(&group, "ci");
     check_renewable(&lease, &request("ci"), &group).unwrap();
     let other = check_renewable(&lease, &request("another"), &group).unwrap_err();
     let moved = Fixture::idle().status("topologyGeneration", json!(4)).group();
@@ -169,7 +169,7 @@ fn a_hold_is_told() {
     output.extend(
         wrong
             .iter()
-            .map(|wrong| usage(&wrong.lease(&group, now()).unwrap_err())),
+            .map(|wrong| usage_message(&wrong.lease(&group, now()).unwrap_err())),
     );
     insta::assert_snapshot!(output.join("\n"));
 }
@@ -179,12 +179,12 @@ fn a_hold_is_told() {
 #[test]
 fn stability_is_told_to_people_and_programs() {
     let idle = Fixture::idle().status("topologyGeneration", json!(3)).group();
-    let hold = bloodraven_crd::read_hold(&stored(&idle, "ci")).unwrap();
+    let hold = bloodraven_crd::read_hold(&stored_lease(&idle, "ci")).unwrap();
     let cases = [
         (idle, vec![hold]),
         (Fixture::running("WaitingForLag").group(), Vec::new()),
         (Fixture::admitting("Deferred").group(), Vec::new()),
-        (Fixture::running("Failed").held().group(), Vec::new()),
+        (Fixture::running("Failed").with_automation_hold().group(), Vec::new()),
     ];
     let mut output = String::new();
     for (group, holds) in cases {

@@ -13,9 +13,9 @@ use crate::args::{Arguments, Cluster};
 use crate::exit;
 
 /// The executable name that kubectl runs for completion.
-const PROGRAM: &str = "kubectl_complete-bloodraven";
+const COMPLETION_BINARY: &str = "kubectl_complete-bloodraven";
 /// The hidden subcommand that does the same under the plugin's own name.
-const VERB: &str = "__complete";
+const COMPLETION_SUBCOMMAND: &str = "__complete";
 /// The timeout for API requests. It is short because the user is waiting after pressing Tab.
 const API_TIMEOUT: Duration = Duration::from_secs(2);
 /// The final directive: offer only the listed candidates, or complete file names.
@@ -36,11 +36,13 @@ enum Completion {
 }
 
 /// The words to complete, or `None` if the binary was not run for completion.
-pub(crate) fn words(arguments: impl Iterator<Item = OsString>) -> Option<Vec<String>> {
+pub(crate) fn words_to_complete(arguments: impl Iterator<Item = OsString>) -> Option<Vec<String>> {
     let mut words = arguments.map(|word| word.to_string_lossy().into_owned()).peekable();
     let program = words.next()?;
-    let is_named = Path::new(&program).file_name().is_some_and(|name| name == PROGRAM);
-    (is_named || words.next_if(|word| word == VERB).is_some()).then(|| words.collect())
+    let is_named = Path::new(&program)
+        .file_name()
+        .is_some_and(|name| name == COMPLETION_BINARY);
+    (is_named || words.next_if(|word| word == COMPLETION_SUBCOMMAND).is_some()).then(|| words.collect())
 }
 
 /// Prints the completion candidates for kubectl.
@@ -48,7 +50,7 @@ pub(crate) async fn run(words: &[String]) -> u8 {
     let Some((unfinished, before)) = words.split_last() else {
         return exit::USAGE;
     };
-    let wanted = wanted(&Arguments::command(), before, unfinished);
+    let wanted = expected_completion(&Arguments::command(), before, unfinished);
     let last = if wanted == Completion::File {
         FILES_DIRECTIVE
     } else {
@@ -59,7 +61,7 @@ pub(crate) async fn run(words: &[String]) -> u8 {
         Completion::File => Vec::new(),
         Completion::Group | Completion::Site(_) => {
             // Errors are ignored because printing one would corrupt the line being typed.
-            let named = tokio::time::timeout(API_TIMEOUT, names(&cluster(before), &wanted)).await;
+            let named = tokio::time::timeout(API_TIMEOUT, fetch_names(&cluster(before), &wanted)).await;
             let named = named.ok().and_then(Result::ok).unwrap_or_default();
             named.into_iter().map(|name| (name, String::new())).collect()
         }
@@ -72,26 +74,26 @@ pub(crate) async fn run(words: &[String]) -> u8 {
 }
 
 /// Reads the names of groups, or of the sites of one.
-async fn names(cluster: &Cluster, wanted: &Completion) -> anyhow::Result<Vec<String>> {
+async fn fetch_names(cluster: &Cluster, wanted: &Completion) -> anyhow::Result<Vec<String>> {
     let server = Server::connect(cluster).await?;
     if let Completion::Site(group) = wanted {
         let sites = server.group(group).await?.spec.sites;
         return Ok(sites.iter().map(|site| site.name.to_string()).collect());
     }
-    let groups = server.all_stored(false).await?;
+    let groups = server.list_raw_groups(false).await?;
     let name = |group: &serde_json::Value| Some(group.pointer("/metadata/name")?.as_str()?.to_owned());
     Ok(groups.iter().filter_map(name).collect())
 }
 
 /// Determines the kind of value that can follow `before`.
-fn wanted(root: &Command, before: &[String], unfinished: &str) -> Completion {
+fn expected_completion(root: &Command, before: &[String], unfinished: &str) -> Completion {
     let mut command = root;
     let mut values = Vec::new();
     let mut open: Option<&Arg> = None;
     for word in before {
         if open.take().is_some() {
         } else if word.starts_with('-') {
-            open = flag(root, command, word).filter(|arg| takes_value(arg));
+            open = find_flag(root, command, word).filter(|arg| takes_value(arg));
         } else if let Some(next) = command.find_subcommand(word) {
             command = next;
         } else {
@@ -99,7 +101,7 @@ fn wanted(root: &Command, before: &[String], unfinished: &str) -> Completion {
         }
     }
     if let Some(arg) = open {
-        return value_of(arg, &values);
+        return value_completion(arg, &values);
     }
     if unfinished.starts_with('-') {
         let global = root.get_arguments().filter(|_| command.get_name() != root.get_name());
@@ -119,11 +121,11 @@ fn wanted(root: &Command, before: &[String], unfinished: &str) -> Completion {
     command
         .get_positionals()
         .nth(values.len())
-        .map_or_else(|| Completion::Words(Vec::new()), |arg| value_of(arg, &values))
+        .map_or_else(|| Completion::Words(Vec::new()), |arg| value_completion(arg, &values))
 }
 
 /// Finds the flag named by `word`. `None` if the word includes its value, as in `--flag=value`.
-fn flag<'a>(root: &'a Command, command: &'a Command, word: &str) -> Option<&'a Arg> {
+fn find_flag<'a>(root: &'a Command, command: &'a Command, word: &str) -> Option<&'a Arg> {
     let mut arguments = command.get_arguments().chain(root.get_arguments());
     arguments.find(|arg| match word.strip_prefix("--") {
         Some(long) => arg.get_long() == Some(long),
@@ -137,7 +139,7 @@ fn takes_value(arg: &Arg) -> bool {
     arg.get_action().takes_values()
 }
 
-fn value_of(arg: &Arg, values: &[String]) -> Completion {
+fn value_completion(arg: &Arg, values: &[String]) -> Completion {
     let possible = arg.get_possible_values();
     if !possible.is_empty() {
         let what = |value: &clap::builder::PossibleValue| value.get_help().map(ToString::to_string).unwrap_or_default();
@@ -185,13 +187,13 @@ fn cluster(before: &[String]) -> Cluster {
 mod tests {
     use super::*;
 
-    fn after(words: &str) -> Completion {
+    fn completion_after(words: &str) -> Completion {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
         let (unfinished, before) = words.split_last().unwrap();
-        wanted(&Arguments::command(), before, unfinished)
+        expected_completion(&Arguments::command(), before, unfinished)
     }
 
-    fn named(wanted: Completion) -> Vec<String> {
+    fn candidate_names(wanted: Completion) -> Vec<String> {
         let Completion::Words(words) = wanted else {
             panic!("{wanted:?}");
         };
@@ -202,24 +204,33 @@ mod tests {
     /// values.
     #[test]
     fn each_place_gets_its_words() {
-        assert!(named(after("")).contains(&"promote".to_owned()));
-        assert_eq!(after("promote "), Completion::Group);
-        assert_eq!(after("-n shop promote orders p"), Completion::Site("orders".to_owned()));
+        assert!(candidate_names(completion_after("")).contains(&"promote".to_owned()));
+        assert_eq!(completion_after("promote "), Completion::Group);
         assert_eq!(
-            after("promote orders pdx --expect "),
+            completion_after("-n shop promote orders p"),
             Completion::Site("orders".to_owned())
         );
-        assert!(named(after("promote orders pdx --w")).contains(&"--wait".to_owned()));
-        assert!(named(after("promote orders pdx --w")).contains(&"--namespace".to_owned()));
-        assert_eq!(named(after("status --output ")), ["table", "wide", "json", "yaml"]);
-        assert_eq!(after("--kubeconfig "), Completion::File);
-        assert_eq!(named(after("promote orders pdx ")), Vec::<String>::new());
+        assert_eq!(
+            completion_after("promote orders pdx --expect "),
+            Completion::Site("orders".to_owned())
+        );
+        assert!(candidate_names(completion_after("promote orders pdx --w")).contains(&"--wait".to_owned()));
+        assert!(candidate_names(completion_after("promote orders pdx --w")).contains(&"--namespace".to_owned()));
+        assert_eq!(
+            candidate_names(completion_after("status --output ")),
+            ["table", "wide", "json", "yaml"]
+        );
+        assert_eq!(completion_after("--kubeconfig "), Completion::File);
+        assert_eq!(
+            candidate_names(completion_after("promote orders pdx ")),
+            Vec::<String>::new()
+        );
     }
 
     /// Only the executable name or the first argument triggers completion.
     #[test]
     fn completion_is_asked_for() {
-        let asked = |line: &str| words(line.split(' ').map(OsString::from));
+        let asked = |line: &str| words_to_complete(line.split(' ').map(OsString::from));
         let expected = Some(vec!["status".to_owned(), String::new()]);
         assert_eq!(asked("/usr/bin/kubectl_complete-bloodraven status "), expected);
         assert_eq!(asked("kubectl-bloodraven __complete status "), expected);

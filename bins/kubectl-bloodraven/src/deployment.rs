@@ -9,7 +9,7 @@
 
 use anyhow::{Context, bail};
 use bloodraven_crd::{HoldError, HoldRequest, read_hold};
-use bloodraven_failover::ownership::hold::{is_revoked, stability};
+use bloodraven_failover::ownership::hold::{check_stability, is_revoked};
 use bloodraven_types::hold::DeploymentHold;
 use bloodraven_types::{ConfigDuration, Group};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -18,11 +18,11 @@ use serde_json::{Value, json};
 use crate::api::Server;
 use crate::args::{Hold, HoldName, Output, Stability};
 use crate::clock;
-use crate::exit::{self, refuse};
-use crate::leases::LeaseWritten;
+use crate::exit::{self, report_error};
+use crate::leases::LeaseWriteOutcome;
 
 /// The maximum number of attempts when concurrent updates of the Lease cause conflicts.
-const ATTEMPTS: u32 = 5;
+const MAX_ATTEMPTS: u32 = 5;
 
 /// The result of a hold request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,14 +41,14 @@ pub(crate) async fn hold(server: &Server, options: &Hold) -> anyhow::Result<u8> 
     let request = request(&options.name, options.ttl);
     let group = server.group(&options.name.group).await?;
     if let Err(problem) = request.lease(&group, clock::now()) {
-        return Ok(refuse(exit::USAGE, &usage(&problem)));
+        return Ok(report_error(exit::USAGE, &usage_message(&problem)));
     }
     match acquire_hold(server, &options.name.group, &request).await? {
         HoldResult::Held { renewed } => {
             println!("{}", hold_message(&group, &request, renewed));
             Ok(exit::SUCCESS)
         }
-        HoldResult::Refused(problem) => Ok(refuse(exit::NOT_STARTED, &format!("not held: {problem}"))),
+        HoldResult::Refused(problem) => Ok(report_error(exit::NOT_STARTED, &format!("not held: {problem}"))),
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn unhold(server: &Server, options: &HoldName) -> anyhow::Resul
     let group = server.group(&options.group).await?;
     let name = match request.name(&group.key) {
         Ok(name) => name,
-        Err(problem) => return Ok(refuse(exit::USAGE, &usage(&problem))),
+        Err(problem) => return Ok(report_error(exit::USAGE, &usage_message(&problem))),
     };
     match release_hold(server, &request, &name).await? {
         None => {
@@ -71,7 +71,7 @@ pub(crate) async fn unhold(server: &Server, options: &HoldName) -> anyhow::Resul
             );
             Ok(exit::SUCCESS)
         }
-        Some(problem) => Ok(refuse(exit::NOT_STARTED, &format!("not released: {problem}"))),
+        Some(problem) => Ok(report_error(exit::NOT_STARTED, &format!("not released: {problem}"))),
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) async fn unhold(server: &Server, options: &HoldName) -> anyhow::Resul
 pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
     let holds = server.holds(&group).await?;
-    let unstable = stability(&group, clock::now()).err();
+    let unstable = check_stability(&group, clock::now()).err();
     let code = if unstable.is_some() {
         exit::NOT_STARTED
     } else {
@@ -96,9 +96,9 @@ pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyh
 
 /// Acquires or renews the hold, retrying on conflicts.
 pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequest) -> anyhow::Result<HoldResult> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(name).await?;
-        if let Err(unstable) = stability(&group, clock::now()) {
+        if let Err(unstable) = check_stability(&group, clock::now()) {
             return Ok(HoldResult::Refused(unstable.to_string()));
         }
         let lease_name = request.name(&group.key)?;
@@ -114,10 +114,12 @@ pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequ
         } else {
             server.create_lease(&wanted).await?
         };
-        let LeaseWritten::Done(lease) = written else { continue };
+        let LeaseWriteOutcome::Done(lease) = written else {
+            continue;
+        };
         // A run that was admitted in the meantime may have listed the holds before this one existed.
         let after = server.group(name).await?;
-        if let Err(unstable) = stability(&after, clock::now()) {
+        if let Err(unstable) = check_stability(&after, clock::now()) {
             server.delete_lease(&lease).await?;
             return Ok(HoldResult::Refused(unstable.to_string()));
         }
@@ -128,7 +130,7 @@ pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequ
 
 /// Releases the hold if the requester owns it. Otherwise returns the reason why it was not released.
 pub(crate) async fn release_hold(server: &Server, request: &HoldRequest, name: &str) -> anyhow::Result<Option<String>> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let Some(found) = server.lease(name).await? else {
             return Ok(Some(
                 "no such hold (it was released, expired or was revoked)".to_owned(),
@@ -191,7 +193,7 @@ pub(crate) fn request(name: &HoldName, ttl: ConfigDuration) -> HoldRequest {
 }
 
 /// Formats a request error in terms of the command-line flags.
-pub(crate) fn usage(problem: &HoldError) -> String {
+pub(crate) fn usage_message(problem: &HoldError) -> String {
     match problem {
         HoldError::LongName { .. } => problem.to_string(),
         HoldError::NoLabel { .. } | HoldError::Duration { .. } | HoldError::NoHolder => format!("--{problem}"),
@@ -215,7 +217,7 @@ pub(crate) fn hold_message(group: &Group, request: &HoldRequest, renewed: bool) 
 
 /// The stability report as text.
 pub(crate) fn stability_text(group: &Group, holds: &[DeploymentHold], now: bloodraven_types::Timestamp) -> String {
-    let mut text = match stability(group, now) {
+    let mut text = match check_stability(group, now) {
         Ok(()) => format!(
             "{} is stable (topology generation {})\n",
             group.key, group.status.topology_generation
@@ -233,7 +235,7 @@ pub(crate) fn stability_text(group: &Group, holds: &[DeploymentHold], now: blood
 
 /// The machine-readable stability report (PF-OBS-07).
 pub(crate) fn stability_value(group: &Group, holds: &[DeploymentHold], now: bloodraven_types::Timestamp) -> Value {
-    let unstable = stability(group, now).err();
+    let unstable = check_stability(group, now).err();
     let holds: Vec<Value> = holds
         .iter()
         .map(|hold| {

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bloodraven_prerequisites::{
-    BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, clocks, judge_group,
-    needs, server_certificates, worst,
+    BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, check_clock_skew,
+    check_server_certificates, find_needs, judge_group, worst_severity,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::SiteRole;
@@ -20,16 +20,16 @@ use serde_json::{Value, json};
 use crate::api::Server;
 use crate::args::Output;
 use crate::clock;
-use crate::dry_run::{Asked, ask};
+use crate::dry_run::{DryRunOutcome, request_dry_run};
 use crate::exit;
 use crate::external_dns;
 use crate::failure::root_cause;
 use crate::pods::{self, Pod};
-use crate::prepare::{is_managed, sorted};
+use crate::prepare::{is_managed, sort_by_severity};
 use crate::render;
 use crate::servers::args::Doctor;
+use crate::servers::connections::connect_to_sites;
 use crate::servers::passwords;
-use crate::servers::reach::reach;
 
 /// The timeout for a DNS lookup.
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,15 +40,15 @@ const EXIT_ERRORS: u8 = 2;
 pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
     let mut found = check_servers(server, &group, options).await?;
-    let objects = objects(server, &group).await;
+    let objects = read_related_objects(server, &group).await;
     found.extend(judge_group(&group, &objects, clock::now()));
-    let found = sorted(found);
+    let found = sort_by_severity(found);
     match options.output {
         Output::Table | Output::Wide => print!("{}", render::findings(&found)),
         Output::Json => println!("{}", serde_json::to_string_pretty(&report(&group, &found))?),
         Output::Yaml => print!("{}", serde_saphyr::to_string(&report(&group, &found))?),
     }
-    Ok(match worst(&found) {
+    Ok(match worst_severity(&found) {
         Some(Severity::Error) => EXIT_ERRORS,
         Some(Severity::Warning) => exit::NOT_STARTED,
         Some(Severity::Note) | None => exit::SUCCESS,
@@ -56,64 +56,72 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
 }
 
 fn report(group: &Group, found: &[Finding]) -> Value {
-    json!({ "group": group.key, "severity": worst(found), "findings": found })
+    json!({ "group": group.key, "severity": worst_severity(found), "findings": found })
 }
 
 async fn check_servers(server: &Server, group: &Group, options: &Doctor) -> anyhow::Result<Vec<Finding>> {
-    let known = passwords::accounts(server, &options.accounts).await?;
-    let Some(login) = passwords::administrator(server, &options.access).await? else {
+    let known = passwords::resolve_accounts(server, &options.accounts).await?;
+    let Some(login) = passwords::administrator_credentials(server, &options.access).await? else {
         let detail = "not checked: the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
         let fix = "pass a MySQL administrator's credentials with --user or --secret";
         return Ok(vec![Finding::note(detail).with_fix(fix)]);
     };
-    let sites = reach(server, group, &options.access, &login, &known).await?;
+    let sites = connect_to_sites(server, group, &options.access, &login, &known).await?;
     let survey = Survey {
         group,
-        logins: &known.logins,
+        accounts: &known.accounts,
         servers: &sites.facts,
         refused: &sites.refused,
-        named: None,
+        named_primary: None,
         replication_tls: None,
         is_managed: is_managed(group),
     };
     let mut found = sites.unread.clone();
-    found.extend(needs(&survey).into_iter().map(|need| need.finding));
-    found.extend(clocks(&sites.clocks));
-    found.extend(server_certificates(&sites.facts, clock::now()));
+    found.extend(find_needs(&survey).into_iter().map(|need| need.finding));
+    found.extend(check_clock_skew(&sites.clocks));
+    found.extend(check_server_certificates(&sites.facts, clock::now()));
     Ok(found)
 }
 
 /// Reads the objects related to the group. An object that the caller may not read is reported as not checked.
-async fn objects(server: &Server, group: &Group) -> Objects {
+async fn read_related_objects(server: &Server, group: &Group) -> Objects {
     let mut objects = Objects::default();
-    match pods(server, group, &mut objects.tolerations).await {
+    match read_pods_by_site(server, group, &mut objects.tolerations).await {
         Ok(pods) => objects.pods = Some(pods),
-        Err(error) => objects.unseen.push(format!("the sites' pods ({})", root_cause(&error))),
+        Err(error) => objects
+            .skipped
+            .push(format!("the sites' pods ({})", root_cause(&error))),
     }
     match protected_caches(server, group, &mut objects.tolerations).await {
         Ok(protected) => objects.protected_caches = protected,
         Err(error) => objects
-            .unseen
+            .skipped
             .push(format!("the caches' pods ({})", root_cause(&error))),
     }
     if group.spec.dns.as_ref().is_some_and(|dns| dns.rfc2136.is_none()) {
-        match endpoint(server, group).await {
+        match read_dns_endpoint_targets(server, group).await {
             Ok(targets) => objects.dns = Some(targets),
-            Err(error) => objects.unseen.push(format!("the DNSEndpoint ({})", root_cause(&error))),
+            Err(error) => objects
+                .skipped
+                .push(format!("the DNSEndpoint ({})", root_cause(&error))),
         }
         match external_dns::list(server, &group.key.namespace).await {
             Ok(deployments) => objects.external_dns = Some(deployments),
-            Err(error) => objects.unseen.push(format!(
+            Err(error) => objects.skipped.push(format!(
                 "whether external-dns runs with --source=crd ({})",
                 root_cause(&error)
             )),
         }
     }
     if let Some(dns) = group.spec.dns.as_ref().filter(|dns| dns.rfc2136.is_some()) {
-        objects.resolved = Some(resolved(&dns.hostname).await);
+        objects.resolved = Some(resolve_host(&dns.hostname).await);
     }
-    objects.controllers = server.controllers(&group.key.namespace).await.ok().flatten();
-    for (name, entry) in secrets(group) {
+    objects.controllers = server
+        .find_controllers_namespace(&group.key.namespace)
+        .await
+        .ok()
+        .flatten();
+    for (name, entry) in referenced_secrets(group) {
         let api: Api<Secret> = Api::namespaced(server.client(), &group.key.namespace);
         match api.get_opt(name).await {
             Ok(secret) => {
@@ -124,7 +132,7 @@ async fn objects(server: &Server, group: &Group) -> Objects {
                     .missing_secrets
                     .extend((!has).then(|| (name.to_owned(), entry.to_owned())));
             }
-            Err(error) => objects.unseen.push(format!("Secret {name} ({})", root_cause(&error))),
+            Err(error) => objects.skipped.push(format!("Secret {name} ({})", root_cause(&error))),
         }
     }
     run_controller_checks(server, group, &mut objects).await;
@@ -142,7 +150,7 @@ async fn run_controller_checks(server: &Server, group: &Group, objects: &mut Obj
         .find(|site| site.role == SiteRole::PrimaryCandidate && Some(&site.name) != active);
     let Some(target) = target else {
         objects
-            .unseen
+            .skipped
             .push("the controllers' own checks (no site is eligible as a failover target)".to_owned());
         return;
     };
@@ -152,18 +160,18 @@ async fn run_controller_checks(server: &Server, group: &Group, objects: &mut Obj
         expect: None,
         end_blockers: false,
     };
-    match ask(server, &group.key.name, request).await {
-        Ok(Asked::Answer(answer)) => objects.answer = Some(*answer),
-        Ok(Asked::Silent(_)) => objects.silent = true,
-        Ok(Asked::Busy) => objects
-            .unseen
+    match request_dry_run(server, &group.key.name, request).await {
+        Ok(DryRunOutcome::Completed(answer)) => objects.dry_run = Some(*answer),
+        Ok(DryRunOutcome::TimedOut(_)) => objects.dry_run_timed_out = true,
+        Ok(DryRunOutcome::Busy) => objects
+            .skipped
             .push("the controllers' own checks (the group kept changing)".to_owned()),
-        Err(error) => objects.unseen.push(format!("the controllers' own checks ({error:#})")),
+        Err(error) => objects.skipped.push(format!("the controllers' own checks ({error:#})")),
     }
 }
 
 /// Counts each site's MySQL pods, and adds their tolerations to `tolerations`.
-async fn pods(
+async fn read_pods_by_site(
     server: &Server,
     group: &Group,
     tolerations: &mut Vec<PodTolerations>,
@@ -242,7 +250,7 @@ async fn protected_caches(
 }
 
 /// The targets of the group's `DNSEndpoint`. `None` if the object or its CRD does not exist.
-async fn endpoint(server: &Server, group: &Group) -> Result<Option<Vec<String>>, kube::Error> {
+async fn read_dns_endpoint_targets(server: &Server, group: &Group) -> Result<Option<Vec<String>>, kube::Error> {
     let kind = GroupVersionKind::gvk("externaldns.k8s.io", "v1alpha1", "DNSEndpoint");
     let resource = ApiResource::from_gvk_with_plural(&kind, "dnsendpoints");
     let api: Api<DynamicObject> = Api::namespaced_with(server.client(), &group.key.namespace, &resource);
@@ -270,7 +278,7 @@ async fn endpoint(server: &Server, group: &Group) -> Result<Option<Vec<String>>,
 }
 
 /// Resolves a host name with this machine's resolver.
-async fn resolved(hostname: &str) -> Result<Vec<IpAddr>, LookupError> {
+async fn resolve_host(hostname: &str) -> Result<Vec<IpAddr>, LookupError> {
     match tokio::time::timeout(DNS_LOOKUP_TIMEOUT, tokio::net::lookup_host((hostname, 0))).await {
         Ok(Ok(found)) => Ok(found.map(|address| address.ip()).collect()),
         Ok(Err(error)) => Err(LookupError::Failed(error.to_string())),
@@ -279,7 +287,7 @@ async fn resolved(hostname: &str) -> Result<Vec<IpAddr>, LookupError> {
 }
 
 /// The Secrets that the spec references, each with its key.
-fn secrets(group: &Group) -> Vec<(&str, &str)> {
+fn referenced_secrets(group: &Group) -> Vec<(&str, &str)> {
     let cache = group
         .spec
         .dragonfly
@@ -295,7 +303,7 @@ fn secrets(group: &Group) -> Vec<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
     use crate::fixture::Fixture;
 
     /// Without external-dns there is no `DNSEndpoint`. That is a finding, not a skipped check.
@@ -305,8 +313,8 @@ mod tests {
             "GET /apis/externaldns.k8s.io/v1alpha1/namespaces/default/dnsendpoints/bloodraven-orders";
         let group = Fixture::idle().group();
         let unknown_kind = api_server(vec![(ENDPOINT, json!({ "code": 404 }))]).await;
-        assert_eq!(endpoint(&unknown_kind, &group).await.unwrap(), None);
-        let refused = api_server(vec![(ENDPOINT, refusal(403))]).await;
-        endpoint(&refused, &group).await.unwrap_err();
+        assert_eq!(read_dns_endpoint_targets(&unknown_kind, &group).await.unwrap(), None);
+        let refused = api_server(vec![(ENDPOINT, error_response(403))]).await;
+        read_dns_endpoint_targets(&refused, &group).await.unwrap_err();
     }
 }

@@ -11,39 +11,39 @@ use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, PlannedFailoverReques
 use bloodraven_types::preflight::DryRun;
 use futures::StreamExt;
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::{Output, Promote};
 use crate::clock;
 use crate::exit;
 use crate::render;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 /// How long to wait for the result, in addition to the time for which the lag is measured.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The outcome of a dry-run request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum DryRunOutcome {
     /// The topology manager's result.
-    Answer(Box<DryRun>),
+    Completed(Box<DryRun>),
     /// No topology manager responded within this time.
-    Silent(Duration),
+    TimedOut(Duration),
     /// The request was not written because the group kept changing.
     Busy,
 }
 
 /// Requests a dry run and prints the result. The exit code is 0 only if nothing would block the failover.
 pub(crate) async fn run(server: &Server, options: &Promote, request: PlannedFailoverRequest) -> anyhow::Result<u8> {
-    match ask(server, &options.group, request).await? {
-        Asked::Answer(answer) => print(&answer, options.output),
-        Asked::Silent(limit) => {
+    match request_dry_run(server, &options.group, request).await? {
+        DryRunOutcome::Completed(answer) => print(&answer, options.output),
+        DryRunOutcome::TimedOut(limit) => {
             eprintln!(
                 "no topology manager responded within {limit:?}; a failover request would wait for one (ManagerAbsent)"
             );
             Ok(exit::UNAVAILABLE)
         }
-        Asked::Busy => {
+        DryRunOutcome::Busy => {
             eprintln!("dry run not requested: the group kept changing; try again");
             Ok(exit::UNAVAILABLE)
         }
@@ -51,17 +51,21 @@ pub(crate) async fn run(server: &Server, options: &Promote, request: PlannedFail
 }
 
 /// Requests a dry run from the group's topology manager and waits for the result.
-pub(crate) async fn ask(server: &Server, name: &str, request: PlannedFailoverRequest) -> anyhow::Result<Asked> {
+pub(crate) async fn request_dry_run(
+    server: &Server,
+    name: &str,
+    request: PlannedFailoverRequest,
+) -> anyhow::Result<DryRunOutcome> {
     let asked = DryRunRequest {
         request,
         id: clock::now().inner().as_nanosecond().to_string(),
     };
     let value = asked.to_string();
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(name).await?;
         let limit = RESULT_TIMEOUT + group.spec.planned_failover.max_lag_at_fence.get();
-        let mut versions = Box::pin(server.versions(name));
-        if server.annotate(&group, DRY_RUN, Some(&value)).await? == Written::Changed {
+        let mut versions = Box::pin(server.watch_group(name));
+        if server.annotate(&group, DRY_RUN, Some(&value)).await? == WriteOutcome::Conflict {
             continue;
         }
         let answer = tokio::time::timeout(limit, async {
@@ -76,11 +80,11 @@ pub(crate) async fn ask(server: &Server, name: &str, request: PlannedFailoverReq
         let answer = answer.await;
         remove_request(server, name, &value).await;
         return match answer {
-            Ok(answer) => Ok(Asked::Answer(Box::new(answer?))),
-            Err(_elapsed) => Ok(Asked::Silent(limit)),
+            Ok(answer) => Ok(DryRunOutcome::Completed(Box::new(answer?))),
+            Err(_elapsed) => Ok(DryRunOutcome::TimedOut(limit)),
         };
     }
-    Ok(Asked::Busy)
+    Ok(DryRunOutcome::Busy)
 }
 
 fn matching_result(group: &Group, value: &str) -> Option<DryRun> {
@@ -91,14 +95,14 @@ fn matching_result(group: &Group, value: &str) -> Option<DryRun> {
 /// Removes the request annotation, unless another caller has replaced it. Failures are ignored: a leftover request is
 /// harmless because it is only answered.
 async fn remove_request(server: &Server, name: &str, value: &str) {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let Ok(group) = server.group(name).await else { return };
         if group.annotation(DRY_RUN) != Some(value) {
             return;
         }
         match server.annotate(&group, DRY_RUN, None).await {
-            Ok(Written::Changed) => {}
-            Ok(Written::Done) | Err(_) => return,
+            Ok(WriteOutcome::Conflict) => {}
+            Ok(WriteOutcome::Done) | Err(_) => return,
         }
     }
 }

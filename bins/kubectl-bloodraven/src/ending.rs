@@ -7,7 +7,7 @@ use bloodraven_types::{Group, TerminalMarker};
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct RunResult {
     /// The state in which the run left the group.
     pub(crate) outcome: Outcome,
     /// The failure reason; `None` for `Succeeded`.
@@ -18,7 +18,7 @@ pub(crate) struct Ending {
     pub(crate) by_marker: bool,
 }
 
-impl Ending {
+impl RunResult {
     /// The ending of the group's latest run, if it has ended. A marker that names the run counts regardless of the
     /// phase.
     pub(crate) fn of(group: &Group) -> Option<Self> {
@@ -53,7 +53,7 @@ impl Ending {
     }
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for RunResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.outcome)?;
         if let Some(reason) = self.reason {

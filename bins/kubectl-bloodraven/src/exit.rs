@@ -14,7 +14,7 @@ pub(crate) const UNAVAILABLE: u8 = 69;
 pub(crate) const PANICKED: i32 = 101;
 
 /// Prints `problem` to stderr and returns `code`.
-pub(crate) fn refuse(code: u8, problem: &str) -> u8 {
+pub(crate) fn report_error(code: u8, problem: &str) -> u8 {
     eprintln!("{problem}");
     code
 }

@@ -16,7 +16,7 @@ pub(crate) async fn run(server: &Server, options: &Explain) -> anyhow::Result<u8
     let event = server.newest_event(&group, &rejected).await?;
     let now = clock::now();
     let event = event.map(|event| match event.time {
-        Some(time) => format!("{} ({})", event.message, render::words::ago(time, now)),
+        Some(time) => format!("{} ({})", event.message, render::formatting::ago(time, now)),
         None => event.message,
     });
     print!("{}", render::explain(&group, event.as_deref(), now));

@@ -70,7 +70,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
 
     /// Sources are read from the flags or else the environment, and are unknown if they come from elsewhere.
     #[test]
@@ -105,7 +105,7 @@ mod tests {
         ];
         let own = json!({ "apiVersion": "apps/v1", "kind": "DeploymentList", "metadata": {}, "items": items });
         let server = api_server(vec![
-            ("GET /apis/apps/v1/deployments", refusal(403)),
+            ("GET /apis/apps/v1/deployments", error_response(403)),
             ("GET /apis/apps/v1/namespaces/shop/deployments", own),
         ])
         .await;

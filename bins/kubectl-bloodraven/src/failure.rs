@@ -62,13 +62,13 @@ mod tests {
 
     use super::*;
     use crate::api::Server;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
 
     const GROUPS: &str = "GET /apis/shipstream.io/v1alpha1/namespaces/default/mysqlfailovergroups";
 
     /// An unreachable server is named with a hint. A refusal is quoted without the rest of the response.
     #[tokio::test]
-    async fn an_api_server_that_does_not_help_is_told() {
+    async fn api_server_errors_are_explained() {
         let closed = std::net::TcpListener::bind("127.0.0.1:0")
             .unwrap()
             .local_addr()
@@ -81,7 +81,7 @@ mod tests {
                 "listing groups: the API server https://a is unreachable (Connection refused",
             ),
             (
-                api_server(vec![(GROUPS, refusal(401))]).await,
+                api_server(vec![(GROUPS, error_response(401))]).await,
                 "https://a rejected your credentials",
             ),
             (
@@ -89,12 +89,12 @@ mod tests {
                 "https://a has no MysqlFailoverGroup CRD",
             ),
             (
-                api_server(vec![(GROUPS, refusal(403))]).await,
+                api_server(vec![(GROUPS, error_response(403))]).await,
                 "listing groups: refused",
             ),
         ];
         for (server, expected) in cases {
-            let error = explain_api_error(server.all_stored(false).await.unwrap_err(), "https://a");
+            let error = explain_api_error(server.list_raw_groups(false).await.unwrap_err(), "https://a");
             let said = format!("{error:#}");
             assert!(said.contains(expected) && !said.contains("Status {"), "{said}");
         }

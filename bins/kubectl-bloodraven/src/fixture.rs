@@ -4,7 +4,7 @@ use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINAL};
 use bloodraven_types::{Group, Timestamp};
 use serde_json::{Value, json};
 
-use crate::render::Seen;
+use crate::render::GroupSnapshot;
 
 /// The run ID in every fixture.
 pub(crate) const RUN: &str = "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10";
@@ -163,7 +163,7 @@ impl Fixture {
     }
 
     /// Adds the automation hold of a run that ended with `ManualRecoveryRequired`.
-    pub(crate) fn held(self) -> Self {
+    pub(crate) fn with_automation_hold(self) -> Self {
         self.run(json!({ "result": {
             "outcome": "ManualRecoveryRequired", "reason": "ForeignWritable", "completionTime": "2026-04-20T14:32:12Z",
         }}))
@@ -185,7 +185,7 @@ impl Fixture {
     }
 
     /// Renames the group.
-    pub(crate) fn named(mut self, namespace: &str, name: &str) -> Self {
+    pub(crate) fn with_name(mut self, namespace: &str, name: &str) -> Self {
         self.0["metadata"]["namespace"] = json!(namespace);
         self.0["metadata"]["name"] = json!(name);
         self
@@ -202,7 +202,7 @@ impl Fixture {
     }
 
     /// The group, parsed for rendering.
-    pub(crate) fn seen(&self) -> Seen {
-        crate::api::seen(self.value()).unwrap()
+    pub(crate) fn snapshot(&self) -> GroupSnapshot {
+        crate::api::parse_snapshot(self.value()).unwrap()
     }
 }

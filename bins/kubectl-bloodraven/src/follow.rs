@@ -5,9 +5,9 @@ use bloodraven_types::enums::Phase;
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, ObjectUid, RunId, SiteName, Timestamp};
 
-use crate::ending::Ending;
+use crate::ending::RunResult;
 
-use crate::request::Before;
+use crate::request::PreviousRun;
 
 /// Tracks the run that a request starts.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub(crate) struct RunTracker {
     uid: ObjectUid,
     target: SiteName,
     value: String,
-    before: Before,
+    before: PreviousRun,
     own: Option<RunId>,
     last: String,
 }
@@ -24,7 +24,7 @@ pub(crate) struct RunTracker {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Nothing new.
-    Quiet,
+    Unchanged,
     /// A progress line to print.
     Progress(String),
     /// The run is deferred by a cooldown or a hold, and will be retried.
@@ -35,7 +35,7 @@ pub(crate) enum Step {
         retry: Option<Timestamp>,
     },
     /// The run has ended.
-    Ended(Ending),
+    Ended(RunResult),
     /// The annotation was removed without a run: the request was refused or skipped, and an Event gives the reason.
     Withdrawn,
     /// The run can no longer be followed.
@@ -44,7 +44,7 @@ pub(crate) enum Step {
 
 impl RunTracker {
     /// Tracks the run that results from writing the annotation `value` to the object `uid`.
-    pub(crate) fn new(uid: ObjectUid, target: SiteName, value: String, before: Before) -> Self {
+    pub(crate) fn new(uid: ObjectUid, target: SiteName, value: String, before: PreviousRun) -> Self {
         Self {
             uid,
             target,
@@ -61,7 +61,7 @@ impl RunTracker {
     }
 
     /// Processes one version of the group.
-    pub(crate) fn see(&mut self, group: &Group) -> Step {
+    pub(crate) fn process_update(&mut self, group: &Group) -> Step {
         if group.uid != self.uid {
             return Step::Lost("the group was deleted and recreated".to_owned());
         }
@@ -74,22 +74,22 @@ impl RunTracker {
             }
             let pending = group.annotation(PLANNED_FAILOVER) == Some(self.value.as_str());
             return if pending {
-                self.say("phase: (requested) — waiting for admission".to_owned())
+                self.progress_if_changed("phase: (requested) — waiting for admission".to_owned())
             } else {
                 Step::Withdrawn
             };
         };
         self.own = Some(run.run_id);
-        if let Some(ending) = Ending::of(group) {
+        if let Some(ending) = RunResult::of(group) {
             return Step::Ended(ending);
         }
-        let said = self.say(progress(run));
+        let said = self.progress_if_changed(progress(run));
         if run.phase != Phase::Deferred {
             return said;
         }
         let line = match said {
             Step::Progress(line) => Some(line),
-            Step::Quiet | Step::Deferred { .. } | Step::Ended(_) | Step::Withdrawn | Step::Lost(_) => None,
+            Step::Unchanged | Step::Deferred { .. } | Step::Ended(_) | Step::Withdrawn | Step::Lost(_) => None,
         };
         Step::Deferred {
             line,
@@ -106,9 +106,9 @@ impl RunTracker {
         }
     }
 
-    fn say(&mut self, line: String) -> Step {
+    fn progress_if_changed(&mut self, line: String) -> Step {
         if line == self.last {
-            return Step::Quiet;
+            return Step::Unchanged;
         }
         self.last.clone_from(&line);
         Step::Progress(line)

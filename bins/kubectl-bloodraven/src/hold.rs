@@ -4,16 +4,16 @@ use bloodraven_failover::ownership::automation_hold;
 use bloodraven_types::annotation::ACKNOWLEDGE_HOLD;
 use bloodraven_types::{Group, RunId};
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::AckHold;
 use crate::exit;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 
 /// Acknowledges the current automation hold.
 pub(crate) async fn run(server: &Server, options: &AckHold) -> anyhow::Result<u8> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
         let Some(run_id) = held_run(&group) else {
             eprintln!("{} has no automation hold", group.key);
@@ -22,7 +22,7 @@ pub(crate) async fn run(server: &Server, options: &AckHold) -> anyhow::Result<u8
         if server
             .annotate(&group, ACKNOWLEDGE_HOLD, Some(&run_id.to_string()))
             .await?
-            == Written::Done
+            == WriteOutcome::Done
         {
             println!("acknowledged the automation hold of run {run_id} on {}", group.key);
             return Ok(exit::SUCCESS);
@@ -35,5 +35,5 @@ pub(crate) async fn run(server: &Server, options: &AckHold) -> anyhow::Result<u8
 /// The run that caused the automation hold, from the status or the terminal marker. `None` if there is no hold, or only
 /// the condition records it.
 pub(crate) fn held_run(group: &Group) -> Option<RunId> {
-    automation_hold::standing(group)?.run_id
+    automation_hold::active_hold(group)?.run_id
 }

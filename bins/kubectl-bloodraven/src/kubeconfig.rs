@@ -9,7 +9,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use crate::args::Cluster;
 
 /// Builds the client configuration from the arguments, the environment and the kubeconfig file.
-pub(crate) async fn configuration(cluster: &Cluster) -> anyhow::Result<Config> {
+pub(crate) async fn load_config(cluster: &Cluster) -> anyhow::Result<Config> {
     let options = KubeConfigOptions {
         context: cluster.context.clone(),
         ..KubeConfigOptions::default()
@@ -22,7 +22,7 @@ pub(crate) async fn configuration(cluster: &Cluster) -> anyhow::Result<Config> {
     {
         return Ok(config);
     }
-    if let Some(missing) = missing() {
+    if let Some(missing) = missing_kubeconfig_message() {
         bail!(missing);
     }
     let file = Kubeconfig::read().context("reading the kubeconfig")?;
@@ -58,7 +58,7 @@ async fn select_context(file: Kubeconfig, options: &KubeConfigOptions) -> anyhow
 }
 
 /// An error message if no kubeconfig file exists where kubectl looks for one.
-fn missing() -> Option<String> {
+fn missing_kubeconfig_message() -> Option<String> {
     let named = std::env::var_os("KUBECONFIG").filter(|value| !value.is_empty());
     let (paths, place) = match &named {
         Some(paths) => (std::env::split_paths(paths).collect(), "from KUBECONFIG"),

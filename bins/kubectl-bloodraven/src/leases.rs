@@ -11,24 +11,24 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::json;
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::clock;
 
-const MANAGER: &str = "kubectl-bloodraven";
+const FIELD_MANAGER: &str = "kubectl-bloodraven";
 
 /// The result of writing a Lease.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum LeaseWritten {
+pub(crate) enum LeaseWriteOutcome {
     /// The write succeeded, and this is the stored Lease.
     Done(Box<Lease>),
     /// Another writer was first, or the Lease is gone: nothing was written.
-    Changed,
+    Conflict,
 }
 
 impl Server {
     /// Writes the claim, provided that the object has not changed since it was read. Patches only the claim, because a
     /// newer release may store status fields that this one does not know.
-    pub(crate) async fn write_claim(&self, group: &Group, claim: &ClaimStatus) -> anyhow::Result<Written> {
+    pub(crate) async fn write_claim(&self, group: &Group, claim: &ClaimStatus) -> anyhow::Result<WriteOutcome> {
         let patch = json!({
             "metadata": { "resourceVersion": group.resource_version },
             "status": { "claim": {
@@ -42,7 +42,7 @@ impl Server {
             }},
         });
         let params = PatchParams {
-            field_manager: Some(MANAGER.to_owned()),
+            field_manager: Some(FIELD_MANAGER.to_owned()),
             ..PatchParams::default()
         };
         let answer = self
@@ -50,8 +50,8 @@ impl Server {
             .patch_status(&group.key.name, &params, &Patch::Merge(&patch))
             .await;
         match answer {
-            Ok(_) => Ok(Written::Done),
-            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(Written::Changed),
+            Ok(_) => Ok(WriteOutcome::Done),
+            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(WriteOutcome::Conflict),
             Err(error) => Err(anyhow!(error).context(format!("writing the claim of {}", group.key))),
         }
     }
@@ -61,10 +61,10 @@ impl Server {
     ///
     /// # Errors
     /// Fails if there is no such Lease in the group's namespace and the other namespaces cannot be listed.
-    pub(crate) async fn controllers(&self, of: &str) -> Result<Option<String>, kube::Error> {
-        const LEADER: &str = "bloodraven-topology-manager";
+    pub(crate) async fn find_controllers_namespace(&self, of: &str) -> Result<Option<String>, kube::Error> {
+        const LEADER_LEASE_NAME: &str = "bloodraven-topology-manager";
         let (mut found, mut unseen) = (Vec::new(), None);
-        for name in [format!("{LEADER}.{of}"), LEADER.to_owned()] {
+        for name in [format!("{LEADER_LEASE_NAME}.{of}"), LEADER_LEASE_NAME.to_owned()] {
             let named = ListParams::default().fields(&format!("metadata.name={name}"));
             match Api::<Lease>::all(self.client()).list(&named).await {
                 Ok(leases) => found.extend(leases.items),
@@ -96,10 +96,10 @@ impl Server {
     }
 
     /// The group's deployment holds, in the form that the claim logic needs.
-    pub(crate) async fn standing_holds(&self, group: &Group) -> anyhow::Result<Vec<StandingHold>> {
+    pub(crate) async fn active_holds(&self, group: &Group) -> anyhow::Result<Vec<StandingHold>> {
         let now = clock::now();
         let holds = self.holds(group).await?;
-        let standing = |hold| HoldWatch::default().standing(hold, std::time::Duration::ZERO, now);
+        let standing = |hold| HoldWatch::default().with_expiry(hold, std::time::Duration::ZERO, now);
         Ok(holds.iter().map(standing).collect())
     }
 
@@ -112,14 +112,14 @@ impl Server {
     }
 
     /// Creates a Lease.
-    pub(crate) async fn create_lease(&self, lease: &Lease) -> anyhow::Result<LeaseWritten> {
-        written(self.leases().create(&params(), lease).await).context("creating the Lease")
+    pub(crate) async fn create_lease(&self, lease: &Lease) -> anyhow::Result<LeaseWriteOutcome> {
+        to_write_outcome(self.leases().create(&params(), lease).await).context("creating the Lease")
     }
 
     /// Replaces the version of a Lease that was read.
-    pub(crate) async fn replace_lease(&self, lease: &Lease) -> anyhow::Result<LeaseWritten> {
+    pub(crate) async fn replace_lease(&self, lease: &Lease) -> anyhow::Result<LeaseWriteOutcome> {
         let name = lease.metadata.name.clone().unwrap_or_default();
-        written(self.leases().replace(&name, &params(), lease).await).context("renewing the Lease")
+        to_write_outcome(self.leases().replace(&name, &params(), lease).await).context("renewing the Lease")
     }
 
     /// Removes the version of a Lease that was read. Returns whether this call removed it.
@@ -146,18 +146,18 @@ impl Server {
 
 fn params() -> PostParams {
     PostParams {
-        field_manager: Some(MANAGER.to_owned()),
+        field_manager: Some(FIELD_MANAGER.to_owned()),
         ..PostParams::default()
     }
 }
 
-fn written(answer: Result<Lease, kube::Error>) -> anyhow::Result<LeaseWritten> {
+fn to_write_outcome(answer: Result<Lease, kube::Error>) -> anyhow::Result<LeaseWriteOutcome> {
     match answer {
-        Ok(lease) => Ok(LeaseWritten::Done(Box::new(lease))),
+        Ok(lease) => Ok(LeaseWriteOutcome::Done(Box::new(lease))),
         Err(kube::Error::Api(status))
             if status.is_conflict() || status.is_already_exists() || status.is_not_found() =>
         {
-            Ok(LeaseWritten::Changed)
+            Ok(LeaseWriteOutcome::Conflict)
         }
         Err(error) => Err(anyhow!(error)),
     }

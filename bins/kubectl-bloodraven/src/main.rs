@@ -63,8 +63,8 @@ fn main() -> ExitCode {
         report(panic);
         std::process::exit(exit::PANICKED);
     }));
-    if let Some(words) = complete::words(std::env::args_os()) {
-        return within_runtime(async { Ok(complete::run(&words).await) });
+    if let Some(words) = complete::words_to_complete(std::env::args_os()) {
+        return run_in_runtime(async { Ok(complete::run(&words).await) });
     }
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
@@ -74,10 +74,10 @@ fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { exit::SUCCESS });
         }
     };
-    within_runtime(run(&arguments))
+    run_in_runtime(run(&arguments))
 }
 
-fn within_runtime(work: impl Future<Output = anyhow::Result<u8>>) -> ExitCode {
+fn run_in_runtime(work: impl Future<Output = anyhow::Result<u8>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let code = match runtime {
         Ok(runtime) => runtime.block_on(work),

@@ -125,7 +125,7 @@ impl Pod {
     }
 
     /// Whether a container's name, command or argument ends with `program`.
-    pub(crate) fn runs(&self, program: &str) -> bool {
+    pub(crate) fn runs_binary(&self, program: &str) -> bool {
         items(&self.0.data, "/spec/containers").any(|container| {
             let words = items(container, "/command").chain(items(container, "/args"));
             let mut words = words.chain(container.get("name")).filter_map(Value::as_str);
@@ -166,7 +166,7 @@ mod tests {
         ];
         for (container, expected) in cases {
             let pod = pod(&json!({ "containers": [{ "name": "proxy" }, container] }));
-            assert_eq!(pod.runs("topology-manager"), expected, "{container}");
+            assert_eq!(pod.runs_binary("topology-manager"), expected, "{container}");
         }
     }
 

@@ -11,22 +11,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
-use bloodraven_failover::planned::unknown_site;
-use bloodraven_prerequisites::{Act, Finding, Need, Step, Survey, needs, steps};
+use bloodraven_failover::planned::describe_unknown_site;
+use bloodraven_prerequisites::{Action, Finding, Need, Step, Survey, find_needs, steps};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::Kind;
-use crate::claim::give_back;
+use crate::claim::release_if_held;
 use crate::clock;
-use crate::exit::{self, refuse};
+use crate::exit::{self, report_error};
 use crate::render;
 use crate::servers::args::Prepare;
-use crate::servers::carry_out::{CLOSE, OPEN, UNLOGGED, Work};
 use crate::servers::certificates;
-use crate::servers::passwords::{self, Known};
-use crate::servers::reach::{Sites, reach};
+use crate::servers::connections::{Sites, connect_to_sites};
+use crate::servers::execute::{DISABLE_BINLOG, REFENCE_STATEMENTS, StepExecutor, UNFENCE_STATEMENTS};
+use crate::servers::passwords::{self, KnownAccounts};
 
 /// How long to wait for the claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,28 +52,28 @@ enum ClaimError {
 pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
     if let Some(problem) = usage_error(&group, options) {
-        return Ok(refuse(exit::USAGE, &problem));
+        return Ok(report_error(exit::USAGE, &problem));
     }
-    let known = passwords::accounts(server, &options.accounts).await?;
-    let Some(login) = passwords::administrator(server, &options.access).await? else {
-        return Ok(refuse(
+    let known = passwords::resolve_accounts(server, &options.accounts).await?;
+    let Some(login) = passwords::administrator_credentials(server, &options.access).await? else {
+        return Ok(report_error(
             exit::USAGE,
             "pass a MySQL administrator's credentials with --user or --secret",
         ));
     };
-    let mut sites = reach(server, &group, &options.access, &login, &known).await?;
+    let mut sites = connect_to_sites(server, &group, &options.access, &login, &known).await?;
     if !sites.unread.is_empty() {
         print!("{}", render::findings(&sites.unread));
-        return Ok(refuse(
+        return Ok(report_error(
             exit::UNAVAILABLE,
             "nothing was changed: every server must be reachable, because some steps apply to all of them together",
         ));
     }
-    let found = find_needs(&group, &sites, &known, options);
+    let found = survey_needs(&group, &sites, &known, options);
     let plan = steps(&found);
     print_plan(&found, &plan);
     let certificates = certificates::plan(server, &group, options, &mut sites).await;
-    print!("{}", certificates.shown(options.dry_run)?);
+    print!("{}", certificates.render(options.dry_run)?);
     if plan.is_empty() && certificates.is_empty() {
         return Ok(report_remaining(&found));
     }
@@ -82,7 +82,7 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
         return Ok(exit::SUCCESS);
     }
     if !options.yes && !ask_confirmation()? {
-        return Ok(refuse(exit::NOT_STARTED, "nothing was changed"));
+        return Ok(report_error(exit::NOT_STARTED, "nothing was changed"));
     }
     let are_certified = certificates.apply(server).await;
     let code = if plan.is_empty() {
@@ -93,7 +93,7 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
                 println!("\ndone; remaining findings:");
                 report_remaining(&left)
             }
-            Err(problem) => refuse(exit::NOT_STARTED, &format!("no server was changed: {problem}")),
+            Err(problem) => report_error(exit::NOT_STARTED, &format!("no server was changed: {problem}")),
         }
     };
     Ok(if are_certified { code } else { exit::NOT_STARTED })
@@ -105,7 +105,7 @@ async fn apply_plan(
     options: &Prepare,
     group: &Group,
     sites: &mut Sites,
-    known: &Known,
+    known: &KnownAccounts,
     plan: &[Step],
 ) -> anyhow::Result<Result<Vec<Need>, ClaimError>> {
     let claimant = Claimant {
@@ -114,17 +114,17 @@ async fn apply_plan(
         site: None,
         ttl: Some(CLAIM_TTL),
     };
-    if let Err(problem) = claim(server, &options.group, &claimant).await? {
+    if let Err(problem) = acquire_claim(server, &options.group, &claimant).await? {
         return Ok(Err(problem));
     }
-    let done = carry_out(server, options, &claimant, sites, known, plan).await;
-    give_back(server, &options.group, Kind::Bootstrap, &claimant).await?;
+    let done = execute_steps(server, options, &claimant, sites, known, plan).await;
+    release_if_held(server, &options.group, Kind::Bootstrap, &claimant).await?;
     done?;
     sites.try_accounts(group, &options.access, known).await?;
     let started = Instant::now();
     loop {
-        sites.read(group, known).await?;
-        let left = find_needs(group, sites, known, options);
+        sites.refresh_facts(group, known).await?;
+        let left = survey_needs(group, sites, known, options);
         let is_error = |need: &Need| need.finding.severity == bloodraven_prerequisites::Severity::Error;
         if !left.iter().any(is_error) || started.elapsed() > SETTLE_TIMEOUT {
             return Ok(Ok(left));
@@ -137,19 +137,19 @@ async fn apply_plan(
 fn usage_error(group: &Group, options: &Prepare) -> Option<String> {
     let named = options.primary.as_deref().map(SiteName::new);
     if let Some(named) = named.filter(|named| group.site(named).is_none()) {
-        return Some(format!("--primary: {}", unknown_site(group, &named)));
+        return Some(format!("--primary: {}", describe_unknown_site(group, &named)));
     }
-    options.replication.problem().map(str::to_owned)
+    options.replication.usage_error().map(str::to_owned)
 }
 
 /// Finds the requirements that the servers do not meet.
-fn find_needs(group: &Group, sites: &Sites, known: &Known, options: &Prepare) -> Vec<Need> {
-    needs(&Survey {
+fn survey_needs(group: &Group, sites: &Sites, known: &KnownAccounts, options: &Prepare) -> Vec<Need> {
+    find_needs(&Survey {
         group,
-        logins: &known.logins,
+        accounts: &known.accounts,
         servers: &sites.facts,
         refused: &sites.refused,
-        named: options.primary.as_deref().map(SiteName::new).as_ref(),
+        named_primary: options.primary.as_deref().map(SiteName::new).as_ref(),
         replication_tls: options.replication.tls().as_ref(),
         is_managed: is_managed(group),
     })
@@ -180,40 +180,46 @@ fn print_plan(found: &[Need], plan: &[Step]) {
         println!("\nplanned steps, in order:");
     }
     for (number, step) in (1_u32..).zip(plan) {
-        print!("{}", shown(number, step));
+        print!("{}", render_step(number, step));
     }
 }
 
-fn shown(number: u32, step: &Step) -> String {
+fn render_step(number: u32, step: &Step) -> String {
     let (title, lines): (String, Vec<String>) = match &step.act {
-        Act::Run(statements) => (
+        Action::Run(statements) => (
             String::new(),
-            std::iter::once(UNLOGGED.to_owned())
-                .chain(statements.iter().map(|sql| sql.shown()))
+            std::iter::once(DISABLE_BINLOG.to_owned())
+                .chain(statements.iter().map(|sql| sql.display_text()))
                 .collect(),
         ),
-        Act::Logged(statements) => (
+        Action::RunLogged(statements) => (
             ", replicated from there to its replicas".to_owned(),
-            statements.iter().map(|sql| sql.shown()).collect(),
+            statements.iter().map(|sql| sql.display_text()).collect(),
         ),
-        Act::Opened(statements) => {
+        Action::RunUnfenced(statements) => {
             let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-            let inner = statements.iter().map(|sql| sql.shown()).collect();
+            let inner = statements.iter().map(|sql| sql.display_text()).collect();
             (
                 ", temporarily writable for administrators only".to_owned(),
-                [own(&[UNLOGGED]), own(&OPEN), inner, own(&CLOSE)].concat(),
+                [
+                    own(&[DISABLE_BINLOG]),
+                    own(&UNFENCE_STATEMENTS),
+                    inner,
+                    own(&REFENCE_STATEMENTS),
+                ]
+                .concat(),
             )
         }
-        Act::WatchViolations => (
+        Action::WatchViolations => (
             ": watch for statements that violate GTID consistency".to_owned(),
             Vec::new(),
         ),
-        Act::AwaitNoAnonymous => (
+        Action::AwaitNoAnonymous => (
             ": wait for transactions without a GTID to finish".to_owned(),
             Vec::new(),
         ),
-        Act::AwaitApplied { source, .. } => (format!(": wait until it has caught up with {source}"), Vec::new()),
-        Act::AwaitReplication => (": wait for replication to start".to_owned(), Vec::new()),
+        Action::AwaitApplied { source, .. } => (format!(": wait until it has caught up with {source}"), Vec::new()),
+        Action::AwaitReplication => (": wait for replication to start".to_owned(), Vec::new()),
     };
     let mut text = format!("{number:>3}. {}{title}\n", step.site);
     for line in lines {
@@ -225,7 +231,7 @@ fn shown(number: u32, step: &Step) -> String {
 /// Prints the remaining findings and returns the exit code.
 fn report_remaining(left: &[Need]) -> u8 {
     let findings: Vec<Finding> = left.iter().map(|need| need.finding.clone()).collect();
-    print!("{}", render::findings(&sorted(findings)));
+    print!("{}", render::findings(&sort_by_severity(findings)));
     let is_done = left
         .iter()
         .all(|need| need.finding.severity == bloodraven_prerequisites::Severity::Note);
@@ -233,7 +239,7 @@ fn report_remaining(left: &[Need]) -> u8 {
 }
 
 /// Sorts findings by severity, most severe first, and otherwise keeps their order.
-pub(crate) fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
+pub(crate) fn sort_by_severity(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings.sort_by_key(|finding| finding.severity);
     findings
 }
@@ -250,15 +256,15 @@ fn ask_confirmation() -> anyhow::Result<bool> {
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
-async fn carry_out(
+async fn execute_steps(
     server: &Server,
     options: &Prepare,
     claimant: &Claimant,
     sites: &mut Sites,
-    known: &Known,
+    known: &KnownAccounts,
     plan: &[Step],
 ) -> anyhow::Result<()> {
-    let mut work = Work {
+    let mut work = StepExecutor {
         client: &mut sites.client,
         passwords: &known.passwords,
         watch: options.watch,
@@ -266,16 +272,16 @@ async fn carry_out(
     println!();
     for (number, step) in (1_u32..).zip(plan) {
         println!("step {number} of {} at {}", plan.len(), step.site);
-        if let Err(problem) = claim(server, &options.group, claimant).await? {
+        if let Err(problem) = acquire_claim(server, &options.group, claimant).await? {
             anyhow::bail!(
                 "stopped before step {number} because a failover or another operation holds the claim: {problem}"
             );
         }
         // Release the claim while watching: the step changes nothing and may take a day.
-        if step.act == Act::WatchViolations {
-            give_back(server, &options.group, Kind::Bootstrap, claimant).await?;
+        if step.act == Action::WatchViolations {
+            release_if_held(server, &options.group, Kind::Bootstrap, claimant).await?;
         }
-        let done = work.carry_out(step).await;
+        let done = work.execute_step(step).await;
         done.with_context(|| {
             format!("step {number} failed; earlier steps remain applied, and running prepare again resumes from here")
         })?;
@@ -284,14 +290,14 @@ async fn carry_out(
 }
 
 /// Acquires or renews the claim. Retries because a repair holds it only briefly, and returns the reason on timeout.
-async fn claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Result<Result<(), ClaimError>> {
+async fn acquire_claim(server: &Server, name: &str, claimant: &Claimant) -> anyhow::Result<Result<(), ClaimError>> {
     let started = Instant::now();
     loop {
         let group = server.group(name).await?;
         let problem = match claimant::take(&group, claimant, clock::now()) {
             Ok(taken) => {
                 let claim = taken.status.claim.unwrap_or_default();
-                if server.write_claim(&group, &claim).await? == Written::Done {
+                if server.write_claim(&group, &claim).await? == WriteOutcome::Done {
                     return Ok(Ok(()));
                 }
                 ClaimError::Conflict

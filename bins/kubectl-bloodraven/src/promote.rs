@@ -11,17 +11,17 @@ use bloodraven_types::enums::EventReason;
 use bloodraven_types::{Group, Timestamp};
 use futures::{Stream, StreamExt};
 
-use crate::api::{NewestEvent, Server, Written};
+use crate::api::{NewestEvent, Server, WriteOutcome};
 use crate::args::Promote;
 use crate::clock;
-use crate::ending::Ending;
-use crate::exit::{self, refuse};
+use crate::ending::RunResult;
+use crate::exit::{self, report_error};
 use crate::follow::{RunTracker, Step};
 use crate::render::cache_problem;
-use crate::request::{Decision, compose, no_candidate_message, validate_request};
+use crate::request::{Decision, build_request, no_candidate_message, validate_request};
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 /// How long to wait for the Event that explains a refusal. Events are best effort and may never arrive.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to poll for that Event.
@@ -32,12 +32,15 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
     let (target, expect) = match &options.site {
         Some(site) => (site.clone(), options.expect.clone()),
         None => {
-            let Some(stored) = server.stored(&options.group).await? else {
-                return Ok(refuse(exit::USAGE, &server.absent(&options.group).await));
+            let Some(stored) = server.get_raw_group(&options.group).await? else {
+                return Ok(report_error(
+                    exit::USAGE,
+                    &server.missing_group_message(&options.group).await,
+                ));
             };
             let group = bloodraven_crd::read(stored)?;
             let Some(best) = ranked_candidates(&group).first().copied() else {
-                return Ok(refuse(
+                return Ok(report_error(
                     exit::NOT_STARTED,
                     &format!("not requested: {}", no_candidate_message(&group)),
                 ));
@@ -47,12 +50,12 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
             (best.to_string(), options.expect.clone().or(primary))
         }
     };
-    let request = match compose(&target, options.max_lag_wait.as_deref(), expect.as_deref()) {
+    let request = match build_request(&target, options.max_lag_wait.as_deref(), expect.as_deref()) {
         Ok(request) => PlannedFailoverRequest {
             end_blockers: options.end_blockers,
             ..request
         },
-        Err(problem) => return Ok(refuse(exit::USAGE, &problem)),
+        Err(problem) => return Ok(report_error(exit::USAGE, &problem)),
     };
     if let Some(time) = options.at {
         return crate::schedule::run(server, options, time, request).await;
@@ -60,13 +63,16 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
     if options.dry_run {
         return crate::dry_run::run(server, options, request).await;
     }
-    for _ in 0..ATTEMPTS {
-        let Some(stored) = server.stored(&options.group).await? else {
-            return Ok(refuse(exit::USAGE, &server.absent(&options.group).await));
+    for _ in 0..MAX_ATTEMPTS {
+        let Some(stored) = server.get_raw_group(&options.group).await? else {
+            return Ok(report_error(
+                exit::USAGE,
+                &server.missing_group_message(&options.group).await,
+            ));
         };
         let group = bloodraven_crd::read(stored)?;
         let (value, before) = match validate_request(&group, &request) {
-            Decision::Ask { value, before } => (value, before),
+            Decision::Submit { value, before } => (value, before),
             Decision::AlreadyActive => {
                 println!(
                     "{} is already the active site of {}; no failover was requested",
@@ -74,17 +80,19 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
                 );
                 return Ok(exit::SUCCESS);
             }
-            Decision::Unusable(problem) => return Ok(refuse(exit::USAGE, &problem)),
-            Decision::NotNow(problem) => return Ok(refuse(exit::NOT_STARTED, &format!("not requested: {problem}"))),
+            Decision::Invalid(problem) => return Ok(report_error(exit::USAGE, &problem)),
+            Decision::Busy(problem) => {
+                return Ok(report_error(exit::NOT_STARTED, &format!("not requested: {problem}")));
+            }
         };
         let waiting = if options.wait {
-            Some(Waiting::begin(server, &group, options).await?)
+            Some(RunWatch::begin(server, &group, options).await?)
         } else {
             None
         };
         match (server.annotate(&group, PLANNED_FAILOVER, Some(&value)).await?, waiting) {
-            (Written::Changed, _) => continue,
-            (Written::Done, None) => {
+            (WriteOutcome::Conflict, _) => continue,
+            (WriteOutcome::Done, None) => {
                 let name = &group.key.name;
                 println!(
                     "requested a planned failover of {} to {value}; follow it with: kubectl bloodraven status {name}",
@@ -92,16 +100,16 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
                 );
                 return Ok(exit::SUCCESS);
             }
-            (Written::Done, Some(waiting)) => {
+            (WriteOutcome::Done, Some(waiting)) => {
                 let tracker = RunTracker::new(group.uid.clone(), request.target.clone(), value, before);
                 return tokio::select! {
                     code = waiting.follow(server, &group, tracker, options.timeout) => code,
-                    Ok(()) = tokio::signal::ctrl_c() => Ok(refuse(exit::UNFINISHED, &detached_message(&group))),
+                    Ok(()) = tokio::signal::ctrl_c() => Ok(report_error(exit::UNFINISHED, &detached_message(&group))),
                 };
             }
         }
     }
-    Ok(refuse(
+    Ok(report_error(
         exit::UNAVAILABLE,
         "not requested: the group kept changing; try again",
     ))
@@ -117,16 +125,16 @@ fn detached_message(group: &Group) -> String {
 }
 
 /// The watch and the Event baseline. Both are set up before the request is written, so that no update is missed.
-struct Waiting {
+struct RunWatch {
     versions: Versions,
     event: Option<NewestEvent>,
 }
 
 type Versions = Pin<Box<dyn Stream<Item = anyhow::Result<Option<Group>>>>>;
 
-impl Waiting {
+impl RunWatch {
     async fn begin(server: &Server, group: &Group, options: &Promote) -> anyhow::Result<Self> {
-        let mut versions: Versions = Box::pin(server.versions(&options.group));
+        let mut versions: Versions = Box::pin(server.watch_group(&options.group));
         let first = tokio::time::timeout(options.timeout, versions.next()).await;
         first
             .context("the API server did not respond to the watch request")?
@@ -152,20 +160,20 @@ impl Waiting {
                 let run = tracker
                     .run_id()
                     .map_or_else(|| "the request".to_owned(), |id| format!("run {id}"));
-                return Ok(refuse(
+                return Ok(report_error(
                     exit::UNFINISHED,
                     &format!("{run} did not finish within {timeout:?}; {}", detached_message(group)),
                 ));
             };
             let Some(seen) = version.context("the watch ended")?? else {
-                return Ok(refuse(exit::UNAVAILABLE, "the group was deleted"));
+                return Ok(report_error(exit::UNAVAILABLE, "the group was deleted"));
             };
             // The watch started before the request, so it may deliver the version that was already validated.
             if seen.resource_version == group.resource_version {
                 continue;
             }
-            match tracker.see(&seen) {
-                Step::Quiet => {}
+            match tracker.process_update(&seen) {
+                Step::Unchanged => {}
                 Step::Progress(line) => print_progress(start, &line),
                 Step::Deferred { line, retry } => {
                     line.iter().for_each(|line| print_progress(start, line));
@@ -174,18 +182,18 @@ impl Waiting {
                             "the run is deferred for longer than --timeout; {}",
                             detached_message(group)
                         );
-                        return Ok(refuse(exit::UNFINISHED, &problem));
+                        return Ok(report_error(exit::UNFINISHED, &problem));
                     }
                 }
                 Step::Ended(ending) => return Ok(finish(start, &seen, &ending)),
-                Step::Withdrawn => return self.withdrawn(server, &seen, start).await,
-                Step::Lost(problem) => return Ok(refuse(exit::UNFINISHED, &problem)),
+                Step::Withdrawn => return self.report_withdrawal(server, &seen, start).await,
+                Step::Lost(problem) => return Ok(report_error(exit::UNFINISHED, &problem)),
             }
         }
     }
 
     /// Reports a request that was removed without a run. The Event with the reason may arrive slightly later.
-    async fn withdrawn(&self, server: &Server, group: &Group, start: Instant) -> anyhow::Result<u8> {
+    async fn report_withdrawal(&self, server: &Server, group: &Group, start: Instant) -> anyhow::Result<u8> {
         let asked = Instant::now();
         let found = loop {
             let newest = server.newest_event(group, &refusal_reasons()).await?;
@@ -213,7 +221,7 @@ fn refusal_reasons() -> [&'static str; 2] {
     ]
 }
 
-fn finish(start: Instant, group: &Group, ending: &Ending) -> u8 {
+fn finish(start: Instant, group: &Group, ending: &RunResult) -> u8 {
     let message = group.run().map(|run| run.message.as_str()).unwrap_or_default();
     let by = if ending.by_marker {
         "ended by terminal marker: "

@@ -1,36 +1,36 @@
 //! `reclone`: requests that a site's data be replaced. The topology manager validates the request again against the
 //! live servers.
 
-use bloodraven_failover::repair::reclone::{Asked, judge};
+use bloodraven_failover::repair::reclone::{RequestDecision, evaluate_request};
 use bloodraven_types::RecloneRequest;
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneRequestError;
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::Reclone;
 use crate::exit;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 
 /// Writes the annotation unless the group's status rules out the reclone.
 pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8> {
-    let request = match compose(options) {
+    let request = match build_request(options) {
         Ok(request) => request,
         Err(problem) => {
             eprintln!("{problem}");
             return Ok(exit::USAGE);
         }
     };
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
-        match judge(&group, &request, "") {
-            Asked::Begin | Asked::Wait(_) => {}
-            Asked::UnderWay => {
+        match evaluate_request(&group, &request, "") {
+            RequestDecision::Begin | RequestDecision::Wait(_) => {}
+            RequestDecision::InProgress => {
                 println!("site {} is already being recloned", request.site);
                 return Ok(exit::SUCCESS);
             }
-            Asked::Refuse(why) => {
+            RequestDecision::Refuse(why) => {
                 eprintln!("not requested: {why}");
                 return Ok(exit::NOT_STARTED);
             }
@@ -38,7 +38,7 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
         if server
             .annotate(&group, RECLONE_SITE, Some(&request.to_string()))
             .await?
-            == Written::Done
+            == WriteOutcome::Done
         {
             println!(
                 "requested a reclone of site {} of {}; follow it with: kubectl bloodraven status {}",
@@ -52,7 +52,7 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
 }
 
 /// Builds the request by parsing it with the annotation's grammar, so that an invalid value is never written.
-fn compose(options: &Reclone) -> Result<RecloneRequest, RecloneRequestError> {
+fn build_request(options: &Reclone) -> Result<RecloneRequest, RecloneRequestError> {
     let consent = match &options.gtid_prefix {
         Some(prefix) => format!("gtidPrefix={prefix}"),
         None => format!("confirm={}", options.group),

@@ -1,36 +1,36 @@
 //! Validates a planned failover request against one read of the group, before anything is written.
 
 use bloodraven_failover::ownership::automation_hold;
-use bloodraven_failover::planned::unknown_site;
+use bloodraven_failover::planned::describe_unknown_site;
 use bloodraven_failover::status::availability::unavailability;
 use bloodraven_failover::status::roles::published_primary;
 use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::{Phase, SiteRole};
 use bloodraven_types::{Group, PlannedFailover, RunId, SiteName};
 
-use crate::ending::Ending;
+use crate::ending::RunResult;
 
 /// The result of validating a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
     /// Write the annotation. This starts a new run, or gives the deferred run a new target.
-    Ask {
+    Submit {
         /// The annotation's value.
         value: String,
         /// The latest run before the request.
-        before: Before,
+        before: PreviousRun,
     },
     /// The target is already the active site.
     AlreadyActive,
     /// The request is invalid for this group, and retrying would not help.
-    Unusable(String),
+    Invalid(String),
     /// The group cannot accept a request at the moment.
-    NotNow(String),
+    Busy(String),
 }
 
 /// The latest run before a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Before {
+pub(crate) struct PreviousRun {
     /// The run's ID.
     pub(crate) run_id: Option<RunId>,
     /// Whether the run is deferred and will adopt the new request (PF-REQ-07, X-BUSY-01).
@@ -40,34 +40,38 @@ pub(crate) struct Before {
 /// Validates a request. Admission repeats these checks; they run here only to fail early.
 pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) -> Decision {
     let Some(site) = group.site(&request.target) else {
-        return Decision::Unusable(format!("{}: {}", group.key, unknown_site(group, &request.target)));
+        return Decision::Invalid(format!(
+            "{}: {}",
+            group.key,
+            describe_unknown_site(group, &request.target)
+        ));
     };
     if let Some(expected) = request
         .expect
         .as_ref()
         .filter(|expected| group.site(expected).is_none())
     {
-        return Decision::Unusable(format!("--expect: {}", unknown_site(group, expected)));
+        return Decision::Invalid(format!("--expect: {}", describe_unknown_site(group, expected)));
     }
     if site.role != SiteRole::PrimaryCandidate {
-        return Decision::Unusable(format!("{} is a {} site and is never promoted", site.name, site.role));
+        return Decision::Invalid(format!("{} is a {} site and is never promoted", site.name, site.role));
     }
-    if let Some(standing) = automation_hold::standing(group) {
-        return Decision::NotNow(match standing.run_id {
+    if let Some(standing) = automation_hold::active_hold(group) {
+        return Decision::Busy(match standing.run_id {
             Some(run_id) => format!(
                 "automation is held since run {run_id} ended; repair the sites, then run: kubectl bloodraven \
                  ack-planned-failover-hold {}",
                 group.key.name
             ),
-            None => automation_hold::described(None),
+            None => automation_hold::describe_hold(None),
         });
     }
     if let Some(pending) = group.annotation(PLANNED_FAILOVER) {
-        return Decision::NotNow(format!("another request is pending: {pending:?}"));
+        return Decision::Busy(format!("another request is pending: {pending:?}"));
     }
-    let run = group.run().filter(|_| Ending::of(group).is_none());
+    let run = group.run().filter(|_| RunResult::of(group).is_none());
     if let Some(run) = run.filter(|run| run.phase != Phase::Deferred && !is_end_blockers_upgrade(run, request)) {
-        return Decision::NotNow(format!(
+        return Decision::Busy(format!(
             "run {} to {} is in progress (phase {})",
             run.run_id, run.target_site, run.phase
         ));
@@ -79,11 +83,11 @@ pub(crate) fn validate_request(group: &Group, request: &PlannedFailoverRequest) 
     if group.status.active_site.as_ref() == Some(&request.target) && recorded {
         return Decision::AlreadyActive;
     }
-    let before = Before {
+    let before = PreviousRun {
         run_id: group.run().map(|run| run.run_id),
         deferred: run.is_some(),
     };
-    Decision::Ask {
+    Decision::Submit {
         value: request.to_string(),
         before,
     }
@@ -119,7 +123,7 @@ fn is_end_blockers_upgrade(run: &PlannedFailover, request: &PlannedFailoverReque
 }
 
 /// Builds the request by parsing it with the annotation's grammar, so that an invalid value is never written.
-pub(crate) fn compose(
+pub(crate) fn build_request(
     target: &str,
     max_lag_wait: Option<&str>,
     expect: Option<&str>,

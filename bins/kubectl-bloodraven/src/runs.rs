@@ -8,7 +8,7 @@ use bloodraven_types::GroupKey;
 
 use crate::args::{Cluster, Runs};
 use crate::exit;
-use crate::render::{runs, story};
+use crate::render::{message_log, runs};
 
 /// How long to wait for the bus connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,7 +54,7 @@ pub(crate) async fn run(cluster: &Cluster, options: &Runs) -> anyhow::Result<u8>
         .into_iter()
         .filter(|message| message.about.run_id.to_string().starts_with(wanted.as_str()))
         .collect();
-    print!("{}", story(&own));
+    print!("{}", message_log(&own));
     Ok(if own.is_empty() {
         exit::NOT_STARTED
     } else {

@@ -4,10 +4,10 @@ use bloodraven_types::annotation::{PlannedFailoverRequest, SCHEDULED_FAILOVER};
 use bloodraven_types::scheduled_failover::ScheduledFailover;
 use bloodraven_types::{Group, Timestamp};
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::Promote;
 use crate::clock;
-use crate::exit::{self, refuse};
+use crate::exit::{self, report_error};
 use crate::request::{Decision, validate_request};
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
@@ -23,21 +23,24 @@ pub(crate) async fn run(
     let now = clock::now();
     if time <= now {
         let problem = format!("--at: {time} is in the past (it is {now}); omit --at to fail over now");
-        return Ok(refuse(exit::USAGE, &problem));
+        return Ok(report_error(exit::USAGE, &problem));
     }
     let mut schedule = ScheduledFailover::new(time, request.clone());
     schedule.site = schedule.site.filter(|_| options.site.is_some());
     let value = serde_json::to_string(&schedule)?;
     for _ in 0..ATTEMPTS {
-        let Some(stored) = server.stored(&options.group).await? else {
-            return Ok(refuse(exit::USAGE, &server.absent(&options.group).await));
+        let Some(stored) = server.get_raw_group(&options.group).await? else {
+            return Ok(report_error(
+                exit::USAGE,
+                &server.missing_group_message(&options.group).await,
+            ));
         };
         let group = bloodraven_crd::read(stored)?;
         // The other objections describe the present, which may have changed by then.
-        if let Decision::Unusable(problem) = validate_request(&group, &request) {
-            return Ok(refuse(exit::USAGE, &problem));
+        if let Decision::Invalid(problem) = validate_request(&group, &request) {
+            return Ok(report_error(exit::USAGE, &problem));
         }
-        if server.annotate(&group, SCHEDULED_FAILOVER, Some(&value)).await? == Written::Done {
+        if server.annotate(&group, SCHEDULED_FAILOVER, Some(&value)).await? == WriteOutcome::Done {
             if let Some(earlier) = describe(&group) {
                 println!("replaced the failover that was scheduled {earlier}");
             }
@@ -49,7 +52,7 @@ pub(crate) async fn run(
             return Ok(exit::SUCCESS);
         }
     }
-    Ok(refuse(
+    Ok(report_error(
         exit::UNAVAILABLE,
         "not scheduled: the group kept changing; try again",
     ))

@@ -7,12 +7,12 @@ use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
 use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
 
-use crate::api::{Server, Written};
+use crate::api::{Server, WriteOutcome};
 use crate::args::OneSite;
 use crate::exit;
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
-const ATTEMPTS: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 
 /// The change to one annotation.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ type Plan = fn(&Group, &SiteName) -> anyhow::Result<Change>;
 /// Plans the change on the current object and writes it over exactly that version.
 pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyhow::Result<u8> {
     let site = SiteName::new(&options.site);
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
         let change = match plan(&group, &site) {
             Ok(change) => change,
@@ -39,7 +39,7 @@ pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyho
             }
         };
         let value = Some(change.value.as_str()).filter(|value| !value.is_empty());
-        if server.annotate(&group, change.annotation, value).await? == Written::Done {
+        if server.annotate(&group, change.annotation, value).await? == WriteOutcome::Done {
             println!("{}", change.report);
             return Ok(exit::SUCCESS);
         }
@@ -87,10 +87,10 @@ pub(crate) fn resume(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
 /// Accepts the data of a site despite the problems that the status shows now. Later problems are not covered.
 pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     check_exists(group, site)?;
-    let problems = fitness::recorded(group, site);
+    let problems = fitness::recorded_problems(group, site);
     let remembered: Vec<_> = problems
         .iter()
-        .filter(|problem| fitness::is_remembered(problem))
+        .filter(|problem| fitness::is_persistent(problem))
         .collect();
     let Some(latest) = remembered.iter().filter_map(|problem| problem.since).max() else {
         bail!(
@@ -99,7 +99,7 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Chan
             group.key.name
         );
     };
-    let mut accepted = fitness::annotations::accepted_data(group);
+    let mut accepted = fitness::annotations::data_acceptance_times(group);
     accepted.insert(site.as_str(), latest);
     let entries: Vec<String> = accepted.iter().map(|(site, time)| format!("{site}={time}")).collect();
     // The site's recovery state is assessed again only when there is a primary.

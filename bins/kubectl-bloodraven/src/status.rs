@@ -3,7 +3,7 @@
 use anyhow::Context;
 use serde_json::{Value, json};
 
-use crate::api::{Server, seen};
+use crate::api::{Server, parse_snapshot};
 use crate::args::{Output, Status};
 use crate::clock;
 use crate::exit;
@@ -16,32 +16,35 @@ pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8>
         namespace: options.all_namespaces,
     };
     let Some(name) = &options.group else {
-        let stored = server.all_stored(options.all_namespaces).await?;
+        let stored = server.list_raw_groups(options.all_namespaces).await?;
         match options.output {
             Output::Json | Output::Yaml => {
                 let items = json!({ "apiVersion": "v1", "kind": "List", "items": stored });
-                print!("{}", raw(&items, options.output)?);
+                print!("{}", serialize_value(&items, options.output)?);
             }
             Output::Table | Output::Wide if stored.is_empty() => eprintln!("no groups found"),
             Output::Table | Output::Wide => {
-                let groups = stored.into_iter().map(seen).collect::<anyhow::Result<Vec<_>>>()?;
+                let groups = stored
+                    .into_iter()
+                    .map(parse_snapshot)
+                    .collect::<anyhow::Result<Vec<_>>>()?;
                 print!("{}", list(&groups, columns, clock::now()));
             }
         }
         return Ok(exit::SUCCESS);
     };
-    let Some(stored) = server.stored(name).await? else {
-        eprintln!("{}", server.absent(name).await);
+    let Some(stored) = server.get_raw_group(name).await? else {
+        eprintln!("{}", server.missing_group_message(name).await);
         return Ok(exit::NOT_STARTED);
     };
     match options.output {
-        Output::Json | Output::Yaml => print!("{}", raw(&stored, options.output)?),
-        Output::Table | Output::Wide => print!("{}", detail(&seen(stored)?, columns, clock::now())),
+        Output::Json | Output::Yaml => print!("{}", serialize_value(&stored, options.output)?),
+        Output::Table | Output::Wide => print!("{}", detail(&parse_snapshot(stored)?, columns, clock::now())),
     }
     Ok(exit::SUCCESS)
 }
 
-fn raw(value: &Value, output: Output) -> anyhow::Result<String> {
+fn serialize_value(value: &Value, output: Output) -> anyhow::Result<String> {
     if output == Output::Yaml {
         return serde_saphyr::to_string(value).context("writing YAML");
     }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use bloodraven_controllers::lag_watcher::LagWatcher;
-use bloodraven_runtime::{Clients, DatabaseConfig, lead, serve};
+use bloodraven_runtime::{Clients, DatabaseConfig, run_as_leader, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context};
 
@@ -12,7 +12,7 @@ fn main() -> ExitCode {
         "lag-watcher",
         env!("CARGO_PKG_VERSION"),
         "Waits until the failover target has applied exactly the fenced GTID set.",
-        |context| lead(context, start),
+        |context| run_as_leader(context, start),
     )
 }
 

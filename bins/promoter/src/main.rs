@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use bloodraven_controllers::promoter::Promoter;
-use bloodraven_runtime::{Clients, DatabaseConfig, lead, serve};
+use bloodraven_runtime::{Clients, DatabaseConfig, run_as_leader, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context};
 
@@ -12,7 +12,7 @@ fn main() -> ExitCode {
         "promoter",
         env!("CARGO_PKG_VERSION"),
         "Promotes the failover target after the pre-write checks, or restores it as a replica on rollback.",
-        |context| lead(context, start),
+        |context| run_as_leader(context, start),
     )
 }
 

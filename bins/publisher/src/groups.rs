@@ -2,14 +2,14 @@
 
 use bloodraven_controllers::common::watched_groups::supervise_groups;
 use bloodraven_controllers::publisher::Kind;
-use bloodraven_runtime::{BusOnlyConfig, Clients, group_news};
+use bloodraven_runtime::{BusOnlyConfig, Clients, watch_group_events};
 use bloodraven_service::Context;
 
 use crate::Publisher;
 
 /// Watches the groups and publishes each as it changes.
 pub(crate) fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients, publisher: Publisher) {
-    let news = group_news(context, clients, "reconcile");
+    let news = watch_group_events(context, clients, "reconcile");
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let published = supervise_groups(
         news,
@@ -17,7 +17,7 @@ pub(crate) fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients, publish
         move |feed| {
             for kind in Kind::ALL {
                 let name = format!("{} of {}", kind.name(), feed.latest().key);
-                let follow = publisher.clone().follow(kind, feed.subscribe());
+                let follow = publisher.clone().keep_in_sync(kind, feed.subscribe());
                 let cancel = cancel.clone();
                 tasks.spawn(name, async move {
                     cancel.run_until_cancelled(follow).await;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use bloodraven_controllers::publisher;
 use bloodraven_kubernetes::KubernetesStore;
-use bloodraven_runtime::{BusOnlyConfig, Clients, lead, serve};
+use bloodraven_runtime::{BusOnlyConfig, Clients, run_as_leader, serve};
 use bloodraven_service::{BoxError, Context, Service, SystemClock};
 
 use crate::publications::Publications;
@@ -21,8 +21,8 @@ fn main() -> ExitCode {
         env!("CARGO_PKG_VERSION"),
         "Keeps role labels and DNS in sync with the group's status.",
     )
-    .describe(publications::describe)
-    .run(|context| lead(context, start))
+    .describe(publications::describe_metrics)
+    .run(|context| run_as_leader(context, start))
 }
 
 /// Starts serving commands and watching groups when this replica becomes the leader.

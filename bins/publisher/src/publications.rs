@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bloodraven_dns::DnsUpdates;
 use bloodraven_kubernetes::{KubernetesPublication, KubernetesTaints};
 use bloodraven_ports::{
-    NodeTaints, PodLabels, Publication, PublicationError, StillStands, TaintAction, TaintChange, TaintOutcome,
+    NodeTaints, PodLabels, Publication, PublicationError, TaintAction, TaintChange, TaintOutcome, ValidityCheck,
 };
 use bloodraven_runtime::Clients;
 use bloodraven_service::SystemClock;
@@ -15,7 +15,7 @@ use bloodraven_types::{Group, GroupKey, SiteName};
 const DNS_FLIPS: &str = "bloodraven_dns_flips_total";
 const TAINT_OPERATIONS: &str = "bloodraven_taint_operations_total";
 
-pub(crate) fn describe() {
+pub(crate) fn describe_metrics() {
     metrics::describe_counter!(
         DNS_FLIPS,
         "Changes of a group's DNS record, by the site it now points to."
@@ -38,7 +38,8 @@ impl Publications {
     pub(crate) fn new(clients: &Clients) -> Self {
         let kubernetes = KubernetesPublication::new(clients.client.clone());
         Self {
-            updates: DnsUpdates::new(kubernetes.clone(), clients.clock).allowing(clients.allowed_hosts.clone()),
+            updates: DnsUpdates::new(kubernetes.clone(), clients.clock)
+                .with_allowed_hosts(clients.allowed_hosts.clone()),
             taints: KubernetesTaints::new(clients.client.clone()),
             kubernetes,
         }
@@ -68,11 +69,11 @@ impl Publication for Publications {
         &self,
         group: &Group,
         site: &SiteName,
-        recheck: &'a StillStands<'a>,
+        recheck: &'a ValidityCheck<'a>,
     ) -> Result<bool, PublicationError> {
         let uses_rfc2136 = group.spec.dns.as_ref().is_some_and(|dns| dns.rfc2136.is_some());
         let moved = if uses_rfc2136 {
-            self.updates.point(group, site, recheck).await?
+            self.updates.point_to_site(group, site, recheck).await?
         } else {
             self.kubernetes.set_dns(group, site, recheck).await?
         };
@@ -92,7 +93,7 @@ impl NodeTaints for Publications {
         record_taint_changes(self.taints.clear_taints(group).await)
     }
 
-    async fn tainting_groups(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
-        self.taints.tainting_groups().await
+    async fn list_groups_with_taints(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
+        self.taints.list_groups_with_taints().await
     }
 }

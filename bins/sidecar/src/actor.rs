@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::common::error_log::ErrorLog;
-use bloodraven_controllers::sidecar::{Question, Report, SidecarContext, SidecarLoop, specs};
+use bloodraven_controllers::sidecar::{IncomingRequest, Report, SidecarContext, SidecarLoop, poll_settings};
 use bloodraven_failover::lease::sidecar::PersistedState;
 use bloodraven_kubernetes::{ConnectOptions, KubernetesLeases, KubernetesStore, StoreOptions};
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
@@ -31,10 +31,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards requests from peers and controllers to the loop.
 #[derive(Clone)]
-struct QuestionSender(mpsc::Sender<Question>);
+struct RequestSender(mpsc::Sender<IncomingRequest>);
 
-impl Responder for QuestionSender {
-    async fn answer(&self, request: Request) -> Answer {
+impl Responder for RequestSender {
+    async fn handle(&self, request: Request) -> Answer {
         let (sender, answered) = oneshot::channel();
         let gone = || Answer::Refused("the sidecar is shutting down".to_owned());
         if self.0.send((request, sender)).await.is_err() {
@@ -53,7 +53,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let site = SiteName::from(own.site.as_str());
     let client = bloodraven_kubernetes::connect(&ConnectOptions {
         kubeconfig: common.kubernetes.kubeconfig.clone(),
-        program: "sidecar",
+        component: "sidecar",
     })
     .await?;
     let options = StoreOptions {
@@ -61,15 +61,15 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         ..StoreOptions::default()
     };
     let store = KubernetesStore::new(client.clone(), context.clock, options);
-    let credentials = Credentials::follow(&own.identity(), context.clock)?;
-    let reporter = reporter(context.health.check("lease-path"));
+    let credentials = Credentials::load_and_watch(&own.identity(), context.clock)?;
+    let reporter = reporter(context.health.register_check("lease-path"));
     let ctx = SidecarContext {
-        shut_out_lock: Arc::default(),
+        offline_mode_lock: Arc::default(),
         group: group.clone(),
         server: Arc::new(LocalServer::new(local_server_options(config))),
         leases: KubernetesLeases::new(client, context.clock, REQUEST_TIMEOUT),
         peers: SidecarClient::new(credentials.clone(), Some(site.clone()), REQUEST_TIMEOUT)
-            .allowing(common.mysql.allowed_hosts()?),
+            .with_allowed_hosts(common.mysql.allowed_hosts()?),
         file: PromiseFile::open(&own.state_dir)?,
         clock: context.clock,
         report: Arc::clone(&reporter),
@@ -82,28 +82,26 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let (served, cancel) = (credentials.clone(), context.cancel.clone());
     context.tasks.spawn_loop("questions", async move {
         cancel
-            .run_until_cancelled(serve(listener, served, group, QuestionSender(sender)))
+            .run_until_cancelled(serve(listener, served, group, RequestSender(sender)))
             .await;
         Ok::<(), BoxError>(())
     });
     let can_kill = own.pid_file.is_some();
     let left = PersistedState {
         promises: ctx.file.record(),
-        shut_out: ctx.file.is_closed(),
+        enabled_offline_mode: ctx.file.is_closed(),
     };
     let on_read = lifecycle::serve(&context.health, site.clone());
-    let specs = specs(store, context.clock, ctx.group.clone(), site.clone(), can_kill, on_read);
-    let actor = SidecarLoop::new(ctx, context.clock, site, left, reporter, move || credentials.end());
+    let specs = poll_settings(store, context.clock, ctx.group.clone(), site.clone(), can_kill, on_read);
+    let actor = SidecarLoop::new(ctx, context.clock, site, left, reporter, move || {
+        credentials.earliest_expiry()
+    });
     let questions = unfold(questions, |mut questions| async move {
         questions.recv().await.map(|question| (question, questions))
     });
     let cancel = context.cancel.clone();
     context.tasks.spawn_loop("holder", async move {
-        Box::pin(run_with_shutdown_grace(
-            cancel.cancelled(),
-            actor.live(questions, specs),
-        ))
-        .await;
+        Box::pin(run_with_shutdown_grace(cancel.cancelled(), actor.run(questions, specs))).await;
         Ok::<(), BoxError>(())
     });
     Ok(())
@@ -118,12 +116,12 @@ fn local_server_options(config: &SidecarConfig) -> LocalOptions {
         port: own.port,
         tls: ClientTls {
             mode: own.tls.mode,
-            authority: own.tls.ca_file.clone(),
+            ca_file: own.tls.ca_file.clone(),
             certificate: own.tls.cert_file.clone().zip(own.tls.key_file.clone()),
         },
         user: mysql.user.clone(),
         password: mysql.admin_password(),
-        look_timeout: Duration::from_secs(1),
+        probe_timeout: Duration::from_secs(1),
         fence_timeout: Duration::from_secs(2),
         pid_file: own.pid_file.clone(),
     }
@@ -145,16 +143,16 @@ async fn run_with_shutdown_grace(shutdown: impl Future<Output = ()>, life: impl 
 fn reporter(ready: ReadinessCheck) -> bloodraven_controllers::sidecar::Reporter {
     Arc::new(move |report| match report {
         Report::Notice(notice) => report::log_notice(notice),
-        Report::LetGo(commits) => report::log_released_commits(commits),
+        Report::CommitsReleased(commits) => report::log_released_commits(commits),
         Report::State(sidecar, now) => {
             let problems = sidecar.problems(now);
             if let Some(holder) = sidecar.holder() {
-                report::update_gauges(holder, now, sidecar.holds_guard(), problems.len());
+                report::update_gauges(holder, now, sidecar.has_guard_lock(), problems.len());
             }
             if problems.is_empty() {
-                ready.ready();
+                ready.set_ready();
             } else {
-                ready.unready(problems.join("; "));
+                ready.set_unready(problems.join("; "));
             }
         }
     })
@@ -169,7 +167,7 @@ mod tests {
     /// The holder keeps running for exactly one second after a shutdown signal, so that it can notice that mysqld has
     /// already exited.
     #[tokio::test(start_paused = true)]
-    async fn it_looks_on_for_a_second() {
+    async fn it_keeps_probing_for_a_second() {
         let began = Instant::now();
         let asked = tokio::time::sleep(Duration::from_secs(60));
         run_with_shutdown_grace(asked, std::future::pending()).await;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use bloodraven_service::config::{CommonConfig, Config, MysqlTlsConfig, Problems};
-use bloodraven_service::everywhere;
+use bloodraven_service::wildcard_address;
 use bloodraven_sidecar_api::Identity;
 use bloodraven_types::tls::TlsMode;
 use serde::{Deserialize, Serialize};
@@ -61,7 +61,7 @@ impl Default for SidecarSection {
             port: 3306,
             tls: MysqlTlsConfig::default(),
             pid_file: None,
-            listen: everywhere(8443),
+            listen: wildcard_address(8443),
             certificate: PathBuf::new(),
             key: PathBuf::new(),
             authority: PathBuf::new(),
@@ -76,7 +76,7 @@ impl SidecarSection {
         Identity {
             certificate: self.certificate.clone(),
             key: self.key.clone(),
-            authority: self.authority.clone(),
+            ca_file: self.authority.clone(),
         }
     }
 }

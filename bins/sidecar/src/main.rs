@@ -25,7 +25,7 @@ fn main() -> ExitCode {
         env!("CARGO_PKG_VERSION"),
         "Holds the write lease for the local MySQL server and fences the server if the lease cannot be kept.",
     )
-    .describe(report::describe)
+    .describe(report::describe_metrics)
     .run(start)
 }
 

@@ -7,12 +7,12 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bloodraven_controllers::sidecar::Disk;
+use bloodraven_controllers::sidecar::StateStore;
 use bloodraven_failover::lease::PromiseRecord;
 use bloodraven_types::{LeaseDuration, LeaseEpoch};
 use serde::{Deserialize, Serialize};
 
-const FILE: &str = "promises.json";
+const FILE_NAME: &str = "promises.json";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -38,7 +38,7 @@ impl PromiseFile {
     /// Opens the directory and reads the state left by an earlier process.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
-        let path = dir.join(FILE);
+        let path = dir.join(FILE_NAME);
         let written = match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
                 // Forgetting a promise could leave two sites writable, so an administrator must inspect the file.
@@ -76,8 +76,8 @@ impl PromiseFile {
     }
 
     /// Persists promises and consents. Blocks until they are on disk.
-    pub(crate) fn keep(&self, record: PromiseRecord) -> io::Result<()> {
-        self.change(|on_disk| {
+    pub(crate) fn persist(&self, record: PromiseRecord) -> io::Result<()> {
+        self.update(|on_disk| {
             on_disk.consented = on_disk.consented.max(record.consented);
             on_disk.longest_promise_seconds = on_disk.longest_promise_seconds.max(record.longest);
             on_disk.incomplete &= record.incomplete;
@@ -93,8 +93,8 @@ impl PromiseFile {
     }
 
     /// Records whether application connections are blocked. Blocks until the change is on disk.
-    pub(crate) fn set_closed(&self, closed: bool) -> io::Result<()> {
-        self.change(|on_disk| {
+    pub(crate) fn set_connections_blocked(&self, closed: bool) -> io::Result<()> {
+        self.update(|on_disk| {
             on_disk.closed_to_applications = closed;
             on_disk.semi_sync_was_on &= closed;
         })
@@ -102,26 +102,26 @@ impl PromiseFile {
 
     /// Records that semi-sync must be enabled again when application connections are unblocked. Blocks until the change
     /// is on disk.
-    pub(crate) fn note_semi_sync(&self) -> io::Result<()> {
-        self.change(|on_disk| on_disk.semi_sync_was_on = on_disk.closed_to_applications)
+    pub(crate) fn record_semi_sync(&self) -> io::Result<()> {
+        self.update(|on_disk| on_disk.semi_sync_was_on = on_disk.closed_to_applications)
     }
 
     /// Checks that the state directory is writable.
-    pub(crate) fn test(&self) -> io::Result<()> {
-        let path = self.dir.join(format!("{FILE}.test"));
+    pub(crate) fn check_writable(&self) -> io::Result<()> {
+        let path = self.dir.join(format!("{FILE_NAME}.test"));
         let tested = fs::write(&path, "{}").and_then(|()| fs::remove_file(&path));
         tested.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.dir.display())))
     }
 
     /// Runs disk I/O on a blocking thread, so that it cannot delay the loop, which must fence on time.
-    async fn blocking(&self, work: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    async fn run_blocking(&self, work: impl FnOnce(&Self) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let file = self.clone();
         tokio::task::spawn_blocking(move || work(&file))
             .await
             .map_err(io::Error::other)?
     }
 
-    fn change(&self, change: impl FnOnce(&mut OnDisk)) -> io::Result<()> {
+    fn update(&self, change: impl FnOnce(&mut OnDisk)) -> io::Result<()> {
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         let mut wanted = *written;
         change(&mut wanted);
@@ -129,7 +129,7 @@ impl PromiseFile {
             return Ok(());
         }
         let bytes = serde_json::to_vec(&wanted)?;
-        let (path, new) = (self.dir.join(FILE), self.dir.join(format!("{FILE}.new")));
+        let (path, new) = (self.dir.join(FILE_NAME), self.dir.join(format!("{FILE_NAME}.new")));
         let mut file = File::create(&new)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
@@ -140,24 +140,25 @@ impl PromiseFile {
     }
 }
 
-impl Disk for PromiseFile {
-    async fn keep(&self, record: PromiseRecord) -> io::Result<()> {
-        self.blocking(move |file| file.keep(record)).await
+impl StateStore for PromiseFile {
+    async fn persist_promises(&self, record: PromiseRecord) -> io::Result<()> {
+        self.run_blocking(move |file| file.persist(record)).await
     }
 
-    async fn note_closed(&self, closed: bool) -> io::Result<()> {
-        self.blocking(move |file| file.set_closed(closed)).await
+    async fn record_offline_mode(&self, closed: bool) -> io::Result<()> {
+        self.run_blocking(move |file| file.set_connections_blocked(closed))
+            .await
     }
 
-    async fn note_semi_sync(&self) -> io::Result<()> {
-        self.blocking(Self::note_semi_sync).await
+    async fn record_semi_sync_enabled(&self) -> io::Result<()> {
+        self.run_blocking(Self::record_semi_sync).await
     }
 
-    async fn test(&self) -> io::Result<()> {
-        self.blocking(Self::test).await
+    async fn check_writable(&self) -> io::Result<()> {
+        self.run_blocking(Self::check_writable).await
     }
 
-    fn semi_sync_was_on(&self) -> bool {
+    fn was_semi_sync_enabled(&self) -> bool {
         self.semi_sync_was_on()
     }
 }
@@ -178,32 +179,32 @@ mod tests {
             incomplete: false,
         };
         assert!(file.record().incomplete, "there was no file");
-        file.set_closed(true).unwrap();
+        file.set_connections_blocked(true).unwrap();
         assert!(
             PromiseFile::open(dir.path()).unwrap().record().incomplete,
             "the record is still incomplete"
         );
-        file.keep(record(4, 10)).unwrap();
-        file.keep(record(3, 5)).unwrap();
-        file.set_closed(true).unwrap();
+        file.persist(record(4, 10)).unwrap();
+        file.persist(record(3, 5)).unwrap();
+        file.set_connections_blocked(true).unwrap();
         let again = PromiseFile::open(dir.path()).unwrap();
         assert_eq!(again.record(), record(4, 10));
         assert!(again.is_closed() && !again.semi_sync_was_on());
-        again.note_semi_sync().unwrap();
+        again.record_semi_sync().unwrap();
         let again = PromiseFile::open(dir.path()).unwrap();
         assert!(again.semi_sync_was_on());
-        again.set_closed(false).unwrap();
+        again.set_connections_blocked(false).unwrap();
         assert!(!again.is_closed() && !again.semi_sync_was_on());
-        again.test().unwrap();
+        again.check_writable().unwrap();
         let gone = PromiseFile {
             dir: dir.path().join("gone"),
             ..again
         };
         assert!(
-            gone.test().unwrap_err().to_string().contains("gone"),
+            gone.check_writable().unwrap_err().to_string().contains("gone"),
             "the error names the directory"
         );
-        fs::write(dir.path().join(FILE), "{").unwrap();
+        fs::write(dir.path().join(FILE_NAME), "{").unwrap();
         assert!(PromiseFile::open(dir.path()).is_err());
     }
 
@@ -213,7 +214,7 @@ mod tests {
     fn a_file_of_the_first_release_is_read() {
         let dir = tempfile::tempdir().unwrap();
         let written = r#"{"consented":4,"longestPromiseSeconds":10,"closedToApplications":true,"semiSyncWasOn":true}"#;
-        fs::write(dir.path().join(FILE), written).unwrap();
+        fs::write(dir.path().join(FILE_NAME), written).unwrap();
         let file = PromiseFile::open(dir.path()).unwrap();
         let kept = PromiseRecord {
             consented: LeaseEpoch::new(4),

@@ -7,7 +7,7 @@ use bloodraven_failover::lease::{FenceCause, Holder, ServerState};
 use bloodraven_types::MonotonicTime;
 
 const LEASE_AGE: &str = "bloodraven_sidecar_lease_news_age_seconds";
-const TO_DEADLINE: &str = "bloodraven_sidecar_seconds_to_deadline";
+const TIME_TO_DEADLINE: &str = "bloodraven_sidecar_seconds_to_deadline";
 const SELF_FENCES: &str = "bloodraven_sidecar_self_fences_total";
 const FENCES: &str = "bloodraven_sidecar_fences_total";
 const KILLS: &str = "bloodraven_sidecar_kills_total";
@@ -17,13 +17,13 @@ const GUARD_HELD: &str = "bloodraven_sidecar_guard_held";
 const PROBLEMS: &str = "bloodraven_sidecar_problems";
 
 /// Describes the metrics.
-pub(crate) fn describe() {
+pub(crate) fn describe_metrics() {
     metrics::describe_gauge!(
         LEASE_AGE,
         "Seconds for which requests for the write lease have been failing; 0 while they succeed."
     );
     metrics::describe_gauge!(
-        TO_DEADLINE,
+        TIME_TO_DEADLINE,
         "Seconds until the server is fenced unless its lease is extended; 0 while it is not writable."
     );
     metrics::describe_counter!(SELF_FENCES, "Fences started by this sidecar.");
@@ -55,15 +55,17 @@ pub(crate) fn describe() {
 
 /// Updates the gauges.
 pub(crate) fn update_gauges(holder: &Holder, now: MonotonicTime, guard_held: bool, problems: usize) {
-    let no_news = holder.no_news_since().map_or(Duration::ZERO, |since| now.since(since));
+    let no_news = holder
+        .requests_failing_since()
+        .map_or(Duration::ZERO, |since| now.since(since));
     metrics::gauge!(LEASE_AGE).set(no_news.as_secs_f64());
-    let (writable, left) = match holder.standing() {
+    let (writable, left) = match holder.server_state() {
         ServerState::Writable { deadline, .. } => (1.0, deadline.since(now)),
         ServerState::Fencing(_) => (1.0, Duration::ZERO),
-        ServerState::Unseen | ServerState::ReadOnly { .. } | ServerState::Gone { .. } => (0.0, Duration::ZERO),
+        ServerState::Unknown | ServerState::ReadOnly { .. } | ServerState::Exited { .. } => (0.0, Duration::ZERO),
     };
     metrics::gauge!(WRITABLE).set(writable);
-    metrics::gauge!(TO_DEADLINE).set(left.as_secs_f64());
+    metrics::gauge!(TIME_TO_DEADLINE).set(left.as_secs_f64());
     metrics::gauge!(GUARD_HELD).set(f64::from(u8::from(guard_held)));
     metrics::gauge!(PROBLEMS).set(f64::from(u32::try_from(problems).unwrap_or(u32::MAX)));
 }
@@ -82,12 +84,12 @@ pub(crate) fn log_released_commits(commits: u64) {
 /// Logs and counts the sidecar's actions on its server.
 pub(crate) fn log_notice(notice: &Notice) {
     match notice {
-        Notice::FenceBegun(cause) => {
+        Notice::FenceStarted(cause) => {
             metrics::counter!(SELF_FENCES).increment(1);
             metrics::counter!(FENCES, "cause" => cause_label(cause)).increment(1);
             tracing::warn!(?cause, "fencing the local server");
         }
-        Notice::ShuttingOut => {
+        Notice::EnablingOfflineMode => {
             tracing::warn!("fence not confirmed yet; killing application sessions");
         }
         Notice::Killing => {
@@ -98,12 +100,12 @@ pub(crate) fn log_notice(notice: &Notice) {
             tracing::info!("fence confirmed: the server reports read_only=ON and super_read_only=ON, or has exited");
         }
         Notice::GuardFenced => {
-            metrics::counter!(FENCES, "cause" => GUARD).increment(1);
+            metrics::counter!(FENCES, "cause" => GUARD_CAUSE).increment(1);
             tracing::warn!(
                 "the guard inside mysqld fenced the server: no sidecar held the guard's lock, and the last lease deadline it received had passed"
             );
         }
-        Notice::EpochWentBack { named, known } => tracing::warn!(
+        Notice::EpochRegressed { named, known } => tracing::warn!(
             %named,
             %known,
             "the write lease has an older epoch than this sidecar has seen: the API server was restored from a backup taken before the last failover"
@@ -115,9 +117,9 @@ pub(crate) fn log_notice(notice: &Notice) {
 }
 
 /// The `cause` label of fences set by the guard.
-const GUARD: &str = "guard";
+const GUARD_CAUSE: &str = "guard";
 /// All values of the `cause` label.
-const CAUSES: [&str; 4] = ["deadline-passed", "lease-not-ours", "no-candidate", GUARD];
+const CAUSES: [&str; 4] = ["deadline-passed", "lease-not-ours", "no-candidate", GUARD_CAUSE];
 
 const fn cause_label(cause: &FenceCause) -> &'static str {
     let [deadline, not_ours, no_candidate, _] = CAUSES;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bloodraven_bus::{Connection, NatsBus, ask_site};
+use bloodraven_bus::{Connection, NatsBus, request_site_probe};
 use bloodraven_controllers::status_writer::group::{FactResult, GroupRecords, RecordInput, SITE_PROBE_TIMEOUT};
 use bloodraven_controllers::status_writer::record_writer::SiteProber;
 use bloodraven_controllers::status_writer::router::GroupInputs;
@@ -68,7 +68,7 @@ impl GroupTask {
         Arc::new(move |site| {
             let (connection, key) = (connection.clone(), key.clone());
             async move {
-                let seen = ask_site(&connection, &key, &site, SITE_PROBE_TIMEOUT).await;
+                let seen = request_site_probe(&connection, &key, &site, SITE_PROBE_TIMEOUT).await;
                 seen.unwrap_or_default()
             }
             .boxed()

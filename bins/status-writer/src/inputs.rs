@@ -26,8 +26,8 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
         keeps_stream: true,
     };
     let mut inbox = Inbox::open(&clients.connection, options).await?;
-    let ready = context.health.check("groups");
-    let heartbeat = context.health.heartbeat("facts", HEARTBEAT_TIMEOUT);
+    let ready = context.health.register_check("groups");
+    let heartbeat = context.health.register_heartbeat("facts", HEARTBEAT_TIMEOUT);
     let cancel = context.cancel.clone();
     let mut events = watch_groups(clients.client.clone(), clients.namespace.as_deref());
     let mut groups = Groups {
@@ -36,7 +36,7 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
     };
     context.tasks.spawn_loop("facts", async move {
         loop {
-            let next = heartbeat.idle(async {
+            let next = heartbeat.beat_while_waiting(async {
                 // Not biased: a flood of facts about one group must not starve the changes of the others.
                 tokio::select! {
                     () = cancel.cancelled() => None,
@@ -46,7 +46,7 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
             });
             match next.await {
                 Some(Next::Fact(delivery)) => groups.route_fact(delivery),
-                Some(Next::Watch(GroupEvent::Listed)) => ready.ready(),
+                Some(Next::Watch(GroupEvent::Listed)) => ready.set_ready(),
                 Some(Next::Watch(GroupEvent::Applied(group))) => {
                     groups.post(group.key.clone(), Input::Changed(group.into()));
                 }
@@ -79,7 +79,7 @@ impl Groups {
     fn route_fact(&mut self, delivery: Delivery) {
         let message = delivery.message();
         let Payload::Fact(fact) = &message.payload else {
-            delivery.done();
+            delivery.ack();
             return;
         };
         let (about, fact) = (message.about.clone(), Box::new(fact.clone()));

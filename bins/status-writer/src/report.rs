@@ -8,33 +8,36 @@ use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyOutcome;
 
 /// The duration of a run, from its start to its end.
-pub(crate) const DURATION: &str = "bloodraven_planned_failover_duration_seconds";
+pub(crate) const RUN_DURATION: &str = "bloodraven_planned_failover_duration_seconds";
 /// The buckets of the duration histograms, in seconds.
 pub(crate) const DURATION_BUCKETS: &[f64] = &[1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0];
 /// How long a target took to apply the fenced set.
 pub(crate) const LAG_WAIT: &str = "bloodraven_planned_failover_lag_wait_seconds";
 /// The buckets of [`LAG_WAIT`], in seconds.
 pub(crate) const LAG_WAIT_BUCKETS: &[f64] = &[0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0];
-const RUNS: &str = "bloodraven_planned_failovers_total";
+const PLANNED_FAILOVERS: &str = "bloodraven_planned_failovers_total";
 /// Cache promotions. Other controllers count into the same metric.
 const CACHE_PROMOTIONS: &str = "bloodraven_dragonfly_promotions_total";
 const FAILOVERS: &str = "bloodraven_failovers_total";
-const EMERGENCIES: &str = "bloodraven_emergency_failovers_total";
+const EMERGENCY_FAILOVERS: &str = "bloodraven_emergency_failovers_total";
 /// The duration of an emergency failover, from the first report of the loss to completion.
 pub(crate) const EMERGENCY_DURATION: &str = "bloodraven_emergency_failover_duration_seconds";
 /// The write outage caused by a run.
-pub(crate) const OUTAGE: &str = "bloodraven_write_outage_seconds";
+pub(crate) const WRITE_OUTAGE: &str = "bloodraven_write_outage_seconds";
 /// The time from recording a fence's intent to proving the fence.
-pub(crate) const FENCE: &str = "bloodraven_fence_wait_seconds";
-/// The buckets of [`OUTAGE`] and [`FENCE`], in seconds. Timestamps in records have a resolution of one second.
+pub(crate) const FENCE_WAIT: &str = "bloodraven_fence_wait_seconds";
+/// The buckets of [`WRITE_OUTAGE`] and [`FENCE_WAIT`], in seconds. Timestamps in records have a resolution of one second.
 pub(crate) const OUTAGE_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 6.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0];
 const DEFERRED: &str = "bloodraven_planned_failovers_deferred_total";
 
-pub(crate) fn describe() {
-    metrics::describe_counter!(RUNS, "Planned failovers that ended, by requested site and outcome.");
+pub(crate) fn describe_metrics() {
+    metrics::describe_counter!(
+        PLANNED_FAILOVERS,
+        "Planned failovers that ended, by requested site and outcome."
+    );
     metrics::describe_counter!(FAILOVERS, "Automatic failovers that promoted a site.");
     metrics::describe_counter!(
-        EMERGENCIES,
+        EMERGENCY_FAILOVERS,
         "Emergency failovers that ended, by chosen site and outcome."
     );
     metrics::describe_histogram!(
@@ -42,11 +45,11 @@ pub(crate) fn describe() {
         "Seconds from the first report of a primary's loss to the end of the emergency failover."
     );
     metrics::describe_histogram!(
-        OUTAGE,
+        WRITE_OUTAGE,
         "Write outage in seconds caused by a failover, by kind and target site. One sample per failover."
     );
     metrics::describe_histogram!(
-        FENCE,
+        FENCE_WAIT,
         "Seconds from requesting a planned failover's fence to confirming it. Sessions that block the fence increase this."
     );
     metrics::describe_counter!(DEFERRED, "Planned failovers that were deferred, by group and reason.");
@@ -55,7 +58,7 @@ pub(crate) fn describe() {
         "Cache promotions of planned failovers, by group, target site and result."
     );
     metrics::describe_histogram!(
-        DURATION,
+        RUN_DURATION,
         "Seconds from the start of a planned failover to its end, by target site."
     );
     metrics::describe_histogram!(
@@ -81,14 +84,15 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
             outcome,
             duration,
         } => {
-            metrics::counter!(RUNS, "target_site" => target.to_string(), "result" => outcome.label()).increment(1);
+            metrics::counter!(PLANNED_FAILOVERS, "target_site" => target.to_string(), "result" => outcome.label())
+                .increment(1);
             if let Some(duration) = duration {
-                metrics::histogram!(DURATION, "target_site" => target.to_string()).record(duration.as_secs_f64());
+                metrics::histogram!(RUN_DURATION, "target_site" => target.to_string()).record(duration.as_secs_f64());
             }
             if let Some(run) = run {
                 let spans = outage::of_planned(run);
                 if let Some(fence) = spans.fence {
-                    metrics::histogram!(FENCE, "target_site" => target.to_string()).record(fence.as_secs_f64());
+                    metrics::histogram!(FENCE_WAIT, "target_site" => target.to_string()).record(fence.as_secs_f64());
                 }
                 record_write_outage("planned", target.as_str(), spans.outage);
             }
@@ -121,7 +125,7 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
                 metrics::counter!(FAILOVERS, "target_site" => target.clone()).increment(1);
             }
             let labels = [("target_site", target.clone()), ("result", outcome.label().to_owned())];
-            metrics::counter!(EMERGENCIES, &labels).increment(1);
+            metrics::counter!(EMERGENCY_FAILOVERS, &labels).increment(1);
             metrics::histogram!(EMERGENCY_DURATION, &labels).record(duration.as_secs_f64());
             let run = group.status.emergency.as_deref();
             record_write_outage("emergency", &target, run.and_then(outage::of_emergency));
@@ -135,7 +139,8 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
 
 fn record_write_outage(kind: &'static str, target: &str, outage: Option<Duration>) {
     if let Some(outage) = outage {
-        metrics::histogram!(OUTAGE, "kind" => kind, "target_site" => target.to_owned()).record(outage.as_secs_f64());
+        metrics::histogram!(WRITE_OUTAGE, "kind" => kind, "target_site" => target.to_owned())
+            .record(outage.as_secs_f64());
     }
 }
 

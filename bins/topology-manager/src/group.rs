@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use bloodraven_bus::{Connection, Presence, answer_sites};
+use bloodraven_bus::{Connection, Presence, serve_site_probes};
 use bloodraven_controllers::common::probe;
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::topology_manager::group;
 use bloodraven_controllers::topology_manager::steps::Generation;
-use bloodraven_failover::health::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_ports::Actor;
-use bloodraven_runtime::{DatabaseContext, GroupTools};
+use bloodraven_runtime::{DatabaseContext, TopologyContext};
 use bloodraven_service::{SystemClock, Tasks};
 use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::FutureExt;
@@ -18,21 +18,21 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Replies to components that ask whether the group has a topology manager.
-struct PresenceAnswers {
+struct PresenceResponder {
     presence: Presence,
     clock: SystemClock,
 }
 
-impl group::Presence for PresenceAnswers {
-    async fn answer(&mut self, is_ready: bool) -> bool {
-        self.presence.answer(is_ready, &self.clock).await
+impl group::PresenceResponder for PresenceResponder {
+    async fn reply(&mut self, is_ready: bool) -> bool {
+        self.presence.respond(is_ready, &self.clock).await
     }
 }
 
 /// Starts managing a group. The tasks stop when the token is cancelled or the feed is dropped.
 pub(crate) fn spawn(
     tasks: &Tasks,
-    tools: GroupTools,
+    tools: TopologyContext,
     connection: Connection,
     feed: &mut GroupFeed,
     generation: Generation,
@@ -45,16 +45,16 @@ pub(crate) fn spawn(
         tools.cancel.clone(),
     );
     tasks.spawn(format!("looks {key}"), looks);
-    let presence = presence_answers(connection, key, tools.ctx.clock).boxed();
-    let (seen, _) = watch::channel(PrimarySight::Undecided);
-    for (name, task) in group::tasks(tools, || feed.subscribe(), generation, presence, seen) {
+    let presence = presence_responder(connection, key, tools.ctx.clock).boxed();
+    let (seen, _) = watch::channel(PrimaryState::Undecided);
+    for (name, task) in group::create_tasks(tools, || feed.subscribe(), generation, presence, seen) {
         tasks.spawn(Arc::<str>::from(name), task);
     }
 }
 
-async fn presence_answers(connection: Connection, key: GroupKey, clock: SystemClock) -> Option<PresenceAnswers> {
+async fn presence_responder(connection: Connection, key: GroupKey, clock: SystemClock) -> Option<PresenceResponder> {
     match Presence::of(&connection, Actor::TopologyManager(&key)).await {
-        Ok(presence) => Some(PresenceAnswers { presence, clock }),
+        Ok(presence) => Some(PresenceResponder { presence, clock }),
         Err(error) => {
             tracing::error!(group = %key, %error, "cannot subscribe to presence requests; the group will appear to have no topology manager");
             None
@@ -72,13 +72,13 @@ async fn serve_probe_requests(
     let key = group.borrow().key.clone();
     let look = |site: SiteName| {
         let (ctx, group) = (ctx.clone(), group.borrow().clone());
-        async move { probe::state_now(&ctx, &group, &site).await }
+        async move { probe::probe_site_state(&ctx, &group, &site).await }
     };
     let mut gone = group.clone();
     let replaced = async { while gone.changed().await.is_ok() {} };
     let answered = async {
         tokio::select! {
-            answered = answer_sites(&connection, &key, look) => answered,
+            answered = serve_site_probes(&connection, &key, look) => answered,
             () = replaced => Ok(()),
         }
     };

@@ -9,15 +9,15 @@ use std::process::ExitCode;
 use bloodraven_controllers::topology_manager::TopologyManager;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_runtime::{Clients, DatabaseConfig, lead, serve};
+use bloodraven_runtime::{Clients, DatabaseConfig, run_as_leader, serve};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, Service};
 
 fn main() -> ExitCode {
     let purpose = "Monitors every site, checks failover preconditions and keeps replicas replicating from the primary.";
     Service::new("topology-manager", env!("CARGO_PKG_VERSION"), purpose)
-        .describe(report::describe)
-        .run(|context| lead(context, start))
+        .describe(report::describe_metrics)
+        .run(|context| run_as_leader(context, start))
 }
 
 /// Runs once this controller pod is the leader: starts the probes and returns.
@@ -25,7 +25,7 @@ async fn start(context: Context<DatabaseConfig>, clients: Clients) -> Result<(),
     let ctx = clients.step_context(context.binary, &context.config.common().mysql);
     let steps = Steps::default();
     let sidecars = context.config.sidecars.client(context.clock)?;
-    let sidecars = sidecars.allowing(clients.allowed_hosts.clone());
+    let sidecars = sidecars.with_allowed_hosts(clients.allowed_hosts.clone());
     let latest_probes = LatestProbes::default();
     watch::spawn(
         &context,

@@ -22,12 +22,12 @@ const RECLONING: &str = "bloodraven_site_recloning";
 const SIDECAR_UNREADY: &str = "bloodraven_site_sidecar_unready";
 const DELAY: &str = "bloodraven_replication_delay_seconds";
 const UNFIT: &str = "bloodraven_site_unfit";
-const HELD: &str = "bloodraven_automation_held";
+const AUTOMATION_HELD: &str = "bloodraven_automation_held";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
 const RECLONES: &str = "bloodraven_reclone_operations_total";
-const SPLITS: &str = "bloodraven_split_brain_auto_resolve_total";
+const SPLIT_BRAIN_RESOLUTIONS: &str = "bloodraven_split_brain_auto_resolve_total";
 
-pub(crate) fn describe() {
+pub(crate) fn describe_metrics() {
     metrics::describe_histogram!(
         POLL_LATENCY,
         "Duration of one site probe in seconds, whether or not the site responded."
@@ -70,7 +70,7 @@ pub(crate) fn describe() {
     );
     metrics::describe_gauge!(RECLONING, "1 for a site that is being recloned.");
     metrics::describe_gauge!(
-        HELD,
+        AUTOMATION_HELD,
         "1 while an automation hold is in effect: automation is paused for the group until an administrator acknowledges the hold."
     );
     metrics::describe_gauge!(
@@ -79,7 +79,7 @@ pub(crate) fn describe() {
     );
     metrics::describe_counter!(RECLONES, "Clone operations started to replace a site's data.");
     metrics::describe_counter!(
-        SPLITS,
+        SPLIT_BRAIN_RESOLUTIONS,
         "Additional writable sites fenced automatically to resolve a split brain, by the site that was kept."
     );
 }
@@ -98,9 +98,9 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
             let labels = labels(group, &[("site", site), ("from", &from), ("to", &to)]);
             metrics::counter!(TRANSITIONS, &labels).increment(1);
         }
-        Report::Site(role, status) => self::site(group, role, status),
+        Report::Site(role, status) => self::report_site(group, role, status),
         Report::Writable(sites) => metrics::gauge!(WRITABLE_SITES, &labels(group, &[])).set(sites as f64),
-        Report::WithoutWritable(time) => {
+        Report::WriteOutage(time) => {
             metrics::gauge!(WITHOUT_WRITABLE_SITE, &labels(group, &[])).set(time.as_secs_f64())
         }
         Report::Reasserted(site) => metrics::counter!(REASSERTS, &labels(group, &[("site", site)])).increment(1),
@@ -108,7 +108,7 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
             metrics::counter!(FENCES, &labels(group, &[("site", site), ("cause", &cause)])).increment(1);
         }
         Report::SplitBrainResolved(kept) => {
-            metrics::counter!(SPLITS, &labels(group, &[("prefer_site", kept)])).increment(1);
+            metrics::counter!(SPLIT_BRAIN_RESOLUTIONS, &labels(group, &[("prefer_site", kept)])).increment(1);
         }
         Report::Divergent(site, transactions) => {
             metrics::gauge!(DIVERGENT, &labels(group, &[("site", &site)])).set(transactions as f64);
@@ -122,11 +122,11 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
         Report::SidecarUnready(site, is_unready) => {
             metrics::gauge!(SIDECAR_UNREADY, &labels(group, &[("site", &site)])).set(f64::from(u8::from(is_unready)));
         }
-        Report::Held(held) => metrics::gauge!(HELD, &labels(group, &[])).set(f64::from(u8::from(held))),
+        Report::Held(held) => metrics::gauge!(AUTOMATION_HELD, &labels(group, &[])).set(f64::from(u8::from(held))),
         Report::InFlight(kind, is_live) => {
             metrics::gauge!(IN_FLIGHT, &labels(group, &[("kind", &kind)])).set(f64::from(u8::from(is_live)));
         }
-        Report::Recloned(site) => metrics::counter!(RECLONES, &labels(group, &[("site", site)])).increment(1),
+        Report::CloneStarted(site) => metrics::counter!(RECLONES, &labels(group, &[("site", site)])).increment(1),
     }
 }
 
@@ -140,7 +140,7 @@ fn labels(group: &GroupKey, own: &[(&'static str, &dyn Display)]) -> Vec<(&'stat
     clippy::cast_precision_loss,
     reason = "a gauge need not be exact above 2^53 seconds of lag"
 )]
-fn site(group: &GroupKey, role: SiteRole, status: &SiteStatus) {
+fn report_site(group: &GroupKey, role: SiteRole, status: &SiteStatus) {
     let mut labels = labels(group, &[("site", &status.name), ("role", &role)]);
     let lag = status.seconds_behind_source.map_or(-1.0, |seconds| seconds as f64);
     metrics::gauge!(LAG, &labels).set(lag);

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use bloodraven_controllers::common::watched_groups::{GroupNews, supervise_groups};
+use bloodraven_controllers::common::watched_groups::{GroupWatchEvent, supervise_groups};
 use bloodraven_controllers::topology_manager::can_keep_tasks;
-use bloodraven_controllers::topology_manager::dry_run_requests::answer_all;
+use bloodraven_controllers::topology_manager::dry_run_requests::serve_dry_runs;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_runtime::{Clients, DatabaseConfig, DatabaseContext, DryRuns, GroupTools, group_news};
+use bloodraven_runtime::{Clients, DatabaseConfig, DatabaseContext, DryRuns, TopologyContext, watch_group_events};
 use bloodraven_service::Context;
 use bloodraven_sidecar_api::SidecarClient;
 use bloodraven_types::RunId;
@@ -24,10 +24,10 @@ pub(crate) fn spawn(
     steps: Steps,
     latest_probes: LatestProbes,
 ) {
-    let news = group_news(context, clients, "groups").inspect({
+    let news = watch_group_events(context, clients, "groups").inspect({
         let latest_probes = latest_probes.clone();
         move |news| {
-            if let GroupNews::Gone(key) = news {
+            if let GroupWatchEvent::Deleted(key) = news {
                 latest_probes.forget(key);
             }
         }
@@ -37,9 +37,9 @@ pub(crate) fn spawn(
     let dry_runs = DryRuns::of(clients);
     let groups = supervise_groups(news, can_keep_tasks, move |feed| {
         let key = &feed.latest().key;
-        let generation = steps.generation(key);
+        let generation = steps.start_generation(key);
         let name = format!("dry runs {key}");
-        let answers = answer_all(
+        let answers = serve_dry_runs(
             ctx.clone(),
             sidecars.clone(),
             dry_runs.clone(),
@@ -47,13 +47,13 @@ pub(crate) fn spawn(
             cancel.child_token(),
         );
         tasks.spawn(name, answers);
-        let tools = GroupTools {
+        let tools = TopologyContext {
             ctx: ctx.clone(),
             bus: bus.clone(),
             sidecars: sidecars.clone(),
             latest_probes: latest_probes.clone(),
-            ids: Arc::new(move || RunId::new(ids.fresh())),
-            owner: format!("topology-manager {}", ids.fresh()),
+            ids: Arc::new(move || RunId::new(ids.next_id())),
+            owner: format!("topology-manager {}", ids.next_id()),
             report: Arc::new(report::report),
             cancel: cancel.child_token(),
         };

@@ -21,7 +21,7 @@ pub(crate) const NO_ID: &str = "no-id";
 ///
 /// Unknown is the safe default: an unknown write never counts as acknowledged, so it is harmless to classify a write
 /// that was never sent as unknown.
-pub(crate) fn outcome(error: &Error) -> UnconfirmedKind {
+pub(crate) fn classify_error(error: &Error) -> UnconfirmedKind {
     match error {
         Error::Server(ServerError { code, .. }) if !AMBIGUOUS_ERROR_CODES.contains(code) => UnconfirmedKind::Refused,
         Error::Server(_) | Error::Io(_) | Error::Driver(_) | Error::Other(_) | Error::Url(_) => {
@@ -31,7 +31,7 @@ pub(crate) fn outcome(error: &Error) -> UnconfirmedKind {
 }
 
 /// Returns the code under which an error is counted: the MySQL error number, or a name.
-pub(crate) fn code(error: &Error) -> String {
+pub(crate) fn error_code(error: &Error) -> String {
     match error {
         Error::Server(ServerError { code, .. }) => code.to_string(),
         Error::Io(IoError::Io(_)) => "connection-lost".to_owned(),
@@ -59,16 +59,16 @@ mod tests {
     /// (spec: SB-01).
     #[test]
     fn an_open_outcome_is_never_called_refused() {
-        assert_eq!(outcome(&server(1290)), UnconfirmedKind::Refused);
-        assert_eq!(code(&server(1290)), "1290");
+        assert_eq!(classify_error(&server(1290)), UnconfirmedKind::Refused);
+        assert_eq!(error_code(&server(1290)), "1290");
         for open in AMBIGUOUS_ERROR_CODES {
-            assert_eq!(outcome(&server(open)), UnconfirmedKind::Unknown);
+            assert_eq!(classify_error(&server(open)), UnconfirmedKind::Unknown);
         }
         let lost = Error::Io(IoError::Io(std::io::ErrorKind::UnexpectedEof.into()));
-        assert_eq!(outcome(&lost), UnconfirmedKind::Unknown);
-        assert_eq!(code(&lost), "connection-lost");
+        assert_eq!(classify_error(&lost), UnconfirmedKind::Unknown);
+        assert_eq!(error_code(&lost), "connection-lost");
         let closed = Error::Driver(mysql_async::DriverError::ConnectionClosed);
-        assert_eq!(outcome(&closed), UnconfirmedKind::Unknown);
-        assert_eq!(code(&closed), "connection-lost");
+        assert_eq!(classify_error(&closed), UnconfirmedKind::Unknown);
+        assert_eq!(error_code(&closed), "connection-lost");
     }
 }

@@ -106,7 +106,7 @@ impl Timeline {
     }
 
     /// The anchor itself.
-    pub(crate) const fn started(&self) -> MonotonicTime {
+    pub(crate) const fn started_at(&self) -> MonotonicTime {
         MonotonicTime(self.started_wall)
     }
 

@@ -86,7 +86,7 @@ pub enum LedgerError {
     },
     /// A report needs at least one survivor and one run.
     #[error("no report: {missing}")]
-    NothingToJudge {
+    NothingToEvaluate {
         /// The missing input.
         missing: &'static str,
     },

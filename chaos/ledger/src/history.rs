@@ -29,7 +29,7 @@ pub struct SessionNumber(pub u64);
 
 /// A write the server acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acknowledged {
+pub struct AcknowledgedWrite {
     /// The writer that sent the write.
     pub writer: WriterNumber,
     /// The connection that carried the write.
@@ -57,7 +57,7 @@ pub enum UnconfirmedKind {
 
 /// A write the server did not acknowledge.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unconfirmed {
+pub struct UnconfirmedWrite {
     /// Refused or unknown.
     pub kind: UnconfirmedKind,
     /// The writer that sent the write.
@@ -110,9 +110,9 @@ pub struct History {
     /// A readable name of each server, `host:port`.
     pub servers: BTreeMap<ServerUuid, String>,
     /// The acknowledged writes, in any order.
-    pub acknowledged: Vec<Acknowledged>,
+    pub acknowledged: Vec<AcknowledgedWrite>,
     /// The writes that were not acknowledged.
-    pub unconfirmed: Vec<Unconfirmed>,
+    pub unconfirmed: Vec<UnconfirmedWrite>,
     /// The failed connection attempts.
     pub connect_failures: Vec<ConnectFailure>,
 }
@@ -120,7 +120,7 @@ pub struct History {
 impl History {
     /// Merges two histories. Sessions and writers stay distinct, including the writers of different runs in `other`.
     #[must_use]
-    pub fn joined(mut self, other: Self) -> Self {
+    pub fn merge(mut self, other: Self) -> Self {
         let session = self.acknowledged.iter().map(|write| write.session.0 + 1).max();
         let session = session.unwrap_or_default();
         let first = self.writers().map(|(_, writer)| writer.0 + 1).max().unwrap_or_default();
@@ -131,13 +131,13 @@ impl History {
             WriterNumber(first.saturating_add(u32::try_from(before).unwrap_or(u32::MAX)))
         };
         self.acknowledged
-            .extend(other.acknowledged.iter().map(|write| Acknowledged {
+            .extend(other.acknowledged.iter().map(|write| AcknowledgedWrite {
                 session: SessionNumber(write.session.0 + session),
                 writer: writer(&write.key, write.writer),
                 ..write.clone()
             }));
         self.unconfirmed
-            .extend(other.unconfirmed.iter().map(|write| Unconfirmed {
+            .extend(other.unconfirmed.iter().map(|write| UnconfirmedWrite {
                 writer: writer(&write.key, write.writer),
                 ..write.clone()
             }));
@@ -164,7 +164,7 @@ impl WriteKey {
 impl Activity {
     /// When the run ended, as far as is known.
     #[must_use]
-    pub fn ended(&self) -> MonotonicTime {
+    pub fn ended_at(&self) -> MonotonicTime {
         self.stopped.unwrap_or(self.last_seen).max(self.started)
     }
 }
@@ -218,13 +218,13 @@ text_newtype!(WriteKey);
 mod tests {
     use std::time::Duration;
 
-    use super::{Acknowledged, Activity, History, SessionNumber, WriterNumber};
+    use super::{AcknowledgedWrite, Activity, History, SessionNumber, WriterNumber};
     use crate::MonotonicTime;
 
     /// Builds a history of these runs, each with two writers that have one acknowledged write.
     fn record(runs: &[&str]) -> History {
         let at = MonotonicTime::from_nanoseconds(0);
-        let write = |run: &str, writer| Acknowledged {
+        let write = |run: &str, writer| AcknowledgedWrite {
             writer: WriterNumber(writer),
             session: SessionNumber(0),
             server: "server".into(),
@@ -250,7 +250,7 @@ mod tests {
     /// In a history of several runs each client has its own number, and therefore its own row in the table. spec: SB-03
     #[test]
     fn writers_of_joined_records_keep_apart() {
-        let history = record(&["z"]).joined(record(&["b", "a"]));
+        let history = record(&["z"]).merge(record(&["b", "a"]));
         let writers: Vec<u32> = history.acknowledged.iter().map(|write| write.writer.0).collect();
         assert_eq!(writers, [0, 1, 2, 3, 4, 5]);
         let sessions: Vec<u64> = history.acknowledged.iter().map(|write| write.session.0).collect();

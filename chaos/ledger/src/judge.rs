@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::history::{Acknowledged, History, UnconfirmedKind};
+use crate::history::{AcknowledgedWrite, History, UnconfirmedKind};
 use crate::report::{DamagedWrite, ErrorCount, Period, Presence, Report, ServerReport, SurvivorReport, WriterReport};
 use crate::table::{SurvivingRow, SurvivingTable};
 use crate::{LedgerError, MonotonicTime, ServerUuid, WriterNumber, outage, overlap};
@@ -16,19 +16,19 @@ const MAX_OUTAGES: usize = 1_000;
 
 /// The outcome of an acknowledged write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum WriteOutcome {
     Intact,
     Gone,
     Stolen,
 }
 
 /// The first survivor's rows, by id and by key.
-struct Surviving<'a> {
+struct SurvivingRows<'a> {
     by_id: HashMap<u64, &'a str>,
     keys: HashSet<&'a str>,
 }
 
-impl<'a> Surviving<'a> {
+impl<'a> SurvivingRows<'a> {
     fn new(rows: &'a [SurvivingRow]) -> Self {
         Self {
             by_id: rows.iter().map(|row| (row.id, row.key.as_str())).collect(),
@@ -37,11 +37,11 @@ impl<'a> Surviving<'a> {
     }
 
     /// A write is intact only if its acknowledged id holds its key.
-    fn fate(&self, write: &Acknowledged) -> Fate {
+    fn outcome_of(&self, write: &AcknowledgedWrite) -> WriteOutcome {
         match self.by_id.get(&write.id) {
-            Some(key) if *key == write.key.as_str() => Fate::Intact,
-            Some(_) => Fate::Stolen,
-            None => Fate::Gone,
+            Some(key) if *key == write.key.as_str() => WriteOutcome::Intact,
+            Some(_) => WriteOutcome::Stolen,
+            None => WriteOutcome::Gone,
         }
     }
 
@@ -61,14 +61,18 @@ impl<'a> Surviving<'a> {
 /// Evaluates a history against the first survivor, and compares the other survivors with the first.
 ///
 /// # Errors
-/// [`LedgerError::NothingToJudge`] without a survivor.
-pub fn judge(mut history: History, survivors: &[SurvivingTable]) -> Result<Report, LedgerError> {
-    let first = survivors.first().ok_or(LedgerError::NothingToJudge {
+/// [`LedgerError::NothingToEvaluate`] without a survivor.
+pub fn evaluate(mut history: History, survivors: &[SurvivingTable]) -> Result<Report, LedgerError> {
+    let first = survivors.first().ok_or(LedgerError::NothingToEvaluate {
         missing: "no survivor was named",
     })?;
-    let surviving = Surviving::new(&first.rows);
+    let surviving = SurvivingRows::new(&first.rows);
     history.acknowledged.sort_by_key(|write| (write.acked, write.sent));
-    let fates: Vec<Fate> = history.acknowledged.iter().map(|write| surviving.fate(write)).collect();
+    let fates: Vec<WriteOutcome> = history
+        .acknowledged
+        .iter()
+        .map(|write| surviving.outcome_of(write))
+        .collect();
     let judged = || history.acknowledged.iter().zip(fates.iter().copied());
 
     let overlaps = overlap::find(&history.acknowledged);
@@ -83,35 +87,35 @@ pub fn judge(mut history: History, survivors: &[SurvivingTable]) -> Result<Repor
         clean: false,
         reasons: Vec::new(),
         acknowledged: count(fates.len()),
-        intact: sum(&fates, Fate::Intact),
-        gone: sum(&fates, Fate::Gone),
-        stolen: sum(&fates, Fate::Stolen),
+        intact: count_outcome(&fates, WriteOutcome::Intact),
+        gone: count_outcome(&fates, WriteOutcome::Gone),
+        stolen: count_outcome(&fates, WriteOutcome::Stolen),
         unknown: unconfirmed(UnconfirmedKind::Unknown),
         refused: unconfirmed(UnconfirmedKind::Refused),
-        unrecorded: unrecorded(&history, &first.rows),
+        unrecorded: count_unrecorded(&history, &first.rows),
         // Folded, not summed: the sum of no floats is -0.0, and it would be printed so.
         overlap_ms: overlaps.iter().fold(0.0, |sum, overlap| sum + overlap.ms),
         overlaps,
         write_outage_ms: outage::longest(gaps.iter()).map_or(0.0, |outage| outage.ms),
-        outages: noteworthy(&history, &gaps),
+        outages: significant_outages(&history, &gaps),
         per_server,
         per_writer,
         periods,
         period_count,
         errors: errors(&history),
-        gone_samples: samples(&surviving, judged(), Fate::Gone),
-        stolen_samples: samples(&surviving, judged(), Fate::Stolen),
+        gone_samples: samples(&surviving, judged(), WriteOutcome::Gone),
+        stolen_samples: samples(&surviving, judged(), WriteOutcome::Stolen),
         survivors: survivors.iter().map(|survivor| compare(&surviving, survivor)).collect(),
         gaps,
         names: history.servers,
     };
-    report.reasons = reasons(&report);
+    report.reasons = failure_reasons(&report);
     report.clean = report.reasons.is_empty();
     Ok(report)
 }
 
 /// Why a report is not clean.
-fn reasons(report: &Report) -> Vec<String> {
+fn failure_reasons(report: &Report) -> Vec<String> {
     let mut reasons = Vec::new();
     if report.acknowledged == 0 {
         reasons.push("no write was acknowledged, so nothing was shown".to_owned());
@@ -131,7 +135,7 @@ fn reasons(report: &Report) -> Vec<String> {
             report.overlap_ms
         ));
     }
-    for survivor in report.survivors.iter().filter(|survivor| !survivor.agrees()) {
+    for survivor in report.survivors.iter().filter(|survivor| !survivor.matches_first()) {
         reasons.push(format!(
             "survivor {} holds another history than the first survivor",
             survivor.name
@@ -142,7 +146,7 @@ fn reasons(report: &Report) -> Vec<String> {
 
 fn tally<'a>(
     history: &History,
-    judged: impl Iterator<Item = (&'a Acknowledged, Fate)>,
+    judged: impl Iterator<Item = (&'a AcknowledgedWrite, WriteOutcome)>,
 ) -> (Vec<ServerReport>, Vec<WriterReport>) {
     let mut servers: BTreeMap<&ServerUuid, ServerReport> = BTreeMap::new();
     let mut writers: BTreeMap<WriterNumber, WriterReport> = BTreeMap::new();
@@ -172,9 +176,9 @@ fn tally<'a>(
         server.max_id = server.max_id.max(write.id);
         writer.acknowledged += 1;
         let (of_server, of_writer) = match fate {
-            Fate::Intact => (&mut server.intact, &mut writer.intact),
-            Fate::Gone => (&mut server.gone, &mut writer.gone),
-            Fate::Stolen => (&mut server.stolen, &mut writer.stolen),
+            WriteOutcome::Intact => (&mut server.intact, &mut writer.intact),
+            WriteOutcome::Gone => (&mut server.gone, &mut writer.gone),
+            WriteOutcome::Stolen => (&mut server.stolen, &mut writer.stolen),
         };
         *of_server += 1;
         *of_writer += 1;
@@ -184,7 +188,7 @@ fn tally<'a>(
     (servers, writers.into_values().collect())
 }
 
-fn periods(acknowledged: &[Acknowledged]) -> (Vec<Period>, u64) {
+fn periods(acknowledged: &[AcknowledgedWrite]) -> (Vec<Period>, u64) {
     let mut periods = Vec::new();
     let mut total = 0;
     let mut last_ack: Option<MonotonicTime> = None;
@@ -210,7 +214,7 @@ fn periods(acknowledged: &[Acknowledged]) -> (Vec<Period>, u64) {
 }
 
 /// Returns the gaps longer than two ticks. Shorter gaps result from the writers' own pacing.
-fn noteworthy(history: &History, gaps: &[outage::Outage]) -> Vec<outage::Outage> {
+fn significant_outages(history: &History, gaps: &[outage::Outage]) -> Vec<outage::Outage> {
     let tick = history
         .activities
         .iter()
@@ -250,9 +254,9 @@ fn errors(history: &History) -> Vec<ErrorCount> {
 }
 
 fn samples<'a>(
-    surviving: &Surviving<'_>,
-    judged: impl Iterator<Item = (&'a Acknowledged, Fate)>,
-    wanted: Fate,
+    surviving: &SurvivingRows<'_>,
+    judged: impl Iterator<Item = (&'a AcknowledgedWrite, WriteOutcome)>,
+    wanted: WriteOutcome,
 ) -> Vec<DamagedWrite> {
     judged
         .filter(|(_, fate)| *fate == wanted)
@@ -269,7 +273,7 @@ fn samples<'a>(
         .collect()
 }
 
-fn unrecorded(history: &History, rows: &[SurvivingRow]) -> u64 {
+fn count_unrecorded(history: &History, rows: &[SurvivingRow]) -> u64 {
     let known: HashSet<&str> = history
         .acknowledged
         .iter()
@@ -289,7 +293,7 @@ fn unrecorded(history: &History, rows: &[SurvivingRow]) -> u64 {
     )
 }
 
-fn compare(first: &Surviving<'_>, survivor: &SurvivingTable) -> SurvivorReport {
+fn compare(first: &SurvivingRows<'_>, survivor: &SurvivingTable) -> SurvivorReport {
     let (mut extra, mut different) = (0, 0);
     for row in &survivor.rows {
         match first.by_id.get(&row.id) {
@@ -309,7 +313,7 @@ fn compare(first: &Surviving<'_>, survivor: &SurvivingTable) -> SurvivorReport {
     }
 }
 
-fn sum(fates: &[Fate], wanted: Fate) -> u64 {
+fn count_outcome(fates: &[WriteOutcome], wanted: WriteOutcome) -> u64 {
     count(fates.iter().filter(|fate| **fate == wanted).count())
 }
 

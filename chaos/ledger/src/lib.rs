@@ -68,15 +68,15 @@ mod writer;
 pub use clock::MonotonicTime;
 pub use error::LedgerError;
 pub use history::{
-    Acknowledged, Activity, ConnectFailure, History, ServerUuid, SessionNumber, Unconfirmed, UnconfirmedKind, WriteKey,
-    WriterNumber,
+    AcknowledgedWrite, Activity, ConnectFailure, History, ServerUuid, SessionNumber, UnconfirmedKind, UnconfirmedWrite,
+    WriteKey, WriterNumber,
 };
-pub use judge::judge;
+pub use judge::evaluate;
 pub use load::load;
 pub use options::{Endpoint, Options, TableName};
 pub use report::{
     DamagedWrite, ErrorCount, Period, Presence, Report, ServerReport, SurvivorReport, WriterReport, report,
     report_within,
 };
-pub use running::{Counts, Ledger, Running};
+pub use running::{Counts, Ledger, LedgerRun};
 pub use table::{DEFAULT_TIMEOUT, SurvivingRow, SurvivingTable, Survivor, connect, prepare, prepare_within, read};

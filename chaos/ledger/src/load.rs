@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rusqlite::{Connection, Row};
 
-use crate::history::{Acknowledged, Activity, ConnectFailure, History, Unconfirmed, UnconfirmedKind};
+use crate::history::{AcknowledgedWrite, Activity, ConnectFailure, History, UnconfirmedKind, UnconfirmedWrite};
 use crate::store::Store;
 use crate::{LedgerError, MonotonicTime, ServerUuid, SessionNumber, TableName, WriteKey, WriterNumber};
 
@@ -63,10 +63,10 @@ impl Reader {
         let query = || -> Result<Vec<T>, rusqlite::Error> {
             self.connection.prepare(statement)?.query_map([], read)?.collect()
         };
-        query().map_err(|source| self.store.failed(source))
+        query().map_err(|source| self.store.sqlite_error(source))
     }
 
-    fn foreign(&self, field: &'static str, value: String) -> LedgerError {
+    fn invalid_value_error(&self, field: &'static str, value: String) -> LedgerError {
         LedgerError::StoreContent {
             path: self.store.name(),
             field,
@@ -97,7 +97,7 @@ impl Reader {
         for ((run_id, started, stopped), (tick, database, name)) in rows {
             let this = TableName::new(&database, &name)?;
             if table.get_or_insert_with(|| this.clone()) != &this {
-                return Err(self.foreign("run.table_name", this.quoted()));
+                return Err(self.invalid_value_error("run.table_name", this.quoted()));
             }
             self.starts
                 .insert(run_id.clone(), (self.history.activities.len(), started));
@@ -109,7 +109,7 @@ impl Reader {
                 last_seen: MonotonicTime::from_nanoseconds(started),
             });
         }
-        table.ok_or(LedgerError::NothingToJudge {
+        table.ok_or(LedgerError::NothingToEvaluate {
             missing: "the store holds no run",
         })
     }
@@ -158,16 +158,16 @@ impl Reader {
             },
         )?;
         for row in rows {
-            let sent = self.moment(&row.run_id, row.sent)?;
-            let ended = self.moment(&row.run_id, row.ended)?;
+            let sent = self.to_timeline(&row.run_id, row.sent)?;
+            let ended = self.to_timeline(&row.run_id, row.ended)?;
             let place = (row.run_id, row.session);
             let Some((session, server)) = sessions.get(&place).cloned() else {
-                return Err(self.foreign("attempt.session", format!("{}/{}", place.0, place.1)));
+                return Err(self.invalid_value_error("attempt.session", format!("{}/{}", place.0, place.1)));
             };
             let (writer, key) = (WriterNumber(row.writer), WriteKey::from(row.key));
             let kind = match (row.outcome.as_str(), row.id.and_then(|id| u64::try_from(id).ok())) {
                 ("acknowledged", Some(id)) => {
-                    let write = Acknowledged {
+                    let write = AcknowledgedWrite {
                         writer,
                         session,
                         server,
@@ -181,10 +181,12 @@ impl Reader {
                 }
                 ("refused", None) => UnconfirmedKind::Refused,
                 ("unknown", None) => UnconfirmedKind::Unknown,
-                (_, id) => return Err(self.foreign("attempt.outcome", format!("{} with id {id:?}", row.outcome))),
+                (_, id) => {
+                    return Err(self.invalid_value_error("attempt.outcome", format!("{} with id {id:?}", row.outcome)));
+                }
             };
             let (code, message) = (row.code.unwrap_or_default(), row.message.unwrap_or_default());
-            self.history.unconfirmed.push(Unconfirmed {
+            self.history.unconfirmed.push(UnconfirmedWrite {
                 kind,
                 writer,
                 server,
@@ -211,16 +213,16 @@ impl Reader {
             },
         )?;
         for (run_id, at, code, message) in rows {
-            let at = self.moment(&run_id, at)?;
+            let at = self.to_timeline(&run_id, at)?;
             self.history.connect_failures.push(ConnectFailure { at, code, message });
         }
         Ok(())
     }
 
     /// Converts a run's monotonic time to the ledger's timeline, and updates the run's `last_seen`.
-    fn moment(&mut self, run_id: &str, monotonic: i64) -> Result<MonotonicTime, LedgerError> {
+    fn to_timeline(&mut self, run_id: &str, monotonic: i64) -> Result<MonotonicTime, LedgerError> {
         let Some((index, started)) = self.starts.get(run_id).copied() else {
-            return Err(self.foreign("run_id", run_id.to_owned()));
+            return Err(self.invalid_value_error("run_id", run_id.to_owned()));
         };
         let moment = MonotonicTime::from_nanoseconds(started.saturating_add(monotonic));
         if let Some(activity) = self.history.activities.get_mut(index) {

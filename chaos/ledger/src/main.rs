@@ -65,22 +65,22 @@ struct WriteArguments {
     #[arg(long, default_value_t = 4)]
     writers: usize,
     /// Interval between writes, per writer.
-    #[arg(long, default_value = "10ms", value_parser = duration)]
+    #[arg(long, default_value = "10ms", value_parser = parse_duration)]
     tick: Duration,
     /// Length of each writer's retry slot while writes fail. Writers retry one at a time.
-    #[arg(long, default_value = "10ms", value_parser = duration)]
+    #[arg(long, default_value = "10ms", value_parser = parse_duration)]
     slot: Duration,
     /// Timeout for connecting.
-    #[arg(long, default_value = "1s", value_parser = duration)]
+    #[arg(long, default_value = "1s", value_parser = parse_duration)]
     connect_timeout: Duration,
     /// Timeout for a write.
-    #[arg(long, default_value = "1s", value_parser = duration)]
+    #[arg(long, default_value = "1s", value_parser = parse_duration)]
     statement_timeout: Duration,
     /// Stop after this duration. By default, run until SIGINT or SIGTERM.
-    #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
     duration: Option<Duration>,
     /// Reconnect the first writer after this duration, to simulate an application restart.
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     restart_after: Option<Duration>,
     /// SQLite file in which to record the writes. An existing file is appended to.
     #[arg(long)]
@@ -89,7 +89,7 @@ struct WriteArguments {
     #[arg(long)]
     prepare: bool,
     /// Timeout for each step of --prepare.
-    #[arg(long, default_value = "30s", value_parser = timeout)]
+    #[arg(long, default_value = "30s", value_parser = parse_timeout)]
     timeout: Duration,
 }
 
@@ -107,7 +107,7 @@ struct ReportArguments {
     #[arg(long)]
     json: Option<PathBuf>,
     /// Timeout for each step on a survivor: connecting, catching up with the first survivor, reading the table.
-    #[arg(long, default_value = "30s", value_parser = timeout)]
+    #[arg(long, default_value = "30s", value_parser = parse_timeout)]
     timeout: Duration,
 }
 
@@ -120,7 +120,7 @@ struct NamedEndpoint {
 /// A usage error, as opposed to a runtime failure.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Usage(String);
+struct UsageError(String);
 
 impl FromStr for NamedEndpoint {
     type Err = String;
@@ -169,8 +169,8 @@ fn main() -> ExitCode {
         Ok(false) => ExitCode::from(NOT_CLEAN),
         Err(error) => {
             tracing::error!("{error:#}");
-            let usage =
-                error.is::<Usage>() || matches!(error.downcast_ref::<LedgerError>(), Some(LedgerError::Option { .. }));
+            let usage = error.is::<UsageError>()
+                || matches!(error.downcast_ref::<LedgerError>(), Some(LedgerError::Option { .. }));
             ExitCode::from(if usage { WRONG_USAGE } else { UNAVAILABLE })
         }
     }
@@ -180,12 +180,12 @@ fn run(action: Action) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Runtime::new().context("the runtime did not start")?;
     match action {
         Action::Write(arguments) => runtime.block_on(write(arguments)),
-        Action::Report(arguments) => runtime.block_on(judge(arguments)),
+        Action::Report(arguments) => runtime.block_on(run_report(arguments)),
     }
 }
 
 async fn write(arguments: WriteArguments) -> anyhow::Result<bool> {
-    let password = password(&arguments.credentials)?;
+    let password = read_password(&arguments.credentials)?;
     let endpoints = arguments.endpoints.iter().map(ToString::to_string).collect();
     let options = Options {
         database: arguments.database,
@@ -205,14 +205,14 @@ async fn write(arguments: WriteArguments) -> anyhow::Result<bool> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
     let running = Ledger::start(&options, &arguments.store)?;
     let restart = async {
-        elapsed(arguments.restart_after).await;
+        sleep_or_wait_forever(arguments.restart_after).await;
         running.restart_writer(WriterNumber(0));
         std::future::pending().await
     };
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
-        () = elapsed(arguments.duration) => {}
+        () = sleep_or_wait_forever(arguments.duration) => {}
         () = restart => {}
     }
     let counts = running.stop().await?;
@@ -223,8 +223,8 @@ async fn write(arguments: WriteArguments) -> anyhow::Result<bool> {
     Ok(counts.acknowledged > 0)
 }
 
-async fn judge(arguments: ReportArguments) -> anyhow::Result<bool> {
-    let password = password(&arguments.credentials)?;
+async fn run_report(arguments: ReportArguments) -> anyhow::Result<bool> {
+    let password = read_password(&arguments.credentials)?;
     let survivors: Vec<Survivor> = arguments
         .survivors
         .into_iter()
@@ -244,36 +244,36 @@ async fn judge(arguments: ReportArguments) -> anyhow::Result<bool> {
     Ok(report.is_clean())
 }
 
-async fn elapsed(duration: Option<Duration>) {
+async fn sleep_or_wait_forever(duration: Option<Duration>) {
     match duration {
         Some(duration) => tokio::time::sleep(duration).await,
         None => std::future::pending().await,
     }
 }
 
-fn password(credentials: &Credentials) -> Result<SecretString, Usage> {
+fn read_password(credentials: &Credentials) -> Result<SecretString, UsageError> {
     if let Some(path) = &credentials.password_file {
         let text = std::fs::read_to_string(path)
-            .map_err(|error| Usage(format!("--password-file {} cannot be read: {error}", path.display())))?;
+            .map_err(|error| UsageError(format!("--password-file {} cannot be read: {error}", path.display())))?;
         return Ok(SecretString::from(text.trim_end_matches(['\r', '\n'])));
     }
     let variable = credentials.password_env.as_deref().unwrap_or_default();
     std::env::var(variable).map(SecretString::from).map_err(|_| {
-        Usage(format!(
+        UsageError(format!(
             "the environment variable {variable} of --password-env is not set"
         ))
     })
 }
 
-fn timeout(text: &str) -> Result<Duration, String> {
-    let timeout = duration(text)?;
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = parse_duration(text)?;
     if timeout < Duration::from_secs(1) {
         return Err("must be at least 1s".to_owned());
     }
     Ok(timeout)
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let parsed: jiff::SignedDuration = text.parse().map_err(|error: jiff::Error| error.to_string())?;
     Duration::try_from(parsed).map_err(|error| error.to_string())
 }

@@ -95,7 +95,7 @@ impl Options {
     }
 
     /// Validates the writer count and the durations.
-    pub(crate) fn check(&self) -> Result<(), LedgerError> {
+    pub(crate) fn validate(&self) -> Result<(), LedgerError> {
         if self.writers == 0 || self.writers > 1_000 {
             return Err(LedgerError::Option {
                 option: "writers",
@@ -237,14 +237,14 @@ mod tests {
     #[test]
     fn options_are_checked() {
         let good = Options::new(vec!["127.0.0.1:3306".to_owned()], "app", SecretString::from("hush"));
-        assert!(good.check().is_ok());
+        assert!(good.validate().is_ok());
         assert!(!format!("{good:?}").contains("hush"));
         assert!(
             Options {
                 writers: 0,
                 ..good.clone()
             }
-            .check()
+            .validate()
             .is_err()
         );
         assert!(
@@ -252,7 +252,7 @@ mod tests {
                 tick: Duration::ZERO,
                 ..good.clone()
             }
-            .check()
+            .validate()
             .is_err()
         );
         assert!(
@@ -260,7 +260,7 @@ mod tests {
                 tick: Duration::from_secs(2),
                 ..good.clone()
             }
-            .check()
+            .validate()
             .is_err()
         );
         assert!(

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Acknowledged, Activity};
+use crate::history::{AcknowledgedWrite, Activity};
 use crate::{MonotonicTime, ServerUuid};
 
 /// A time without an acknowledgement.
@@ -30,7 +30,7 @@ pub struct Outage {
 
 /// Returns every gap between acknowledgements, chronologically. `acknowledged` must be sorted by acknowledgement time.
 #[must_use]
-pub(crate) fn gaps(activities: &[Activity], acknowledged: &[Acknowledged]) -> Vec<Outage> {
+pub(crate) fn gaps(activities: &[Activity], acknowledged: &[AcknowledgedWrite]) -> Vec<Outage> {
     let mut gaps = Vec::new();
     for (started, ended) in active_intervals(activities) {
         let first = acknowledged.partition_point(|write| write.acked < started);
@@ -74,7 +74,7 @@ pub(crate) fn longest_between(gaps: &[Outage], from: MonotonicTime, to: Monotoni
 fn active_intervals(activities: &[Activity]) -> Vec<(MonotonicTime, MonotonicTime)> {
     let mut times: Vec<_> = activities
         .iter()
-        .map(|activity| (activity.started, activity.ended()))
+        .map(|activity| (activity.started, activity.ended_at()))
         .collect();
     times.sort_unstable();
     let mut merged: Vec<(MonotonicTime, MonotonicTime)> = Vec::new();

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::Acknowledged;
+use crate::history::AcknowledgedWrite;
 use crate::{MonotonicTime, ServerUuid, SessionNumber};
 
 /// An interval in which two or more servers accepted writes.
@@ -52,7 +52,7 @@ struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    fn new(write: &'a Acknowledged) -> Self {
+    fn new(write: &'a AcknowledgedWrite) -> Self {
         Self {
             server: &write.server,
             writes: Vec::new(),
@@ -63,7 +63,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn add(&mut self, write: &Acknowledged) {
+    fn add(&mut self, write: &AcknowledgedWrite) {
         self.writes.push((write.sent, write.acked));
         self.first_sent = self.first_sent.min(write.sent);
         self.first_acked = self.first_acked.min(write.acked);
@@ -104,7 +104,7 @@ impl<'a> Session<'a> {
 
 /// Returns all overlaps in a history chronologically, merging those that touch.
 #[must_use]
-pub fn find(acknowledged: &[Acknowledged]) -> Vec<Overlap> {
+pub fn find(acknowledged: &[AcknowledgedWrite]) -> Vec<Overlap> {
     let sessions = sessions(acknowledged);
     let mut found = Vec::new();
     let mut alive: Vec<&Session<'_>> = Vec::new();
@@ -127,7 +127,7 @@ pub fn find(acknowledged: &[Acknowledged]) -> Vec<Overlap> {
 }
 
 /// Returns the sessions ordered by first send, each with its writes in send order.
-fn sessions(acknowledged: &[Acknowledged]) -> Vec<Session<'_>> {
+fn sessions(acknowledged: &[AcknowledgedWrite]) -> Vec<Session<'_>> {
     let mut by_number: BTreeMap<SessionNumber, Session<'_>> = BTreeMap::new();
     for write in acknowledged {
         by_number

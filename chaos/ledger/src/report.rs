@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::outage::{Outage, longest_between};
 use crate::overlap::Overlap;
 use crate::table::{DEFAULT_TIMEOUT, read_within};
-use crate::{LedgerError, MonotonicTime, ServerUuid, Survivor, WriteKey, WriterNumber, judge, load};
+use crate::{LedgerError, MonotonicTime, ServerUuid, Survivor, WriteKey, WriterNumber, evaluate, load};
 
 /// The outcome of all recorded writes. Times are in UTC; durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -202,7 +202,7 @@ impl Report {
 impl SurvivorReport {
     /// True when it holds the same rows as the first survivor.
     #[must_use]
-    pub const fn agrees(&self) -> bool {
+    pub const fn matches_first(&self) -> bool {
         self.missing == 0 && self.extra == 0 && self.different == 0
     }
 }
@@ -226,12 +226,12 @@ pub async fn report_within(
     timeout: Duration,
 ) -> Result<Report, LedgerError> {
     let mut loaded = stores.iter().map(|store| load(store.as_ref()));
-    let (mut history, table) = loaded.next().ok_or(LedgerError::NothingToJudge {
+    let (mut history, table) = loaded.next().ok_or(LedgerError::NothingToEvaluate {
         missing: "no store was named",
     })??;
     for other in loaded {
-        history = history.joined(other?.0);
+        history = history.merge(other?.0);
     }
     let tables = read_within(survivors, &table, timeout).await?;
-    judge(history, &tables)
+    evaluate(history, &tables)
 }

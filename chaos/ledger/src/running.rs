@@ -21,9 +21,9 @@ use crate::{LedgerError, MonotonicTime, Options, WriterNumber};
 #[derive(Debug)]
 pub struct Ledger;
 
-/// An active run. Dropping it also stops the writers, but only [`Running::stop`] waits for the last record.
+/// An active run. Dropping it also stops the writers, but only [`LedgerRun::stop`] waits for the last record.
 #[derive(Debug)]
-pub struct Running {
+pub struct LedgerRun {
     shared: Arc<Shared>,
     stop: DropGuard,
     restarts: Vec<Arc<Notify>>,
@@ -49,13 +49,13 @@ impl Ledger {
     ///
     /// # Errors
     /// [`LedgerError`] if an option is invalid, the store cannot be opened, or there is no tokio runtime.
-    pub fn start(options: &Options, store: impl AsRef<Path>) -> Result<Running, LedgerError> {
-        options.check()?;
+    pub fn start(options: &Options, store: impl AsRef<Path>) -> Result<LedgerRun, LedgerError> {
+        options.validate()?;
         let runtime = tokio::runtime::Handle::try_current().map_err(|source| LedgerError::NoRuntime { source })?;
-        let shared = Arc::new(share(options)?);
+        let shared = Arc::new(build_shared_state(options)?);
         let (recorder, records) = Recorder::start(store.as_ref(), header(options, &shared))?;
         let stop = CancellationToken::new();
-        let mut running = Running {
+        let mut running = LedgerRun {
             shared: Arc::clone(&shared),
             stop: stop.clone().drop_guard(),
             restarts: Vec::with_capacity(options.writers),
@@ -86,7 +86,7 @@ impl Ledger {
     }
 }
 
-impl Running {
+impl LedgerRun {
     /// How many writes were acknowledged so far.
     #[must_use]
     pub fn acknowledged(&self) -> u64 {
@@ -162,7 +162,7 @@ impl Running {
     }
 }
 
-fn share(options: &Options) -> Result<Shared, LedgerError> {
+fn build_shared_state(options: &Options) -> Result<Shared, LedgerError> {
     let table = options.table_name()?;
     let endpoints = options.parsed_endpoints()?;
     let timeline = Timeline::start();
@@ -171,7 +171,7 @@ fn share(options: &Options) -> Result<Shared, LedgerError> {
         options: connection_options(endpoint, &options.user, &options.password),
     });
     Ok(Shared {
-        run_id: run_id(timeline.started()),
+        run_id: run_id(timeline.started_at()),
         timeline,
         insert: format!(
             "INSERT INTO {} (writer, write_key, server_uuid, sent_at) VALUES (?, ?, ?, ?)",
@@ -202,7 +202,7 @@ fn run_id(started: MonotonicTime) -> String {
 fn header(options: &Options, shared: &Shared) -> RunHeader {
     RunHeader {
         run_id: shared.run_id.clone(),
-        started_wall: shared.timeline.started().as_nanoseconds(),
+        started_wall: shared.timeline.started_at().as_nanoseconds(),
         tick: options.tick,
         writers: options.writers,
         database: options.database.clone(),

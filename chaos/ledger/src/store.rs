@@ -17,10 +17,10 @@ use crate::clock::Stamp;
 use crate::{LedgerError, SessionNumber, UnconfirmedKind, WriterNumber};
 
 /// The format of the file; a store of another format is refused.
-pub(crate) const FORMAT: i64 = 1;
+pub(crate) const FORMAT_VERSION: i64 = 1;
 
 /// The maximum number of records per commit, so that a burst does not lock the file for long.
-const LARGEST_BATCH: usize = 2_048;
+const MAX_BATCH_SIZE: usize = 2_048;
 
 const SCHEMA: &str = "
 CREATE TABLE IF NOT EXISTS run (
@@ -126,7 +126,8 @@ impl Recorder {
         let thread = std::thread::Builder::new()
             .name("ledger-store".to_owned())
             .spawn(move || {
-                let finished = record_all(connection, &receiver, &header.run_id).map_err(|source| store.failed(source));
+                let finished =
+                    record_all(connection, &receiver, &header.run_id).map_err(|source| store.sqlite_error(source));
                 if let Err(error) = &finished {
                     tracing::error!(%error, "the store no longer accepts records; stopping the writers");
                 }
@@ -155,8 +156,8 @@ impl Store {
     pub(crate) fn open(path: &Path) -> Result<(Self, Connection), LedgerError> {
         let store = Self { path: path.to_owned() };
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let connection = Connection::open_with_flags(path, flags).map_err(|source| store.failed(source))?;
-        let found = store.ready(&connection)?;
+        let connection = Connection::open_with_flags(path, flags).map_err(|source| store.sqlite_error(source))?;
+        let found = store.configure_connection(&connection)?;
         store.check_format(found)?;
         Ok((store, connection))
     }
@@ -167,7 +168,7 @@ impl Store {
     }
 
     /// An SQLite error with the store's name.
-    pub(crate) fn failed(&self, source: rusqlite::Error) -> LedgerError {
+    pub(crate) fn sqlite_error(&self, source: rusqlite::Error) -> LedgerError {
         LedgerError::Store {
             path: self.name(),
             source,
@@ -175,16 +176,16 @@ impl Store {
     }
 
     fn create(&self, header: &RunHeader) -> Result<Connection, LedgerError> {
-        let mut connection = Connection::open(&self.path).map_err(|source| self.failed(source))?;
-        let found = self.ready(&connection)?;
+        let mut connection = Connection::open(&self.path).map_err(|source| self.sqlite_error(source))?;
+        let found = self.configure_connection(&connection)?;
         if found != 0 {
             self.check_format(found)?;
         }
-        begin_run(&mut connection, header).map_err(|source| self.failed(source))?;
+        begin_run(&mut connection, header).map_err(|source| self.sqlite_error(source))?;
         Ok(connection)
     }
 
-    fn ready(&self, connection: &Connection) -> Result<i64, LedgerError> {
+    fn configure_connection(&self, connection: &Connection) -> Result<i64, LedgerError> {
         let read = || -> Result<i64, rusqlite::Error> {
             connection.busy_timeout(Duration::from_secs(10))?;
             // `PRAGMA journal_mode` returns a row, so it must be run as a query.
@@ -192,17 +193,17 @@ impl Store {
             connection.pragma_update(None, "synchronous", "OFF")?;
             connection.pragma_query_value(None, "user_version", |row| row.get(0))
         };
-        read().map_err(|source| self.failed(source))
+        read().map_err(|source| self.sqlite_error(source))
     }
 
     fn check_format(&self, found: i64) -> Result<(), LedgerError> {
-        if found == FORMAT {
+        if found == FORMAT_VERSION {
             return Ok(());
         }
         Err(LedgerError::StoreFormat {
             path: self.name(),
             found,
-            expected: FORMAT,
+            expected: FORMAT_VERSION,
         })
     }
 }
@@ -210,7 +211,7 @@ impl Store {
 fn begin_run(connection: &mut Connection, header: &RunHeader) -> Result<(), rusqlite::Error> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute_batch(SCHEMA)?;
-    transaction.pragma_update(None, "user_version", FORMAT)?;
+    transaction.pragma_update(None, "user_version", FORMAT_VERSION)?;
     transaction.execute(
         "INSERT INTO run (run_id, started_wall_ns, tick_ns, writers, database_name, table_name, endpoints)
          VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)",
@@ -231,7 +232,7 @@ fn record_all(mut connection: Connection, records: &Receiver<Record>, run_id: &s
     while let Ok(first) = records.recv() {
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
         insert(&transaction, run_id, &first)?;
-        for record in records.try_iter().take(LARGEST_BATCH) {
+        for record in records.try_iter().take(MAX_BATCH_SIZE) {
             insert(&transaction, run_id, &record)?;
         }
         transaction.commit()?;
@@ -282,7 +283,7 @@ fn insert_session(transaction: &Transaction<'_>, run_id: &str, record: &SessionR
         )?
         .execute(params![
             run_id,
-            signed(record.session.0),
+            to_i64(record.session.0),
             record.writer.0,
             record.endpoint,
             record.server_uuid,
@@ -296,7 +297,7 @@ fn insert_session(transaction: &Transaction<'_>, run_id: &str, record: &SessionR
 
 fn insert_attempt(transaction: &Transaction<'_>, run_id: &str, record: &AttemptRecord) -> Result<(), rusqlite::Error> {
     let (outcome, id, code, message) = match &record.outcome {
-        Outcome::Acknowledged { id } => ("acknowledged", Some(signed(*id)), None, None),
+        Outcome::Acknowledged { id } => ("acknowledged", Some(to_i64(*id)), None, None),
         Outcome::Unconfirmed {
             kind: UnconfirmedKind::Refused,
             code,
@@ -316,7 +317,7 @@ fn insert_attempt(transaction: &Transaction<'_>, run_id: &str, record: &AttemptR
         .execute(params![
             record.key,
             run_id,
-            signed(record.session.0),
+            to_i64(record.session.0),
             record.writer.0,
             outcome,
             id,
@@ -331,7 +332,7 @@ fn insert_attempt(transaction: &Transaction<'_>, run_id: &str, record: &AttemptR
 }
 
 /// SQLite's integers are signed; ids and session numbers stay far below the limit.
-fn signed(number: u64) -> i64 {
+fn to_i64(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
@@ -513,7 +514,7 @@ mod tests {
         let path = folder.path().join("ledger.sqlite");
         Connection::open(&path)
             .unwrap()
-            .pragma_update(None, "user_version", FORMAT + 1)
+            .pragma_update(None, "user_version", FORMAT_VERSION + 1)
             .unwrap();
         assert!(matches!(load(&path), Err(LedgerError::StoreFormat { .. })));
         assert!(matches!(

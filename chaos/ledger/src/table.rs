@@ -70,14 +70,14 @@ pub async fn prepare(conn: &mut Conn, table: &TableName) -> Result<(), mysql_asy
 pub async fn prepare_within(endpoint: &str, options: &Options, timeout: Duration) -> Result<(), LedgerError> {
     let table = options.table_name()?;
     let mut conn = connect_within(endpoint, &options.user, &options.password, timeout).await?;
-    within(
+    with_timeout(
         endpoint,
         "creating the ledger's table",
         timeout,
         prepare(&mut conn, &table),
     )
     .await?;
-    within(endpoint, "closing the connection", timeout, conn.disconnect()).await
+    with_timeout(endpoint, "closing the connection", timeout, conn.disconnect()).await
 }
 
 /// Opens a connection over TCP, as the writers do. A Unix socket is never used, because a partition would not affect
@@ -97,7 +97,7 @@ async fn connect_within(
     timeout: Duration,
 ) -> Result<Conn, LedgerError> {
     let options = connection_options(&endpoint.parse()?, user, password);
-    within(endpoint, "connecting", timeout, Conn::new(options)).await
+    with_timeout(endpoint, "connecting", timeout, Conn::new(options)).await
 }
 
 /// Reads the ledger's table from every survivor. The first is the reference; each of the others gets 30 s to execute
@@ -125,18 +125,18 @@ pub(crate) async fn read_within(
             Some(set) => wait_for(&mut conn, &survivor.name, set, timeout).await?,
             None => {
                 let query = conn.query_first("SELECT @@GLOBAL.gtid_executed");
-                executed = within(&survivor.name, "reading gtid_executed", timeout, query).await?;
+                executed = with_timeout(&survivor.name, "reading gtid_executed", timeout, query).await?;
             }
         }
         let statement = format!("SELECT id, write_key FROM {} ORDER BY id", table.quoted());
         let query = conn.query_map(statement, |(id, key)| SurvivingRow { id, key });
-        let rows = within(&survivor.name, "reading the ledger's table", timeout, query).await?;
+        let rows = with_timeout(&survivor.name, "reading the ledger's table", timeout, query).await?;
         tracing::info!(survivor = survivor.name, rows = rows.len(), "read a surviving history");
         tables.push(SurvivingTable {
             name: survivor.name.clone(),
             rows,
         });
-        if let Err(error) = within(&survivor.name, "closing the connection", timeout, conn.disconnect()).await {
+        if let Err(error) = with_timeout(&survivor.name, "closing the connection", timeout, conn.disconnect()).await {
             tracing::debug!(survivor = survivor.name, %error, "the connection did not close cleanly");
         }
     }
@@ -163,7 +163,7 @@ async fn wait_for(conn: &mut Conn, name: &str, set: &str, timeout: Duration) -> 
     let query = conn.exec_first::<Option<i64>, _, _>(statement, (set, limit));
     // The server ends this wait after `timeout`. The client's limit is for a server that is frozen.
     let action = "waiting for the first survivor's transactions";
-    let answer = within(name, action, timeout.saturating_mul(2), query).await?;
+    let answer = with_timeout(name, action, timeout.saturating_mul(2), query).await?;
     if answer.flatten() != Some(0) {
         tracing::warn!(
             survivor = name,
@@ -174,7 +174,7 @@ async fn wait_for(conn: &mut Conn, name: &str, set: &str, timeout: Duration) -> 
     Ok(())
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     server: &str,
     action: &'static str,
     timeout: Duration,

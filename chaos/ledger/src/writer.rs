@@ -67,7 +67,7 @@ struct Session {
 }
 
 /// Why a connection was closed.
-enum End {
+enum CloseReason {
     Stopped,
     Restarted,
     Failed,
@@ -90,17 +90,17 @@ impl Writer {
     async fn write_until_stopped(&mut self) -> Result<(), StoreGone> {
         loop {
             let end = match self.open().await? {
-                Some(session) => self.hold(session).await?,
-                None if self.stop.is_cancelled() => End::Stopped,
-                None => End::Failed,
+                Some(session) => self.write_on_session(session).await?,
+                None if self.stop.is_cancelled() => CloseReason::Stopped,
+                None => CloseReason::Failed,
             };
             match end {
-                End::Stopped => return Ok(()),
-                End::Restarted => self.turn = 0,
-                End::Failed => {
+                CloseReason::Stopped => return Ok(()),
+                CloseReason::Restarted => self.turn = 0,
+                CloseReason::Failed => {
                     self.turn = self.turn.wrapping_add(1);
                     let is_first = !std::mem::replace(&mut self.failing, true);
-                    if !is_first && !self.sleep(self.until_slot()).await {
+                    if !is_first && !self.sleep(self.time_until_slot()).await {
                         return Ok(());
                     }
                 }
@@ -119,7 +119,7 @@ impl Writer {
         };
         let opened = tokio::select! {
             () = self.stop.cancelled() => return Ok(None),
-            opened = timeout(self.shared.connect_timeout, greet(target, &self.shared.insert)) => opened,
+            opened = timeout(self.shared.connect_timeout, connect_and_prepare(target, &self.shared.insert)) => opened,
         };
         let at = self.shared.timeline.stamp();
         let (code, message) = match opened {
@@ -153,7 +153,7 @@ impl Writer {
                     server_uuid,
                 }));
             }
-            Ok(Err(error)) => (classify::code(&error), error.to_string()),
+            Ok(Err(error)) => (classify::error_code(&error), error.to_string()),
             Err(elapsed) => (classify::CONNECT_TIMEOUT.to_owned(), elapsed.to_string()),
         };
         tracing::debug!(
@@ -175,7 +175,7 @@ impl Writer {
     }
 
     /// Writes once per tick over one connection, for as long as the server acknowledges.
-    async fn hold(&mut self, mut session: Session) -> Result<End, StoreGone> {
+    async fn write_on_session(&mut self, mut session: Session) -> Result<CloseReason, StoreGone> {
         // The first tick fires immediately, so that the outage ends with the first write that the new primary can
         // accept.
         let mut ticks = interval(self.shared.tick);
@@ -187,13 +187,13 @@ impl Writer {
                     if let Err(error) = session.conn.disconnect().await {
                         tracing::debug!(writer = self.number.0, %error, "the connection did not close cleanly");
                     }
-                    return Ok(End::Stopped);
+                    return Ok(CloseReason::Stopped);
                 }
-                () = self.restart.notified() => return Ok(End::Restarted),
+                () = self.restart.notified() => return Ok(CloseReason::Restarted),
                 _ = ticks.tick() => {}
             }
             if !self.write(&mut session).await? {
-                return Ok(End::Failed);
+                return Ok(CloseReason::Failed);
             }
         }
     }
@@ -226,16 +226,16 @@ impl Writer {
                 |id| Outcome::Acknowledged { id },
             ),
             Ok(Err(error)) => Outcome::Unconfirmed {
-                kind: classify::outcome(&error),
-                code: classify::code(&error),
+                kind: classify::classify_error(&error),
+                code: classify::error_code(&error),
                 message: error.to_string(),
             },
             Err(elapsed) => unknown(classify::STATEMENT_TIMEOUT, elapsed.to_string()),
         };
-        self.remember(session.number, key, sent, ended, outcome)
+        self.record_attempt(session.number, key, sent, ended, outcome)
     }
 
-    fn remember(
+    fn record_attempt(
         &mut self,
         session: SessionNumber,
         key: String,
@@ -281,8 +281,8 @@ impl Writer {
         self.records.send(record).map_err(|_| StoreGone)
     }
 
-    fn until_slot(&self) -> Duration {
-        until_slot(
+    fn time_until_slot(&self) -> Duration {
+        time_until_slot(
             self.shared.slot,
             self.shared.timeline.elapsed(),
             self.number.0,
@@ -309,7 +309,7 @@ struct Connected {
 }
 
 /// Connects, identifies the server and prepares the `INSERT`.
-async fn greet(target: &Target, insert: &str) -> Result<Connected, mysql_async::Error> {
+async fn connect_and_prepare(target: &Target, insert: &str) -> Result<Connected, mysql_async::Error> {
     let mut conn = Conn::new(target.options.clone()).await?;
     let (server_uuid, server_host, server_port) =
         conn.query_first("SELECT @@server_uuid, @@hostname, @@port")
@@ -334,7 +334,7 @@ fn unknown(code: &str, message: String) -> Outcome {
 }
 
 /// Returns the time until the writer's next slot, given the time `elapsed` since the start of the run. Never zero.
-fn until_slot(slot: Duration, elapsed: Duration, writer: u32, writers: u32) -> Duration {
+fn time_until_slot(slot: Duration, elapsed: Duration, writer: u32, writers: u32) -> Duration {
     let round = slot.saturating_mul(writers.max(1)).as_nanos();
     let begins = slot.saturating_mul(writer).as_nanos();
     let into_round = elapsed.as_nanos() % round;
@@ -353,7 +353,7 @@ mod tests {
         let slots = |writer: u32, began: u64| {
             let mut at = Duration::from_micros(began);
             std::iter::repeat_with(move || {
-                at += until_slot(slot, at, writer, 4);
+                at += time_until_slot(slot, at, writer, 4);
                 at.as_millis()
             })
         };
@@ -365,7 +365,7 @@ mod tests {
         all.sort_unstable();
         assert_eq!(all, (8..20).map(|slot| slot * 10).collect::<Vec<_>>());
         assert_eq!(
-            until_slot(slot, Duration::from_millis(3), 0, 1),
+            time_until_slot(slot, Duration::from_millis(3), 0, 1),
             Duration::from_millis(7)
         );
     }

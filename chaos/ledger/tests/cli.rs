@@ -19,7 +19,7 @@ fn status(arguments: &[&str]) -> i32 {
     ledger(arguments).status.code().unwrap()
 }
 
-fn in_folder(folder: &Path, name: &str) -> String {
+fn path_in(folder: &Path, name: &str) -> String {
     folder.join(name).to_str().unwrap().to_owned()
 }
 
@@ -27,7 +27,7 @@ fn in_folder(folder: &Path, name: &str) -> String {
 #[test]
 fn wrong_usage_exits_64() {
     let folder = tempfile::tempdir().unwrap();
-    let store = in_folder(folder.path(), "ledger.sqlite");
+    let store = path_in(folder.path(), "ledger.sqlite");
     let write = [
         "write",
         "--endpoint",
@@ -64,7 +64,7 @@ fn wrong_usage_exits_64() {
 #[test]
 fn a_run_without_a_server_is_not_clean() {
     let folder = tempfile::tempdir().unwrap();
-    let store = in_folder(folder.path(), "ledger.sqlite");
+    let store = path_in(folder.path(), "ledger.sqlite");
     // Port 1 is closed on any machine that runs these tests.
     let run = [
         "--endpoint",

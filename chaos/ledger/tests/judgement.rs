@@ -2,16 +2,16 @@
 
 mod support;
 
-use bloodraven_ledger::{Report, ServerUuid, SurvivingRow, SurvivingTable, UnconfirmedKind, judge};
-use support::{Story, at};
+use bloodraven_ledger::{Report, ServerUuid, SurvivingRow, SurvivingTable, UnconfirmedKind, evaluate};
+use support::{HistoryBuilder, at};
 
 /// A planned failover: iad serves until 100 ms, pdx from 120 ms.
-fn clean_move() -> Story {
-    let mut story = Story::lasting(200);
-    story.serve("iad", 0, 0, 100);
-    story.serve("iad", 1, 5, 100);
-    story.serve("pdx", 2, 120, 200);
-    story.serve("pdx", 3, 125, 200);
+fn clean_failover() -> HistoryBuilder {
+    let mut story = HistoryBuilder::with_duration(200);
+    story.add_intact_series("iad", 0, 0, 100);
+    story.add_intact_series("iad", 1, 5, 100);
+    story.add_intact_series("pdx", 2, 120, 200);
+    story.add_intact_series("pdx", 3, 125, 200);
     story
 }
 
@@ -19,7 +19,7 @@ fn clean_move() -> Story {
 /// acknowledgement to the new primary's first (spec: SB-03, X-PERF-01).
 #[test]
 fn a_clean_hand_over_is_clean() {
-    let report = clean_move().judge();
+    let report = clean_failover().evaluate();
     assert!(report.is_clean(), "{report}");
     assert_eq!(
         (report.acknowledged, report.intact, report.gone, report.stolen),
@@ -53,14 +53,14 @@ fn a_clean_hand_over_is_clean() {
 /// (spec: SB-03, X-PERF-01).
 #[test]
 fn there_and_back_is_no_overlap() {
-    let mut story = Story::lasting(400);
-    story.serve("iad", 0, 0, 100);
-    story.serve("iad", 1, 5, 100);
-    story.serve("pdx", 2, 120, 200);
-    story.serve("pdx", 3, 125, 200);
-    story.serve("iad", 4, 240, 400);
-    story.serve("iad", 5, 245, 400);
-    let report = story.judge();
+    let mut story = HistoryBuilder::with_duration(400);
+    story.add_intact_series("iad", 0, 0, 100);
+    story.add_intact_series("iad", 1, 5, 100);
+    story.add_intact_series("pdx", 2, 120, 200);
+    story.add_intact_series("pdx", 3, 125, 200);
+    story.add_intact_series("iad", 4, 240, 400);
+    story.add_intact_series("iad", 5, 245, 400);
+    let report = story.evaluate();
     assert!(report.is_clean(), "{report}");
     let periods: Vec<_> = report
         .periods
@@ -78,11 +78,11 @@ fn there_and_back_is_no_overlap() {
 /// write (spec: SB-03).
 #[test]
 fn a_held_session_beside_the_new_primary_is_an_overlap() {
-    let mut story = Story::lasting(300);
-    story.serve("iad", 0, 0, 200);
-    story.serve("iad", 1, 5, 50);
-    story.serve("pdx", 2, 100, 300);
-    let report = story.judge();
+    let mut story = HistoryBuilder::with_duration(300);
+    story.add_intact_series("iad", 0, 0, 200);
+    story.add_intact_series("iad", 1, 5, 50);
+    story.add_intact_series("pdx", 2, 100, 300);
+    let report = story.evaluate();
     assert!(!report.is_clean());
     assert_eq!(report.overlaps.len(), 1);
     assert_eq!((report.overlaps[0].start, report.overlaps[0].end), (at(101), at(190)));
@@ -94,10 +94,10 @@ fn a_held_session_beside_the_new_primary_is_an_overlap() {
 /// A single write to another server between two writes of one session is an overlap already (spec: SB-03).
 #[test]
 fn one_foreign_write_within_a_session_is_an_overlap() {
-    let mut story = Story::lasting(100);
-    story.serve("iad", 0, 0, 100);
-    story.keep("pdx", 1, 1_000, 52, 53);
-    let report = story.judge();
+    let mut story = HistoryBuilder::with_duration(100);
+    story.add_intact_series("iad", 0, 0, 100);
+    story.add_intact("pdx", 1, 1_000, 52, 53);
+    let report = story.evaluate();
     assert!(!report.is_clean());
     assert_eq!((report.overlaps[0].start, report.overlaps[0].end), (at(52), at(53)));
     assert_eq!(report.overlap_ms, 1.0);
@@ -107,11 +107,11 @@ fn one_foreign_write_within_a_session_is_an_overlap() {
 /// (spec: SB-03).
 #[test]
 fn a_late_acknowledgement_is_no_overlap() {
-    let mut story = Story::lasting(300);
-    story.serve("iad", 0, 0, 90);
-    story.keep("iad", 0, 500, 90, 180);
-    story.serve("pdx", 1, 120, 300);
-    let report = story.judge();
+    let mut story = HistoryBuilder::with_duration(300);
+    story.add_intact_series("iad", 0, 0, 90);
+    story.add_intact("iad", 0, 500, 90, 180);
+    story.add_intact_series("pdx", 1, 120, 300);
+    let report = story.evaluate();
     assert!(report.is_clean(), "{report}");
 }
 
@@ -119,28 +119,28 @@ fn a_late_acknowledgement_is_no_overlap() {
 /// (spec: SB-03).
 #[test]
 fn a_write_in_flight_through_there_and_back_is_no_overlap() {
-    let mut story = Story::lasting(300);
-    story.serve("iad", 0, 0, 50);
-    story.keep("iad", 0, 500, 50, 200);
-    story.serve("pdx", 1, 100, 150);
-    story.keep("iad", 0, 501, 210, 211);
-    let report = story.judge();
+    let mut story = HistoryBuilder::with_duration(300);
+    story.add_intact_series("iad", 0, 0, 50);
+    story.add_intact("iad", 0, 500, 50, 200);
+    story.add_intact_series("pdx", 1, 100, 150);
+    story.add_intact("iad", 0, 501, 210, 211);
+    let report = story.evaluate();
     assert!(report.is_clean(), "{report}");
 }
 
 /// An overlap is detected even if each write takes longer than a tick (spec: SB-03).
 #[test]
 fn slow_writes_still_show_an_overlap() {
-    let mut story = Story::lasting(4_000);
+    let mut story = HistoryBuilder::with_duration(4_000);
     for round in 0..10 {
-        story.keep(
+        story.add_intact(
             "iad",
             0,
             100 + u64::try_from(round).unwrap(),
             round * 300,
             round * 300 + 250,
         );
-        story.keep(
+        story.add_intact(
             "pdx",
             1,
             200 + u64::try_from(round).unwrap(),
@@ -148,7 +148,7 @@ fn slow_writes_still_show_an_overlap() {
             1_000 + round * 300 + 250,
         );
     }
-    let report = story.judge();
+    let report = story.evaluate();
     assert_eq!(
         (report.overlaps[0].start, report.overlaps[0].end),
         (at(1_250), at(2_700))
@@ -158,9 +158,9 @@ fn slow_writes_still_show_an_overlap() {
 /// An acknowledged write whose id is nowhere in the surviving history is GONE, and is shown (spec: SB-03).
 #[test]
 fn an_absent_id_is_gone() {
-    let mut story = clean_move();
-    let key = story.promise("iad", 0, 777, 97, 98);
-    let report = story.judge();
+    let mut story = clean_failover();
+    let key = story.add_acknowledged("iad", 0, 777, 97, 98);
+    let report = story.evaluate();
     assert!(!report.is_clean());
     assert_eq!((report.gone, report.stolen, report.intact), (1, 0, 36));
     assert_eq!((report.gone_samples[0].id, &report.gone_samples[0].key), (777, &key));
@@ -171,10 +171,10 @@ fn an_absent_id_is_gone() {
 /// An acknowledged write whose id holds another key is STOLEN, by whichever write (spec: SB-03).
 #[test]
 fn a_reassigned_id_is_stolen() {
-    let mut story = clean_move();
-    story.promise("iad", 0, 777, 97, 98);
-    story.keep("pdx", 2, 777, 210, 211);
-    let report = story.judge();
+    let mut story = clean_failover();
+    story.add_acknowledged("iad", 0, 777, 97, 98);
+    story.add_intact("pdx", 2, 777, 210, 211);
+    let report = story.evaluate();
     assert!(!report.is_clean());
     assert_eq!((report.gone, report.stolen, report.intact), (0, 1, 37));
     assert!(report.stolen_samples[0].holder.is_some());
@@ -183,22 +183,22 @@ fn a_reassigned_id_is_stolen() {
 /// An acknowledgement covers the id: a key that survives under another id is not intact (spec: SB-03).
 #[test]
 fn a_key_under_another_id_is_not_intact() {
-    let mut story = clean_move();
-    let key = story.promise("iad", 0, 777, 97, 98);
-    story.survive(778, key.as_str());
-    assert_eq!(story.judge().gone, 1);
+    let mut story = clean_failover();
+    let key = story.add_acknowledged("iad", 0, 777, 97, 98);
+    story.add_surviving_row(778, key.as_str());
+    assert_eq!(story.evaluate().gone, 1);
 }
 
 /// Refused writes and writes of unknown outcome never count as data loss, whether present or absent
 /// (spec: SB-01, SB-03).
 #[test]
 fn an_unknown_write_is_no_damage() {
-    let mut story = clean_move();
-    let present = story.unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", 97, 99);
-    story.survive(901, present.as_str());
-    story.unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", 98, 99);
-    story.unconfirmed(UnconfirmedKind::Refused, "iad", "1290", 100, 101);
-    let report = story.judge();
+    let mut story = clean_failover();
+    let present = story.add_unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", 97, 99);
+    story.add_surviving_row(901, present.as_str());
+    story.add_unconfirmed(UnconfirmedKind::Unknown, "iad", "connection-lost", 98, 99);
+    story.add_unconfirmed(UnconfirmedKind::Refused, "iad", "1290", 100, 101);
+    let report = story.evaluate();
     assert!(report.is_clean(), "{report}");
     assert_eq!((report.unknown.present, report.unknown.absent), (1, 1));
     assert_eq!((report.refused.present, report.refused.absent), (0, 1));
@@ -213,9 +213,9 @@ fn an_unknown_write_is_no_damage() {
 /// Writers that never write again are in an outage until the run ends (spec: X-PERF-01).
 #[test]
 fn an_outage_that_never_ends_is_an_outage() {
-    let mut story = Story::lasting(1_000);
-    story.serve("iad", 0, 0, 100);
-    let report = story.judge();
+    let mut story = HistoryBuilder::with_duration(1_000);
+    story.add_intact_series("iad", 0, 0, 100);
+    let report = story.evaluate();
     assert_eq!(report.write_outage_ms, 909.0);
     assert!(!report.outage_between(at(500), at(600)).unwrap().ended);
 }
@@ -223,22 +223,22 @@ fn an_outage_that_never_ends_is_an_outage() {
 /// A gap within a run is an outage, but the time between two runs in one store is not.
 #[test]
 fn the_time_between_runs_is_no_outage() {
-    let mut story = Story::lasting(100);
-    story.serve("iad", 0, 0, 100);
+    let mut story = HistoryBuilder::with_duration(100);
+    story.add_intact_series("iad", 0, 0, 100);
     let mut second = story.history.activities[0].clone();
     (second.started, second.stopped) = (at(5_000), Some(at(5_100)));
     story.history.activities.push(second);
-    story.serve("iad", 1, 5_000, 5_050);
-    assert_eq!(story.judge().write_outage_ms, 59.0);
+    story.add_intact_series("iad", 1, 5_000, 5_050);
+    assert_eq!(story.evaluate().write_outage_ms, 59.0);
 }
 
 /// A row of the run that the store does not know of, written just before a kill of the ledger, is counted and harmless.
 #[test]
 fn an_unrecorded_row_is_counted() {
-    let mut story = clean_move();
-    story.survive(5_000, "run-3-99");
-    story.survive(5_001, "another-run-3-99");
-    let report = story.judge();
+    let mut story = clean_failover();
+    story.add_surviving_row(5_000, "run-3-99");
+    story.add_surviving_row(5_001, "another-run-3-99");
+    let report = story.evaluate();
     assert!(report.is_clean());
     assert_eq!(report.unrecorded, 1);
 }
@@ -246,7 +246,7 @@ fn an_unrecorded_row_is_counted() {
 /// A second survivor with other rows than the first makes the verdict unclean, and is told apart from one that agrees.
 #[test]
 fn survivors_that_differ_are_not_clean() {
-    let story = clean_move();
+    let story = clean_failover();
     let first = SurvivingTable {
         name: "pdx".to_owned(),
         rows: story.rows.clone(),
@@ -266,7 +266,7 @@ fn survivors_that_differ_are_not_clean() {
         name: "dr".to_owned(),
         rows,
     };
-    let report = judge(story.history, &[first, same, forked]).unwrap();
+    let report = evaluate(story.history, &[first, same, forked]).unwrap();
     let differences: Vec<_> = report
         .survivors
         .iter()
@@ -280,7 +280,7 @@ fn survivors_that_differ_are_not_clean() {
 /// A run without any acknowledged write proves nothing and is not clean (spec: SB-06).
 #[test]
 fn silence_is_not_clean() {
-    let report = Story::lasting(1_000).judge();
+    let report = HistoryBuilder::with_duration(1_000).evaluate();
     assert!(!report.is_clean());
     assert_eq!(report.write_outage_ms, 1_000.0);
 }
@@ -288,9 +288,9 @@ fn silence_is_not_clean() {
 /// The JSON has the fields that the demo reads, and the table shows the verdict and the reasons (spec: SB-06).
 #[test]
 fn the_report_is_json_and_a_table() {
-    let mut story = clean_move();
-    story.promise("iad", 0, 777, 97, 98);
-    let report = story.judge();
+    let mut story = clean_failover();
+    story.add_acknowledged("iad", 0, 777, 97, 98);
+    let report = story.evaluate();
     let json = serde_json::to_value(&report).unwrap();
     for field in [
         "acknowledged",

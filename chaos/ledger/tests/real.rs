@@ -10,7 +10,7 @@ mod on_real_servers {
 
     use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole};
     use bloodraven_ledger::{
-        Ledger, Options, Report, Running, Survivor, TableName, WriterNumber, judge, load, prepare, read, report,
+        Ledger, LedgerRun, Options, Report, Survivor, TableName, WriterNumber, evaluate, load, prepare, read, report,
     };
     use mysql_async::Conn;
     use mysql_async::prelude::Queryable;
@@ -20,12 +20,12 @@ mod on_real_servers {
     /// The timeout for any expected event on a loaded machine.
     const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-    struct Scene {
+    struct Fixture {
         lab: Lab,
         folder: TempDir,
     }
 
-    impl Scene {
+    impl Fixture {
         /// Starts a MySQL server for each site. The first is writable and has the ledger's table.
         async fn up(name: &str, sites: &[&str]) -> Self {
             let sites = sites
@@ -65,7 +65,7 @@ mod on_real_servers {
         }
 
         /// 4 writers × 5 ms over these sites.
-        fn write(&self, sites: &[&str]) -> Running {
+        fn write(&self, sites: &[&str]) -> LedgerRun {
             let user = self.lab.mysql_account(MysqlAccount::App).user.clone();
             let endpoints = sites.iter().map(|site| self.endpoint(site)).collect();
             let options = Options {
@@ -133,7 +133,7 @@ mod on_real_servers {
     }
 
     /// Polls `look` until its result satisfies `wanted`.
-    async fn until<T: Debug>(what: &str, look: impl Fn() -> T, wanted: impl Fn(&T) -> bool) {
+    async fn wait_until<T: Debug>(what: &str, look: impl Fn() -> T, wanted: impl Fn(&T) -> bool) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while let Some(found) = Some(look()).filter(|found| !wanted(found)) {
             assert!(Instant::now() < deadline, "waited for {what}, found {found:?}");
@@ -141,9 +141,9 @@ mod on_real_servers {
         }
     }
 
-    async fn more_acknowledged(running: &Running, more: u64) {
+    async fn wait_for_more_writes(running: &LedgerRun, more: u64) {
         let wanted = running.acknowledged() + more;
-        until("more writes", || running.counts(), |_| running.acknowledged() >= wanted).await;
+        wait_until("more writes", || running.counts(), |_| running.acknowledged() >= wanted).await;
     }
 
     /// Returns the number of sessions in which each writer had an acknowledged write, or `None` if a new session
@@ -170,7 +170,7 @@ mod on_real_servers {
     /// (spec: SB-01, SB-03).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_killed_primary_keeps_what_it_acknowledged() {
-        let scene = Scene::up("ledger-crash", &["iad"]).await;
+        let scene = Fixture::up("ledger-crash", &["iad"]).await;
         let mut root = scene.lab.mysql("iad").await.unwrap();
         let flushed: Option<(u64, u64)> = root
             .query_first("SELECT @@GLOBAL.sync_binlog, @@GLOBAL.innodb_flush_log_at_trx_commit")
@@ -180,15 +180,15 @@ mod on_real_servers {
         drop(root);
 
         let running = scene.write(&["iad"]);
-        more_acknowledged(&running, 200).await;
+        wait_for_more_writes(&running, 200).await;
         let before = running.now();
         let killed = Instant::now();
         scene.lab.kill(&ProcessName::mysql("iad")).await.unwrap();
         scene.lab.start(&ProcessName::mysql("iad")).await.unwrap();
         let refused = running.counts().refused + 4;
-        until("4 refusals", || running.counts(), |now| now.refused >= refused).await;
+        wait_until("4 refusals", || running.counts(), |now| now.refused >= refused).await;
         scene.execute("iad", &["SET GLOBAL read_only = OFF"]).await;
-        more_acknowledged(&running, 200).await;
+        wait_for_more_writes(&running, 200).await;
         let away = killed.elapsed();
         let after = running.now();
         let counts = running.stop().await.unwrap();
@@ -217,17 +217,17 @@ mod on_real_servers {
     /// resumes, which is not data loss. A restarted client continues on a new connection (spec: SB-01).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_frozen_primary_leaves_writes_of_unknown_outcome() {
-        let scene = Scene::up("ledger-freeze", &["iad"]).await;
+        let scene = Fixture::up("ledger-freeze", &["iad"]).await;
         let running = scene.write(&["iad"]);
-        let have = async |wanted| until("sessions", || sessions(&scene.store()), |now| *now == Some(wanted)).await;
+        let have = async |wanted| wait_until("sessions", || sessions(&scene.store()), |now| *now == Some(wanted)).await;
         have([1; 4]).await;
         scene.lab.pause(&ProcessName::mysql("iad")).await.unwrap();
-        until("4 unknown outcomes", || running.counts(), |now| now.unknown >= 4).await;
+        wait_until("4 unknown outcomes", || running.counts(), |now| now.unknown >= 4).await;
         scene.lab.resume(&ProcessName::mysql("iad")).await.unwrap();
         have([2; 4]).await;
         assert!(running.restart_writer(WriterNumber(2)) && !running.restart_writer(WriterNumber(4)));
         have([2, 2, 3, 2]).await;
-        more_acknowledged(&running, 100).await;
+        wait_for_more_writes(&running, 100).await;
         running.stop().await.unwrap();
 
         assert_eq!(sessions(&scene.store()), Some([2, 2, 3, 2]));
@@ -246,14 +246,14 @@ mod on_real_servers {
     /// (spec: SB-03, X-PERF-01).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn moves_there_and_back_are_clean() {
-        let scene = Scene::up("ledger-move", &["iad", "pdx"]).await;
+        let scene = Fixture::up("ledger-move", &["iad", "pdx"]).await;
         let running = scene.write(&["iad", "pdx"]);
-        more_acknowledged(&running, 200).await;
+        wait_for_more_writes(&running, 200).await;
         let mut windows = Vec::new();
         for (from, to) in [("iad", "pdx"), ("pdx", "iad")] {
             let start = running.now();
             scene.move_primary(from, to).await;
-            more_acknowledged(&running, 200).await;
+            wait_for_more_writes(&running, 200).await;
             windows.push((start, running.now()));
         }
         running.stop().await.unwrap();
@@ -273,16 +273,16 @@ mod on_real_servers {
     /// old primary's writes are GONE or STOLEN on the survivor (spec: SB-03).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_real_split_brain_is_found() {
-        let scene = Scene::up("ledger-split", &["iad", "pdx"]).await;
+        let scene = Fixture::up("ledger-split", &["iad", "pdx"]).await;
         let held = scene.write(&["iad"]);
-        more_acknowledged(&held, 200).await;
+        wait_for_more_writes(&held, 200).await;
         scene.promote("pdx", "iad").await;
         let fresh = scene.write(&["pdx"]);
-        more_acknowledged(&fresh, 100).await;
-        more_acknowledged(&held, 300).await;
+        wait_for_more_writes(&fresh, 100).await;
+        wait_for_more_writes(&held, 300).await;
         // The old primary has to pass the survivor's highest id, or none of its writes is gone.
         let taken = fresh.stop().await.unwrap().acknowledged;
-        more_acknowledged(&held, taken + 300).await;
+        wait_for_more_writes(&held, taken + 300).await;
         held.stop().await.unwrap();
 
         let report = scene.report(&["pdx"]).await;
@@ -308,14 +308,14 @@ mod on_real_servers {
         for site in ["pdx", "iad"] {
             tables.extend(read(&scene.survivors(&[site]), &table).await.unwrap());
         }
-        assert!(!judge(history, &tables).unwrap().survivors[1].agrees());
+        assert!(!evaluate(history, &tables).unwrap().survivors[1].matches_first());
     }
 
     /// After the binary is killed, its acknowledged writes are on record and `report` exits with 0. With a row deleted
     /// from the survivor, `report` exits with 1 and the file shows the loss (spec: SB-01, SB-06).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_killed_ledger_has_recorded_what_it_was_told() {
-        let scene = Scene::up("ledger-kill", &["iad"]).await;
+    async fn a_killed_ledger_has_recorded_its_acknowledged_writes() {
+        let scene = Fixture::up("ledger-kill", &["iad"]).await;
         let store = scene.store();
         let json = scene.folder.path().join("report.json");
         let mut child = command(&scene)
@@ -336,7 +336,7 @@ mod on_real_servers {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        until("200 writes on record", || recorded(&store), |now| *now >= 200).await;
+        wait_until("200 writes on record", || count_recorded(&store), |now| *now >= 200).await;
         child.kill().unwrap();
         child.wait().unwrap();
 
@@ -379,9 +379,9 @@ mod on_real_servers {
     /// semi-sync ACK.
     #[tokio::test(flavor = "multi_thread")]
     async fn commands_time_out_behind_a_hanging_commit() {
-        let scene = Scene::up("ledger-timeout", &["iad"]).await;
+        let scene = Fixture::up("ledger-timeout", &["iad"]).await;
         let running = scene.write(&["iad"]);
-        until("a write", || running.acknowledged(), |count| *count > 0).await;
+        wait_until("a write", || running.acknowledged(), |count| *count > 0).await;
         running.stop().await.unwrap();
         let semi_sync = "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = ON";
         scene.execute("iad", &[semi_sync]).await;
@@ -423,21 +423,21 @@ mod on_real_servers {
         }
     }
 
-    fn recorded(store: &Path) -> usize {
+    fn count_recorded(store: &Path) -> usize {
         bloodraven_ledger::load(store).map_or(0, |(history, _)| history.acknowledged.len())
     }
 
-    fn command(scene: &Scene) -> Command {
+    fn command(scene: &Fixture) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_bloodraven-ledger"));
         command.env("LEDGER_PASSWORD", scene.password());
         command
     }
 
-    fn user(scene: &Scene) -> String {
+    fn user(scene: &Fixture) -> String {
         scene.lab.mysql_account(MysqlAccount::App).user.clone()
     }
 
-    fn uuid(scene: &Scene, site: &str) -> String {
+    fn uuid(scene: &Fixture, site: &str) -> String {
         scene.lab.site(site).unwrap().server_uuid.clone()
     }
 }

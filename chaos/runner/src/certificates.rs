@@ -21,7 +21,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The message that a component logs after each reload.
-const TAKEN: &str = "reloaded the sidecar TLS certificate";
+const RELOAD_MESSAGE: &str = "reloaded the sidecar TLS certificate";
 /// The file that contains the CAs that a component trusts.
 const CA_FILE: &str = "ca.crt";
 
@@ -57,8 +57,8 @@ pub(crate) async fn replace(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
             name: group.sidecar_name(site),
         });
     }
-    let own = group.project.folder().join("authority");
-    certificates::make_authority(&own)?;
+    let own = group.project.dir().join("authority");
+    certificates::create_ca(&own)?;
     let replaced = replace_all(group, &holders, &own).await;
     fs::remove_dir_all(&own).with_context(|| format!("removing {}", own.display()))?;
     replaced
@@ -72,27 +72,27 @@ async fn replace_all(group: &ComposeGroup<'_>, holders: &[Holder], own: &Path) -
         holder.write(CA_FILE, &format!("{before}{authority}"))
     };
     let use_new = |holder: &Holder| {
-        let made = certificates::make(own, &holder.name, certificates::FOR_GOOD)?;
+        let made = certificates::issue(own, &holder.name, certificates::FULL_LIFETIME)?;
         holder.write(&format!("{}.key", holder.file), &read(&made.key)?)?;
         holder.write(&format!("{}.crt", holder.file), &read(&made.certificate)?)
     };
     let trust_new = |holder: &Holder| holder.write(CA_FILE, &authority);
-    step(group, holders, trust_both).await?;
-    step(group, holders, use_new).await?;
-    step(group, holders, trust_new).await
+    update_and_reload(group, holders, trust_both).await?;
+    update_and_reload(group, holders, use_new).await?;
+    update_and_reload(group, holders, trust_new).await
 }
 
 /// Changes every component's files, and waits until each has reloaded them.
-async fn step(
+async fn update_and_reload(
     group: &ComposeGroup<'_>,
     holders: &[Holder],
     change: impl Fn(&Holder) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let taken = holders.iter().map(|holder| holder.taken(group));
+    let taken = holders.iter().map(|holder| holder.reload_count(group));
     let before: Vec<usize> = taken.collect::<Result<_, _>>()?;
     holders.iter().try_for_each(change)?;
     for (holder, before) in holders.iter().zip(before) {
-        holder.wait_until_taken(group, before).await?;
+        holder.wait_for_reload(group, before).await?;
     }
     Ok(())
 }
@@ -108,17 +108,17 @@ impl Holder {
     }
 
     /// Returns how many times the component has reloaded its files.
-    fn taken(&self, group: &ComposeGroup<'_>) -> anyhow::Result<usize> {
+    fn reload_count(&self, group: &ComposeGroup<'_>) -> anyhow::Result<usize> {
         let container = group.project.container(&self.service)?;
         let output = Command::new("docker").args(["logs", &container]).output();
         // Components log to standard error, which `docker logs` reproduces on its own standard error.
         let log = output.context("running docker")?.stderr;
-        Ok(String::from_utf8_lossy(&log).matches(TAKEN).count())
+        Ok(String::from_utf8_lossy(&log).matches(RELOAD_MESSAGE).count())
     }
 
-    async fn wait_until_taken(&self, group: &ComposeGroup<'_>, before: usize) -> anyhow::Result<()> {
+    async fn wait_for_reload(&self, group: &ComposeGroup<'_>, before: usize) -> anyhow::Result<()> {
         let began = Instant::now();
-        while self.taken(group)? <= before {
+        while self.reload_count(group)? <= before {
             if began.elapsed() > RELOAD_TIMEOUT {
                 bail!(NotReloaded(self.service.clone()));
             }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_ledger::{
-    Acknowledged, History, Ledger, MonotonicTime, Options, Report, Running, Survivor, TableName, WriterNumber, judge,
-    load, prepare, read,
+    AcknowledgedWrite, History, Ledger, LedgerRun, MonotonicTime, Options, Report, Survivor, TableName, WriterNumber,
+    evaluate, load, prepare, read,
 };
 use mysql_async::prelude::Queryable as _;
 
@@ -20,9 +20,9 @@ const BY_SERVICE: usize = 3;
 pub(crate) const DATABASE: &str = "app";
 pub(crate) const TABLE: &str = "ledger";
 /// The interval between a client's writes.
-const TICK: Duration = Duration::from_millis(100);
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of acknowledged writes after which the clients count as working.
-const WRITES: u64 = 10;
+const MIN_WRITES: u64 = 10;
 /// The timeout for the clients to reach that number.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between polls.
@@ -38,11 +38,11 @@ const LONG_WRITE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The running clients.
 pub(crate) struct Clients {
     /// Clients that connect through the Service and keep their connections.
-    by_service: Running,
+    by_service: LedgerRun,
     /// One client per site that connects only to that site, like a client with a stale address, and is unaffected by
     /// partitions. Only these clients detect writes on a former primary or on a site that is never promoted. An
     /// additional client on the initial primary has a long write timeout.
-    by_address: Vec<Running>,
+    by_address: Vec<LedgerRun>,
     /// The ledger stores of the Service's clients and of the other clients.
     records: [PathBuf; 2],
 }
@@ -71,15 +71,15 @@ impl Clients {
         let start = |endpoint: String, writers, statement_timeout, record: &Path| {
             let options = Options {
                 writers,
-                tick: TICK,
-                slot: TICK,
+                tick: WRITE_INTERVAL,
+                slot: WRITE_INTERVAL,
                 statement_timeout,
                 ..Options::new(vec![endpoint], APPLICATION, group.password())
             };
             Ledger::start(&options, record).context("starting clients")
         };
         let [service, address] = &records;
-        let endpoint = group.project.published("orders-primary", "3306")?;
+        let endpoint = group.project.published_address("orders-primary", "3306")?;
         let by_service = start(endpoint, BY_SERVICE, SHORT_WRITE_TIMEOUT, service)?;
         let waits = SITES.map(|site| (site, SHORT_WRITE_TIMEOUT)).into_iter();
         let by_address = waits
@@ -94,13 +94,13 @@ impl Clients {
 
     /// Waits until more writes are acknowledged to the Service's clients and to a client that connects directly to the
     /// primary.
-    pub(crate) async fn at_work(&self) -> anyhow::Result<()> {
-        let by_address = || self.by_address.iter().map(Running::acknowledged).sum::<u64>();
-        let (service, address) = (self.by_service.acknowledged() + WRITES, by_address() + WRITES);
+    pub(crate) async fn wait_for_writes(&self) -> anyhow::Result<()> {
+        let by_address = || self.by_address.iter().map(LedgerRun::acknowledged).sum::<u64>();
+        let (service, address) = (self.by_service.acknowledged() + MIN_WRITES, by_address() + MIN_WRITES);
         let began = Instant::now();
         while self.by_service.acknowledged() < service || by_address() < address {
             if began.elapsed() > PROGRESS_TIMEOUT {
-                bail!("the clients have not written {WRITES} times within {PROGRESS_TIMEOUT:?}");
+                bail!("the clients have not written {MIN_WRITES} times within {PROGRESS_TIMEOUT:?}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -120,13 +120,18 @@ impl Clients {
     /// Stops the clients and compares their acknowledged writes with the sites' data. In a recovered group, waits for
     /// the replicas to catch up first. Otherwise uses the sites that respond, so that a permanently lost site does not
     /// hide earlier results.
-    pub(crate) async fn judge(self, group: &ComposeGroup<'_>, primary: &str, is_whole: bool) -> anyhow::Result<Judged> {
+    pub(crate) async fn verify_writes(
+        self,
+        group: &ComposeGroup<'_>,
+        primary: &str,
+        is_whole: bool,
+    ) -> anyhow::Result<VerifiedWrites> {
         for running in self.by_address.into_iter().chain([self.by_service]) {
             running.stop().await.context("stopping clients")?;
         }
         let others: Vec<&str> = SITES.into_iter().filter(|site| *site != primary).collect();
         if is_whole {
-            group.followers_hold_all(primary, &others).await?;
+            group.wait_for_catch_up(primary, &others).await?;
         }
         let survivor = |site: &str| -> anyhow::Result<Survivor> {
             Ok(Survivor {
@@ -152,17 +157,17 @@ impl Clients {
         let (by_service, table) = load(service).context("reading the clients' ledger")?;
         let (by_address, _) = load(address).context("reading the clients' ledger")?;
         let tables = read(&survivors, &table).await.context("reading the surviving rows")?;
-        let history = by_service.clone().joined(by_address);
-        Ok(Judged {
-            report: judge(history.clone(), &tables)?,
-            by_service: judge(by_service, &tables)?,
+        let history = by_service.clone().merge(by_address);
+        Ok(VerifiedWrites {
+            report: evaluate(history.clone(), &tables)?,
+            by_service: evaluate(by_service, &tables)?,
             history,
         })
     }
 }
 
 /// The outcome of the clients' writes.
-pub(crate) struct Judged {
+pub(crate) struct VerifiedWrites {
     /// The report for all clients.
     pub(crate) report: Report,
     /// The report for the Service's clients only.
@@ -170,13 +175,13 @@ pub(crate) struct Judged {
     history: History,
 }
 
-impl Judged {
+impl VerifiedWrites {
     /// Every acknowledged write, with the site that acknowledged it.
-    pub(crate) fn writes(&self) -> impl Iterator<Item = (&str, &Acknowledged)> {
+    pub(crate) fn writes(&self) -> impl Iterator<Item = (&str, &AcknowledgedWrite)> {
         self.history.acknowledged.iter().map(|write| (self.site(write), write))
     }
 
-    fn site(&self, write: &Acknowledged) -> &str {
+    fn site(&self, write: &AcknowledgedWrite) -> &str {
         let name = self.history.servers.get(&write.server).map_or("", String::as_str);
         site_of(name)
     }

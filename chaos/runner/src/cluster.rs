@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_stack::{Asked, GroupObject};
+use bloodraven_stack::{FailoverRequest, GroupObject};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::enums::Durability;
@@ -19,22 +19,24 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use crate::measured::Measured;
+use crate::measured::Measurements;
 use crate::outcome::{Outcome, Verdict};
 use crate::play::was_promoted;
-use crate::playground::{Parted, checked, copy_request, has_durability, is_ready, parted, tools_image};
+use crate::playground::{
+    ErrantCounts, checked_output, errant_counts, has_durability, is_ready, reclone_request, tools_image,
+};
 use crate::scenario::object::{Fault, Object};
-use crate::scenario::{During, Load, Scenario, Shape};
+use crate::scenario::{Activity, Load, Scenario, Shape};
 use crate::scene::FIRST;
 
 /// The group whose pods the scenarios select.
 const GROUP: &str = "orders";
 /// The clients' pod.
-const CLIENTS: &str = "chaos-clients";
+const CLIENTS_POD: &str = "chaos-clients";
 /// The container whose clients connect through the primary's Service.
 const BY_SERVICE: &str = "service";
 /// The container that compares the acknowledged writes with the sites' data.
-const JUDGE: &str = "judge";
+const VERIFIER_CONTAINER: &str = "judge";
 /// The timeout for a pod to start, and for Chaos Mesh to apply an object.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for the group to become ready before a scenario.
@@ -47,10 +49,10 @@ const INSTANT_FAULT_DURATION: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the scenarios that need only Chaos Mesh.
-pub(crate) fn play_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Result<Vec<Outcome>> {
+pub(crate) fn run_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Result<Vec<Outcome>> {
     let mut chosen = Vec::new();
     for scenario in scenarios {
-        match needs_containers(scenario) {
+        match container_only_reason(scenario) {
             None => chosen.push(scenario),
             Some(why) => println!("left out: {:<52} {why}", scenario.name),
         }
@@ -73,7 +75,7 @@ pub(crate) fn play_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Resul
         for scenario in chosen {
             println!("\n{}: {}", scenario.name, scenario.breaks());
             let began = Instant::now();
-            let outcome = cluster.play(scenario).await;
+            let outcome = cluster.run_scenario(scenario).await;
             let mut outcome = outcome.unwrap_or_else(|error| Outcome::inconclusive(scenario, format!("{error:#}")));
             outcome.took_s = began.elapsed().as_secs_f64();
             println!("{outcome}");
@@ -84,8 +86,8 @@ pub(crate) fn play_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Resul
 }
 
 /// Returns why a scenario can run only on containers, or `None` if Chaos Mesh can run it on the charts' pods.
-fn needs_containers(scenario: &Scenario) -> Option<&'static str> {
-    if (scenario.load, scenario.during, scenario.shape) != (Load::None, During::Rest, Shape::AsWritten) {
+fn container_only_reason(scenario: &Scenario) -> Option<&'static str> {
+    if (scenario.load, scenario.during, scenario.shape) != (Load::None, Activity::Rest, Shape::AsWritten) {
         return Some("loads, failover phases and other shapes cannot be expressed as Chaos Mesh objects");
     }
     scenario.objects.iter().find_map(|object| match &object.fault {
@@ -105,19 +107,19 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     /// Runs a scenario. An error means that the scenario could not start.
-    async fn play(&self, scenario: &Scenario) -> anyhow::Result<Outcome> {
+    async fn run_scenario(&self, scenario: &Scenario) -> anyhow::Result<Outcome> {
         let before = self.reset_group(scenario.durability).await?;
         let mut lasts = scenario.bounds.without_writer + COOLDOWN_DURATION;
         let mut faults = Vec::new();
         for object in &scenario.objects {
-            faults.push((object.after()?, object));
+            faults.push((object.start_delay()?, object));
         }
         faults.sort_by_key(|(after, _)| *after);
         let end = |(after, object): &(Duration, &Object)| *after + object.duration().unwrap_or(INSTANT_FAULT_DURATION);
         let broken = faults.iter().map(end).max().unwrap_or_default();
         lasts += broken;
         self.start_clients(&before, broken, lasts + STEP_TIMEOUT).await?;
-        let played = self.break_and_judge(scenario, &faults, &before, lasts).await;
+        let played = self.inject_and_verify(scenario, &faults, &before, lasts).await;
         // A group that cannot be evaluated after the faults counts as a failure.
         Ok(played
             .unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be evaluated: {error:#}"))))
@@ -133,7 +135,7 @@ impl Cluster<'_> {
             let spec = json!({ "spec": { "durability": durability } }).to_string();
             let mut command = self.kubectl()?;
             command.args(["patch", "mysqlfailovergroup", GROUP, "--type=merge", "--patch", &spec]);
-            checked("kubectl patch", command.output().context("running kubectl")?)?;
+            checked_output("kubectl patch", command.output().context("running kubectl")?)?;
         }
         let is_so = |group: &Group| is_ready(group) && has_durability(group, durability);
         let group = self
@@ -150,7 +152,7 @@ impl Cluster<'_> {
         if is_home(&group) {
             return Ok(group);
         }
-        let asked = Asked {
+        let asked = FailoverRequest {
             before: group.run().map(|run| run.run_id),
         };
         self.annotate(&format!("{PLANNED_FAILOVER}={FIRST}"))?;
@@ -163,46 +165,50 @@ impl Cluster<'_> {
         Ok(self.group.wait_until(&what, STEP_TIMEOUT, is_back).await?)
     }
 
-    async fn break_and_judge(
+    async fn inject_and_verify(
         &self,
         scenario: &Scenario,
         faults: &[(Duration, &Object)],
         before: &Group,
         lasts: Duration,
     ) -> anyhow::Result<Outcome> {
-        let played = self.break_all(faults).await;
+        let played = self.inject_all(faults).await;
         // Remove every fault and the clients' pod, whatever the result.
         let mut deleted = Ok(());
         for (_, object) in faults {
             deleted = deleted.and(self.delete(object).await);
         }
         let healed = Instant::now();
-        let mut parted = Parted::new();
-        let whole = self.ready_again(scenario.bounds.whole_again, &mut parted).await;
+        let mut parted = ErrantCounts::new();
+        let whole = self.wait_for_recovery(scenario.bounds.whole_again, &mut parted).await;
         let whole_again = healed.elapsed();
-        let measured = self.judge(before, lasts + STEP_TIMEOUT).await;
+        let measured = self.verify_writes(before, lasts + STEP_TIMEOUT).await;
         let after = self.group.read().await?;
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
-        pods.delete(CLIENTS, &DeleteParams::default().grace_period(0))
+        pods.delete(CLIENTS_POD, &DeleteParams::default().grace_period(0))
             .await
             .context("deleting the clients' pod")?;
         deleted?;
         let may_lose = before.spec.durability == Durability::Async && was_promoted(before, &after);
         let mut verdict = Verdict::new(&scenario.bounds, may_lose.then_some(&parted), &measured?);
-        verdict.compare_promotion(&scenario.bounds, was_promoted(before, &after));
+        verdict.check_promotion(&scenario.bounds, was_promoted(before, &after));
         match whole {
             Ok(()) => verdict.whole_again_s = Some(whole_again.as_secs_f64()),
             Err(error) => verdict.broken_promises.push(format!("{error:#}")),
         }
-        Ok(Outcome::judged(scenario, verdict, played.err()))
+        Ok(Outcome::from_measurements(scenario, verdict, played.err()))
     }
 
     /// Waits until the group is ready, and requests a reclone of any site that has errant transactions.
-    async fn ready_again(&self, limit: Duration, copied: &mut Parted) -> anyhow::Result<()> {
+    async fn wait_for_recovery(&self, limit: Duration, copied: &mut ErrantCounts) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
             let left = limit.saturating_sub(began.elapsed());
-            let alone = |group: &Group| parted(group).into_iter().find(|(site, _)| !copied.contains_key(site));
+            let alone = |group: &Group| {
+                errant_counts(group)
+                    .into_iter()
+                    .find(|(site, _)| !copied.contains_key(site))
+            };
             let found = |group: &Group| is_ready(group) || alone(group).is_some();
             let group = self
                 .group
@@ -211,7 +217,7 @@ impl Cluster<'_> {
             let Some((site, count)) = alone(&group) else {
                 return Ok(());
             };
-            if let Some(request) = copy_request(&group, &site) {
+            if let Some(request) = reclone_request(&group, &site) {
                 self.annotate(&request)?;
             }
             copied.insert(site, count);
@@ -221,7 +227,7 @@ impl Cluster<'_> {
     fn annotate(&self, request: &str) -> anyhow::Result<()> {
         let mut command = self.kubectl()?;
         command.args(["annotate", "--overwrite", "mysqlfailovergroup", GROUP, request]);
-        checked("kubectl annotate", command.output().context("running kubectl")?)?;
+        checked_output("kubectl annotate", command.output().context("running kubectl")?)?;
         Ok(())
     }
 
@@ -232,7 +238,7 @@ impl Cluster<'_> {
     }
 
     /// Creates the objects when they are due, simultaneous ones together, and waits until all faults have ended.
-    async fn break_all(&self, faults: &[(Duration, &Object)]) -> anyhow::Result<()> {
+    async fn inject_all(&self, faults: &[(Duration, &Object)]) -> anyhow::Result<()> {
         let began = Instant::now();
         for due in faults.chunk_by(|(one, _), (next, _)| one == next) {
             let after = due.first().map(|(after, _)| *after).unwrap_or_default();
@@ -328,9 +334,9 @@ impl Cluster<'_> {
             let endpoint = format!("{}:{}", site.host, site.port);
             write(site.name.as_str(), endpoint, vec!["--writers=1".to_owned()])
         }));
-        containers.push(container(JUDGE, json!(["bloodraven-compose", "host"])));
+        containers.push(container(VERIFIER_CONTAINER, json!(["bloodraven-compose", "host"])));
         let pod = json!({
-            "metadata": { "name": CLIENTS },
+            "metadata": { "name": CLIENTS_POD },
             "spec": {
                 "restartPolicy": "Never",
                 "securityContext": { "fsGroup": 65532 },
@@ -340,16 +346,16 @@ impl Cluster<'_> {
         });
         let pod: Pod = serde_json::from_value(pod).context("writing the clients' pod")?;
         // An interrupted earlier run may have left the pod behind.
-        let _ = pods.delete(CLIENTS, &DeleteParams::default().grace_period(0)).await;
+        let _ = pods.delete(CLIENTS_POD, &DeleteParams::default().grace_period(0)).await;
         pods.create(&PostParams::default(), &pod)
             .await
             .context("starting the clients' pod")?;
         let began = Instant::now();
-        while !runs(&pods.get(CLIENTS).await.context("reading the clients' pod")?) {
+        while !are_clients_running(&pods.get(CLIENTS_POD).await.context("reading the clients' pod")?) {
             if began.elapsed() > STEP_TIMEOUT {
                 bail!(
                     "the clients of {} are not running after {STEP_TIMEOUT:?}; check that the nodes can pull {image}, \
-                     and see kubectl describe pod {CLIENTS}",
+                     and see kubectl describe pod {CLIENTS_POD}",
                     group.key
                 );
             }
@@ -376,10 +382,10 @@ impl Cluster<'_> {
     }
 
     /// Waits until the clients exit, and compares their ledger with the sites' data.
-    async fn judge(&self, before: &Group, lasts: Duration) -> anyhow::Result<Measured> {
+    async fn verify_writes(&self, before: &Group, lasts: Duration) -> anyhow::Result<Measurements> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         let began = Instant::now();
-        while runs(&pods.get(CLIENTS).await.context("reading the clients' pod")?) {
+        while are_clients_running(&pods.get(CLIENTS_POD).await.context("reading the clients' pod")?) {
             if began.elapsed() > lasts + STEP_TIMEOUT {
                 bail!("the clients are still running after {lasts:?}");
             }
@@ -393,7 +399,7 @@ impl Cluster<'_> {
         let survivors: Vec<String> = first.iter().chain(&others).map(survivor).collect();
         let by_site = before.spec.sites.iter().map(|site| site.name.as_str());
         let all: Vec<&str> = [BY_SERVICE].into_iter().chain(by_site).collect();
-        Measured::read(
+        Measurements::read(
             &self.report(&all, &survivors)?,
             &self.report(&[BY_SERVICE], &survivors)?,
         )
@@ -402,7 +408,7 @@ impl Cluster<'_> {
     /// Returns the output of `bloodraven-ledger report` for these clients.
     fn report(&self, clients: &[&str], survivors: &[String]) -> anyhow::Result<String> {
         let mut command = self.kubectl()?;
-        command.args(["exec", CLIENTS, "--container", JUDGE, "--"]);
+        command.args(["exec", CLIENTS_POD, "--container", VERIFIER_CONTAINER, "--"]);
         command.args([
             "bloodraven-ledger",
             "report",
@@ -414,7 +420,7 @@ impl Cluster<'_> {
         let output = command.output().context("running kubectl")?;
         // Exit status 1 means that the ledger is not clean, which the report also states.
         if output.stdout.is_empty() {
-            return checked("kubectl exec", output);
+            return checked_output("kubectl exec", output);
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
@@ -426,11 +432,11 @@ fn store(container: &str) -> String {
 }
 
 /// Whether the clients are still running.
-fn runs(pod: &Pod) -> bool {
+fn are_clients_running(pod: &Pod) -> bool {
     let statuses = pod
         .status
         .iter()
         .flat_map(|status| status.container_statuses.iter().flatten());
-    let mut clients = statuses.filter(|container| container.name != JUDGE);
+    let mut clients = statuses.filter(|container| container.name != VERIFIER_CONTAINER);
     clients.any(|container| container.state.as_ref().is_some_and(|state| state.running.is_some()))
 }

@@ -31,7 +31,7 @@ const TRANSACTION: &str = "'chaos'";
 
 /// A running load.
 #[derive(Default)]
-pub(crate) struct Running {
+pub(crate) struct RunningLoad {
     /// Sessions that hold locks or connection slots until they are closed.
     held: Vec<Conn>,
     /// A long-running statement, which a fence may kill.
@@ -42,7 +42,7 @@ pub(crate) struct Running {
     paused: Option<String>,
 }
 
-impl Running {
+impl RunningLoad {
     /// Starts a load on `site`, and returns once it is active on the server.
     pub(crate) async fn start(group: &ComposeGroup<'_>, site: &str, load: Load) -> anyhow::Result<Self> {
         let mut running = Self::default();
@@ -66,8 +66,8 @@ impl Running {
                 await_statement(group, site, "INSERT INTO app.chaos_writes%").await?;
             }
             Load::OnlineAlter => {
-                fill(&mut session).await?;
-                running.run_again_and_again(
+                create_large_table(&mut session).await?;
+                running.repeat_until_error(
                     session,
                     "ALTER TABLE app.chaos_rows ENGINE = InnoDB, ALGORITHM = INPLACE",
                 );
@@ -89,7 +89,7 @@ impl Running {
             }
             Load::NewCertificates => certificates::replace(group).await?,
             Load::OpenedByHand => {
-                let script = open_when_fenced(group.object.clone(), site.to_owned(), group.socket(site)?);
+                let script = make_writable_when_fenced(group.object.clone(), site.to_owned(), group.socket(site)?);
                 running.script = Some(tokio::spawn(script));
             }
         }
@@ -102,7 +102,7 @@ impl Running {
     }
 
     /// Repeats a statement until it fails, so that one is running whenever the fence arrives.
-    fn run_again_and_again(&mut self, mut session: Conn, statement: &'static str) {
+    fn repeat_until_error(&mut self, mut session: Conn, statement: &'static str) {
         self.statement = Some(tokio::spawn(async move {
             while session.query_drop(statement).await.is_ok() {}
         }));
@@ -110,7 +110,7 @@ impl Running {
 
     /// Closes the load's sessions, which the server may already have killed. An error means that the load did not serve
     /// its purpose.
-    pub(crate) async fn end(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn finish(&mut self) -> anyhow::Result<()> {
         let script = self.script.take_if(|script| script.is_finished());
         let waits = self.script.is_some();
         self.stop()?;
@@ -143,7 +143,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningLoad {
     fn drop(&mut self) {
         // Unpausing fails only if the container no longer exists.
         let _ = self.stop();
@@ -152,7 +152,7 @@ impl Drop for Running {
 
 /// Makes the server writable as soon as a planned failover records it as fenced, well before the target becomes
 /// writable.
-async fn open_when_fenced(group: GroupObject, site: String, socket: PathBuf) -> anyhow::Result<()> {
+async fn make_writable_when_fenced(group: GroupObject, site: String, socket: PathBuf) -> anyhow::Result<()> {
     let is_fenced = |group: &Group| {
         let run = group.run().filter(|run| !run.phase.is_terminal());
         run.is_some_and(|run| run.phase > Phase::Fencing)
@@ -179,7 +179,7 @@ pub(crate) async fn roll_back(group: &ComposeGroup<'_>, primary: &str) -> anyhow
 }
 
 /// Creates a table that takes seconds to copy, unless it exists.
-async fn fill(session: &mut Conn) -> anyhow::Result<()> {
+async fn create_large_table(session: &mut Conn) -> anyhow::Result<()> {
     let create = "CREATE TABLE IF NOT EXISTS app.chaos_rows (id INT AUTO_INCREMENT PRIMARY KEY, text CHAR(200) NOT NULL DEFAULT 'x')";
     session.query_drop(create).await?;
     let count: Option<u64> = session.query_first("SELECT COUNT(*) FROM app.chaos_rows").await?;

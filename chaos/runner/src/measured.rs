@@ -6,15 +6,15 @@ use anyhow::Context;
 use bloodraven_ledger::outage::Outage;
 use bloodraven_ledger::{MonotonicTime, Report, SurvivorReport};
 
-use crate::clients::{Judged, site_of};
-use crate::playground::Parted;
+use crate::clients::{VerifiedWrites, site_of};
+use crate::playground::ErrantCounts;
 
 /// Clients stop one after another, so every record ends with a short gap without writes.
 const ENDING_MS: f64 = 1_000.0;
 
 /// The clients' measurements.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Measured {
+pub(crate) struct Measurements {
     pub(crate) acknowledged: u64,
     pub(crate) overlap_s: f64,
     /// The overlap seen by the Service's clients only.
@@ -32,9 +32,9 @@ pub(crate) struct Measured {
     pub(crate) agrees: bool,
 }
 
-impl Measured {
+impl Measurements {
     /// Measures from the ledger's reports. Only outages between `begun` and `ended` count.
-    pub(crate) fn of(judged: &Judged, begun: MonotonicTime, ended: MonotonicTime) -> Self {
+    pub(crate) fn of(judged: &VerifiedWrites, begun: MonotonicTime, ended: MonotonicTime) -> Self {
         let during = |outage: &&Outage| outage.to > begun && outage.from < ended;
         Self::new(&judged.report, &judged.by_service, during)
     }
@@ -57,13 +57,13 @@ impl Measured {
             unanswered: report.unknown.absent,
             outages_s: sorted_seconds(during().map(|outage| outage.ms)),
             ended: during().all(|outage| outage.ended || outage.ms < ENDING_MS),
-            agrees: report.survivors.iter().all(SurvivorReport::agrees),
+            agrees: report.survivors.iter().all(SurvivorReport::matches_first),
         }
     }
 
     /// Returns a message for each site that reports more errant transactions than the clients can have lost. An
     /// inflated count would excuse any loss.
-    pub(crate) fn overstated(&self, parted: &Parted) -> Vec<String> {
+    pub(crate) fn overstated_divergence(&self, parted: &ErrantCounts) -> Vec<String> {
         let (lost, unanswered) = (self.gone + self.stolen, self.unanswered);
         let too_many = parted.iter().filter(|(_, alone)| **alone > lost + unanswered);
         too_many
@@ -104,18 +104,21 @@ fn read(text: &str) -> anyhow::Result<Report> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Measured, Parted};
+    use super::{ErrantCounts, Measurements};
 
     /// A site may report only lost and unanswered writes as errant. report: B70
     #[test]
     fn a_count_that_is_too_high_is_named() {
-        let seen = Measured {
+        let seen = Measurements {
             gone: 3,
             stolen: 2,
             unanswered: 1,
-            ..Measured::default()
+            ..Measurements::default()
         };
-        let said = |count| seen.overstated(&Parted::from([("iad".to_owned(), count)])).concat();
+        let said = |count| {
+            seen.overstated_divergence(&ErrantCounts::from([("iad".to_owned(), count)]))
+                .concat()
+        };
         assert_eq!(said(6), "");
         assert!(said(7).starts_with("iad reports 7 transactions"), "{}", said(7));
     }

@@ -8,18 +8,18 @@ use anyhow::{Context, bail};
 use bloodraven_tasks::Workspace;
 
 use crate::outcome::Result;
-use crate::playground::{Extras, docker, tools_image};
-use crate::scenario::{SCENARIOS, Scenario};
+use crate::playground::{ProjectOptions, docker, tools_image};
+use crate::scenario::{SCENARIO_DIR, Scenario};
 use crate::suite::{run_with_retries, with_group};
 
 /// The directory of patches.
-const FOLDER: &str = "chaos/mutants";
+const PATCH_DIR: &str = "chaos/mutants";
 /// The prefix of the patch line that names the scenario.
-const SCENARIO: &str = "Scenario: ";
+const SCENARIO_PREFIX: &str = "Scenario: ";
 /// The prefix of the patch line that quotes the expected failure message.
-const BREAKS: &str = "Breaks: ";
+const EXPECTED_FAILURE_PREFIX: &str = "Breaks: ";
 /// Separates alternative failure messages.
-const OR: &str = " or ";
+const ALTERNATIVE_SEPARATOR: &str = " or ";
 /// The image with a safeguard left out.
 const IMAGE: &str = "bloodraven:mutant";
 
@@ -36,13 +36,13 @@ struct Mutant {
 
 /// Builds and tests each mutant.
 pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<()> {
-    let mut mutants = read_folder(&workspace.path(FOLDER))?;
+    let mut mutants = read_directory(&workspace.path(PATCH_DIR))?;
     mutants.retain(|mutant| only.is_none_or(|only| mutant.name.contains(only)));
     if mutants.is_empty() {
-        bail!("no patch in {FOLDER} has {} in its name", only.unwrap_or_default());
+        bail!("no patch in {PATCH_DIR} has {} in its name", only.unwrap_or_default());
     }
-    let scenarios = Scenario::read_folder(&workspace.path(SCENARIOS))?;
-    let copy = copy(workspace)?;
+    let scenarios = Scenario::read_directory(&workspace.path(SCENARIO_DIR))?;
+    let copy = clone_repository(workspace)?;
     let mut lines = Vec::new();
     let mut unseen = 0;
     for mutant in &mutants {
@@ -51,18 +51,21 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
         let scenario = scenarios.iter().find(|scenario| scenario.name == mutant.scenario);
         let scenario =
             scenario.with_context(|| format!("{}: no scenario is called {}", mutant.name, mutant.scenario))?;
-        let extras = Extras {
+        let extras = ProjectOptions {
             image: Some(IMAGE.to_owned()),
             hardware: scenario.needs_hardware(),
-            ..Extras::default()
+            ..ProjectOptions::default()
         };
         let outcome = with_group(workspace, &extras, async |project| {
             Ok(run_with_retries(project, scenario, true).await)
         })?;
         let broken = match &outcome.result {
-            Result::Failed(why) => why
-                .iter()
-                .find(|why| mutant.breaks.split(OR).any(|bound| why.contains(bound))),
+            Result::Failed(why) => why.iter().find(|why| {
+                mutant
+                    .breaks
+                    .split(ALTERNATIVE_SEPARATOR)
+                    .any(|bound| why.contains(bound))
+            }),
             Result::Passed | Result::Inconclusive(_) => None,
         };
         let is_seen = broken.is_some();
@@ -82,7 +85,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
     Ok(())
 }
 
-fn read_folder(folder: &Path) -> anyhow::Result<Vec<Mutant>> {
+fn read_directory(folder: &Path) -> anyhow::Result<Vec<Mutant>> {
     let reading = || format!("reading {}", folder.display());
     let mut mutants = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(reading)? {
@@ -94,7 +97,7 @@ fn read_folder(folder: &Path) -> anyhow::Result<Vec<Mutant>> {
             let said = said.with_context(|| format!("{}: no line starts with \"{about}\"", patch.display()))?;
             anyhow::Ok(said.to_owned())
         };
-        let (scenario, breaks) = (said(SCENARIO)?, said(BREAKS)?);
+        let (scenario, breaks) = (said(SCENARIO_PREFIX)?, said(EXPECTED_FAILURE_PREFIX)?);
         let name = patch.file_stem().and_then(|stem| stem.to_str());
         mutants.push(Mutant {
             name: name.with_context(reading)?.to_owned(),
@@ -108,7 +111,7 @@ fn read_folder(folder: &Path) -> anyhow::Result<Vec<Mutant>> {
 }
 
 /// Clones the latest commit to a fixed path, so that cargo builds incrementally.
-fn copy(workspace: &Workspace) -> anyhow::Result<PathBuf> {
+fn clone_repository(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     let copy = workspace.programs().with_file_name("mutants");
     if copy.exists() {
         std::fs::remove_dir_all(&copy).with_context(|| format!("removing {}", copy.display()))?;
@@ -150,15 +153,15 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
-    use super::{FOLDER, read_folder};
-    use crate::scenario::{SCENARIOS, Scenario};
+    use super::{PATCH_DIR, read_directory};
+    use crate::scenario::{SCENARIO_DIR, Scenario};
 
     /// Each patch applies to the current sources, and its scenario is in the catalogue.
     #[test]
     fn patches_apply() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let mutants = read_folder(&root.join(FOLDER)).unwrap();
-        let scenarios = Scenario::read_folder(&root.join(SCENARIOS)).unwrap();
+        let mutants = read_directory(&root.join(PATCH_DIR)).unwrap();
+        let scenarios = Scenario::read_directory(&root.join(SCENARIO_DIR)).unwrap();
         assert!(!mutants.is_empty());
         for mutant in mutants {
             let check = Command::new("git")

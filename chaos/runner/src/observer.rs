@@ -13,7 +13,7 @@ use mysql_async::Opts;
 use tokio::task::JoinHandle;
 
 use crate::playground::{LeaseTerm, WriteLease};
-use crate::writable::{self, Looks};
+use crate::writable::{self, Probes};
 
 /// The interval between reads of the lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(400);
@@ -31,7 +31,7 @@ pub(crate) struct Change {
 
 /// An interval in which a site held the write lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct LeaseInterval {
     pub(crate) site: String,
     pub(crate) from: Timestamp,
     /// When the lease expired or was released.
@@ -40,18 +40,18 @@ pub(crate) struct Held {
 
 /// All observations.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Observations {
     pub(crate) changes: Vec<Change>,
-    pub(crate) leases: Vec<Held>,
+    pub(crate) leases: Vec<LeaseInterval>,
     /// The probes of whether each site's server was writable.
-    pub(crate) looks: Looks,
+    pub(crate) probes: Probes,
     /// Completed emergency failovers. The group's status keeps only the latest.
-    emergencies: BTreeMap<RunId, Ended>,
+    emergencies: BTreeMap<RunId, CompletedEmergency>,
 }
 
 /// A completed emergency failover.
 #[derive(Clone, Copy, Debug)]
-struct Ended {
+struct CompletedEmergency {
     /// When the completion was first observed.
     at: Timestamp,
     outcome: EmergencyOutcome,
@@ -62,17 +62,17 @@ struct Ended {
 
 /// Observes the group until stopped.
 pub(crate) struct Observer {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observations>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Observer {
     /// Starts observing. `logins` holds the connection options of each site's local clients.
     pub(crate) fn start(object: GroupObject, lease: WriteLease, logins: Vec<(&'static str, Opts)>) -> Self {
-        let seen: Arc<Mutex<Seen>> = Arc::default();
+        let seen: Arc<Mutex<Observations>> = Arc::default();
         let watch = |(site, login)| {
             let all = Arc::clone(&seen);
-            let note = move |look| locked(&all).looks.entry(site).or_default().push(look);
+            let note = move |look| lock(&all).probes.entry(site).or_default().push(look);
             tokio::spawn(writable::watch(login, note))
         };
         let mut tasks: Vec<_> = logins.into_iter().map(watch).collect();
@@ -80,9 +80,9 @@ impl Observer {
         tasks.push(tokio::spawn(async move {
             loop {
                 let note = |group: &Group| {
-                    let mut seen = locked(&all);
-                    seen.note_emergency(group, now());
-                    seen.note(describe(group));
+                    let mut seen = lock(&all);
+                    seen.record_emergency(group, now());
+                    seen.record_changes(describe(group));
                     false
                 };
                 // The watch ends at its timeout. While the API server is down, the status can be neither observed nor
@@ -94,7 +94,7 @@ impl Observer {
         tasks.push(tokio::spawn(async move {
             loop {
                 if let Ok(term) = lease.read().await {
-                    locked(&all).note_lease(term, now());
+                    lock(&all).record_lease(term, now());
                 }
                 tokio::time::sleep(LEASE_POLL_INTERVAL).await;
             }
@@ -106,12 +106,12 @@ impl Observer {
     pub(crate) fn add(&self, what: impl Into<String>) {
         let what = what.into();
         println!("  {what}");
-        locked(&self.seen).note(vec![what]);
+        lock(&self.seen).record_changes(vec![what]);
     }
 
     /// Returns the last observed primary site.
     pub(crate) fn primary(&self) -> Option<String> {
-        let seen = locked(&self.seen);
+        let seen = lock(&self.seen);
         let mut latest = seen
             .changes
             .iter()
@@ -121,14 +121,14 @@ impl Observer {
     }
 
     /// Whether an emergency failover later than `known` had completed by `moment`.
-    pub(crate) fn was_over(&self, known: Option<RunId>, moment: Timestamp) -> bool {
-        let seen = locked(&self.seen);
+    pub(crate) fn had_emergency_completed(&self, known: Option<RunId>, moment: Timestamp) -> bool {
+        let seen = lock(&self.seen);
         let mut later = seen.emergencies.iter().filter(|(run, _)| Some(**run) != known);
         later.any(|(_, ended)| ended.at < moment)
     }
 
-    pub(crate) fn stop(self) -> Seen {
-        std::mem::take(&mut *locked(&self.seen))
+    pub(crate) fn stop(self) -> Observations {
+        std::mem::take(&mut *lock(&self.seen))
     }
 }
 
@@ -138,7 +138,7 @@ impl Drop for Observer {
     }
 }
 
-fn locked(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -148,12 +148,12 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::now()
 }
 
-impl Seen {
-    fn note_emergency(&mut self, group: &Group, now: Timestamp) {
+impl Observations {
+    fn record_emergency(&mut self, group: &Group, now: Timestamp) {
         let run = group.status.emergency.as_ref();
         if let Some((run, result)) = run.and_then(|run| Some((run, run.result.as_ref()?))) {
             let proof = run.lease.as_ref().and_then(|lease| lease.proof.as_ref());
-            self.emergencies.entry(run.run_id).or_insert(Ended {
+            self.emergencies.entry(run.run_id).or_insert(CompletedEmergency {
                 at: now,
                 outcome: result.outcome,
                 before_the_lease: matches!(proof, Some(StopProof::AckersStopped { .. })),
@@ -163,26 +163,26 @@ impl Seen {
 
     /// Whether an emergency failover has promoted a site since `before`.
     pub(crate) fn has_promoted_since(&self, before: &Group) -> bool {
-        self.since(before)
+        self.emergencies_since(before)
             .any(|ended| ended.outcome == EmergencyOutcome::Promoted)
     }
 
     /// Whether such a promotion happened while the former primary held its lease. That primary may stay writable until
     /// the lease expires.
     pub(crate) fn has_promoted_before_the_lease(&self, before: &Group) -> bool {
-        self.since(before)
+        self.emergencies_since(before)
             .any(|ended| ended.outcome == EmergencyOutcome::Promoted && ended.before_the_lease)
     }
 
     /// Returns the emergency failovers since `before`.
-    fn since(&self, before: &Group) -> impl Iterator<Item = &Ended> {
+    fn emergencies_since(&self, before: &Group) -> impl Iterator<Item = &CompletedEmergency> {
         let known = before.status.emergency.as_ref().map(|run| run.run_id);
         let later = self.emergencies.iter().filter(move |(run, _)| Some(**run) != known);
         later.map(|(_, ended)| ended)
     }
 
     /// Records the facts that have changed. Each fact starts with its subject.
-    fn note(&mut self, now_true: Vec<String>) {
+    fn record_changes(&mut self, now_true: Vec<String>) {
         for what in now_true {
             let about = what.split(':').next().map(str::to_owned);
             let before = self
@@ -197,14 +197,14 @@ impl Seen {
     }
 
     /// Records the lease holder. A renewal extends the current term, and a release ends it immediately.
-    fn note_lease(&mut self, term: Option<LeaseTerm>, now: Timestamp) {
+    fn record_lease(&mut self, term: Option<LeaseTerm>, now: Timestamp) {
         let latest = self.leases.last_mut().filter(|held| held.to > now);
         match (latest, term) {
             (Some(held), Some(term)) if held.site == term.site => held.to = term.until,
             (held, term) => {
                 held.into_iter().for_each(|held| held.to = now);
                 let begun = term.filter(|term| term.until > now);
-                self.leases.extend(begun.map(|term| Held {
+                self.leases.extend(begun.map(|term| LeaseInterval {
                     site: term.site,
                     from: now,
                     to: term.until,
@@ -229,12 +229,12 @@ fn describe(group: &Group) -> Vec<String> {
 mod tests {
     use jiff::{SignedDuration, Timestamp};
 
-    use super::Seen;
+    use super::Observations;
     use crate::playground::LeaseTerm;
 
     /// A lease term lasts while the lease is renewed and ends on release. Another site's lease starts a new term.
     #[test]
-    fn terms_of_the_lease_are_told_apart() {
+    fn lease_terms_are_distinguished() {
         let at = |seconds| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds);
         let term = |site: &str, until| {
             Some(LeaseTerm {
@@ -242,7 +242,7 @@ mod tests {
                 until: at(until),
             })
         };
-        let mut seen = Seen::default();
+        let mut seen = Observations::default();
         let looks = [
             (0, term("iad", 10)),
             (3, term("iad", 13)),
@@ -251,7 +251,7 @@ mod tests {
             (20, term("pdx", 16)),
         ];
         for (now, term) in looks {
-            seen.note_lease(term, at(now));
+            seen.record_lease(term, at(now));
         }
         let held = seen.leases.iter().map(|held| (held.site.as_str(), held.from, held.to));
         assert!(held.eq([("iad", at(0), at(5)), ("pdx", at(6), at(16))]), "{seen:?}");

@@ -16,12 +16,12 @@ use crate::certificates::NotReloaded;
 use crate::clients::Clients;
 use crate::fault;
 use crate::load;
-use crate::measured::Measured;
-use crate::observer::{Observer, Seen};
+use crate::measured::Measurements;
+use crate::observer::{Observations, Observer};
 use crate::outcome::{Outcome, Verdict};
 use crate::playground::{ComposeGroup, Container, SITES, docker};
 use crate::scenario::{Load, Scenario};
-use crate::scene::{FIRST, Scene, Window};
+use crate::scene::{FIRST, ScenarioRun, Window};
 
 /// The services that each site must reach, in addition to the other sites.
 const REQUIRED_SERVICES: [&str; 3] = ["topology-manager", "kube-apiserver", "nats-1"];
@@ -29,53 +29,57 @@ const REQUIRED_SERVICES: [&str; 3] = ["topology-manager", "kube-apiserver", "nat
 /// The group was unhealthy before the scenario, for example because of an earlier one.
 #[derive(Debug, thiserror::Error)]
 #[error("the group was unhealthy before the scenario: {source:#}")]
-pub(crate) struct NotWhole {
+pub(crate) struct UnhealthyGroup {
     source: anyhow::Error,
 }
 
 /// Runs a scenario. An error means that the scenario could not start.
-pub(crate) async fn play(group: &ComposeGroup<'_>, scenario: &Scenario, folder: &Path) -> anyhow::Result<Outcome> {
-    let not_whole = |source| NotWhole { source };
+pub(crate) async fn run_scenario(
+    group: &ComposeGroup<'_>,
+    scenario: &Scenario,
+    folder: &Path,
+) -> anyhow::Result<Outcome> {
+    let not_whole = |source| UnhealthyGroup { source };
     reset_group(group, scenario).await.map_err(not_whole)?;
-    group.take_parted();
+    group.take_errant_counts();
     let before = group.object.read().await?;
     // A group that reports ready but accepts no writes has failed, and a retry would hide that.
     let clients = Clients::start(group, FIRST, folder).await.map_err(not_whole)?;
-    clients.at_work().await.map_err(not_whole)?;
-    let logins = SITES.into_iter().map(|site| Ok((site, group.login(site)?)));
+    clients.wait_for_writes().await.map_err(not_whole)?;
+    let logins = SITES.into_iter().map(|site| Ok((site, group.client_opts(site)?)));
     let logins = logins.collect::<anyhow::Result<_>>()?;
     let observer = Observer::start(group.object.clone(), group.write_lease(), logins);
     let begun = clients.now();
-    let mut scene = Scene::new(group, scenario, &clients, &observer);
-    let played = scene.play().await;
+    let mut scene = ScenarioRun::new(group, scenario, &clients, &observer);
+    let played = scene.run().await;
     let not_reloaded = played
         .as_ref()
         .err()
         .and_then(anyhow::Error::downcast_ref::<NotReloaded>);
     scene.failures.extend(not_reloaded.map(ToString::to_string));
     // Remove every fault, whatever the result.
-    if let Err(error) = scene.heal_all().and_then(|()| nothing_left(group)) {
+    if let Err(error) = scene.remove_all_faults().and_then(|()| check_no_leftover_faults(group)) {
         scene.failures.push(format!("removing the faults: {error:#}"));
     }
     if played.is_ok() {
         scene.await_promotion().await;
     }
-    let end = End {
+    let end = EndState {
         windows: std::mem::take(&mut scene.windows),
         runs: std::mem::take(&mut scene.runs),
         failures: std::mem::take(&mut scene.failures),
-        healed: scene.healed,
+        healed: scene.faults_ended_at,
         played,
         begun,
     };
     drop(scene);
     // A group that cannot be evaluated after the faults counts as a failure.
-    let judged = end.judge(group, scenario, &before, clients, observer).await;
+    let judged = end.verify_outcome(group, scenario, &before, clients, observer).await;
     Ok(judged.unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be evaluated: {error:#}"))))
 }
 
 /// A scenario's state after its faults have ended.
-struct End {
+struct EndState {
     /// An error here makes the scenario inconclusive.
     played: anyhow::Result<()>,
     windows: Vec<Window>,
@@ -85,9 +89,9 @@ struct End {
     begun: MonotonicTime,
 }
 
-impl End {
+impl EndState {
     /// Waits for the group to recover, and compares its data with the acknowledged writes.
-    async fn judge(
+    async fn verify_outcome(
         mut self,
         group: &ComposeGroup<'_>,
         scenario: &Scenario,
@@ -95,7 +99,7 @@ impl End {
         clients: Clients,
         observer: Observer,
     ) -> anyhow::Result<Outcome> {
-        let whole = whole_again(group, &clients, self.healed, scenario.bounds.whole_again).await;
+        let whole = wait_for_recovery(group, &clients, self.healed, scenario.bounds.whole_again).await;
         let ended = clients.now();
         let after = group.object.read().await?;
         let primary = after.status.active_site.as_ref().map_or(FIRST, |site| site.as_str());
@@ -103,18 +107,18 @@ impl End {
             self.failures
                 .push(format!("cannot stop the load on {primary}: {error:#}"));
         }
-        let judged = clients.judge(group, primary, whole.is_ok()).await?;
-        let (parted, seen) = (group.take_parted(), observer.stop());
+        let judged = clients.verify_writes(group, primary, whole.is_ok()).await?;
+        let (parted, seen) = (group.take_errant_counts(), observer.stop());
         let was_promoted = was_promoted(before, &after) || seen.has_promoted_since(before);
-        let excused = (was_promoted && scenario.may_lose()).then_some(&parted);
-        let measured = Measured::of(&judged, self.begun, ended);
+        let excused = (was_promoted && scenario.may_lose_writes()).then_some(&parted);
+        let measured = Measurements::of(&judged, self.begun, ended);
         let mut verdict = Verdict::new(&scenario.bounds, excused, &measured);
         // A load runs transactions that no client records.
         if scenario.load == Load::None {
-            verdict.broken_promises.extend(measured.overstated(&parted));
+            verdict.broken_promises.extend(measured.overstated_divergence(&parted));
         }
-        verdict.compare_promotion(&scenario.bounds, was_promoted);
-        verdict.compare_open(&seen.looks, open_at_once(scenario, before, &seen));
+        verdict.check_promotion(&scenario.bounds, was_promoted);
+        verdict.check_writable_overlap(&seen.probes, allowed_writable_overlap(scenario, before, &seen));
         match whole {
             Ok(took) => verdict.whole_again_s = Some(took.as_secs_f64()),
             Err(error) => self.failures.push(format!("the group did not recover: {error:#}")),
@@ -135,9 +139,9 @@ impl End {
 
 /// Returns how long two servers may be writable at once. A primary that is replaced before its lease expires, because
 /// no site acknowledges its writes, stays writable until the expiry. A frozen primary is fenced when it resumes.
-fn open_at_once(scenario: &Scenario, before: &Group, seen: &Seen) -> Duration {
+fn allowed_writable_overlap(scenario: &Scenario, before: &Group, seen: &Observations) -> Duration {
     let lease = before.spec.sidecar.lease_timeout.get();
-    let is_fenced_later = scenario.wakes_a_server() || seen.has_promoted_before_the_lease(before);
+    let is_fenced_later = scenario.resumes_frozen_server() || seen.has_promoted_before_the_lease(before);
     scenario
         .bounds
         .overlap
@@ -155,7 +159,7 @@ pub(crate) fn was_promoted(before: &Group, after: &Group) -> bool {
 async fn reset_group(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::Result<()> {
     start_servers(group)?;
     group.set_durability(scenario.durability).await?;
-    group.all_follow(&SITES).await?;
+    group.wait_for_all_replicas(&SITES).await?;
     group.reconnect_caches().await?;
     // Only groups that run these scenarios have had skewed clocks. In any other group, a timestamp in the future is a
     // bug that must stay visible.
@@ -168,14 +172,14 @@ async fn reset_group(group: &ComposeGroup<'_>, scenario: &Scenario) -> anyhow::R
         if run.phase != Phase::Succeeded {
             bail!("the planned failover back to {FIRST} failed: {}", run.message);
         }
-        group.all_follow(&SITES).await?;
+        group.wait_for_all_replicas(&SITES).await?;
     }
     Ok(())
 }
 
 /// Starts stopped servers, and waits until one site accepts writes and all others replicate from it. Returns the time
 /// since the last fault ended.
-async fn whole_again(
+async fn wait_for_recovery(
     group: &ComposeGroup<'_>,
     clients: &Clients,
     healed: Instant,
@@ -183,9 +187,9 @@ async fn whole_again(
 ) -> anyhow::Result<Duration> {
     start_servers(group)?;
     let left = limit.saturating_sub(healed.elapsed());
-    let whole = tokio::time::timeout(left, group.all_follow(&SITES)).await;
+    let whole = tokio::time::timeout(left, group.wait_for_all_replicas(&SITES)).await;
     whole.with_context(|| format!("not all replicas are replicating after {limit:?}"))??;
-    clients.at_work().await?;
+    clients.wait_for_writes().await?;
     let took = healed.elapsed();
     if took > limit {
         bail!("recovery took {took:?}");
@@ -206,12 +210,12 @@ fn start_servers(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
 
 /// Fails if a fault's rule remains in a site's network or a site cannot reach a service that it needs. Either would
 /// affect the next scenario.
-pub(crate) fn nothing_left(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
+pub(crate) fn check_no_leftover_faults(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     let container = |service: &str| Container::of(group.project, service);
     let sites: Vec<Container> = SITES.into_iter().map(container).collect::<Result<_, _>>()?;
     let others: Vec<Container> = REQUIRED_SERVICES.into_iter().map(container).collect::<Result<_, _>>()?;
     for site in &sites {
-        let left = fault::left(site)?;
+        let left = fault::leftover_rules(site)?;
         if !left.is_empty() {
             bail!("{} still has {}", site.service, left.join(", "));
         }
@@ -220,7 +224,7 @@ pub(crate) fn nothing_left(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
             .chain(&others)
             .filter(|other| other.service != site.service)
         {
-            fault::reach_each_other(site, other)?;
+            fault::verify_connectivity(site, other)?;
         }
     }
     Ok(())

@@ -4,7 +4,7 @@
 use anyhow::bail;
 
 use crate::fault;
-use crate::play::nothing_left;
+use crate::play::check_no_leftover_faults;
 use crate::playground::ComposeGroup;
 use crate::scenario::Shape;
 use crate::scenario::object::Object;
@@ -38,13 +38,13 @@ pub(crate) async fn check(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     for shape in others {
         mistaken.push((shape, seen_as(shape)?));
     }
-    cut.begin()?;
-    let verification = cut.prove();
+    cut.inject()?;
+    let verification = cut.verify();
     let unseen = mistaken
         .iter_mut()
-        .find_map(|(shape, look)| look.prove().is_ok().then_some(*shape));
-    let leftover = nothing_left(group);
-    cut.heal()?;
+        .find_map(|(shape, look)| look.verify().is_ok().then_some(*shape));
+    let leftover = check_no_leftover_faults(group);
+    cut.remove()?;
     verification?;
     if let Some(shape) = unseen {
         bail!("a two-way partition was wrongly verified as {shape}");
@@ -52,5 +52,5 @@ pub(crate) async fn check(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     if leftover.is_ok() {
         bail!("an active partition was not detected as a leftover");
     }
-    nothing_left(group)
+    check_no_leftover_faults(group)
 }

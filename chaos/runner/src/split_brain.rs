@@ -11,10 +11,10 @@ use bloodraven_types::enums::Durability;
 use serde_json::{Map, Value, json};
 
 use crate::outcome::{Outcome, Result, Verdict};
-use crate::playground::{ComposeGroup, Extras};
+use crate::playground::{ComposeGroup, ProjectOptions};
 use crate::report;
-use crate::scenario::{Bounds, SCENARIOS, Scenario};
-use crate::suite::{report_folder, run_with_retries, with_group};
+use crate::scenario::{Bounds, SCENARIO_DIR, Scenario};
+use crate::suite::{report_dir, run_with_retries, with_group};
 
 /// The scenario that all three variants run.
 const SCENARIO: &str = "split-brain";
@@ -48,11 +48,11 @@ const VARIANTS: [Variant; 3] = [
 
 /// Runs the experiment and compares the variants.
 pub(crate) fn run(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<()> {
-    let scenarios = Scenario::read_folder(&workspace.path(SCENARIOS))?;
+    let scenarios = Scenario::read_directory(&workspace.path(SCENARIO_DIR))?;
     let scenario = scenarios.into_iter().find(|scenario| scenario.name == SCENARIO);
-    let scenario = scenario.with_context(|| format!("{SCENARIOS}/{SCENARIO}.yaml is missing"))?;
+    let scenario = scenario.with_context(|| format!("{SCENARIO_DIR}/{SCENARIO}.yaml is missing"))?;
     let began = Instant::now();
-    let outcomes = with_group(workspace, &Extras::default(), async |project| {
+    let outcomes = with_group(workspace, &ProjectOptions::default(), async |project| {
         let group = ComposeGroup::open(project).await?;
         let mut outcomes = Vec::new();
         for variant in &VARIANTS {
@@ -64,14 +64,14 @@ pub(crate) fn run(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<
         }
         Ok(outcomes)
     })?;
-    let page = report::write(&report_folder(workspace).join(SCENARIO), &outcomes, began.elapsed())?;
+    let page = report::write(&report_dir(workspace).join(SCENARIO), &outcomes, began.elapsed())?;
     println!("\n{}", page.display());
     outcomes.iter().for_each(|outcome| println!("{outcome}"));
     if let Some(path) = json {
-        let text = serde_json::to_string_pretty(&compared(&outcomes)?).context("writing the comparison")?;
+        let text = serde_json::to_string_pretty(&build_comparison(&outcomes)?).context("writing the comparison")?;
         std::fs::write(path, text + "\n").with_context(|| format!("writing {}", path.display()))?;
     }
-    judge(&outcomes)
+    check_outcomes(&outcomes)
 }
 
 impl Variant {
@@ -83,7 +83,7 @@ impl Variant {
         }
         group.patch(&json!({ "writeLease": { "enabled": false } }))?;
         group.annotate(&format!("{EMERGENCY_WITHOUT_LEASE}=true"))?;
-        group.lease_is_left().await
+        group.wait_until_lease_abandoned().await
     }
 
     /// Returns the scenario with this variant's durability and bounds.
@@ -105,7 +105,7 @@ impl Variant {
     }
 }
 
-fn compared(outcomes: &[Outcome]) -> anyhow::Result<Value> {
+fn build_comparison(outcomes: &[Outcome]) -> anyhow::Result<Value> {
     let named = outcomes.iter().map(|outcome| {
         let verdict = serde_json::to_value(&outcome.verdict).context("writing a verdict")?;
         Ok((outcome.name.clone(), verdict))
@@ -113,7 +113,7 @@ fn compared(outcomes: &[Outcome]) -> anyhow::Result<Value> {
     Ok(Value::Object(named.collect::<anyhow::Result<Map<_, _>>>()?))
 }
 
-fn judge(outcomes: &[Outcome]) -> anyhow::Result<()> {
+fn check_outcomes(outcomes: &[Outcome]) -> anyhow::Result<()> {
     let verdict = |name: &str| -> Option<&Verdict> {
         let outcome = outcomes.iter().find(|outcome| outcome.name == name);
         outcome.and_then(|outcome| outcome.verdict.as_ref())

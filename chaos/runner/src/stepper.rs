@@ -14,11 +14,11 @@ use nix::unistd::Pid;
 use crate::playground::{Container, Project};
 
 /// How long the status writer runs between two reads.
-const SLICE: Duration = Duration::from_millis(2);
+const SLICE_DURATION: Duration = Duration::from_millis(2);
 /// The minimum pause between two slices, in which the API server commits any pending write.
-const PAUSE: Duration = Duration::from_millis(5);
+const PAUSE_DURATION: Duration = Duration::from_millis(5);
 /// How long to wait for a write from the last slice before the run counts as held.
-const IN_FLIGHT: Duration = Duration::from_millis(100);
+const IN_FLIGHT_WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Keeps the status writer paused until dropped.
 pub(crate) struct Stepper {
@@ -38,7 +38,7 @@ impl Stepper {
 
     /// Runs the status writer in slices until the group meets the condition, and returns the held group. Returns `None`
     /// after `limit`.
-    pub(crate) async fn until(
+    pub(crate) async fn step_until(
         &self,
         object: &GroupObject,
         limit: Duration,
@@ -51,11 +51,11 @@ impl Stepper {
             }
             self.send(Signal::SIGCONT)?;
             // The runtime's timer would at least double the length of the slice.
-            std::thread::sleep(SLICE);
+            std::thread::sleep(SLICE_DURATION);
             self.send(Signal::SIGSTOP)?;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PAUSE_DURATION).await;
         }
-        tokio::time::sleep(IN_FLIGHT).await;
+        tokio::time::sleep(IN_FLIGHT_WRITE_TIMEOUT).await;
         Ok(Some(object.read().await?))
     }
 

@@ -13,9 +13,9 @@ use bloodraven_tasks::{Workspace, commit_number};
 use tokio::sync::RwLock;
 
 use crate::outcome::{Outcome, Result};
-use crate::play::{NotWhole, play};
-use crate::playground::{ComposeGroup, Extras, Project, with_project};
-use crate::scenario::{SCENARIOS, Scenario};
+use crate::play::{UnhealthyGroup, run_scenario};
+use crate::playground::{ComposeGroup, Project, ProjectOptions, with_project};
+use crate::scenario::{SCENARIO_DIR, Scenario};
 use crate::{cluster, report, self_check};
 
 /// Compose services that the suite replaces with its own.
@@ -40,7 +40,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     }
     let began = Instant::now();
     if options.driver == Driver::Kubernetes {
-        let outcomes = cluster::play_all(&scenarios, &options.namespace)?;
+        let outcomes = cluster::run_all(&scenarios, &options.namespace)?;
         return finish(workspace, options, began, &outcomes, inconclusive_limit(options.all, 0));
     }
     let (special, plain): (Vec<_>, Vec<_>) = scenarios.into_iter().partition(Scenario::needs_hardware);
@@ -55,9 +55,9 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     let inconclusive_limit = inconclusive_limit(options.all, outcomes.len());
     let mut stopped = None;
     for (hardware, scenarios) in [(false, plain), (true, special)] {
-        let extras = Extras {
+        let extras = ProjectOptions {
             hardware,
-            ..Extras::default()
+            ..ProjectOptions::default()
         };
         let (played, ended) = run_in_parallel(workspace, &extras, &scenarios, options.jobs.into());
         outcomes.extend(played);
@@ -81,14 +81,14 @@ const fn inconclusive_limit(all: bool, unplayable: usize) -> usize {
 /// order, even if an error prevents the rest from running.
 fn run_in_parallel(
     workspace: &Workspace,
-    extras: &Extras,
+    extras: &ProjectOptions,
     scenarios: &[Scenario],
     jobs: usize,
 ) -> (Vec<Outcome>, anyhow::Result<()>) {
     let (next, outcomes) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     // A scenario that saturates the machine would make the others violate their bounds, so it runs alone.
     let machine = RwLock::new(());
-    let order = playing_order(scenarios);
+    let order = execution_order(scenarios);
     let play = || {
         with_group(workspace, extras, async |project| {
             let mut was_whole = true;
@@ -97,7 +97,7 @@ fn run_in_parallel(
                 let Some((number, scenario)) = order.get(begun).copied() else {
                     return Ok(());
                 };
-                let _turn = if scenario.takes_the_machine() {
+                let _turn = if scenario.is_exclusive() {
                     (Some(machine.write().await), None)
                 } else {
                     (None, Some(machine.read().await))
@@ -123,11 +123,11 @@ fn run_in_parallel(
 
 /// Returns the scenarios with their indexes, ordered to minimize idle time: long faults first, and scenarios that need
 /// the whole machine last.
-fn playing_order(scenarios: &[Scenario]) -> Vec<(usize, &Scenario)> {
+fn execution_order(scenarios: &[Scenario]) -> Vec<(usize, &Scenario)> {
     let mut order: Vec<(usize, &Scenario)> = scenarios.iter().enumerate().collect();
     order.sort_by_key(|(_, scenario)| {
         (
-            scenario.takes_the_machine(),
+            scenario.is_exclusive(),
             Reverse((scenario.is_long(), scenario.longest_fault())),
         )
     });
@@ -142,19 +142,19 @@ fn finish(
     outcomes: &[Outcome],
     inconclusive_limit: usize,
 ) -> anyhow::Result<()> {
-    let folder = options.report.clone().unwrap_or_else(|| report_folder(workspace));
+    let folder = options.report.clone().unwrap_or_else(|| report_dir(workspace));
     let page = report::write(&folder, outcomes, began.elapsed())?;
     println!("\n{} s; {}", began.elapsed().as_secs(), page.display());
-    conclude(outcomes, &page, inconclusive_limit)
+    summarize(outcomes, &page, inconclusive_limit)
 }
 
 fn select_scenarios(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Vec<Scenario>> {
     let read = if options.matrix {
         Scenario::read_matrix
     } else {
-        Scenario::read_folder
+        Scenario::read_directory
     };
-    let mut scenarios = read(&workspace.path(SCENARIOS))?;
+    let mut scenarios = read(&workspace.path(SCENARIO_DIR))?;
     if !options.only.is_empty() {
         scenarios.retain(|scenario| options.only.iter().any(|name| scenario.name.contains(name)));
         if scenarios.is_empty() {
@@ -177,7 +177,7 @@ fn select_scenarios(workspace: &Workspace, options: &Chaos) -> anyhow::Result<Ve
 }
 
 /// Returns the report directory, which is next to cargo's build output.
-pub(crate) fn report_folder(workspace: &Workspace) -> PathBuf {
+pub(crate) fn report_dir(workspace: &Workspace) -> PathBuf {
     workspace.programs().with_file_name("chaos")
 }
 
@@ -204,11 +204,11 @@ pub(crate) async fn run_with_retries(project: &Project, scenario: &Scenario, was
 /// unhealthy although the previous scenario left it healthy.
 pub(crate) async fn run_once(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
     let began = Instant::now();
-    let played = match play_one(project, scenario).await {
-        Err(error) if error.is::<NotWhole>() => {
+    let played = match run_on_project(project, scenario).await {
+        Err(error) if error.is::<UnhealthyGroup>() => {
             println!("recreating the group: {error:#}");
             let again = match project.down().and_then(|()| project.up(&REPLACED_SERVICES)) {
-                Ok(()) => play_one(project, scenario).await,
+                Ok(()) => run_on_project(project, scenario).await,
                 Err(error) => Err(error),
             };
             again.map(|mut outcome| {
@@ -227,11 +227,11 @@ pub(crate) async fn run_once(project: &Project, scenario: &Scenario, was_whole: 
     }
 }
 
-async fn play_one(project: &Project, scenario: &Scenario) -> anyhow::Result<Outcome> {
+async fn run_on_project(project: &Project, scenario: &Scenario) -> anyhow::Result<Outcome> {
     let group = ComposeGroup::open(project).await?;
-    let folder = project.folder().join("record");
+    let folder = project.dir().join("record");
     std::fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
-    let played = play(&group, scenario, &folder).await;
+    let played = run_scenario(&group, scenario, &folder).await;
     std::fs::remove_dir_all(&folder).with_context(|| format!("removing {}", folder.display()))?;
     played
 }
@@ -239,17 +239,17 @@ async fn play_one(project: &Project, scenario: &Scenario) -> anyhow::Result<Outc
 /// Starts a dedicated group, runs `work` on it, and removes the group whatever the result.
 pub(crate) fn with_group<T>(
     workspace: &Workspace,
-    extras: &Extras,
+    extras: &ProjectOptions,
     work: impl AsyncFnOnce(&Project) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let extras = Extras {
+    let extras = ProjectOptions {
         without_health_checks: true,
         ..extras.clone()
     };
     with_project(workspace, &extras, async |project| {
         project.up(&REPLACED_SERVICES)?;
         let group = ComposeGroup::open(project).await?;
-        group.ready().await?;
+        group.wait_until_ready().await?;
         self_check::check(&group)
             .await
             .context("the suite's self-check failed on this machine")?;
@@ -258,7 +258,7 @@ pub(crate) fn with_group<T>(
 }
 
 /// Prints the summary with links to the charts. Fails if a bound was violated or too many scenarios were inconclusive.
-fn conclude(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> anyhow::Result<()> {
+fn summarize(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> anyhow::Result<()> {
     let count = |is: fn(&Result) -> bool| outcomes.iter().filter(|outcome| is(&outcome.result)).count();
     let failed = count(|result| matches!(result, Result::Failed(_)));
     let inconclusive = count(|result| matches!(result, Result::Inconclusive(_)));
@@ -281,19 +281,19 @@ fn conclude(outcomes: &[Outcome], page: &Path, inconclusive_at_most: usize) -> a
 mod tests {
     use std::path::Path;
 
-    use super::{conclude, inconclusive_limit, playing_order};
+    use super::{execution_order, inconclusive_limit, summarize};
     use crate::outcome::Outcome;
-    use crate::scenario::{SCENARIOS, Scenario};
+    use crate::scenario::{SCENARIO_DIR, Scenario};
 
     /// An inconclusive scenario that was requested by name fails the suite. A full run tolerates two, but not three.
     /// report: B76
     #[test]
     fn inconclusive_scenarios_are_no_success() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let scenarios = Scenario::read_folder(&root.join(SCENARIOS)).unwrap();
+        let scenarios = Scenario::read_directory(&root.join(SCENARIO_DIR)).unwrap();
         let succeeds = |count: usize, all: bool| {
             let outcomes = vec![Outcome::inconclusive(&scenarios[0], "no Chaos Mesh".to_owned()); count];
-            conclude(&outcomes, Path::new("index.html"), inconclusive_limit(all, 0)).is_ok()
+            summarize(&outcomes, Path::new("index.html"), inconclusive_limit(all, 0)).is_ok()
         };
         assert!(!succeeds(1, false));
         assert!(succeeds(2, true));
@@ -304,14 +304,14 @@ mod tests {
     #[test]
     fn long_faults_begin_first() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let mut scenarios = Scenario::read_folder(&root.join(SCENARIOS)).unwrap();
+        let mut scenarios = Scenario::read_directory(&root.join(SCENARIO_DIR)).unwrap();
         scenarios.reverse();
-        let order = playing_order(&scenarios);
+        let order = execution_order(&scenarios);
         assert_eq!(
             [&order[0].1.name, &order[1].1.name],
             ["api-server-away", "far-replicas"]
         );
         assert!(!order[2].1.is_long());
-        assert!(order.last().unwrap().1.takes_the_machine());
+        assert!(order.last().unwrap().1.is_exclusive());
     }
 }

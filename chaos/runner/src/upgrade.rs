@@ -7,23 +7,23 @@ use bloodraven_tasks::Workspace;
 use bloodraven_types::enums::{Durability, Phase};
 
 use crate::clients::CANDIDATES;
-use crate::playground::{ComposeGroup, Extras};
+use crate::playground::{ComposeGroup, ProjectOptions};
 use crate::report;
-use crate::scenario::{SCENARIOS, Scenario};
-use crate::suite::{report_folder, run_once, with_group};
+use crate::scenario::{SCENARIO_DIR, Scenario};
+use crate::suite::{report_dir, run_once, with_group};
 
 /// Restarts every pod, as an upgrade does.
 const SCENARIO: &str = "rolling-restart";
 
 /// Runs the upgrade, with planned failovers before and after.
 pub(crate) fn run(workspace: &Workspace, from: &str, to: &str) -> anyhow::Result<()> {
-    let scenarios = Scenario::read_folder(&workspace.path(SCENARIOS))?;
+    let scenarios = Scenario::read_directory(&workspace.path(SCENARIO_DIR))?;
     let scenario = scenarios.into_iter().find(|scenario| scenario.name == SCENARIO);
-    let scenario = scenario.with_context(|| format!("{SCENARIOS}/{SCENARIO}.yaml is missing"))?;
-    let extras = Extras {
+    let scenario = scenario.with_context(|| format!("{SCENARIO_DIR}/{SCENARIO}.yaml is missing"))?;
+    let extras = ProjectOptions {
         image: Some(from.to_owned()),
         next_image: Some(to.to_owned()),
-        ..Extras::default()
+        ..ProjectOptions::default()
     };
     let began = Instant::now();
     let outcome = with_group(workspace, &extras, async |project| {
@@ -39,7 +39,7 @@ pub(crate) fn run(workspace: &Workspace, from: &str, to: &str) -> anyhow::Result
         Ok(outcome)
     })?;
     let has_passed = outcome.has_passed();
-    let page = report::write(&report_folder(workspace), &[outcome], began.elapsed())?;
+    let page = report::write(&report_dir(workspace), &[outcome], began.elapsed())?;
     println!("\n{}", page.display());
     if !has_passed {
         bail!("the upgrade did not pass");
@@ -54,7 +54,7 @@ async fn fail_over_and_back(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     let now = now.context("the group has no primary")?;
     let (here, others): (Vec<&str>, Vec<&str>) = CANDIDATES.iter().partition(|site| **site == now.as_str());
     for to in others.into_iter().chain(here) {
-        group.ready().await?;
+        group.wait_until_ready().await?;
         let run = group.planned_failover(to).await?;
         if run.phase != Phase::Succeeded {
             bail!("the planned failover to {to} failed: {}", run.message);

@@ -26,7 +26,7 @@ const WRITABLE_QUERY: &str = "SELECT @@GLOBAL.read_only = 0 AND @@GLOBAL.offline
 
 /// One probe of a site's server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct Probe {
     /// When the probe was sent.
     sent: Timestamp,
     /// When the server responded or the probe timed out.
@@ -35,44 +35,44 @@ pub(crate) struct Look {
     answer: Option<bool>,
 }
 
-impl Look {
+impl Probe {
     fn is_open(&self) -> bool {
         self.answer == Some(true)
     }
 }
 
 /// Each site's probes in chronological order.
-pub(crate) type Looks = BTreeMap<&'static str, Vec<Look>>;
+pub(crate) type Probes = BTreeMap<&'static str, Vec<Probe>>;
 
 /// An interval in which two sites' servers were writable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AtOnce {
+pub(crate) struct WritableOverlap {
     pub(crate) sites: [&'static str; 2],
     pub(crate) from: Timestamp,
     pub(crate) to: Timestamp,
 }
 
-impl AtOnce {
+impl WritableOverlap {
     /// Returns a lower bound on the duration.
-    pub(crate) fn lasted(&self) -> SignedDuration {
+    pub(crate) fn min_duration(&self) -> SignedDuration {
         self.to.duration_since(self.from)
     }
 }
 
 /// Probes a server until stopped.
-pub(crate) async fn watch(login: Opts, note: impl Fn(Look)) {
+pub(crate) async fn watch(login: Opts, note: impl Fn(Probe)) {
     // A step of the machine's clock must not reorder probes.
     let (began, anchor) = (Instant::now(), now());
     let moment = || anchor.saturating_add(began.elapsed()).unwrap_or(anchor);
     let mut session = None;
     loop {
         let sent = moment();
-        let answer = tokio::time::timeout(PROBE_TIMEOUT, ask(&mut session, &login)).await;
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, query_writable(&mut session, &login)).await;
         let answer = answer.ok().and_then(Result::ok);
         if answer.is_none() {
             session = None;
         }
-        note(Look {
+        note(Probe {
             sent,
             received: moment(),
             answer,
@@ -81,7 +81,7 @@ pub(crate) async fn watch(login: Opts, note: impl Fn(Look)) {
     }
 }
 
-async fn ask(session: &mut Option<Conn>, login: &Opts) -> Result<bool, mysql_async::Error> {
+async fn query_writable(session: &mut Option<Conn>, login: &Opts) -> Result<bool, mysql_async::Error> {
     let session = match session {
         Some(session) => session,
         None => session.insert(Conn::new(login.clone()).await?),
@@ -91,33 +91,34 @@ async fn ask(session: &mut Option<Conn>, login: &Opts) -> Result<bool, mysql_asy
 
 /// Returns the sequences of consecutive probes that found the server writable and are close enough to rule out a change
 /// between them.
-fn stretches(looks: &[Look]) -> impl Iterator<Item = &[Look]> {
-    let goes_on = |one: &Look, next: &Look| {
+fn writable_spans(looks: &[Probe]) -> impl Iterator<Item = &[Probe]> {
+    let goes_on = |one: &Probe, next: &Probe| {
         one.is_open() && next.is_open() && next.received.duration_since(one.sent) <= MAX_PROBE_GAP
     };
     let rows = looks.chunk_by(goes_on);
-    rows.filter(|row| row.iter().all(Look::is_open))
+    rows.filter(|row| row.iter().all(Probe::is_open))
 }
 
 /// Whether the site's server has ever responded.
-pub(crate) fn has_answered(looks: &[Look]) -> bool {
+pub(crate) fn has_answered(looks: &[Probe]) -> bool {
     looks.iter().any(|look| look.answer.is_some())
 }
 
 /// Returns the intervals in which a site's server was writable.
-pub(crate) fn open(looks: &[Look]) -> impl Iterator<Item = (Timestamp, Timestamp)> {
-    stretches(looks).filter_map(|row| Some((row.first()?.sent, row.last()?.received)))
+pub(crate) fn open(looks: &[Probe]) -> impl Iterator<Item = (Timestamp, Timestamp)> {
+    writable_spans(looks).filter_map(|row| Some((row.first()?.sent, row.last()?.received)))
 }
 
 /// Returns every interval in which two sites were certainly writable at once.
-pub(crate) fn at_once(looks: &Looks) -> Vec<AtOnce> {
+pub(crate) fn find_overlaps(looks: &Probes) -> Vec<WritableOverlap> {
     let mut found = Vec::new();
     for (index, (one, of_one)) in looks.iter().enumerate() {
         for (other, of_other) in looks.iter().skip(index + 1) {
-            let pairs = stretches(of_one).flat_map(|row| stretches(of_other).map(move |beside| (row, beside)));
+            let pairs =
+                writable_spans(of_one).flat_map(|row| writable_spans(of_other).map(move |beside| (row, beside)));
             found.extend(pairs.filter_map(|(row, beside)| {
-                let (from, to) = together(row, beside)?;
-                Some(AtOnce {
+                let (from, to) = overlap_span(row, beside)?;
+                Some(WritableOverlap {
                     sites: [*one, *other],
                     from,
                     to,
@@ -129,8 +130,8 @@ pub(crate) fn at_once(looks: &Looks) -> Vec<AtOnce> {
 }
 
 /// Returns the span of one server's probes that fall between two writable probes of the other server.
-fn together(one: &[Look], other: &[Look]) -> Option<(Timestamp, Timestamp)> {
-    let within = |look: &&Look, row: &[Look]| {
+fn overlap_span(one: &[Probe], other: &[Probe]) -> Option<(Timestamp, Timestamp)> {
+    let within = |look: &&Probe, row: &[Probe]| {
         let was_open = row.first().is_some_and(|first| first.received < look.sent);
         was_open && row.last().is_some_and(|last| look.received < last.sent)
     };
@@ -148,15 +149,15 @@ fn together(one: &[Look], other: &[Look]) -> Option<(Timestamp, Timestamp)> {
 mod tests {
     use jiff::{SignedDuration, Timestamp};
 
-    use super::{Look, Looks, at_once};
+    use super::{Probe, Probes, find_overlaps};
 
     fn at(milliseconds: i64) -> Timestamp {
         Timestamp::UNIX_EPOCH + SignedDuration::from_millis(milliseconds)
     }
 
     /// Builds probes at these times, each taking 10 ms.
-    fn looks(moments: &[(i64, bool)]) -> Vec<Look> {
-        let look = |(sent, is_open): &(i64, bool)| Look {
+    fn probes(moments: &[(i64, bool)]) -> Vec<Probe> {
+        let look = |(sent, is_open): &(i64, bool)| Probe {
             sent: at(*sent),
             received: at(sent + 10),
             answer: Some(*is_open),
@@ -165,8 +166,11 @@ mod tests {
     }
 
     fn longest(iad: &[(i64, bool)], pdx: &[(i64, bool)]) -> Option<i128> {
-        let looks = Looks::from([("iad", looks(iad)), ("pdx", looks(pdx))]);
-        at_once(&looks).iter().map(|found| found.lasted().as_millis()).max()
+        let looks = Probes::from([("iad", probes(iad)), ("pdx", probes(pdx))]);
+        find_overlaps(&looks)
+            .iter()
+            .map(|found| found.min_duration().as_millis())
+            .max()
     }
 
     /// Two sites were writable at once if one was writable both before and after a probe that found the other writable.

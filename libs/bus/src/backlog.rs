@@ -16,9 +16,9 @@ use tracing::warn;
 
 /// The size limit of a small message, in bytes. Small messages have their own budget, so large ones cannot crowd them
 /// out.
-pub(crate) const SMALL: usize = 8 << 10;
+pub(crate) const MAX_SMALL_MESSAGE_BYTES: usize = 8 << 10;
 /// The byte budget for inquiries, which are tiny. A component may answer on two subjects per group.
-pub(crate) const QUESTIONS: usize = 256 << 10;
+pub(crate) const INQUIRY_BUDGET_BYTES: usize = 256 << 10;
 /// Minimum interval between warnings about dropped messages.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The memory that a parsed header occupies, however short it is.
@@ -44,8 +44,12 @@ impl Backlog {
             let [small, large] = [room; 2].map(|bytes| Arc::new(Semaphore::new(bytes)));
             let mut arriving = std::pin::pin!(subscription.take_until(sender.closed()));
             while let Some(mut message) = arriving.next().await {
-                let room = if message.length > SMALL { &large } else { &small };
-                if let Ok(permit) = Arc::clone(room).try_acquire_many_owned(memory(&message)) {
+                let room = if message.length > MAX_SMALL_MESSAGE_BYTES {
+                    &large
+                } else {
+                    &small
+                };
+                if let Ok(permit) = Arc::clone(room).try_acquire_many_owned(memory_size(&message)) {
                     // The payload is a slice of the client's read buffer and would keep the whole buffer alive.
                     message.payload = message.payload.to_vec().into();
                     let _ = sender.send((message, permit));
@@ -77,7 +81,7 @@ impl Backlog {
 }
 
 /// The approximate memory used by a buffered message.
-fn memory(message: &Message) -> u32 {
+fn memory_size(message: &Message) -> u32 {
     let names = message.headers.iter().flat_map(HeaderMap::iter);
     let headers: usize = names.map(|(_, values)| values.len()).sum();
     u32::try_from(size_of::<Message>() + message.length + headers * HEADER_BYTES).unwrap_or(u32::MAX)
@@ -101,14 +105,14 @@ mod tests {
             length,
         };
         let (client, mut queue) = mpsc::unbounded_channel();
-        for length in [100_000; 300].into_iter().chain([SMALL]) {
+        for length in [100_000; 300].into_iter().chain([MAX_SMALL_MESSAGE_BYTES]) {
             client.send(message(length)).unwrap();
         }
         let mut backlog = Backlog::of(futures::stream::poll_fn(move |cx| queue.poll_recv(cx)), 1 << 20);
         backlog.next().await.unwrap();
         let rest = std::iter::from_fn(|| backlog.messages.try_recv().ok());
         let sizes: Vec<_> = rest.map(|(message, _)| message.payload.len()).collect();
-        assert_eq!(sizes, [[100_000; 9].as_slice(), &[SMALL]].concat());
+        assert_eq!(sizes, [[100_000; 9].as_slice(), &[MAX_SMALL_MESSAGE_BYTES]].concat());
         client.send(message(1_000_000)).unwrap();
         drop(client);
         assert_eq!(backlog.next().await.map(|message| message.length), Some(1_000_000));

@@ -185,7 +185,7 @@ fn options_with_auth(credentials: Option<Credentials>) -> ConnectOptions {
     ConnectOptions::with_auth_callback(move |_nonce| {
         let mut auth = Auth::new();
         auth.username = Some(user.clone());
-        auth.password = Some(password.now().expose_secret().to_owned());
+        auth.password = Some(password.current().expose_secret().to_owned());
         std::future::ready(Ok(auth))
     })
 }
@@ -263,7 +263,7 @@ mod tests {
             assert_eq!(found, server);
             let found = credentials
                 .as_ref()
-                .map(|found| (found.user.clone(), found.password.now().expose_secret().to_owned()));
+                .map(|found| (found.user.clone(), found.password.current().expose_secret().to_owned()));
             assert_eq!(
                 found,
                 account.map(|(user, password)| (user.to_owned(), password.to_owned()))

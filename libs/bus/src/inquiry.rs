@@ -11,7 +11,7 @@ use bloodraven_types::{GroupKey, SiteName, SiteState};
 use bytes::Bytes;
 use futures::StreamExt as _;
 
-use crate::backlog::{Backlog, QUESTIONS};
+use crate::backlog::{Backlog, INQUIRY_BUDGET_BYTES};
 use crate::connection::Connection;
 use crate::error::{Error, Result};
 
@@ -21,26 +21,31 @@ const CACHE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_CACHE_CHECKS: usize = 64;
 
 /// Asks a component about its permissions. Returns `None` if none of its pods responds within `limit`.
-pub async fn ask_rights(connection: &Connection, binary: &str, question: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
-    ask(&connection.client, rights_inquiry(binary), question, limit).await
+pub async fn request_permissions(
+    connection: &Connection,
+    binary: &str,
+    question: Vec<u8>,
+    limit: Duration,
+) -> Option<Vec<u8>> {
+    send_inquiry(&connection.client, rights_inquiry(binary), question, limit).await
 }
 
 /// Asks the group's topology manager to probe a site's server now. Returns `None` if it does not respond within
 /// `limit`.
-pub async fn ask_site(
+pub async fn request_site_probe(
     connection: &Connection,
     group: &GroupKey,
     site: &SiteName,
     limit: Duration,
 ) -> Option<SiteState> {
     let question = site.as_str().as_bytes().to_vec();
-    let answer = ask(&connection.client, site_inquiry(group), question, limit).await?;
+    let answer = send_inquiry(&connection.client, site_inquiry(group), question, limit).await?;
     serde_json::from_slice(&answer).ok()
 }
 
 /// Asks the dragonfly promoter whether anything blocks a cache failover.
-pub(crate) async fn ask_cache(client: &Client, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
-    let answer = ask(
+pub(crate) async fn request_cache_check(client: &Client, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
+    let answer = send_inquiry(
         client,
         cache_inquiry(),
         serde_json::to_vec(inquiry).ok()?,
@@ -50,7 +55,7 @@ pub(crate) async fn ask_cache(client: &Client, inquiry: &CacheInquiry) -> Option
     serde_json::from_slice(&answer).ok()?
 }
 
-async fn ask(client: &Client, subject: String, question: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
+async fn send_inquiry(client: &Client, subject: String, question: Vec<u8>, limit: Duration) -> Option<Vec<u8>> {
     // The client's own request timeout is shorter than some of these.
     let request = Request::new().payload(question.into()).timeout(None);
     let asked = client.send_request(subject.clone(), request);
@@ -68,22 +73,22 @@ async fn ask(client: &Client, subject: String, question: Vec<u8>, limit: Duratio
 ///
 /// # Errors
 /// Fails if the subscription cannot be created.
-pub async fn answer_rights<F: Future<Output = Vec<u8>> + Send>(
+pub async fn serve_permission_inquiries<F: Future<Output = Vec<u8>> + Send>(
     connection: &Connection,
     answer: impl Fn(Bytes) -> F + Send + Sync,
 ) -> Result<()> {
-    answer_all(connection, rights_inquiry(&connection.name), 1, answer).await
+    serve_inquiries(connection, rights_inquiry(&connection.name), 1, answer).await
 }
 
 /// Answers inquiries about whether a cache can fail over, until the connection closes.
 ///
 /// # Errors
 /// Fails if the subscription cannot be created.
-pub async fn answer_caches<F: Future<Output = Option<CacheObstacle>> + Send>(
+pub async fn serve_cache_checks<F: Future<Output = Option<CacheObstacle>> + Send>(
     connection: &Connection,
     check: impl Fn(CacheInquiry) -> F + Send + Sync,
 ) -> Result<()> {
-    answer_all(connection, cache_inquiry(), MAX_CONCURRENT_CACHE_CHECKS, |question| {
+    serve_inquiries(connection, cache_inquiry(), MAX_CONCURRENT_CACHE_CHECKS, |question| {
         let checked = serde_json::from_slice(&question).ok().map(&check);
         async move {
             let Some(checked) = checked else { return Vec::new() };
@@ -97,19 +102,19 @@ pub async fn answer_caches<F: Future<Output = Option<CacheObstacle>> + Send>(
 ///
 /// # Errors
 /// Fails if the subscription cannot be created.
-pub async fn answer_sites<F: Future<Output = SiteState> + Send>(
+pub async fn serve_site_probes<F: Future<Output = SiteState> + Send>(
     connection: &Connection,
     group: &GroupKey,
     probe: impl Fn(SiteName) -> F + Send + Sync,
 ) -> Result<()> {
-    answer_all(connection, site_inquiry(group), 1, |question| {
+    serve_inquiries(connection, site_inquiry(group), 1, |question| {
         let state = probe(SiteName::new(String::from_utf8_lossy(&question)));
         async move { serde_json::to_vec(&state.await).unwrap_or_default() }
     })
     .await
 }
 
-async fn answer_all<F: Future<Output = Vec<u8>> + Send>(
+async fn serve_inquiries<F: Future<Output = Vec<u8>> + Send>(
     connection: &Connection,
     subject: String,
     concurrency: usize,
@@ -123,9 +128,10 @@ async fn answer_all<F: Future<Output = Vec<u8>> + Send>(
         subject,
         source: source.into(),
     })?;
-    let questions = futures::stream::unfold(Backlog::of(subscription, QUESTIONS), |mut backlog| async move {
-        Some((backlog.next().await?, backlog))
-    });
+    let questions = futures::stream::unfold(
+        Backlog::of(subscription, INQUIRY_BUDGET_BYTES),
+        |mut backlog| async move { Some((backlog.next().await?, backlog)) },
+    );
     let answer = &answer;
     let answering = questions.for_each_concurrent(concurrency, |question| async move {
         let Some(reply) = question.reply else { return };

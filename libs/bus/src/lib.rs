@@ -29,7 +29,9 @@ mod stream;
 pub use connection::{BusOptions, Connection, Credentials, connect};
 pub use error::{Error, Result};
 pub use inbox::{Delivery, Inbox, InboxOptions, durable_config};
-pub use inquiry::{answer_caches, answer_rights, answer_sites, ask_rights, ask_site};
+pub use inquiry::{
+    request_permissions, request_site_probe, serve_cache_checks, serve_permission_inquiries, serve_site_probes,
+};
 pub use presence::Presence;
 pub use publisher::NatsBus;
 pub use records::RecordFeed;

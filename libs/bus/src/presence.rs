@@ -7,7 +7,7 @@ use bloodraven_messages::latest::{manager_presence, program_presence};
 use bloodraven_ports::{Actor, Clock, PresenceReply};
 use bloodraven_types::Timestamp;
 
-use crate::backlog::{Backlog, QUESTIONS};
+use crate::backlog::{Backlog, INQUIRY_BUDGET_BYTES};
 use crate::connection::{Connection, subscribe};
 use crate::error::Result;
 
@@ -29,7 +29,10 @@ impl Presence {
     /// # Errors
     /// Fails if the client cannot subscribe, which only happens once it is closed.
     pub async fn of(connection: &Connection, actor: Actor<'_>) -> Result<Self> {
-        let asked = Backlog::of(subscribe(&connection.client, subject(actor)).await?, QUESTIONS);
+        let asked = Backlog::of(
+            subscribe(&connection.client, subject(actor)).await?,
+            INQUIRY_BUDGET_BYTES,
+        );
         Ok(Self {
             client: connection.client.clone(),
             asked,
@@ -37,7 +40,7 @@ impl Presence {
     }
 
     /// Waits for one check and answers it. Returns false once the connection is closed. Cancel safe.
-    pub async fn answer(&mut self, ready: bool, clock: &impl Clock) -> bool {
+    pub async fn respond(&mut self, ready: bool, clock: &impl Clock) -> bool {
         let Some(question) = self.asked.next().await else {
             return false;
         };
@@ -55,22 +58,22 @@ impl Presence {
 }
 
 /// Checks an actor's presence. A missing subscriber is detected immediately, a stuck one after `within`.
-pub(crate) async fn ask(client: &async_nats::Client, actor: Actor<'_>, within: Duration) -> PresenceReply {
+pub(crate) async fn check_presence(client: &async_nats::Client, actor: Actor<'_>, within: Duration) -> PresenceReply {
     let request = client.request(subject(actor), Vec::new().into());
     match tokio::time::timeout(within, request).await {
         Ok(Ok(answer)) if answer.payload.as_ref() == NOT_READY => PresenceReply::NotReady,
-        Ok(Ok(answer)) => PresenceReply::Ready(clock(&answer.payload)),
+        Ok(Ok(answer)) => PresenceReply::Ready(parse_reply_time(&answer.payload)),
         Ok(Err(_)) | Err(_) => PresenceReply::Absent,
     }
 }
 
-fn clock(answer: &[u8]) -> Option<Timestamp> {
+fn parse_reply_time(answer: &[u8]) -> Option<Timestamp> {
     std::str::from_utf8(answer).ok()?.strip_prefix(READY)?.parse().ok()
 }
 
 fn subject(actor: Actor<'_>) -> String {
     match actor {
-        Actor::Binary(name) => program_presence(name),
+        Actor::Controller(name) => program_presence(name),
         Actor::TopologyManager(group) => manager_presence(group),
     }
 }

@@ -71,7 +71,7 @@ impl<C: Clock> NatsBus<C> {
 
     /// Waits until every message published so far is stored in the stream or no longer retried. Returns false if that
     /// takes longer than `limit`. Call it before exiting, so that the last messages are not lost.
-    pub async fn settled_within(&self, limit: Duration) -> bool {
+    pub async fn flush_within(&self, limit: Duration) -> bool {
         let published = self.shared.published.load(Ordering::Acquire);
         let mut settled = self.shared.settled.clone();
         let all = settled.wait_for(|settled| *settled >= published);
@@ -153,31 +153,31 @@ fn error_source(error: &dyn std::error::Error) -> String {
 }
 
 impl<C: Clock> Bus for NatsBus<C> {
-    async fn tell(&self, about: &RunRef, fact: Fact) -> std::result::Result<(), BusError> {
+    async fn report_fact(&self, about: &RunRef, fact: Fact) -> std::result::Result<(), BusError> {
         let (source, now) = (&self.shared.source, self.shared.clock.now());
         self.publish(&Message::fact(source, now, about.clone(), self.next_attempt(), fact))
     }
 
-    async fn give(&self, about: &RunRef, attempt: u64, command: Command) -> std::result::Result<(), BusError> {
+    async fn send_command(&self, about: &RunRef, attempt: u64, command: Command) -> std::result::Result<(), BusError> {
         let (source, now) = (&self.shared.source, self.shared.clock.now());
         self.publish(&Message::command(source, now, about.clone(), attempt, command))
     }
 
-    async fn sign_of_life(&self, of: Actor<'_>) -> PresenceReply {
-        presence::ask(&self.shared.client, of, PRESENCE_TIMEOUT).await
+    async fn check_liveness(&self, of: Actor<'_>) -> PresenceReply {
+        presence::check_presence(&self.shared.client, of, PRESENCE_TIMEOUT).await
     }
 
     async fn check_cache(&self, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
-        inquiry::ask_cache(&self.shared.client, inquiry).await
+        inquiry::request_cache_check(&self.shared.client, inquiry).await
     }
 
-    async fn announce(&self, group: &Group) -> std::result::Result<(), BusError> {
+    async fn announce_record(&self, group: &Group) -> std::result::Result<(), BusError> {
         let (source, now) = (&self.shared.source, self.shared.clock.now());
         // A group that has had no run has no record to announce.
         Message::record(source, now, group, self.next_attempt()).map_or(Ok(()), |message| self.publish(&message))
     }
 
-    async fn announce_emergency(&self, group: &Group) -> std::result::Result<(), BusError> {
+    async fn announce_emergency_record(&self, group: &Group) -> std::result::Result<(), BusError> {
         let (source, now) = (&self.shared.source, self.shared.clock.now());
         Message::emergency(source, now, group, self.next_attempt()).map_or(Ok(()), |message| self.publish(&message))
     }

@@ -18,10 +18,10 @@ const PRUNE_THRESHOLD: usize = 256;
 
 /// The latest message of each name about each state of a run.
 #[derive(Debug, Default)]
-pub(crate) struct RecentMessages(Mutex<HashMap<(RunId, Revision, &'static str), Sent>>);
+pub(crate) struct RecentMessages(Mutex<HashMap<(RunId, Revision, &'static str), SentMessage>>);
 
 #[derive(Debug)]
-struct Sent {
+struct SentMessage {
     id: MessageId,
     payload: Payload,
     at: Instant,
@@ -43,7 +43,7 @@ impl RecentMessages {
         {
             return first.id.clone();
         }
-        let sent = Sent {
+        let sent = SentMessage {
             id: id.clone(),
             payload: message.payload.clone(),
             at: now,
@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
 
-    fn waiting(revision: u64, attempt: u64, detail: &str) -> Message {
+    fn wait_message(revision: u64, attempt: u64, detail: &str) -> Message {
         let about = RunRef {
             group: GroupKey::new("default", "orders"),
             uid: ObjectUid::new("6f2a"),
@@ -90,12 +90,12 @@ mod tests {
             let id = recent.stream_id(&message, begin + Duration::from_secs(after));
             (id == message.id(), id.attempt)
         };
-        assert_eq!(kept(waiting(1, 1, "pdx lags"), 0), (true, 1));
-        assert_eq!(kept(waiting(1, 2, "pdx lags"), 2), (false, 1));
-        assert_eq!(kept(waiting(1, 3, "pdx lags"), 119), (false, 1));
-        assert_eq!(kept(waiting(1, 4, "pdx lags"), 121), (true, 4));
-        assert_eq!(kept(waiting(1, 5, "pdx lags"), 123), (false, 4));
-        assert_eq!(kept(waiting(1, 6, "pdx is down"), 125), (true, 6));
-        assert_eq!(kept(waiting(2, 7, "pdx is down"), 127), (true, 7));
+        assert_eq!(kept(wait_message(1, 1, "pdx lags"), 0), (true, 1));
+        assert_eq!(kept(wait_message(1, 2, "pdx lags"), 2), (false, 1));
+        assert_eq!(kept(wait_message(1, 3, "pdx lags"), 119), (false, 1));
+        assert_eq!(kept(wait_message(1, 4, "pdx lags"), 121), (true, 4));
+        assert_eq!(kept(wait_message(1, 5, "pdx lags"), 123), (false, 4));
+        assert_eq!(kept(wait_message(1, 6, "pdx is down"), 125), (true, 6));
+        assert_eq!(kept(wait_message(2, 7, "pdx is down"), 127), (true, 7));
     }
 }

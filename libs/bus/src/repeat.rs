@@ -30,11 +30,11 @@ const DEFER_DELAY: Duration = Duration::from_millis(500);
 const MAX_UNACKNOWLEDGED: usize = 4096;
 
 /// Marks a republished message. A process that has since exited may already have acted on an earlier copy.
-const REPETITION: &str = "Bloodraven-Repetition";
+const REPETITION_HEADER: &str = "Bloodraven-Repetition";
 
 /// Whether the headers mark a republished message.
 pub(crate) fn is_repetition(headers: Option<&HeaderMap>) -> bool {
-    headers.is_some_and(|headers| headers.get(REPETITION).is_some())
+    headers.is_some_and(|headers| headers.get(REPETITION_HEADER).is_some())
 }
 
 /// A message to publish.
@@ -52,7 +52,7 @@ pub(crate) struct Outgoing {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingMessage {
     message: Outgoing,
     since: Instant,
     pause: Duration,
@@ -69,7 +69,7 @@ pub(crate) struct Repeater {
     answers: Subscriber,
     /// Deferred messages and when each is due.
     deferred: VecDeque<(Instant, Outgoing)>,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingMessage>,
     /// Also the number of messages published so far.
     next_token: u64,
 }
@@ -108,7 +108,7 @@ impl Repeater {
                 .min();
             tokio::select! {
                 message = self.queue.recv(), if open => match message {
-                    Some(message) => self.take(message).await,
+                    Some(message) => self.publish_or_defer(message).await,
                     None => {
                         open = false;
                         self.flush_deferred(true).await;
@@ -126,7 +126,7 @@ impl Repeater {
     }
 
     /// Publishes or defers a message. Records stay in order; commands and facts do not wait for deferred records.
-    async fn take(&mut self, message: Outgoing) {
+    async fn publish_or_defer(&mut self, message: Outgoing) {
         if message.can_defer {
             self.deferred.push_back((Instant::now() + DEFER_DELAY, message));
             return;
@@ -159,7 +159,7 @@ impl Repeater {
             return;
         }
         let now = Instant::now();
-        let waiting = Waiting {
+        let waiting = PendingMessage {
             message,
             since: now,
             pause: INITIAL_RETRY_DELAY,
@@ -224,7 +224,7 @@ impl Repeater {
                 waiting.due = now + waiting.pause;
                 if connected {
                     waiting.pause = waiting.pause.saturating_mul(2).min(MAX_RETRY_DELAY);
-                    waiting.message.headers.insert(REPETITION, "true");
+                    waiting.message.headers.insert(REPETITION_HEADER, "true");
                     due.push(*token);
                 }
             }
@@ -243,10 +243,10 @@ mod tests {
 
     /// Only republished messages carry the header.
     #[test]
-    fn repetitions_are_told_from_first_copies() {
+    fn repetitions_are_distinguished_from_first_copies() {
         let mut headers = HeaderMap::new();
         assert!(!is_repetition(None) && !is_repetition(Some(&headers)));
-        headers.insert(REPETITION, "true");
+        headers.insert(REPETITION_HEADER, "true");
         assert!(is_repetition(Some(&headers)));
     }
 }

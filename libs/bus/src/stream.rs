@@ -33,12 +33,12 @@ const REPLICAS: usize = 3;
 /// Fails if JetStream does not respond or rejects the request.
 pub async fn ensure_stream(connection: &Connection) -> Result<()> {
     match connection.jetstream.get_stream(STREAM).await {
-        Ok(stream) => adjust(connection, stream.cached_info()).await,
+        Ok(stream) => update_if_different(connection, stream.cached_info()).await,
         Err(_) => create(connection).await,
     }
 }
 
-fn wanted(replicas: usize) -> Config {
+fn desired_config(replicas: usize) -> Config {
     Config {
         name: STREAM.to_owned(),
         description: Some("What the binaries of Bloodraven say about planned failovers".to_owned()),
@@ -61,8 +61,8 @@ fn wanted(replicas: usize) -> Config {
 
 async fn create(connection: &Connection) -> Result<()> {
     // Clients are not told the cluster size, so try the full replica count first.
-    let created = match connection.jetstream.create_stream(wanted(REPLICAS)).await {
-        Err(error) if lacks_servers(&error.kind()) => connection.jetstream.create_stream(wanted(1)).await,
+    let created = match connection.jetstream.create_stream(desired_config(REPLICAS)).await {
+        Err(error) if lacks_servers(&error.kind()) => connection.jetstream.create_stream(desired_config(1)).await,
         created => created,
     };
     let stream = created.map_err(|error| Error::Stream {
@@ -89,10 +89,10 @@ fn lacks_servers(kind: &CreateStreamErrorKind) -> bool {
 
 /// Updates only what differs, and keeps settings that an administrator may have chosen, such as more replicas. Limits
 /// are never changed, because lowering one would delete messages.
-async fn adjust(connection: &Connection, info: &Info) -> Result<()> {
+async fn update_if_different(connection: &Connection, info: &Info) -> Result<()> {
     let found = &info.config;
     let mut config = found.clone();
-    let wanted = wanted(found.num_replicas);
+    let wanted = desired_config(found.num_replicas);
     config.subjects = wanted.subjects;
     config.duplicate_window = found.duplicate_window.max(wanted.duplicate_window);
     config.allow_direct = true;

@@ -20,13 +20,14 @@ use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Phase, WaitReason};
 use common::{
-    Journal, Replica, TestClock, Writer, command, group, options, run_of, speaker, until, until_consumer, until_ok,
+    Journal, Replica, TestClock, Writer, command, group, options, publisher, retry_until_ok, run_of, wait_for_consumer,
+    wait_until,
 };
 use tokio::time::{Instant, timeout};
 
 /// Counts a consumer's unacknowledged messages, whether delivered or not.
-async fn owed(connection: &bloodraven_bus::Connection, durable: &str) -> u64 {
-    let info = until_ok("the consumer is read", || async {
+async fn unacknowledged_count(connection: &bloodraven_bus::Connection, durable: &str) -> u64 {
+    let info = retry_until_ok("the consumer is read", || async {
         let stream = connection
             .jetstream()
             .get_stream_no_info(STREAM)
@@ -38,9 +39,9 @@ async fn owed(connection: &bloodraven_bus::Connection, durable: &str) -> u64 {
     info.num_pending + u64::try_from(info.num_ack_pending).unwrap()
 }
 
-async fn until_nothing_owed(connection: &bloodraven_bus::Connection, durable: &str) {
-    let deadline = Instant::now() + common::PATIENCE;
-    while owed(connection, durable).await > 0 {
+async fn wait_until_all_acknowledged(connection: &bloodraven_bus::Connection, durable: &str) {
+    let deadline = Instant::now() + common::WAIT_TIMEOUT;
+    while unacknowledged_count(connection, durable).await > 0 {
         assert!(Instant::now() < deadline, "the consumer is still owed an outcome");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -52,13 +53,13 @@ async fn until_nothing_owed(connection: &bloodraven_bus::Connection, durable: &s
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_and_consumer_read_back() {
     let lab = common::lab("bus-config").await;
-    let (connection, _bus) = speaker(&lab).await;
+    let (connection, _bus) = publisher(&lab).await;
     ensure_stream(&connection).await.unwrap();
     let _inbox = Inbox::open(&connection, options("read-back")).await.unwrap();
-    until_consumer(&connection, "read-back").await;
+    wait_for_consumer(&connection, "read-back").await;
     let stream = connection.jetstream().get_stream(STREAM).await.unwrap();
     assert_eq!(stream.cached_info().config.num_replicas, 3);
-    let info = until_ok("the consumer is read", || stream.consumer_info("read-back")).await;
+    let info = retry_until_ok("the consumer is read", || stream.consumer_info("read-back")).await;
     let config = info.config;
     assert_eq!(config.ack_wait, Duration::from_secs(5));
     assert_eq!(config.backoff, Vec::<Duration>::new());
@@ -71,7 +72,7 @@ async fn stream_and_consumer_read_back() {
         max_messages_per_subject: -1,
         ..stream.cached_info().config.clone()
     };
-    until_ok("the limit is lifted", || {
+    retry_until_ok("the limit is lifted", || {
         connection.jetstream().update_stream(&unlimited)
     })
     .await;
@@ -86,9 +87,9 @@ async fn stream_and_consumer_read_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_are_handled_once() {
     let lab = common::lab("bus-copies").await;
-    let (connection, _bus) = speaker(&lab).await;
+    let (connection, _bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("copies")).await.unwrap();
-    until_consumer(&connection, "copies").await;
+    wait_for_consumer(&connection, "copies").await;
     let now = TestClock::new().now().whole_seconds();
     let message = Message::command("test", now, run_of("orders", 3), 1, command());
     for copy in 0..5 {
@@ -110,8 +111,8 @@ async fn copies_are_handled_once() {
         timeout(Duration::from_millis(300), inbox.next()).await.is_err(),
         "delivered twice while in flight"
     );
-    delivery.done();
-    until_nothing_owed(&connection, "copies").await;
+    delivery.ack();
+    wait_until_all_acknowledged(&connection, "copies").await;
     assert!(
         timeout(Duration::from_millis(300), inbox.next()).await.is_err(),
         "delivered again after it was handled"
@@ -122,31 +123,33 @@ async fn copies_are_handled_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_are_acted_on_at_once() {
     let lab = common::lab("bus-at-once").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("at-once")).await.unwrap();
-    until_consumer(&connection, "at-once").await;
+    wait_for_consumer(&connection, "at-once").await;
     let mut longest = Duration::ZERO;
     for attempt in 1..=50 {
         let said = Instant::now();
-        bus.give(&run_of("orders", 1), attempt, command()).await.unwrap();
+        bus.send_command(&run_of("orders", 1), attempt, command())
+            .await
+            .unwrap();
         let delivery = inbox.next().await.unwrap();
         longest = longest.max(said.elapsed());
         assert_eq!(delivery.message().attempt, attempt);
-        delivery.done();
+        delivery.ack();
     }
     println!("longest hop of 50: {longest:?}");
-    assert!(bus.settled_within(common::PATIENCE).await);
-    until_nothing_owed(&connection, "at-once").await;
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
+    wait_until_all_acknowledged(&connection, "at-once").await;
 }
 
 /// A message whose handling outlasts the ack wait is not redelivered meanwhile. report: B50
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_step_is_not_repeated() {
     let lab = common::lab("bus-long").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("long")).await.unwrap();
-    until_consumer(&connection, "long").await;
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
+    wait_for_consumer(&connection, "long").await;
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
     let delivery = inbox.next().await.unwrap();
     assert!(
         timeout(Duration::from_secs(8), inbox.next()).await.is_err(),
@@ -154,32 +157,36 @@ async fn a_long_step_is_not_repeated() {
     );
     let stream = connection.jetstream().get_stream(STREAM).await.unwrap();
     assert_eq!(stream.consumer_info("long").await.unwrap().num_redelivered, 0);
-    delivery.done();
-    until_nothing_owed(&connection, "long").await;
+    delivery.ack();
+    wait_until_all_acknowledged(&connection, "long").await;
 }
 
 /// A deferred message is redelivered after its delay, and a dropped delivery is redelivered too.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_put_off_comes_back() {
     let lab = common::lab("bus-later").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("later")).await.unwrap();
-    until_consumer(&connection, "later").await;
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
+    wait_for_consumer(&connection, "later").await;
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
     let put_off = Instant::now();
-    inbox.next().await.unwrap().later(Duration::from_secs(1));
-    let again = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
+    inbox.next().await.unwrap().defer(Duration::from_secs(1));
+    let again = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
     assert!(put_off.elapsed() >= Duration::from_secs(1), "{:?}", put_off.elapsed());
     drop(again);
-    timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap().done();
-    until_nothing_owed(&connection, "later").await;
+    timeout(common::WAIT_TIMEOUT, inbox.next())
+        .await
+        .unwrap()
+        .unwrap()
+        .ack();
+    wait_until_all_acknowledged(&connection, "later").await;
 }
 
 /// When a process is killed while handling a message, its successor gets the message from the stream as a redelivery.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_handlers_message_comes_again() {
     let lab = common::lab("bus-kill").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let journal = Journal::default();
     let writer = |replica, takes| Writer {
         replica,
@@ -187,11 +194,11 @@ async fn a_killed_handlers_message_comes_again() {
         takes,
     };
     let first = Replica::start(&lab, writer("first", Duration::from_secs(3600)), options("killed"));
-    until_consumer(&connection, "killed").await;
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
-    until("the first has begun", || journal.begun("orders") == [1]).await;
+    wait_for_consumer(&connection, "killed").await;
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
+    wait_until("the first has begun", || journal.started_attempts("orders") == [1]).await;
     // Only a message that the consumer has already delivered counts as redelivered.
-    until_ok("the stream has delivered it", || async {
+    retry_until_ok("the stream has delivered it", || async {
         let stream = connection
             .jetstream()
             .get_stream_no_info(STREAM)
@@ -207,10 +214,10 @@ async fn a_killed_handlers_message_comes_again() {
     .await;
     first.kill();
     let _second = Replica::start(&lab, writer("second", Duration::ZERO), options("killed"));
-    until("the second has handled it", || journal.ended() == 1).await;
+    wait_until("the second has handled it", || journal.finished_count() == 1).await;
     let last = journal.entries().pop().unwrap();
     assert_eq!((last.replica, last.attempt, last.redelivered), ("second", 1, true));
-    until_nothing_owed(&connection, "killed").await;
+    wait_until_all_acknowledged(&connection, "killed").await;
 }
 
 /// The stream returns a run's messages in order, keeping distinct facts of the same name and revision and storing
@@ -218,18 +225,18 @@ async fn a_killed_handlers_message_comes_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_reads_back() {
     let lab = common::lab("bus-runs").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let about = run_of("orders.eu", 2);
     for detail in ["pdx lags", "pdx lags", "pdx is down"] {
         let waiting = Waiting {
             reason: WaitReason::TargetLagging,
             detail: detail.to_owned(),
         };
-        bus.tell(&about, Fact::Waiting(waiting)).await.unwrap();
+        bus.report_fact(&about, Fact::Waiting(waiting)).await.unwrap();
     }
-    bus.give(&run_of("orders", 2), 1, command()).await.unwrap();
-    bus.give(&about, 1, command()).await.unwrap();
-    assert!(bus.settled_within(common::PATIENCE).await);
+    bus.send_command(&run_of("orders", 2), 1, command()).await.unwrap();
+    bus.send_command(&about, 1, command()).await.unwrap();
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     let run = read_run(&connection, &about.group, Some(about.run_id)).await.unwrap();
     let names: Vec<_> = run.iter().map(|message| message.payload.name()).collect();
     assert_eq!(names, ["waiting", "waiting", "probe-grant"]);
@@ -242,19 +249,19 @@ async fn a_run_reads_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_an_outage_rest() {
     let lab = common::lab("bus-rest").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let announce = async |revision, phase| {
         let mut group = group("orders", Some(revision));
         group.status.planned_failover.as_mut().unwrap().phase = phase;
-        bus.announce(&group).await.unwrap();
+        bus.announce_record(&group).await.unwrap();
     };
     announce(2, Phase::Fencing).await;
     announce(3, Phase::Draining).await;
     announce(4, Phase::Promoting).await;
-    bus.give(&run_of("orders", 4), 1, command()).await.unwrap();
+    bus.send_command(&run_of("orders", 4), 1, command()).await.unwrap();
     announce(5, Phase::Publishing).await;
     announce(6, Phase::Draining).await;
-    assert!(bus.settled_within(common::PATIENCE).await);
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     let run = read_run(&connection, &run_of("orders", 1).group, None).await.unwrap();
     let told: Vec<_> = run
         .iter()
@@ -275,7 +282,7 @@ async fn records_of_an_outage_rest() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tellings_never_share_an_id() {
     let lab = common::lab("bus-ids").await;
-    let (connection, _) = speaker(&lab).await;
+    let (connection, _) = publisher(&lab).await;
     let bus = NatsBus::new(&connection, TestClock::new()).await.unwrap();
     let tellers = (0..4).map(|teller| {
         let bus = bus.clone();
@@ -285,14 +292,16 @@ async fn tellings_never_share_an_id() {
                     reason: WaitReason::TargetLagging,
                     detail: format!("{teller} {telling}"),
                 };
-                bus.tell(&run_of("orders", 1), Fact::Waiting(waiting)).await.unwrap();
+                bus.report_fact(&run_of("orders", 1), Fact::Waiting(waiting))
+                    .await
+                    .unwrap();
             }
         })
     });
     for teller in tellers.collect::<Vec<_>>() {
         teller.await.unwrap();
     }
-    assert!(bus.settled_within(common::PATIENCE).await);
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     assert_eq!(
         read_run(&connection, &run_of("orders", 1).group, None)
             .await
@@ -308,15 +317,17 @@ async fn tellings_never_share_an_id() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_cannot_be_read_holds_up_no_other() {
     let lab = common::lab("bus-stuck").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let before = Inbox::open(&connection, options("stuck")).await.unwrap();
-    until_consumer(&connection, "stuck").await;
+    wait_for_consumer(&connection, "stuck").await;
     before.close().await;
     for attempt in 1..=600 {
-        bus.give(&run_of("broken", 1), attempt, command()).await.unwrap();
+        bus.send_command(&run_of("broken", 1), attempt, command())
+            .await
+            .unwrap();
     }
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
-    assert!(bus.settled_within(common::PATIENCE).await);
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     let mut inbox = Inbox::open(&connection, options("stuck")).await.unwrap();
     let (mut put_off, mut heard) = (0, false);
     let deadline = Instant::now() + Duration::from_secs(15);
@@ -327,10 +338,10 @@ async fn a_group_that_cannot_be_read_holds_up_no_other() {
             .unwrap();
         if delivery.message().about.group.name == "orders" {
             heard = true;
-            delivery.done();
+            delivery.ack();
         } else {
             put_off += 1;
-            delivery.later(Duration::from_millis(20));
+            delivery.defer(Duration::from_millis(20));
         }
     }
 }
@@ -339,16 +350,16 @@ async fn a_group_that_cannot_be_read_holds_up_no_other() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_costs_no_history() {
     let lab = common::lab("bus-waiting").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("waiting")).await.unwrap();
     let (about, same) = (run_of("orders", 1), command());
     for attempt in 1..=50 {
-        bus.give(&about, attempt, same.clone()).await.unwrap();
-        let delivery = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
+        bus.send_command(&about, attempt, same.clone()).await.unwrap();
+        let delivery = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
         assert_eq!(delivery.message().attempt, attempt);
-        delivery.done();
+        delivery.ack();
     }
-    assert!(bus.settled_within(common::PATIENCE).await);
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     let run = read_run(&connection, &about.group, None).await.unwrap();
     assert_eq!(run.iter().map(|message| message.attempt).collect::<Vec<_>>(), [1]);
 }
@@ -358,7 +369,7 @@ async fn waiting_costs_no_history() {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_fed_the_latest_of_each_group() {
     let lab = common::lab("bus-records").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let listen = InboxOptions {
         record_feed: true,
         ..options("records")
@@ -366,17 +377,17 @@ async fn records_are_fed_the_latest_of_each_group() {
     let mut inbox = Inbox::open(&connection, listen).await.unwrap();
     connection.client().flush().await.unwrap();
     let records = inbox.records();
-    bus.announce(&group("idle", None)).await.unwrap();
+    bus.announce_record(&group("idle", None)).await.unwrap();
     for (name, revision) in [("orders", 1), ("orders", 2), ("carts", 7), ("orders", 3)] {
-        bus.announce(&group(name, Some(revision))).await.unwrap();
+        bus.announce_record(&group(name, Some(revision))).await.unwrap();
     }
-    bus.give(&run_of("orders", 3), 1, command()).await.unwrap();
-    inbox.next().await.unwrap().done();
+    bus.send_command(&run_of("orders", 3), 1, command()).await.unwrap();
+    inbox.next().await.unwrap().ack();
     // Records and commands use separate subscriptions, so only the order within the feed is guaranteed.
     let mut latest = BTreeMap::new();
     let last = BTreeMap::from([("carts".to_owned(), 7), ("orders".to_owned(), 3)]);
     while latest != last {
-        let message = timeout(common::PATIENCE, records.next()).await.unwrap();
+        let message = timeout(common::WAIT_TIMEOUT, records.next()).await.unwrap();
         assert_eq!(message.payload.name(), "fencing");
         let revision = message.about.revision.get();
         let before = latest.insert(message.about.group.name, revision);
@@ -385,7 +396,7 @@ async fn records_are_fed_the_latest_of_each_group() {
             "{before:?} before {revision}"
         );
     }
-    assert!(bus.settled_within(common::PATIENCE).await);
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     let story = read_run(&connection, &run_of("orders", 1).group, None).await.unwrap();
     assert_eq!(story.len(), 4);
 }
@@ -394,16 +405,16 @@ async fn records_are_fed_the_latest_of_each_group() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_that_is_not_ready_says_so() {
     let lab = common::lab("bus-signs").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let (group, clock) = (run_of("orders", 1).group, TestClock::new());
     assert_eq!(
-        bus.sign_of_life(Actor::TopologyManager(&group)).await,
+        bus.check_liveness(Actor::TopologyManager(&group)).await,
         PresenceReply::Absent
     );
     let mut presence = Presence::of(&connection, Actor::TopologyManager(&group)).await.unwrap();
     let (_, sign) = tokio::join!(
-        presence.answer(false, &clock),
-        bus.sign_of_life(Actor::TopologyManager(&group))
+        presence.respond(false, &clock),
+        bus.check_liveness(Actor::TopologyManager(&group))
     );
     assert_eq!(sign, PresenceReply::NotReady);
 }
@@ -412,9 +423,9 @@ async fn a_manager_that_is_not_ready_says_so() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_cache_check_is_waited_for() {
     let lab = common::lab("bus-inquiry").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let obstacle = || CacheObstacle::new(CacheObstacleKind::Lasting, "the cache is unreachable");
-    let answering = bloodraven_bus::answer_caches(&connection, |_| async move {
+    let answering = bloodraven_bus::serve_cache_checks(&connection, |_| async move {
         // As long as the probe of an unreachable cache takes.
         tokio::time::sleep(Duration::from_millis(2500)).await;
         Some(obstacle())

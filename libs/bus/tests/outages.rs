@@ -13,13 +13,13 @@ use bloodraven_messages::latest::{Message, SubjectFilter};
 use bloodraven_ports::Bus as _;
 use bloodraven_types::Fact;
 use bloodraven_types::fact::Lagging;
-use common::{command, connection, options, run_of, speaker, until, until_consumer, until_ok};
+use common::{command, connection, options, publisher, retry_until_ok, run_of, wait_for_consumer, wait_until};
 use tokio::time::{Instant, timeout};
 
 /// Returns a group's stored messages once there are `at_least`. The responding server may still be catching up.
-async fn kept(connection: &Connection, group: &str, at_least: usize) -> Vec<Message> {
+async fn wait_for_stored_messages(connection: &Connection, group: &str, at_least: usize) -> Vec<Message> {
     let group = run_of(group, 1).group;
-    until_ok("the stream is read", || async {
+    retry_until_ok("the stream is read", || async {
         let read = read_run(connection, &group, None).await.map_err(Error::other)?;
         let few = Error::other(format!("{} messages", read.len()));
         (read.len() >= at_least).then_some(read).ok_or(few)
@@ -33,31 +33,33 @@ async fn kept(connection: &Connection, group: &str, at_least: usize) -> Vec<Mess
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_stream_comes_back() {
     let lab = common::lab("bus-wipe").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("wiped")).await.unwrap();
-    until_consumer(&connection, "wiped").await;
+    wait_for_consumer(&connection, "wiped").await;
     for attempt in 1..=5 {
-        bus.give(&run_of("orders", 1), attempt, command()).await.unwrap();
-        inbox.next().await.unwrap().done();
+        bus.send_command(&run_of("orders", 1), attempt, command())
+            .await
+            .unwrap();
+        inbox.next().await.unwrap().ack();
     }
-    assert!(bus.settled_within(common::PATIENCE).await);
-    until_ok("the stream is deleted", || connection.jetstream().delete_stream(STREAM)).await;
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
+    retry_until_ok("the stream is deleted", || connection.jetstream().delete_stream(STREAM)).await;
 
     // Publish while there is no stream. Sequence numbers restart, but message ids do not.
     let said = Instant::now();
-    bus.give(&run_of("orders", 1), 6, command()).await.unwrap();
-    let delivery = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
+    bus.send_command(&run_of("orders", 1), 6, command()).await.unwrap();
+    let delivery = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
     assert!(said.elapsed() < Duration::from_secs(1), "{:?}", said.elapsed());
     assert_eq!(delivery.message().attempt, 6);
     // Deferring a message does not depend on the stream either.
-    delivery.later(Duration::from_millis(200));
-    let again = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
+    delivery.defer(Duration::from_millis(200));
+    let again = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
     assert_eq!(again.message().attempt, 6);
     println!("back after {:?}", said.elapsed());
-    again.done();
-    assert!(bus.settled_within(common::PATIENCE).await);
-    until_consumer(&connection, "wiped").await;
-    let left = kept(&connection, "orders", 1).await;
+    again.ack();
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
+    wait_for_consumer(&connection, "wiped").await;
+    let left = wait_for_stored_messages(&connection, "orders", 1).await;
     assert_eq!(left.iter().map(|message| message.attempt).collect::<Vec<_>>(), [6]);
     assert!(
         timeout(Duration::from_secs(1), inbox.next()).await.is_err(),
@@ -69,19 +71,19 @@ async fn a_deleted_stream_comes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_consumer_comes_back() {
     let lab = common::lab("bus-consumer").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("deleted")).await.unwrap();
-    until_consumer(&connection, "deleted").await;
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
-    inbox.next().await.unwrap().done();
+    wait_for_consumer(&connection, "deleted").await;
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
+    inbox.next().await.unwrap().ack();
     let stream = connection.jetstream().get_stream(STREAM).await.unwrap();
-    until_ok("the consumer is deleted", || stream.delete_consumer("deleted")).await;
+    retry_until_ok("the consumer is deleted", || stream.delete_consumer("deleted")).await;
     let said = Instant::now();
-    bus.give(&run_of("orders", 1), 2, command()).await.unwrap();
-    let delivery = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
+    bus.send_command(&run_of("orders", 1), 2, command()).await.unwrap();
+    let delivery = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
     assert_eq!(delivery.message().attempt, 2);
     println!("back after {:?}", said.elapsed());
-    delivery.done();
+    delivery.ack();
 }
 
 /// With two of three servers down, publishing does not block, the subscriber receives each fact immediately, and the
@@ -90,13 +92,13 @@ async fn a_deleted_consumer_comes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_program_waits_for_a_stream_without_leader() {
     let lab = common::lab("bus-leaderless").await;
-    let (connection, bus) = speaker(&lab).await;
+    let (connection, bus) = publisher(&lab).await;
     let listen = InboxOptions {
         filters: vec![SubjectFilter::FACTS],
         ..options("leaderless")
     };
     let mut inbox = Inbox::open(&connection, listen).await.unwrap();
-    until_consumer(&connection, "leaderless").await;
+    wait_for_consumer(&connection, "leaderless").await;
     let mine = connection.client().server_info().server_name;
     let others: Vec<_> = (1..=3)
         .filter(|number| format!("n{number}") != mine)
@@ -110,7 +112,7 @@ async fn no_program_waits_for_a_stream_without_leader() {
         let lagging = Fact::Lagging(Lagging {
             missing_transactions: missing,
         });
-        bus.tell(&run_of("orders", 1), lagging.clone()).await.unwrap();
+        bus.report_fact(&run_of("orders", 1), lagging.clone()).await.unwrap();
         assert!(
             told.elapsed() < Duration::from_millis(50),
             "telling took {:?}",
@@ -122,14 +124,14 @@ async fn no_program_waits_for_a_stream_without_leader() {
             "hearing took {:?}",
             told.elapsed()
         );
-        delivery.done();
+        delivery.ack();
     }
-    assert!(!bus.settled_within(Duration::from_millis(500)).await);
+    assert!(!bus.flush_within(Duration::from_millis(500)).await);
     for other in &others {
         lab.start(other).await.unwrap();
     }
-    assert!(bus.settled_within(common::PATIENCE).await);
-    let run = kept(&connection, "orders", 20).await;
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
+    let run = wait_for_stored_messages(&connection, "orders", 20).await;
     assert_eq!(run.len(), 20);
     assert!(
         timeout(Duration::from_secs(1), inbox.next()).await.is_err(),
@@ -142,16 +144,16 @@ async fn no_program_waits_for_a_stream_without_leader() {
 async fn frozen_servers_do_not_count_as_connected() {
     let lab = common::lab("bus-frozen").await;
     let connection = connection(&lab, "fencer").await;
-    until("connected", || connection.is_connected()).await;
+    wait_until("connected", || connection.is_connected()).await;
     let all = [1, 2, 3].map(ProcessName::Nats);
     for server in &all {
         lab.pause(server).await.unwrap();
     }
-    until("the silence is noticed", || !connection.is_connected()).await;
+    wait_until("the silence is noticed", || !connection.is_connected()).await;
     for server in &all {
         lab.resume(server).await.unwrap();
     }
-    until("connected again", || connection.is_connected()).await;
+    wait_until("connected again", || connection.is_connected()).await;
 }
 
 /// After all servers restart, the connection, subscriptions and consumer recover, and a message published meanwhile is
@@ -160,31 +162,33 @@ async fn frozen_servers_do_not_count_as_connected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_resumes_after_a_restart_of_all_servers() {
     let lab = common::lab("bus-restart").await;
-    let (speaks, bus) = speaker(&lab).await;
+    let (speaks, bus) = publisher(&lab).await;
     let listens = connection(&lab, "fencer").await;
     let mut inbox = Inbox::open(&listens, options("restarted")).await.unwrap();
-    until_consumer(&speaks, "restarted").await;
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
-    inbox.next().await.unwrap().done();
+    wait_for_consumer(&speaks, "restarted").await;
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
+    inbox.next().await.unwrap().ack();
     let all = [1, 2, 3].map(ProcessName::Nats);
     for server in &all {
         lab.kill(server).await.unwrap();
     }
-    bus.give(&run_of("orders", 1), 2, command()).await.unwrap();
+    bus.send_command(&run_of("orders", 1), 2, command()).await.unwrap();
     for server in &all {
         lab.start(server).await.unwrap();
     }
     let started = Instant::now();
-    let delivery = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
+    let delivery = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
     assert_eq!(delivery.message().attempt, 2);
     println!("resumed {:?} after the servers were up", started.elapsed());
-    delivery.done();
-    assert!(bus.settled_within(common::PATIENCE).await);
+    delivery.ack();
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     for attempt in 3..=5 {
-        bus.give(&run_of("orders", 1), attempt, command()).await.unwrap();
-        let delivery = timeout(common::PATIENCE, inbox.next()).await.unwrap().unwrap();
+        bus.send_command(&run_of("orders", 1), attempt, command())
+            .await
+            .unwrap();
+        let delivery = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
         assert_eq!(delivery.message().attempt, attempt);
-        delivery.done();
+        delivery.ack();
     }
     assert!(
         timeout(Duration::from_secs(1), inbox.next()).await.is_err(),
@@ -196,18 +200,18 @@ async fn everything_resumes_after_a_restart_of_all_servers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_run_has_left_behind_is_not_repeated() {
     let lab = common::lab("bus-superseded").await;
-    let (connection, bus) = speaker(&lab).await;
-    until_ok("the stream is deleted", || connection.jetstream().delete_stream(STREAM)).await;
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
-    bus.give(&run_of("carts", 1), 1, command()).await.unwrap();
-    bus.give(&run_of("orders", 2), 1, command()).await.unwrap();
-    until_ok("the stream is made", || bloodraven_bus::ensure_stream(&connection)).await;
-    assert!(bus.settled_within(common::PATIENCE).await);
-    let revisions: Vec<_> = kept(&connection, "orders", 1)
+    let (connection, bus) = publisher(&lab).await;
+    retry_until_ok("the stream is deleted", || connection.jetstream().delete_stream(STREAM)).await;
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
+    bus.send_command(&run_of("carts", 1), 1, command()).await.unwrap();
+    bus.send_command(&run_of("orders", 2), 1, command()).await.unwrap();
+    retry_until_ok("the stream is made", || bloodraven_bus::ensure_stream(&connection)).await;
+    assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
+    let revisions: Vec<_> = wait_for_stored_messages(&connection, "orders", 1)
         .await
         .iter()
         .map(|message| message.about.revision.get())
         .collect();
     assert_eq!(revisions, [2]);
-    assert_eq!(kept(&connection, "carts", 1).await.len(), 1);
+    assert_eq!(wait_for_stored_messages(&connection, "carts", 1).await.len(), 1);
 }

@@ -16,7 +16,9 @@ use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Fact, Timestamp, WaitReason};
 use tokio::sync::mpsc;
 
-use crate::common::{PATIENCE, TestClock, command, lab_with, options, run_of, until, until_consumer, until_ok};
+use crate::common::{
+    TestClock, WAIT_TIMEOUT, command, lab_with, options, retry_until_ok, run_of, wait_for_consumer, wait_until,
+};
 
 async fn lab(hint: &str) -> Lab {
     lab_with(LabOptions {
@@ -35,7 +37,7 @@ fn password(lab: &Lab, part: &Part) -> String {
 }
 
 /// Connects as a component does.
-async fn program(lab: &Lab, program: &str, password: Password) -> Connection {
+async fn connect_as_component(lab: &Lab, program: &str, password: Password) -> Connection {
     let options = BusOptions {
         urls: lab
             .nats_nodes()
@@ -50,12 +52,12 @@ async fn program(lab: &Lab, program: &str, password: Password) -> Connection {
         name: program.to_owned(),
     };
     let connection = connect(options).await.unwrap();
-    until("connected", || connection.is_connected()).await;
+    wait_until("connected", || connection.is_connected()).await;
     connection
 }
 
 /// Publishes to a subject as a user and returns the server's rejection, if any.
-async fn refusal(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Option<String> {
+async fn publish_rejection(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Option<String> {
     let (told, mut errors) = mpsc::unbounded_channel();
     let client = async_nats::ConnectOptions::new()
         .user_and_password(part.user(), password(lab, part))
@@ -77,7 +79,10 @@ async fn refusal(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Optio
     client.flush().await.unwrap();
     // No component may use this subject, so its rejection marks the end of any errors for the previous publish.
     client.publish("forbidden", "".into()).await.unwrap();
-    let first = tokio::time::timeout(PATIENCE, errors.recv()).await.unwrap().unwrap();
+    let first = tokio::time::timeout(WAIT_TIMEOUT, errors.recv())
+        .await
+        .unwrap()
+        .unwrap();
     let ServerError::Other(first) = first else {
         return Some(first.to_string());
     };
@@ -90,7 +95,7 @@ async fn refusal(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Optio
 async fn no_program_can_speak_for_another() {
     let lab = lab("permissions").await;
     let clock = TestClock::new();
-    let of = async |name: &str| program(&lab, name, password(&lab, part(name)).as_str().into()).await;
+    let of = async |name: &str| connect_as_component(&lab, name, password(&lab, part(name)).as_str().into()).await;
     let (writer, manager) = (of("status-writer").await, of("topology-manager").await);
     let facts = InboxOptions {
         filters: vec![bloodraven_messages::latest::SubjectFilter::FACTS],
@@ -104,8 +109,8 @@ async fn no_program_can_speak_for_another() {
     };
     let mut commands = Inbox::open(&manager, commands).await.unwrap();
     // A component may miss messages published before its consumer exists.
-    until_consumer(&writer, "status-writer").await;
-    until_consumer(&manager, "topology-manager").await;
+    wait_for_consumer(&writer, "status-writer").await;
+    wait_for_consumer(&manager, "topology-manager").await;
 
     let time = Timestamp::from_unix_seconds(1_776_695_520);
     let forged = [
@@ -123,7 +128,7 @@ async fn no_program_can_speak_for_another() {
     ];
     for (message, owner) in forged.iter().zip(["status-writer", "topology-manager"]) {
         for part in PARTS.iter().filter(|part| part.program != owner) {
-            let refused = refusal(&lab, part, &message.subject(), &encode(message).unwrap()).await;
+            let refused = publish_rejection(&lab, part, &message.subject(), &encode(message).unwrap()).await;
             let refused = refused.unwrap_or_default();
             assert!(
                 refused.contains("Permissions Violation for Publish"),
@@ -136,42 +141,47 @@ async fn no_program_can_speak_for_another() {
     assert!(stranger.unwrap_err().to_string().contains("authorization violation"));
 
     let bus = NatsBus::new(&writer, clock).await.unwrap();
-    bus.give(&run_of("orders", 1), 1, command()).await.unwrap();
-    let delivery = tokio::time::timeout(PATIENCE, commands.next()).await.unwrap().unwrap();
+    bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
+    let delivery = tokio::time::timeout(WAIT_TIMEOUT, commands.next())
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(
         delivery.message().about,
         run_of("orders", 1),
         "the first command is the real one"
     );
-    delivery.done();
+    delivery.ack();
     let told = NatsBus::new(&manager, clock).await.unwrap();
     let waiting = Waiting {
         reason: WaitReason::TargetLagging,
         detail: "pdx lags".to_owned(),
     };
-    told.tell(&run_of("orders", 1), Fact::Waiting(waiting)).await.unwrap();
-    let delivery = tokio::time::timeout(PATIENCE, facts.next()).await.unwrap().unwrap();
+    told.report_fact(&run_of("orders", 1), Fact::Waiting(waiting))
+        .await
+        .unwrap();
+    let delivery = tokio::time::timeout(WAIT_TIMEOUT, facts.next()).await.unwrap().unwrap();
     assert_eq!(
         delivery.message().about,
         run_of("orders", 1),
         "the first fact is the real one"
     );
-    delivery.done();
-    assert!(bus.settled_within(PATIENCE).await && told.settled_within(PATIENCE).await);
+    delivery.ack();
+    assert!(bus.flush_within(WAIT_TIMEOUT).await && told.flush_within(WAIT_TIMEOUT).await);
 
     let group = run_of("orders", 1).group;
     let mut presence = Presence::of(&manager, Actor::TopologyManager(&group)).await.unwrap();
-    let answering = async { while presence.answer(true, &clock).await {} };
+    let answering = async { while presence.respond(true, &clock).await {} };
     let asking = async {
         // Subscriptions propagate between the servers asynchronously.
         while !matches!(
-            bus.sign_of_life(Actor::TopologyManager(&group)).await,
+            bus.check_liveness(Actor::TopologyManager(&group)).await,
             PresenceReply::Ready(Some(_))
         ) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let answered = tokio::time::timeout(PATIENCE, async {
+    let answered = tokio::time::timeout(WAIT_TIMEOUT, async {
         tokio::select! {
             () = asking => true,
             () = answering => false,
@@ -180,7 +190,7 @@ async fn no_program_can_speak_for_another() {
     assert_eq!(answered.await, Ok(true), "a question was not answered");
     let reader = PARTS.iter().find(|part| part.role == Role::Reader).unwrap();
     let reader = of(reader.program).await;
-    let story = until_ok("the stream is read", || read_run(&reader, &group, None)).await;
+    let story = retry_until_ok("the stream is read", || read_run(&reader, &group, None)).await;
     assert_eq!(story.len(), 2);
     commands.close().await;
     facts.close().await;
@@ -193,7 +203,7 @@ async fn a_replaced_password_is_used_by_the_next_connection() {
     let fencer = part("fencer");
     let current = Arc::new(Mutex::new(password(&lab, fencer)));
     let read = Arc::clone(&current);
-    let connection = program(
+    let connection = connect_as_component(
         &lab,
         "fencer",
         Password::new(move || read.lock().unwrap().clone().into()),
@@ -201,7 +211,7 @@ async fn a_replaced_password_is_used_by_the_next_connection() {
     .await;
     lab.replace_nats_password(&fencer.password_variable(), "another one")
         .unwrap();
-    until("the server ends the connection", || !connection.is_connected()).await;
+    wait_until("the server ends the connection", || !connection.is_connected()).await;
     *current.lock().unwrap() = "another one".to_owned();
-    until("connected again", || connection.is_connected()).await;
+    wait_until("connected again", || connection.is_connected()).await;
 }

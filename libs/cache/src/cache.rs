@@ -1,6 +1,6 @@
 //! The implementation of the `Cache` port for real servers.
 
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTakeover, ConfirmedTakeover, TakeoverError};
 use bloodraven_types::cache::{CacheEngine, CacheReport};
 use redis::{Pipeline, cmd};
 
@@ -23,10 +23,10 @@ impl RedisCache {
     }
 
     /// Returns the connection to the pool if the server responded on it.
-    fn finish<T>(&self, connection: Connection, answer: Result<T, CacheError>) -> Result<T, CacheError> {
+    fn release_connection<T>(&self, connection: Connection, answer: Result<T, CacheError>) -> Result<T, CacheError> {
         match answer {
             Ok(_) | Err(CacheError::Refused { .. } | CacheError::Loading { .. }) => self.connections.put(connection),
-            Err(CacheError::Silent { .. } | CacheError::Gone { .. } | CacheError::Malformed { .. }) => {}
+            Err(CacheError::Unresponsive { .. } | CacheError::Exited { .. } | CacheError::Malformed { .. }) => {}
         }
         answer
     }
@@ -56,7 +56,7 @@ async fn replicate_from(connection: &mut Connection, master: &CacheAddress) -> R
 impl Cache for RedisCache {
     async fn observe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
         let (connection, seen) = observe::connect(&self.connections, at).await?;
-        self.finish(connection, Ok(seen))
+        self.release_connection(connection, Ok(seen))
     }
 
     async fn has_keys_of(&self, master: &CacheAddress, replica: &CacheAddress) -> Result<bool, CacheError> {
@@ -69,64 +69,64 @@ impl Cache for RedisCache {
         let seen = self.observe(master).await?;
         // Dragonfly's takeover uses the replica's own connection, so the master's replica list does not matter.
         Ok(seen.engine == CacheEngine::Dragonfly
-            || takeover::listed(&self.connections, replica, &seen)
+            || takeover::find_replica_entry(&self.connections, replica, &seen)
                 .await
                 .is_some_and(|listed| listed.online))
     }
 
-    async fn take_over(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
+    async fn take_over(&self, takeover: &CacheTakeover) -> Result<ConfirmedTakeover, TakeoverError> {
         takeover::take_over(&self.connections, takeover).await
     }
 
-    async fn follow(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
-        self.connections.allowed(master)?;
+    async fn replicate_from(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
+        self.connections.check_allowed(master)?;
         let mut connection = self.connections.take(replica).await?;
         self.connections.set_replication_credentials(&mut connection).await?;
         let answer = replicate_from(&mut connection, master).await;
-        self.finish(connection, answer)
+        self.release_connection(connection, answer)
     }
 
     async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
         let (mut connection, seen) = observe::connect(&self.connections, master).await?;
         if seen.engine == CacheEngine::Dragonfly {
             self.connections.put(connection);
-            return self.follow(replica, master).await;
+            return self.replicate_from(replica, master).await;
         }
         // Valkey and Redis ignore a `REPLICAOF` that names their current master. Neither end of a stalled connection
         // would notice the other closing it, so both ends close it.
-        if let Some(listed) = takeover::listed(&self.connections, replica, &seen).await {
+        if let Some(listed) = takeover::find_replica_entry(&self.connections, replica, &seen).await {
             clients::kill_replica(&mut connection, &listed.host).await?;
         }
         self.connections.put(connection);
         let (mut connection, _) = observe::connect(&self.connections, replica).await?;
         let answer = clients::kill_type(&mut connection, "MASTER").await;
-        self.finish(connection, answer).map(drop)
+        self.release_connection(connection, answer).map(drop)
     }
 
-    async fn lead(&self, replica: &CacheAddress) -> Result<(), CacheError> {
+    async fn promote(&self, replica: &CacheAddress) -> Result<(), CacheError> {
         let mut connection = self.connections.take(replica).await?;
         let mut command = cmd("REPLICAOF");
         command.arg("NO").arg("ONE");
         let answer = connection.query(&command, "REPLICAOF NO ONE").await;
-        self.finish(connection, answer).map(drop)
+        self.release_connection(connection, answer).map(drop)
     }
 
-    async fn cut_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+    async fn disconnect_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
         let (mut connection, seen) = observe::connect(&self.connections, at).await?;
         let answer = match seen.engine {
             CacheEngine::Dragonfly => clients::kill_each(&mut connection, |_| true).await,
             CacheEngine::Valkey | CacheEngine::Redis => clients::kill_type(&mut connection, "NORMAL").await,
         };
-        self.finish(connection, answer)
+        self.release_connection(connection, answer)
     }
 
-    async fn cut_stalled_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+    async fn disconnect_stalled_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
         let (mut connection, seen) = observe::connect(&self.connections, at).await?;
         let answer = match seen.engine {
             CacheEngine::Dragonfly => clients::kill_each(&mut connection, |client| client.is_stalled()).await,
             // These engines buffer replies, so no client can block their failover.
             CacheEngine::Valkey | CacheEngine::Redis => Ok(0),
         };
-        self.finish(connection, answer)
+        self.release_connection(connection, answer)
     }
 }

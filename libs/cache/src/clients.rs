@@ -9,7 +9,7 @@ use crate::connections::Connection;
 use crate::observe::{malformed, number, text};
 
 /// How many clients one pipeline disconnects. Dragonfly searches all connections for each, and the pipeline has one timeout.
-const BATCH: usize = 256;
+const KILL_BATCH_SIZE: usize = 256;
 
 /// One line of `CLIENT LIST`.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +86,7 @@ pub(crate) async fn kill_each(
         return Err(malformed(connection, "CLIENT LIST", "no ID or no list".to_owned()));
     };
     let mut killed = 0;
-    for batch in chosen(&list, own, is_chosen).chunks(BATCH) {
+    for batch in select_client_ids(&list, own, is_chosen).chunks(KILL_BATCH_SIZE) {
         let mut kills = Pipeline::new();
         for id in batch {
             kills.cmd("CLIENT").arg("KILL").arg("ID").arg(id);
@@ -104,7 +104,7 @@ pub(crate) async fn kill_each(
     Ok(killed)
 }
 
-fn chosen(list: &str, own: u64, is_chosen: fn(Client<'_>) -> bool) -> Vec<u64> {
+fn select_client_ids(list: &str, own: u64, is_chosen: fn(Client<'_>) -> bool) -> Vec<u64> {
     let clients = list
         .lines()
         .map(Client)
@@ -123,7 +123,7 @@ mod tests {
         let list = "id=1 addr=a:1 name=repl_ctrl_1 phase=readsock\nid=2 addr=a:2 name=repl_flow_1 send-wait-time=3\n\
                     id=3 addr=a:3 name= flags=M\nid=4 addr=a:4 name= phase=process\nid=5 addr=a:5 name=web send-wait-time=0\n\
                     id=6 addr=a:6 name= send-wait-time=12 phase=send\n";
-        assert_eq!(chosen(list, 4, |_| true), [5, 6]);
-        assert_eq!(chosen(list, 4, |client| client.is_stalled()), [6]);
+        assert_eq!(select_client_ids(list, 4, |_| true), [5, 6]);
+        assert_eq!(select_client_ids(list, 4, |client| client.is_stalled()), [6]);
     }
 }

@@ -13,7 +13,7 @@ use redis::{
 };
 use secrecy::ExposeSecret;
 
-use crate::options::{CacheLogin, CacheOptions, CachePasswords, CacheTls};
+use crate::options::{CacheCredentials, CacheOptions, CachePasswords, CacheTls};
 
 /// The user that `AUTH` logs in as when it is given only a password.
 const DEFAULT_USER: &str = "default";
@@ -88,23 +88,23 @@ impl Connections {
     }
 
     /// Checks the address against the allowed hosts, because the server there receives the group's password.
-    pub(crate) fn allowed(&self, address: &CacheAddress) -> Result<(), CacheError> {
+    pub(crate) fn check_allowed(&self, address: &CacheAddress) -> Result<(), CacheError> {
         let refused = self.options.allowed_hosts.check(&address.host);
-        refused.map_err(|refused| CacheError::Silent {
+        refused.map_err(|refused| CacheError::Unresponsive {
             site: address.site.clone(),
             detail: format!("not connecting: {refused}"),
         })
     }
 
     /// The idle connection, if there is one.
-    pub(crate) fn warm(&self, address: &CacheAddress) -> Option<Connection> {
+    pub(crate) fn take_idle(&self, address: &CacheAddress) -> Option<Connection> {
         let inner = self.lock().remove(address)?;
         Some(self.connection(address, inner))
     }
 
     /// The idle connection, or a new one.
     pub(crate) async fn take(&self, address: &CacheAddress) -> Result<Connection, CacheError> {
-        match self.warm(address) {
+        match self.take_idle(address) {
             Some(connection) => Ok(connection),
             None => self.open(address).await,
         }
@@ -112,11 +112,11 @@ impl Connections {
 
     /// Opens a new connection, for example for a slow command.
     pub(crate) async fn open(&self, address: &CacheAddress) -> Result<Connection, CacheError> {
-        self.allowed(address)?;
+        self.check_allowed(address)?;
         let timeout = self.options.connect_timeout;
         let client = self
             .client(address)
-            .map_err(|error| failed(address, "connect", &error))?;
+            .map_err(|error| to_cache_error(address, "connect", &error))?;
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(timeout))
             .set_response_timeout(Some(self.options.command_timeout));
@@ -124,8 +124,8 @@ impl Connections {
         let opening = client.get_multiplexed_async_connection_with_config(&config);
         match tokio::time::timeout(timeout, opening).await {
             Ok(Ok(inner)) => Ok(self.connection(address, inner)),
-            Ok(Err(error)) => Err(failed(address, "connect", &error)),
-            Err(_elapsed) => Err(CacheError::Silent {
+            Ok(Err(error)) => Err(to_cache_error(address, "connect", &error)),
+            Err(_elapsed) => Err(CacheError::Unresponsive {
                 site: address.site.clone(),
                 detail: format!("cannot connect to {address} within {timeout:?}"),
             }),
@@ -148,7 +148,7 @@ impl Connections {
 
     fn client(&self, address: &CacheAddress) -> Result<Client, RedisError> {
         let mut login = RedisConnectionInfo::default().set_skip_set_lib_name();
-        if let Some(CacheLogin { username, password }) = self.passwords.get(&address.group) {
+        if let Some(CacheCredentials { username, password }) = self.passwords.get(&address.group) {
             login = login.set_password(password.expose_secret());
             if let Some(username) = username {
                 login = login.set_username(username);
@@ -202,12 +202,12 @@ impl Connection {
         shown: &str,
         within: Duration,
     ) -> Result<Value, CacheError> {
-        self.leadership.or_never().await;
+        self.leadership.block_unless_leader().await;
         self.inner.set_response_timeout(within);
         let answer = tokio::time::timeout(within, self.inner.send_packed_command(command)).await;
         match answer {
             Ok(Ok(value)) => self.check_reply(value, shown),
-            Ok(Err(error)) => Err(failed(&self.address, shown, &error)),
+            Ok(Err(error)) => Err(to_cache_error(&self.address, shown, &error)),
             Err(_elapsed) => Err(self.timeout_error(shown, within)),
         }
     }
@@ -225,12 +225,12 @@ impl Connection {
     ) -> Result<Vec<Result<Value, CacheError>>, CacheError> {
         let count = commands.len();
         let within = self.timeout;
-        self.leadership.or_never().await;
+        self.leadership.block_unless_leader().await;
         self.inner.set_response_timeout(within);
         let answers = self.inner.send_packed_commands(commands, 0, count);
         match tokio::time::timeout(within, answers).await {
             Ok(Ok(values)) => Ok(values.into_iter().map(|value| self.check_reply(value, shown)).collect()),
-            Ok(Err(error)) => Err(failed(&self.address, shown, &error)),
+            Ok(Err(error)) => Err(to_cache_error(&self.address, shown, &error)),
             Err(_elapsed) => Err(self.timeout_error(shown, within)),
         }
     }
@@ -238,13 +238,13 @@ impl Connection {
     /// Converts an error reply into a `CacheError`.
     fn check_reply(&self, value: Value, shown: &str) -> Result<Value, CacheError> {
         if let Value::ServerError(error) = value {
-            return Err(failed(&self.address, shown, &error.into()));
+            return Err(to_cache_error(&self.address, shown, &error.into()));
         }
         Ok(value)
     }
 
     fn timeout_error(&self, shown: &str, within: Duration) -> CacheError {
-        CacheError::Silent {
+        CacheError::Unresponsive {
             site: self.address.site.clone(),
             detail: format!("no response to {shown} within {within:?}"),
         }
@@ -258,11 +258,11 @@ fn setting(answer: &Value) -> Option<String> {
 }
 
 /// Converts the client library's error into a `CacheError`.
-fn failed(address: &CacheAddress, command: &str, error: &RedisError) -> CacheError {
+fn to_cache_error(address: &CacheAddress, command: &str, error: &RedisError) -> CacheError {
     let site = address.site.clone();
     let detail = error.to_string();
     if error.is_connection_refusal() {
-        return CacheError::Gone { site, detail };
+        return CacheError::Exited { site, detail };
     }
     let kind = error.kind();
     if kind == ErrorKind::Server(ServerErrorKind::BusyLoading) {
@@ -279,7 +279,7 @@ fn failed(address: &CacheAddress, command: &str, error: &RedisError) -> CacheErr
         return CacheError::Malformed { site, command, detail };
     }
     // `ErrorKind` is non-exhaustive, so any other error counts as no response.
-    CacheError::Silent {
+    CacheError::Unresponsive {
         site,
         detail: format!("{detail} ({kind:?})"),
     }

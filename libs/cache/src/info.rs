@@ -115,7 +115,7 @@ mod tests {
 
     /// Each engine is identified by its own version key, even if it also reports a Redis version. spec: X-VK-01
     #[test]
-    fn programs_are_told_apart() {
+    fn engines_are_distinguished() {
         let cases = [
             (
                 "# Server\r\nredis_version:7.4.0\r\ndragonfly_version:df-v1.40.1\r\n",

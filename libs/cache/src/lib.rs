@@ -20,4 +20,4 @@ mod sample;
 mod takeover;
 
 pub use cache::RedisCache;
-pub use options::{CacheLogin, CacheOptions, CachePasswords, CacheTls, ClientIdentity};
+pub use options::{CacheCredentials, CacheOptions, CachePasswords, CacheTls, ClientIdentity};

@@ -18,9 +18,9 @@ pub(crate) async fn connect(
     connections: &Connections,
     at: &CacheAddress,
 ) -> Result<(Connection, CacheReport), CacheError> {
-    if let Some(mut connection) = connections.warm(at) {
+    if let Some(mut connection) = connections.take_idle(at) {
         match observe(&mut connection).await {
-            Err(CacheError::Silent { .. }) => {}
+            Err(CacheError::Unresponsive { .. }) => {}
             seen => return seen.map(|seen| (connection, seen)),
         }
     }

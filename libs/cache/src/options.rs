@@ -53,7 +53,7 @@ pub struct ClientIdentity {
 
 /// The credentials of a group's caches.
 #[derive(Clone, Debug)]
-pub struct CacheLogin {
+pub struct CacheCredentials {
     /// The ACL user; the server's `default` user when absent.
     pub username: Option<String>,
     /// Its password.
@@ -62,7 +62,7 @@ pub struct CacheLogin {
 
 /// The passwords of the groups' caches. Clones share them, so that a changed Secret is used by the next connection.
 #[derive(Clone, Debug, Default)]
-pub struct CachePasswords(Arc<RwLock<BTreeMap<GroupKey, CacheLogin>>>);
+pub struct CachePasswords(Arc<RwLock<BTreeMap<GroupKey, CacheCredentials>>>);
 
 impl Default for CacheOptions {
     fn default() -> Self {
@@ -79,12 +79,12 @@ impl Default for CacheOptions {
 
 impl CachePasswords {
     /// Sets or removes a group's credentials. Returns whether they differ from the previous ones.
-    pub fn set(&self, group: &GroupKey, login: Option<CacheLogin>) -> bool {
-        fn exposed(login: &CacheLogin) -> (Option<&str>, &str) {
+    pub fn set(&self, group: &GroupKey, login: Option<CacheCredentials>) -> bool {
+        fn expose_credentials(login: &CacheCredentials) -> (Option<&str>, &str) {
             (login.username.as_deref(), login.password.expose_secret())
         }
         let mut logins = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let changed = logins.get(group).map(exposed) != login.as_ref().map(exposed);
+        let changed = logins.get(group).map(expose_credentials) != login.as_ref().map(expose_credentials);
         match login {
             Some(login) => logins.insert(group.clone(), login),
             None => logins.remove(group),
@@ -92,7 +92,7 @@ impl CachePasswords {
         changed
     }
 
-    pub(crate) fn get(&self, group: &GroupKey) -> Option<CacheLogin> {
+    pub(crate) fn get(&self, group: &GroupKey) -> Option<CacheCredentials> {
         self.0
             .read()
             .unwrap_or_else(PoisonError::into_inner)

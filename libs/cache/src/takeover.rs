@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bloodraven_ports::{CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
+use bloodraven_ports::{CacheAddress, CacheError, CacheTakeover, ConfirmedTakeover, TakeoverError};
 use bloodraven_types::cache::{AttachedCache, CacheEngine, CacheObservation, CacheRole};
 use redis::cmd;
 
@@ -20,7 +20,7 @@ const ABORT_REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 pub(crate) async fn take_over(
     connections: &Connections,
     takeover: &CacheTakeover,
-) -> Result<CacheTaken, TakeoverError> {
+) -> Result<ConfirmedTakeover, TakeoverError> {
     // The takeover's connection is never reused, so that a late reply cannot be mistaken for the reply to another
     // command.
     let sides = async {
@@ -33,12 +33,12 @@ pub(crate) async fn take_over(
     let sides = tokio::time::timeout(timeout, sides).await;
     let sides = sides.map_err(|_elapsed| refused(format!("the caches did not respond within {timeout:?}")))?;
     let ((source, master), (mut target, replica)) = sides.map_err(not_sent)?;
-    check(takeover, &master, &replica)?;
+    check_preconditions(takeover, &master, &replica)?;
     match replica.engine {
         CacheEngine::Dragonfly => {
             // No command goes to the source. It is polled right after a failure, when there is no time to connect across sites.
             connections.put(source);
-            dragonfly(&mut target, takeover, &replica).await
+            take_over_dragonfly(&mut target, takeover, &replica).await
         }
         CacheEngine::Valkey | CacheEngine::Redis => {
             let known = find_online_entry(connections, &takeover.target, &master).await?;
@@ -55,7 +55,11 @@ pub(crate) async fn take_over(
 }
 
 /// Checks the takeover's preconditions.
-fn check(takeover: &CacheTakeover, master: &CacheObservation, replica: &CacheObservation) -> Result<(), TakeoverError> {
+fn check_preconditions(
+    takeover: &CacheTakeover,
+    master: &CacheObservation,
+    replica: &CacheObservation,
+) -> Result<(), TakeoverError> {
     let (from, to) = (&takeover.source.site, &takeover.target.site);
     if !master.is_master() {
         return Err(refused(format!("the cache at \"{from}\" is not a master")));
@@ -80,11 +84,11 @@ fn check(takeover: &CacheTakeover, master: &CacheObservation, replica: &CacheObs
 }
 
 /// Sends `REPLTAKEOVER` to the replica, which replies when the takeover is complete. The old master then exits.
-async fn dragonfly(
+async fn take_over_dragonfly(
     target: &mut Connection,
     takeover: &CacheTakeover,
     before: &CacheObservation,
-) -> Result<CacheTaken, TakeoverError> {
+) -> Result<ConfirmedTakeover, TakeoverError> {
     let mut command = cmd("REPLTAKEOVER");
     command.arg(takeover.timeout_seconds);
     let within = Duration::from_secs(takeover.timeout_seconds) + takeover.reply_grace;
@@ -97,7 +101,7 @@ async fn dragonfly(
         let reason = "the target acknowledged the takeover but is not a master".to_owned();
         return Err(TakeoverError::Unconfirmed { reason });
     }
-    Ok(CacheTaken {
+    Ok(ConfirmedTakeover {
         method: CacheEngine::Dragonfly.takeover_method(),
         // A new master reports no offset until its first replica connects.
         target_offset: after.offset.max(before.offset),
@@ -125,7 +129,7 @@ enum Outcome {
 impl Handover<'_> {
     /// Sends `FAILOVER TO` to the master. The reply only confirms the start; the roles of both servers confirm
     /// completion.
-    async fn run(mut self, engine: CacheEngine) -> Result<CacheTaken, TakeoverError> {
+    async fn run(mut self, engine: CacheEngine) -> Result<ConfirmedTakeover, TakeoverError> {
         // A master that was never a replica may lack the replication password. It would then take its role back after a
         // second without reporting an error.
         self.connections
@@ -151,7 +155,7 @@ impl Handover<'_> {
             never = request_acknowledgements(connections, replica) => match never {},
         };
         match outcome {
-            Outcome::Done(master) => Ok(CacheTaken {
+            Outcome::Done(master) => Ok(ConfirmedTakeover {
                 method: engine.takeover_method(),
                 target_offset: master.offset,
                 replication_id: master.replication_id,
@@ -238,7 +242,7 @@ async fn find_online_entry(
     target: &CacheAddress,
     master: &CacheObservation,
 ) -> Result<AttachedCache, TakeoverError> {
-    match listed(connections, target, master).await {
+    match find_replica_entry(connections, target, master).await {
         Some(replica) if replica.online => Ok(replica),
         Some(_) => Err(refused(format!(
             "the master does not list \"{}\" as online",
@@ -252,7 +256,7 @@ async fn find_online_entry(
 
 /// The master's entry for a replica. Given two entries, `FAILOVER` uses the first, even if the replica has abandoned
 /// that connection.
-pub(crate) async fn listed(
+pub(crate) async fn find_replica_entry(
     connections: &Connections,
     target: &CacheAddress,
     master: &CacheObservation,

@@ -19,5 +19,5 @@ pub mod sidecar;
 pub mod status_writer;
 pub mod topology_manager;
 
-pub use common::sessions::Sessions;
-pub use common::step_context::{CancelFlag, GivenCommand, LossWindow, StepContext};
+pub use common::sessions::SessionPool;
+pub use common::step_context::{CancelFlag, LossWindow, ReceivedCommand, StepContext};

@@ -4,15 +4,15 @@ use kube::CustomResourceExt;
 use serde_json::{Map, Value, json};
 
 use crate::resource::MysqlFailoverGroup;
-use crate::rules::{DURATIONS, NODES};
+use crate::rules::{DURATION_RULES, NODE_RULES};
 
 /// The path of the generated CRD, relative to the repository root.
 pub const CRD_FILE: &str = "k8s/crds/mysqlfailovergroups.shipstream.io.yaml";
 
 /// The schema key for CEL rules.
-const RULES: &str = "x-kubernetes-validations";
+const VALIDATIONS_KEY: &str = "x-kubernetes-validations";
 /// The schema key that preserves unknown fields.
-const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
+const PRESERVE_UNKNOWN_KEY: &str = "x-kubernetes-preserve-unknown-fields";
 /// The schema key that controls field ownership within a map.
 const MAP_TYPE: &str = "x-kubernetes-map-type";
 /// The maximum length of a duration string. It bounds the estimated cost of a CEL rule.
@@ -42,12 +42,12 @@ pub fn definition() -> Result<Value, DefinitionError> {
         .pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
         .ok_or_else(|| DefinitionError::NoSuchField("openAPIV3Schema".to_owned()))?;
     normalize(schema);
-    for duration in DURATIONS {
+    for duration in DURATION_RULES {
         let node = spec_node(schema, duration.path)?;
         node.insert("maxLength".to_owned(), json!(DURATION_LENGTH));
         add_rule(node, &duration.rule(), &duration.message());
     }
-    for rule in NODES {
+    for rule in NODE_RULES {
         add_rule(spec_node(schema, rule.path)?, rule.rule, rule.message);
     }
     constrain_sites(spec_node(schema, "sites")?)?;
@@ -58,7 +58,7 @@ pub fn definition() -> Result<Value, DefinitionError> {
     walk(status, &mut |fields| {
         fields.remove("default");
     });
-    loosen_object(node(schema, "status.plannedFailover")?);
+    remove_object_constraints(node(schema, "status.plannedFailover")?);
     // No controller applies the status field by field. Atomic ownership saves the API server a per-field
     // `managedFields` list, which is a quarter of the object and is compared on every status write during the write
     // outage.
@@ -82,7 +82,7 @@ pub fn crd_yaml() -> Result<String, DefinitionError> {
 /// of a CRD that contains them.
 pub fn without_rules(mut definition: Value) -> Value {
     walk(&mut definition, &mut |fields| {
-        fields.remove(RULES);
+        fields.remove(VALIDATIONS_KEY);
     });
     definition
 }
@@ -123,26 +123,26 @@ fn constrain_sites(list: &mut Map<String, Value>) -> Result<(), DefinitionError>
 
 /// Removes the constraints from the run record's schema. A block written by an older version must not invalidate later
 /// writes to the object (PF-DUR-10), and fields written by a newer version must be preserved.
-fn loosen_object(record: &mut Map<String, Value>) {
-    record.insert(PRESERVE.to_owned(), json!(true));
+fn remove_object_constraints(record: &mut Map<String, Value>) {
+    record.insert(PRESERVE_UNKNOWN_KEY.to_owned(), json!(true));
     record.remove("required");
     let Some(properties) = record.get_mut("properties").and_then(Value::as_object_mut) else {
         return;
     };
     for field in properties.values_mut().filter_map(Value::as_object_mut) {
-        loosen(field);
+        remove_constraints(field);
     }
 }
 
 /// Removes the constraints from one field of the run record, recursively.
-fn loosen(schema: &mut Map<String, Value>) {
+fn remove_constraints(schema: &mut Map<String, Value>) {
     if schema.contains_key("properties") {
-        loosen_object(schema);
+        remove_object_constraints(schema);
         return;
     }
     schema.retain(|key, _| matches!(key.as_str(), "description" | "type" | "items"));
     if let Some(items) = schema.get_mut("items").and_then(Value::as_object_mut) {
-        loosen(items);
+        remove_constraints(items);
     }
 }
 
@@ -163,7 +163,7 @@ fn node<'a>(schema: &'a mut Value, path: &str) -> Result<&'a mut Map<String, Val
 }
 
 fn add_rule(node: &mut Map<String, Value>, rule: &str, message: &str) {
-    let rules = node.entry(RULES).or_insert_with(|| json!([]));
+    let rules = node.entry(VALIDATIONS_KEY).or_insert_with(|| json!([]));
     if let Some(rules) = rules.as_array_mut() {
         rules.push(json!({ "rule": rule, "message": message }));
     }

@@ -78,7 +78,7 @@ impl StoredGroup {
         let spec = self.spec.as_deref().map_or("null", RawValue::get);
         let spec: MysqlFailoverGroupSpec = match serde_json::from_str(spec) {
             Ok(spec) => spec,
-            Err(_) => field("spec", &parsed("spec", spec)?)?,
+            Err(_) => field("spec", &parse_json("spec", spec)?)?,
         };
         let status = self
             .status
@@ -156,7 +156,7 @@ pub fn read(mut object: Value) -> Result<Group, ReadError> {
     stored.read()
 }
 
-fn parsed(name: &str, text: &str) -> Result<Value, ReadError> {
+fn parse_json(name: &str, text: &str) -> Result<Value, ReadError> {
     serde_json::from_str(text).map_err(|problem| ReadError::Field {
         path: name.to_owned(),
         problem,

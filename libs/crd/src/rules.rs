@@ -24,7 +24,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Every duration of the spec.
-pub(crate) const DURATIONS: &[DurationRule] = &[
+pub(crate) const DURATION_RULES: &[DurationRule] = &[
     DurationRule {
         path: "failoverCooldown",
         shortest: "0s",
@@ -145,7 +145,7 @@ pub(crate) struct NodeRule {
 }
 
 /// The rules other than the bounds of a single duration.
-pub(crate) const NODES: &[NodeRule] = &[
+pub(crate) const NODE_RULES: &[NodeRule] = &[
     NodeRule {
         path: "sites",
         rule: "self.filter(site, site.role == 'PrimaryCandidate').size() >= 2",
@@ -180,7 +180,7 @@ mod tests {
     /// The CEL rules and the Rust validation enforce the same bounds. spec: PF-SET-01
     #[test]
     fn the_two_forms_of_each_bound_agree() {
-        for rule in DURATIONS {
+        for rule in DURATION_RULES {
             let bounds = [rule.shortest, rule.longest].map(|text| text.parse::<ConfigDuration>().unwrap().get());
             assert_eq!(bounds, [rule.least, rule.most], "{}", rule.path);
         }

@@ -9,16 +9,16 @@ use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{DnsUpdateSpec, SpecProblem};
 use bloodraven_types::{Group, GroupSpec, SiteRole, SiteSpec};
 
-use crate::rules::DURATIONS;
+use crate::rules::DURATION_RULES;
 
 /// How many sites a group may have.
-const SITES: RangeInclusive<usize> = 2..=16;
+const SITE_COUNT_RANGE: RangeInclusive<usize> = 2..=16;
 /// The allowed range of a probe threshold.
-const THRESHOLD: RangeInclusive<u32> = 1..=100;
+const THRESHOLD_RANGE: RangeInclusive<u32> = 1..=100;
 /// How many sites a write may wait for.
 const WAIT_COUNT: RangeInclusive<u32> = 1..=15;
 /// The time to live of a DNS record, in seconds.
-const TTL: RangeInclusive<u32> = 1..=86_400;
+const TTL_RANGE: RangeInclusive<u32> = 1..=86_400;
 /// The maximum length of a site name, which is used as a label value.
 const NAME_LENGTH: usize = 63;
 /// The maximum length of the name of a group that taints nodes. The taint key is `db-readonly-` followed by the name.
@@ -68,7 +68,7 @@ impl From<Problem> for SpecProblem {
 pub fn validate(spec: &GroupSpec) -> Vec<Problem> {
     let mut problems = Problems::default();
     validate_sites(spec, &mut problems);
-    for rule in DURATIONS {
+    for rule in DURATION_RULES {
         if let Some(value) = (rule.value)(spec)
             && !(rule.least..=rule.most).contains(&value.get())
         {
@@ -87,7 +87,7 @@ pub fn validate(spec: &GroupSpec) -> Vec<Problem> {
         ("spec.recoveryThreshold", spec.recovery_threshold),
     ];
     for (field, value) in thresholds {
-        problems.check_range(field, value, &THRESHOLD);
+        problems.check_range(field, value, &THRESHOLD_RANGE);
     }
     validate_dns(spec, &mut problems);
     problems.0
@@ -100,7 +100,7 @@ pub fn validate_group(group: &Group) -> Vec<Problem> {
     if has_taints && group.key.name.len() > TAINTING_NAME_LENGTH {
         problems.add(
             "metadata.name".to_owned(),
-            quoted(&group.key.name),
+            quote(&group.key.name),
             "is too long for the node taint that taintNodeSelector requires",
             format!("remove taintNodeSelector, or use a group name of at most {TAINTING_NAME_LENGTH} characters"),
         );
@@ -145,8 +145,8 @@ fn names(sites: &[SiteSpec]) -> String {
 
 fn validate_sites(spec: &GroupSpec, problems: &mut Problems) {
     let field = || "spec.sites".to_owned();
-    if !SITES.contains(&spec.sites.len()) {
-        let (least, most) = (SITES.start(), SITES.end());
+    if !SITE_COUNT_RANGE.contains(&spec.sites.len()) {
+        let (least, most) = (SITE_COUNT_RANGE.start(), SITE_COUNT_RANGE.end());
         problems.add(
             field(),
             names(&spec.sites),
@@ -173,7 +173,7 @@ fn validate_sites(spec: &GroupSpec, problems: &mut Problems) {
         if !seen.insert(&item.name) {
             problems.add(
                 format!("{path}.name"),
-                quoted(item.name.as_str()),
+                quote(item.name.as_str()),
                 "is already the name of another site",
                 "give each site a unique name",
             );
@@ -198,7 +198,7 @@ fn validate_site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut P
     if !is_label(site.name.as_str()) {
         problems.add(
             format!("{path}.name"),
-            quoted(site.name.as_str()),
+            quote(site.name.as_str()),
             "is not a valid DNS label",
             format!("use 1 to {NAME_LENGTH} lower-case letters, digits and inner hyphens"),
         );
@@ -206,7 +206,7 @@ fn validate_site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut P
     if !is_host(&site.host) {
         problems.add(
             format!("{path}.host"),
-            quoted(&site.host),
+            quote(&site.host),
             "is neither a host name nor an IP address",
             "use only the name or address; the port is a separate field",
         );
@@ -249,7 +249,7 @@ fn validate_site(spec: &GroupSpec, site: &SiteSpec, path: &str, problems: &mut P
         ),
         Some(text) if text.parse::<IpAddr>().is_err() => problems.add(
             format!("{path}.lbIP"),
-            quoted(text),
+            quote(text),
             "is not an IP address",
             "use an IPv4 or IPv6 address",
         ),
@@ -301,12 +301,12 @@ fn validate_dns(spec: &GroupSpec, problems: &mut Problems) {
     if !is_host_name(name) || name.parse::<IpAddr>().is_ok() {
         problems.add(
             "spec.dns.hostname".to_owned(),
-            quoted(&dns.hostname),
+            quote(&dns.hostname),
             "is not a valid host name",
             "use a name such as mysql.example.com",
         );
     }
-    problems.check_range("spec.dns.ttl", dns.ttl, &TTL);
+    problems.check_range("spec.dns.ttl", dns.ttl, &TTL_RANGE);
     if let Some(update) = &dns.rfc2136 {
         validate_dns_update(&dns.hostname, update, problems);
     }
@@ -317,7 +317,7 @@ fn validate_dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Pr
     if !is_host(&update.server) {
         problems.add(
             path("server"),
-            quoted(&update.server),
+            quote(&update.server),
             "is neither a host name nor an IP address",
             "use only the name or address of the zone's primary name server; the port is a separate field",
         );
@@ -333,7 +333,7 @@ fn validate_dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Pr
     if !is_in_zone(hostname, &update.zone) {
         problems.add(
             path("zone"),
-            quoted(&update.zone),
+            quote(&update.zone),
             format!("does not contain spec.dns.hostname {hostname:?}"),
             "use the zone that contains the name, such as example.com for mysql.example.com",
         );
@@ -341,7 +341,7 @@ fn validate_dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Pr
     if !is_key_name(&update.key_name) {
         problems.add(
             path("keyName"),
-            quoted(&update.key_name),
+            quote(&update.key_name),
             "is not a valid key name",
             "use the key name from the name server's configuration",
         );
@@ -350,7 +350,7 @@ fn validate_dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Pr
         if value.is_empty() {
             problems.add(
                 path(field),
-                quoted(value),
+                quote(value),
                 "is empty",
                 "specify the Secret in the group's namespace and the entry that contains the TSIG key",
             );
@@ -358,7 +358,7 @@ fn validate_dns_update(hostname: &str, update: &DnsUpdateSpec, problems: &mut Pr
     }
 }
 
-fn quoted(text: &str) -> String {
+fn quote(text: &str) -> String {
     format!("{text:?}")
 }
 

@@ -35,7 +35,7 @@ fn group(status: Value) -> Value {
     json!({ "metadata": { "name": "orders", "annotations": { "a": "b" } }, "status": status })
 }
 
-fn settled() -> Value {
+fn steady_status() -> Value {
     json!({ "activeSite": "iad", "sites": [{ "name": "iad", "state": "writable" }] })
 }
 
@@ -50,7 +50,7 @@ fn condition(status: &str) -> Value {
 /// spec: PF-GIT-01
 #[test]
 fn a_held_group_is_degraded() {
-    let mut status = settled();
+    let mut status = steady_status();
     status["conditions"] = condition("True");
     assert_eq!(
         health(&group(status.clone())),
@@ -67,7 +67,7 @@ fn a_replica_that_never_joins_degrades_the_group() {
         ("2999-01-01T00:00:00Z", "Progressing"),
         ("2026-01-01T00:00:00Z", "Degraded"),
     ] {
-        let mut status = settled();
+        let mut status = steady_status();
         status["conditions"] = json!([
             { "type": "Ready", "status": "False", "lastTransitionTime": since, "message": "a replica is stopped" },
             { "type": "Degraded", "status": "True", "reason": "ReplicationBroken", "message": "a replica is stopped" },
@@ -82,7 +82,7 @@ fn a_replica_that_never_joins_degrades_the_group() {
 /// spec: PF-GIT-01, PF-HLD-03
 #[test]
 fn a_hold_without_its_condition_degrades_too() {
-    let mut status = settled();
+    let mut status = steady_status();
     status["plannedFailoverHold"] = json!({ "runID": "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10" });
     assert_eq!(health(&group(status)).0, "Degraded");
     for (outcome, expected) in [("ManualRecoveryRequired", "Degraded"), ("SourceLeftFenced", "Healthy")] {
@@ -93,7 +93,7 @@ fn a_hold_without_its_condition_degrades_too() {
             reason: None,
             warnings: Vec::new(),
         };
-        let mut object = group(settled());
+        let mut object = group(steady_status());
         object["metadata"]["annotations"][bloodraven_types::annotation::TERMINAL] = json!(marker.to_string());
         assert_eq!(health(&object).0, expected, "{outcome}");
     }
@@ -102,15 +102,15 @@ fn a_hold_without_its_condition_degrades_too() {
 /// Without a hold, the health depends on the run and the active site, and the check tolerates an empty object.
 #[test]
 fn the_rest_of_the_health() {
-    let mut running = settled();
+    let mut running = steady_status();
     running["plannedFailover"] = json!({ "phase": "Draining", "message": "draining \"iad\"" });
-    let mut ended = settled();
+    let mut ended = steady_status();
     ended["plannedFailover"] = json!({ "phase": "Failed" });
-    let mut no_primary = settled();
+    let mut no_primary = steady_status();
     no_primary["activeSite"] = Value::Null;
     no_primary.as_object_mut().unwrap().remove("activeSite");
     let cases = [
-        (group(settled()), "Healthy"),
+        (group(steady_status()), "Healthy"),
         (group(running), "Progressing"),
         (group(ended), "Healthy"),
         (group(no_primary), "Degraded"),

@@ -6,7 +6,7 @@ use std::path::Path;
 use bloodraven_crd::{CRD_FILE, crd_yaml, definition, without_rules};
 use serde_json::{Value, json};
 
-fn committed() -> std::path::PathBuf {
+fn committed_crd_path() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(CRD_FILE)
 }
 
@@ -22,9 +22,9 @@ const SCHEMA: &str = "/spec/versions/0/schema/openAPIV3Schema";
 #[test]
 fn the_committed_definition_is_the_generated_one() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(committed(), crd_yaml().unwrap()).unwrap();
+        std::fs::write(committed_crd_path(), crd_yaml().unwrap()).unwrap();
     }
-    let committed = std::fs::read_to_string(committed()).unwrap_or_default();
+    let committed = std::fs::read_to_string(committed_crd_path()).unwrap_or_default();
     assert_eq!(
         crd_yaml().unwrap(),
         committed,

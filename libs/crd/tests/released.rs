@@ -11,17 +11,17 @@ use serde_json::{Map, Value};
 type Field = Map<String, Value>;
 
 /// Collects the schema's fields by path.
-fn fields(path: &str, schema: &Value, found: &mut BTreeMap<String, Field>) {
+fn collect_fields(path: &str, schema: &Value, found: &mut BTreeMap<String, Field>) {
     let own = schema
         .as_object()
         .unwrap_or_else(|| panic!("{path} is no schema: {schema}"));
     found.insert(path.to_owned(), own.clone());
     for (name, inner) in own.get("properties").and_then(Value::as_object).into_iter().flatten() {
-        fields(&format!("{path}/{name}"), inner, found);
+        collect_fields(&format!("{path}/{name}"), inner, found);
     }
     for (inside, mark) in [("items", "[]"), ("additionalProperties", "{}")] {
         if let Some(inner) = own.get(inside).filter(|inner| inner.is_object()) {
-            fields(&format!("{path}/{mark}"), inner, found);
+            collect_fields(&format!("{path}/{mark}"), inner, found);
         }
     }
 }
@@ -39,7 +39,7 @@ const UNCHANGED: [&str; 8] = [
 ];
 
 /// Returns the reason, if any, why a value that was valid for the released field may be rejected or change meaning.
-fn narrower(released: &Field, current: &Field) -> Option<String> {
+fn narrowing_reason(released: &Field, current: &Field) -> Option<String> {
     let number = |field: &Field, key| field.get(key).and_then(Value::as_f64);
     let list = |field: &Field, key| field.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
     for key in UNCHANGED {
@@ -90,9 +90,9 @@ fn a_released_group_is_taken() {
     let definition = definition().unwrap();
     let schema = definition.pointer("/spec/versions/0/schema/openAPIV3Schema").unwrap();
     let mut current = BTreeMap::new();
-    fields("", schema, &mut current);
+    collect_fields("", schema, &mut current);
     let broken = released.iter().filter_map(|(path, field)| match current.get(path) {
-        Some(now) => narrower(field, now).map(|why| format!("{path}: {why}")),
+        Some(now) => narrowing_reason(field, now).map(|why| format!("{path}: {why}")),
         None => Some(format!("{path} is gone")),
     });
     assert_eq!(broken.collect::<Vec<_>>(), [""; 0]);

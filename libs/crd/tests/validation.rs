@@ -21,7 +21,7 @@ fn spec(spec: Value) -> GroupSpec {
     group(spec, json!({})).spec
 }
 
-fn sound() -> Value {
+fn valid_spec() -> Value {
     json!({
         "sites": [
             { "name": "iad", "role": "PrimaryCandidate", "host": "10.0.0.1", "adminPort": 33062, "lbIP": "192.0.2.1" },
@@ -41,8 +41,8 @@ fn fields(problems: &[Problem]) -> Vec<&str> {
 /// A valid spec has no problems, even with the cooldown disabled and timers at their bounds. spec: PF-SET-01
 #[test]
 fn a_sound_spec_has_no_problems() {
-    assert_eq!(validate(&spec(sound())), []);
-    let mut ends = sound();
+    assert_eq!(validate(&spec(valid_spec())), []);
+    let mut ends = valid_spec();
     ends["plannedFailover"] = json!({ "maxLagWait": "1h", "drainTimeout": "10m" });
     ends["dragonfly"]["plannedFailover"] = json!({ "maxSyncWait": "1s" });
     assert_eq!(validate(&spec(ends)), []);
@@ -61,8 +61,8 @@ fn the_shipped_example_is_sound() {
 /// spec: PF-SET-01
 #[test]
 fn a_read_group_knows_its_problems() {
-    assert_eq!(group(sound(), json!({})).problems, []);
-    let mut timers = sound();
+    assert_eq!(group(valid_spec(), json!({})).problems, []);
+    let mut timers = valid_spec();
     timers["pollInterval"] = json!("1ms");
     let read = group(timers, json!({}));
     assert!(!read.has_doubtful_sites(), "{:?}", read.problems);
@@ -70,7 +70,7 @@ fn a_read_group_knows_its_problems() {
         read.problems[0].to_string(),
         "spec.pollInterval is 1ms, which is out of bounds; use a duration from 100ms to 1m"
     );
-    let mut twins = sound();
+    let mut twins = valid_spec();
     twins["sites"][1]["host"] = json!("10.0.0.1");
     assert!(group(twins, json!({})).has_doubtful_sites());
 }
@@ -79,7 +79,7 @@ fn a_read_group_knows_its_problems() {
 /// port.
 #[test]
 fn hosts_are_taken_as_people_write_them() {
-    let mut sites = sound();
+    let mut sites = valid_spec();
     sites["sites"][0]["host"] = json!("orders_mysql_1");
     sites["sites"][0]["adminPort"] = json!(3306);
     sites["sites"][1]["host"] = json!("[2001:db8::1]");
@@ -92,18 +92,18 @@ fn hosts_are_taken_as_people_write_them() {
 /// spec: PF-SET-01
 #[test]
 fn what_the_api_server_takes_is_taken() {
-    let mut taken = sound();
+    let mut taken = valid_spec();
     taken["sidecar"] = json!({ "leaseTimeout": "4s", "peerCheckInterval": "1500ms" });
     assert_eq!(group(taken, json!({})).problems, []);
-    let mut named = sound();
+    let mut named = valid_spec();
     named["dns"]["hostname"] = json!("*.db.example.com");
     assert_eq!(group(named, json!({})).problems, []);
 }
 
 /// Zero and out-of-range timers are all reported, not replaced by their defaults. spec: PF-SET-01
 #[test]
-fn all_timers_out_of_bounds_are_told() {
-    let mut spec_value = sound();
+fn all_timers_out_of_bounds_are_reported() {
+    let mut spec_value = valid_spec();
     spec_value["plannedFailover"] = json!({ "maxLagWait": "0s", "drainTimeout": "10m1s" });
     spec_value["dragonfly"]["plannedFailover"] = json!({ "maxSyncWait": "999ms" });
     spec_value["failoverCooldown"] = json!("25h");
@@ -127,7 +127,7 @@ fn all_timers_out_of_bounds_are_told() {
 
 /// Every kind of mistake in a site is reported with that site's path.
 #[test]
-fn all_mistakes_in_the_sites_are_told() {
+fn all_mistakes_in_the_sites_are_reported() {
     let problems = validate(&spec(json!({
         "sites": [
             { "name": "iad", "role": "PrimaryCandidate", "host": "db", "port": 0 },
@@ -161,9 +161,9 @@ fn all_mistakes_in_the_sites_are_told() {
 
 /// RFC 2136 updates need a server, a zone that contains the record, and a key; all mistakes are reported at once.
 #[test]
-fn all_mistakes_in_dns_updates_are_told() {
+fn all_mistakes_in_dns_updates_are_reported() {
     let with = |update: Value| {
-        let mut value = sound();
+        let mut value = valid_spec();
         value["dns"]["rfc2136"] = update;
         validate(&spec(value))
     };
@@ -198,7 +198,7 @@ fn all_mistakes_in_dns_updates_are_told() {
 #[test]
 fn writes_wait_for_no_more_sites_than_there_are() {
     let with = |durability: &str, wait_count: u32| {
-        let mut value = sound();
+        let mut value = valid_spec();
         value["durability"] = json!(durability);
         value["semiSync"] = json!({ "waitCount": wait_count });
         validate(&spec(value))
@@ -230,7 +230,7 @@ fn the_number_of_sites_is_bounded() {
 /// Selectors must be valid labels, and the name of a group that taints nodes must fit into the taint key.
 #[test]
 fn selectors_are_labels() {
-    let mut value = sound();
+    let mut value = valid_spec();
     value["sites"][0]["taintNodeSelector"] = json!({ "topology.kubernetes.io/zone": "iad-1", "db": "" });
     assert_eq!(validate(&spec(value.clone())), []);
     let mut long = group(value.clone(), json!({}));
@@ -247,9 +247,9 @@ fn selectors_are_labels() {
 
 /// A site that is in the status but no longer in the spec is reported, for API servers without transition rules.
 #[test]
-fn a_removed_site_is_told() {
+fn a_removed_site_is_reported() {
     let status = json!({ "sites": [{ "name": "iad", "state": "writable" }, { "name": "sjc", "state": "read-only" }] });
-    let problems = validate_group(&group(sound(), status));
+    let problems = validate_group(&group(valid_spec(), status));
     assert_eq!(fields(&problems), ["spec.sites"]);
     assert!(problems[0].to_string().contains("\"sjc\""), "{}", problems[0]);
 }
@@ -258,7 +258,7 @@ proptest! {
     /// The Rust bounds of a timer hold for every value. spec: PF-SET-01
     #[test]
     fn timers_are_bounded_on_both_sides(seconds in 0_u64..8000) {
-        let mut value = sound();
+        let mut value = valid_spec();
         value["plannedFailover"] = json!({ "maxLagWait": format!("{seconds}s") });
         let problems = validate(&spec(value));
         prop_assert_eq!(problems.is_empty(), (1..=3600).contains(&seconds));

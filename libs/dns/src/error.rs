@@ -29,7 +29,7 @@ pub(crate) enum Problem {
     Key { secret: String, entry: String },
     /// The message is too long.
     #[error("cannot build the DNS message: {0}")]
-    Written(#[from] PushError),
+    TooLong(#[from] PushError),
     /// The connection could not be opened or was lost.
     #[error("the name server {server} cannot be reached: {source}")]
     Unreachable {
@@ -39,7 +39,7 @@ pub(crate) enum Problem {
     },
     /// The request timed out.
     #[error("the name server {server} did not respond within {after:?}")]
-    Silent { server: String, after: Duration },
+    TimedOut { server: String, after: Duration },
     /// The response cannot be parsed.
     #[error("the name server {server} sent a malformed response: {source}")]
     Unreadable {
@@ -72,7 +72,7 @@ pub(crate) enum Problem {
     KeyRefused { server: String, name: String, key: String },
     /// Someone else changed the record between the query and the update.
     #[error("the record of {name} was modified concurrently; it will be checked again")]
-    Changed { name: String },
+    Conflict { name: String },
     /// A name with a CNAME record cannot have other records.
     #[error(
         "{name} is an alias (CNAME) at the name server {server}, so it cannot have an address record; remove the alias"

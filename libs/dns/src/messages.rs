@@ -18,13 +18,13 @@ pub(crate) type Addresses = BTreeMap<IpAddr, u32>;
 pub(crate) type Request = AdditionalBuilder<StreamTarget<Vec<u8>>>;
 
 /// The record types that hold an address.
-pub(crate) const TYPES: [Rtype; 2] = [Rtype::A, Rtype::AAAA];
+pub(crate) const ADDRESS_TYPES: [Rtype; 2] = [Rtype::A, Rtype::AAAA];
 /// A constant message ID is enough, because each message has its own connection.
-const ID: u16 = 1;
+const MESSAGE_ID: u16 = 1;
 
 /// The result of a query for a name.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum LookupResult {
     /// The name's addresses of the queried type.
     Addresses(Addresses),
     /// The name is an alias (CNAME).
@@ -32,14 +32,14 @@ pub(crate) enum Found {
 }
 
 /// Builds a query for one record type.
-pub(crate) fn question(name: &Name, of: Rtype) -> Result<Request, PushError> {
+pub(crate) fn build_query(name: &Name, of: Rtype) -> Result<Request, PushError> {
     let mut question = message(Opcode::QUERY).question();
     question.push((name, of))?;
     Ok(question.additional())
 }
 
 /// Parses the response to [`question`].
-pub(crate) fn found(name: &Name, answer: &Message<Vec<u8>>) -> Result<Found, ParseError> {
+pub(crate) fn parse_response(name: &Name, answer: &Message<Vec<u8>>) -> Result<LookupResult, ParseError> {
     let mut addresses = Addresses::new();
     for record in answer.answer()?.into_records::<AllRecordData<_, _>>() {
         let record = record?;
@@ -51,26 +51,26 @@ pub(crate) fn found(name: &Name, answer: &Message<Vec<u8>>) -> Result<Found, Par
         } else if let AllRecordData::Aaaa(data) = record.data() {
             IpAddr::V6(data.addr())
         } else if let AllRecordData::Cname(_) = record.data() {
-            return Ok(Found::Alias);
+            return Ok(LookupResult::Alias);
         } else {
             continue;
         };
         addresses.insert(address, record.ttl().as_secs());
     }
-    Ok(Found::Addresses(addresses))
+    Ok(LookupResult::Addresses(addresses))
 }
 
 /// Builds an update that replaces all addresses of `name` with `with`, on condition that they are exactly those in
 /// `over`. The server applies the message atomically (RFC 2136, section 3.7).
-pub(crate) fn replacement(zone: &Name, name: &Name, over: &Addresses, with: &Addresses) -> Result<Request, PushError> {
+pub(crate) fn build_update(zone: &Name, name: &Name, over: &Addresses, with: &Addresses) -> Result<Request, PushError> {
     let mut zone_section = message(Opcode::UPDATE).question();
     zone_section.push((zone, Rtype::SOA))?;
     let mut conditions = zone_section.answer();
-    for kind in TYPES {
+    for kind in ADDRESS_TYPES {
         let seen = || over.keys().copied().filter(|address| type_of(*address) == kind);
         if seen().next().is_none() {
             // Prerequisite: the RRset does not exist (section 2.4.3).
-            conditions.push((name, Class::NONE, Ttl::ZERO, without_data(kind)))?;
+            conditions.push((name, Class::NONE, Ttl::ZERO, empty_record_data(kind)))?;
         }
         for address in seen() {
             // Prerequisite: the RRset has exactly these values (section 2.4.2).
@@ -81,11 +81,11 @@ pub(crate) fn replacement(zone: &Name, name: &Name, over: &Addresses, with: &Add
         }
     }
     let mut updates = conditions.authority();
-    for kind in TYPES {
+    for kind in ADDRESS_TYPES {
         // Delete the RRset (section 2.5.2).
-        updates.push((name, Class::ANY, Ttl::ZERO, without_data(kind)))?;
+        updates.push((name, Class::ANY, Ttl::ZERO, empty_record_data(kind)))?;
     }
-    add(&mut updates, name, with)?;
+    add_records(&mut updates, name, with)?;
     Ok(updates.additional())
 }
 
@@ -104,12 +104,12 @@ pub(crate) fn format_addresses(addresses: &Addresses) -> String {
 
 fn message(opcode: Opcode) -> MessageBuilder<StreamTarget<Vec<u8>>> {
     let mut message = MessageBuilder::new_stream_vec();
-    message.header_mut().set_id(ID);
+    message.header_mut().set_id(MESSAGE_ID);
     message.header_mut().set_opcode(opcode);
     message
 }
 
-fn add(
+fn add_records(
     updates: &mut AuthorityBuilder<StreamTarget<Vec<u8>>>,
     name: &Name,
     addresses: &Addresses,
@@ -132,7 +132,7 @@ const fn type_of(address: IpAddr) -> Rtype {
 }
 
 /// Returns empty record data, which refers to a whole set of records.
-fn without_data(kind: Rtype) -> UnknownRecordData<[u8; 0]> {
+fn empty_record_data(kind: Rtype) -> UnknownRecordData<[u8; 0]> {
     match UnknownRecordData::from_octets(kind, []) {
         Ok(data) => data,
         // Only data longer than 65535 octets is rejected.
@@ -154,7 +154,7 @@ mod tests {
             .collect()
     }
 
-    fn sent(request: Request) -> Message<Vec<u8>> {
+    fn to_message(request: Request) -> Message<Vec<u8>> {
         Message::from_octets(request.finish().as_dgram_slice().to_vec()).unwrap()
     }
 
@@ -163,7 +163,8 @@ mod tests {
     fn an_update_is_conditioned_on_what_was_seen() {
         let over = addresses(&[("192.0.2.1", 60), ("192.0.2.2", 60)]);
         let with = addresses(&[("2001:db8::1", 30)]);
-        let message = sent(replacement(&name("example.com"), &name("orders.example.com"), &over, &with).unwrap());
+        let message =
+            to_message(build_update(&name("example.com"), &name("orders.example.com"), &over, &with).unwrap());
         let summarize = |section: domain::base::RecordSection<'_, Vec<u8>>| -> Vec<(Rtype, Class, u32)> {
             let each = section.map(Result::unwrap);
             each.map(|record| (record.rtype(), record.class(), record.ttl().as_secs()))
@@ -195,7 +196,7 @@ mod tests {
             let data = A::from_octets(192, 0, 2, last);
             answer.push((name(owner), Ttl::from_secs(60), data)).unwrap();
         }
-        let found = found(&name("orders.example.com"), &sent(answer.additional())).unwrap();
-        assert_eq!(found, Found::Addresses(addresses(&[("192.0.2.1", 60)])));
+        let found = parse_response(&name("orders.example.com"), &to_message(answer.additional())).unwrap();
+        assert_eq!(found, LookupResult::Addresses(addresses(&[("192.0.2.1", 60)])));
     }
 }

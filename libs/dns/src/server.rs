@@ -85,7 +85,7 @@ impl<'a> NameServer<'a> {
                 server: self.name(),
                 source,
             }),
-            Err(_elapsed) => Err(Problem::Silent {
+            Err(_elapsed) => Err(Problem::TimedOut {
                 server: self.name(),
                 after: EXCHANGE_TIMEOUT,
             }),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bloodraven_ports::{AllowedHosts, Clock, DnsKeys, PublicationError, StillStands, client_address};
+use bloodraven_ports::{AllowedHosts, Clock, DnsKeys, PublicationError, ValidityCheck, client_address};
 use bloodraven_types::enums::TsigAlgorithm;
 use bloodraven_types::group::{DnsSpec, DnsUpdateSpec};
 use bloodraven_types::{Group, GroupKey, SiteName};
@@ -14,7 +14,9 @@ use domain::utils::base64;
 use secrecy::{ExposeSecret, SecretString};
 
 use crate::error::Problem;
-use crate::messages::{Addresses, Found, Name, TYPES, format_addresses, found, question, replacement};
+use crate::messages::{
+    ADDRESS_TYPES, Addresses, LookupResult, Name, build_query, build_update, format_addresses, parse_response,
+};
 use crate::server::NameServer;
 
 /// Updates DNS records with dynamic updates. Clones share state.
@@ -25,11 +27,11 @@ pub struct DnsUpdates<K: DnsKeys, C: Clock> {
     allowed: AllowedHosts,
     /// The last published record of each group, so that a hostname that the group no longer uses can be removed instead
     /// of pointing to a former primary.
-    published: Arc<Mutex<HashMap<GroupKey, Published>>>,
+    published: Arc<Mutex<HashMap<GroupKey, PublishedRecord>>>,
 }
 
 #[derive(Clone)]
-struct Published {
+struct PublishedRecord {
     dns: DnsSpec,
     /// The name server's response after the update. Some servers keep the old TTL if the address is unchanged.
     answered: Addresses,
@@ -55,7 +57,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
 
     /// Restricts updates to name servers on `hosts`.
     #[must_use]
-    pub fn allowing(mut self, hosts: AllowedHosts) -> Self {
+    pub fn with_allowed_hosts(mut self, hosts: AllowedHosts) -> Self {
         self.allowed = hosts;
         self
     }
@@ -67,11 +69,11 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
     ///
     /// # Errors
     /// Fails if the name server returns an error or does not respond within a few seconds, or if `still` fails.
-    pub async fn point<'a>(
+    pub async fn point_to_site<'a>(
         &self,
         group: &Group,
         site: &SiteName,
-        still: &'a StillStands<'a>,
+        still: &'a ValidityCheck<'a>,
     ) -> Result<bool, PublicationError> {
         let failed = |detail: String| error(group, detail);
         let Some((dns, update)) = group
@@ -87,7 +89,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         let (before, answered) = self.replace(group, dns, update, &wanted, still).await?;
         self.remove_former_record(group, dns, update).await?;
         let changed = before != answered;
-        let published = Published {
+        let published = PublishedRecord {
             dns: dns.clone(),
             answered,
         };
@@ -102,13 +104,15 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         dns: &DnsSpec,
         update: &DnsUpdateSpec,
         wanted: &Addresses,
-        still: &'a StillStands<'a>,
+        still: &'a ValidityCheck<'a>,
     ) -> Result<(Addresses, Addresses), PublicationError> {
         let failed = |problem: Problem| to_publication_error(group, &problem);
         let target = self.target(&dns.hostname, update).map_err(failed)?;
         let before = target.lookup().await.map_err(failed)?;
-        let is_settled = |known: &Published| known.dns == *dns && known.answered == before;
-        if before == *wanted || same_addresses(&before, wanted) && self.lock().get(&group.key).is_some_and(is_settled) {
+        let is_settled = |known: &PublishedRecord| known.dns == *dns && known.answered == before;
+        if before == *wanted
+            || has_same_addresses(&before, wanted) && self.lock().get(&group.key).is_some_and(is_settled)
+        {
             return Ok((before.clone(), before));
         }
         let key = self.key(group, update).await?;
@@ -118,7 +122,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
             .await
             .map_err(failed)?;
         let after = target.lookup().await.map_err(failed)?;
-        if same_addresses(&after, wanted) {
+        if has_same_addresses(&after, wanted) {
             return Ok((before, after));
         }
         Err(failed(Problem::NotAnswered {
@@ -166,7 +170,7 @@ impl<K: DnsKeys, C: Clock> DnsUpdates<K, C> {
         key(update, &secret).map_err(|problem| to_publication_error(group, &problem))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<GroupKey, Published>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<GroupKey, PublishedRecord>> {
         self.published.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -182,14 +186,14 @@ impl<'a> Target<'a> {
 
     /// Queries the name's A and AAAA records.
     async fn lookup(&self) -> Result<Addresses, Problem> {
-        let [ipv4, ipv6] = TYPES.map(|kind| self.lookup_type(kind));
+        let [ipv4, ipv6] = ADDRESS_TYPES.map(|kind| self.lookup_type(kind));
         let (mut addresses, others) = tokio::try_join!(ipv4, ipv6)?;
         addresses.extend(others);
         Ok(addresses)
     }
 
     async fn lookup_type(&self, kind: Rtype) -> Result<Addresses, Problem> {
-        let answer = self.server.send(question(&self.name, kind)?).await?;
+        let answer = self.server.send(build_query(&self.name, kind)?).await?;
         let header = answer.header();
         if ![Rcode::NOERROR, Rcode::NXDOMAIN].contains(&header.rcode()) {
             return Err(self.refused("a query for", header.rcode()));
@@ -197,9 +201,9 @@ impl<'a> Target<'a> {
         if !header.aa() {
             return Err(self.not_authoritative());
         }
-        match found(&self.name, &answer).map_err(|source| self.server.unreadable(source))? {
-            Found::Addresses(addresses) => Ok(addresses),
-            Found::Alias => Err(Problem::Alias {
+        match parse_response(&self.name, &answer).map_err(|source| self.server.unreadable(source))? {
+            LookupResult::Addresses(addresses) => Ok(addresses),
+            LookupResult::Alias => Err(Problem::Alias {
                 server: self.server.name(),
                 name: self.name.to_string(),
             }),
@@ -215,7 +219,7 @@ impl<'a> Target<'a> {
         clock: &C,
     ) -> Result<(), Problem> {
         for over in [seen, &Addresses::new()] {
-            let message = replacement(&self.zone, &self.name, over, wanted)?;
+            let message = build_update(&self.zone, &self.name, over, wanted)?;
             match self.server.send_signed(message, key, clock.now()).await? {
                 Rcode::NOERROR => return Ok(()),
                 Rcode::NXRRSET | Rcode::YXRRSET => {}
@@ -230,7 +234,7 @@ impl<'a> Target<'a> {
                 code => return Err(self.refused("an update of", code)),
             }
         }
-        Err(Problem::Changed {
+        Err(Problem::Conflict {
             name: self.name.to_string(),
         })
     }
@@ -251,7 +255,7 @@ impl<'a> Target<'a> {
     }
 }
 
-fn same_addresses(one: &Addresses, other: &Addresses) -> bool {
+fn has_same_addresses(one: &Addresses, other: &Addresses) -> bool {
     one.keys().eq(other.keys())
 }
 
@@ -261,7 +265,7 @@ fn to_publication_error(group: &Group, problem: &Problem) -> PublicationError {
 
 fn error(group: &Group, detail: String) -> PublicationError {
     PublicationError {
-        what: "the DNS record".to_owned(),
+        item: "the DNS record".to_owned(),
         group: group.key.to_string(),
         detail,
     }
@@ -335,7 +339,7 @@ mod tests {
         .unwrap();
         let allowing = |entry: &str| {
             let hosts = AllowedHosts::parse(&[entry.to_owned()]).unwrap();
-            DnsUpdates::new(Stub, Stub).allowing(hosts)
+            DnsUpdates::new(Stub, Stub).with_allowed_hosts(hosts)
         };
         assert!(
             allowing("ns1.example.com")

@@ -34,14 +34,14 @@ pub fn is_acker(spec: &GroupSpec, site: &SiteSpec) -> bool {
 }
 
 /// Whether the status lists the site as an acker.
-pub fn is_listed(group: &Group, site: &SiteName) -> bool {
+pub fn is_listed_acker(group: &Group, site: &SiteName) -> bool {
     let status = group.status.semi_sync.as_ref();
     status.is_some_and(|status| status.ackers.contains(site))
 }
 
 /// Whether a replica should acknowledge commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Duty {
+pub enum AckDuty {
     /// The replica acknowledges.
     Acknowledge,
     /// The replica stops acknowledging as soon as other sites can replace it. A delayed replica would have to give up
@@ -53,9 +53,9 @@ pub enum Duty {
 }
 
 /// The duty of a replica while `primary` has the role.
-pub fn duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> Duty {
+pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
     if !is_acker(&group.spec, site) || fitness::is_paused(group, &site.name) {
-        return Duty::Never;
+        return AckDuty::Never;
     }
     let is_preferred = |site: &SiteSpec| {
         fitness::is_fit(group, &site.name, SiteJob::Acknowledger)
@@ -65,7 +65,7 @@ pub fn duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> Duty {
         fitness::status_of(group, &site.name).is_some_and(|status| {
             status.state == SiteState::ReadOnly
                 && status.replicating
-                && !fitness::has(&status.problems, code::RECEIVER_STALLED)
+                && !fitness::has_problem(&status.problems, code::RECEIVER_STALLED)
         })
     };
     let others = group
@@ -74,11 +74,11 @@ pub fn duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> Duty {
         .iter()
         .filter(|other| other.name != *primary && other.role.may_acknowledge());
     let working = others.filter(|other| is_preferred(other) && is_working(other)).count();
-    let is_blocked = fitness::has(&fitness::recorded(group, primary), code::COMMITS_BLOCKED);
+    let is_blocked = fitness::has_problem(&fitness::recorded_problems(group, primary), code::COMMITS_BLOCKED);
     if is_preferred(site) || is_blocked || working < group.spec.semi_sync.wait_count as usize {
-        Duty::Acknowledge
+        AckDuty::Acknowledge
     } else {
-        Duty::StandBy
+        AckDuty::StandBy
     }
 }
 
@@ -92,7 +92,7 @@ pub fn could_acknowledge(group: &Group, site: &SiteSpec, problems: &[SiteProblem
     };
     site.role.may_acknowledge()
         && !problems.iter().any(cannot)
-        && fitness::status_of(group, &site.name).is_none_or(can_follow)
+        && fitness::status_of(group, &site.name).is_none_or(can_replicate)
 }
 
 /// The GTID for an empty transaction whose acknowledgement also releases the commits in progress: the primary's next
@@ -136,7 +136,7 @@ pub fn next_gtid(primary: ServerUuid, activity: &CommitActivity) -> Option<GtidS
 }
 
 /// Whether the site is not known to need a reclone before it can replicate.
-pub fn can_follow(status: &SiteStatus) -> bool {
+pub fn can_replicate(status: &SiteStatus) -> bool {
     match status.recovery_state {
         None | Some(RecoveryState::RecoveryInProgress) => true,
         Some(RecoveryState::RecoveryBlocked | RecoveryState::NeedsReclone) => false,
@@ -215,7 +215,7 @@ pub fn quorum(group: &Group, primary: &SiteName) -> Option<Quorum> {
 
 /// The ackers to stop so that this server cannot acknowledge any more commits. `None` if the server was not seen to
 /// wait for them.
-pub fn revocable(group: &Group, primary: &SiteName, server: ServerUuid) -> Option<Quorum> {
+pub fn ackers_to_stop(group: &Group, primary: &SiteName, server: ServerUuid) -> Option<Quorum> {
     let in_force = group.status.semi_sync.as_ref()?.in_force?;
     if in_force.server_uuid == server {
         quorum(group, primary)
@@ -226,7 +226,7 @@ pub fn revocable(group: &Group, primary: &SiteName, server: ServerUuid) -> Optio
 
 /// The site that a run has promoted or is about to promote, according to its record. `None` once another run or
 /// controller has taken the claim.
-pub fn promoted_by<'a>(group: &'a Group, about: &RunRef) -> Option<&'a SiteName> {
+pub fn promotion_target<'a>(group: &'a Group, about: &RunRef) -> Option<&'a SiteName> {
     let planned = group.run().filter(|run| run.run_id == about.run_id);
     let planned = planned.filter(|run| match run.phase {
         Phase::Promoting | Phase::Publishing | Phase::Succeeded => true,
@@ -266,7 +266,7 @@ pub fn promoted_by<'a>(group: &'a Group, about: &RunRef) -> Option<&'a SiteName>
 }
 
 /// Returns the status with the site added to or removed from the ackers.
-pub fn listed(status: Option<&SemiSyncStatus>, site: &SiteName, may_acknowledge: bool) -> SemiSyncStatus {
+pub fn with_acker_listed(status: Option<&SemiSyncStatus>, site: &SiteName, may_acknowledge: bool) -> SemiSyncStatus {
     let mut next = status.cloned().unwrap_or_default();
     next.ackers.retain(|listed| listed != site);
     next.excluded.retain(|excluded| excluded != site);
@@ -279,8 +279,8 @@ pub fn listed(status: Option<&SemiSyncStatus>, site: &SiteName, may_acknowledge:
 
 /// The status with a site that no emergency failover has to wait for. Only a site whose role lets it acknowledge needs
 /// an entry for that.
-pub fn excluded(group: &Group, status: &SemiSyncStatus, site: &SiteName) -> SemiSyncStatus {
-    let mut next = listed(Some(status), site, false);
+pub fn with_site_excluded(group: &Group, status: &SemiSyncStatus, site: &SiteName) -> SemiSyncStatus {
+    let mut next = with_acker_listed(Some(status), site, false);
     if group.site(site).is_some_and(|site| site.role.may_acknowledge()) {
         next.excluded.push(site.clone());
         next.excluded.sort();

@@ -24,5 +24,5 @@ pub mod status;
 mod step;
 
 pub use bloodraven_types::Outcome;
-pub use planned::{Refusal, Settlement, asks_for_holds, commands, needs_attention, step};
-pub use step::{Effect, Illegal, Input, LogLine, Step, Verdict, Write};
+pub use planned::{Refusal, Settlement, commands, needs_holds, needs_ticks, step};
+pub use step::{Effect, IllegalInput, Input, LogLine, Step, Verdict, Write};

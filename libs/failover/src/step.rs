@@ -85,7 +85,7 @@ pub struct Step {
     /// The effects to emit after the write commits.
     pub effects: Vec<Effect>,
     /// The next input, applied to the committed object.
-    pub then: Option<Input>,
+    pub next_input: Option<Input>,
 }
 
 /// The result of applying an input with `step`.
@@ -104,7 +104,7 @@ pub enum Verdict {
 /// An input that is not valid in the run's phase, such as a late or duplicate message. It is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("input {input} is not valid for a run in phase {phase:?}")]
-pub struct Illegal {
+pub struct IllegalInput {
     /// The run's phase, or `None` if there is no run.
     pub phase: Option<Phase>,
     /// The input's name.
@@ -131,7 +131,7 @@ impl Step {
         Self {
             write: Write::Status(Box::new(status)),
             effects: Vec::new(),
-            then: None,
+            next_input: None,
         }
     }
 
@@ -149,13 +149,13 @@ impl Step {
     }
 
     pub(crate) fn then(mut self, input: Input) -> Self {
-        self.then = Some(input);
+        self.next_input = Some(input);
         self
     }
 }
 
-pub(crate) fn illegal(run: &PlannedFailover, input: &Input) -> Illegal {
-    Illegal {
+pub(crate) fn illegal_input(run: &PlannedFailover, input: &Input) -> IllegalInput {
+    IllegalInput {
         phase: Some(run.phase),
         input: input.name(),
     }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::ownership::leadership::{Candidate, LeaderState, LeaseAnswer, Request};
+use bloodraven_failover::ownership::leadership::{Candidate, LeaderState, LeaseResponse, Request};
 use bloodraven_types::{LeaderContent, LeaderLease, LeaseDuration, ObjectUid, ReplicaIdentity, ResourceVersion};
 
 struct Store {
@@ -18,13 +18,13 @@ struct Store {
 }
 
 impl Store {
-    fn serve(&mut self, request: &Request) -> LeaseAnswer {
+    fn serve(&mut self, request: &Request) -> LeaseResponse {
         match request {
-            Request::Read => LeaseAnswer::Read(self.lease.clone()),
+            Request::Read => LeaseResponse::Read(self.lease.clone()),
             Request::Write { over, .. }
                 if over.as_ref().map(|o| &o.version) != self.lease.as_ref().map(|l| &l.version) =>
             {
-                LeaseAnswer::Conflict
+                LeaseResponse::Conflict
             }
             Request::Write { content, .. } => {
                 self.version += 1;
@@ -34,7 +34,7 @@ impl Store {
                     content: content.clone(),
                 };
                 self.lease = Some(lease.clone());
-                LeaseAnswer::Written(lease)
+                LeaseResponse::Written(lease)
             }
         }
     }
@@ -56,28 +56,28 @@ fn an_untaken_lease_is_resumed() {
     let mut one = Candidate::new(identity(1, 0), duration);
     let at = Duration::from_millis;
     let mut ask = |one: &mut Candidate, now, answered: bool| {
-        let request = one.request(now).expect("something is to be asked");
+        let request = one.next_request(now).expect("something is to be asked");
         let heard = if answered {
             store.serve(&request)
         } else {
-            LeaseAnswer::Failed
+            LeaseResponse::Failed
         };
-        one.heard(now, now, heard);
+        one.handle_response(now, now, heard);
     };
     ask(&mut one, at(0), true);
     ask(&mut one, at(0), true);
-    assert_eq!(one.standing(at(4_499)), LeaderState::Leading { until: at(4_500) });
+    assert_eq!(one.state(at(4_499)), LeaderState::Leading { until: at(4_500) });
     ask(&mut one, at(1_000), false);
-    assert_eq!(one.standing(at(4_500)), LeaderState::Ending);
+    assert_eq!(one.state(at(4_500)), LeaderState::Ending);
     assert_eq!(
-        one.request(at(4_600)),
+        one.next_request(at(4_600)),
         None,
         "nothing is asked while it ends what it has begun"
     );
-    one.ended(at(4_600));
+    one.mark_work_finished(at(4_600));
     ask(&mut one, at(4_600), true);
     ask(&mut one, at(4_600), true);
-    assert_eq!(one.standing(at(4_600)), LeaderState::Leading { until: at(9_100) });
+    assert_eq!(one.state(at(4_600)), LeaderState::Leading { until: at(9_100) });
 }
 
 /// A restarted pod takes over its dead predecessor's Lease immediately, while another pod waits for the Lease to
@@ -97,8 +97,8 @@ fn a_restarted_replica_does_not_wait_for_itself() {
     };
     let look = |name, process| {
         let mut candidate = Candidate::new(identity(name, process), duration);
-        assert_eq!(candidate.request(Duration::ZERO), Some(Request::Read));
-        candidate.heard(Duration::ZERO, Duration::ZERO, LeaseAnswer::Read(Some(lease.clone())));
+        assert_eq!(candidate.next_request(Duration::ZERO), Some(Request::Read));
+        candidate.handle_response(Duration::ZERO, Duration::ZERO, LeaseResponse::Read(Some(lease.clone())));
         candidate
     };
     assert_eq!(
@@ -106,19 +106,19 @@ fn a_restarted_replica_does_not_wait_for_itself() {
         None,
         "a dead process is no leader"
     );
-    let taken = look(1, 1).request(Duration::ZERO);
+    let taken = look(1, 1).next_request(Duration::ZERO);
     assert!(matches!(taken, Some(Request::Write { content, .. }) if content.transitions == 4));
     let mut other = look(2, 0);
     assert_eq!(other.other_leader(Duration::ZERO), Some(&identity(1, 0)));
-    assert_eq!(other.request(Duration::ZERO), None);
-    assert_eq!(other.request(Duration::from_millis(4_999)), Some(Request::Read));
-    other.heard(
+    assert_eq!(other.next_request(Duration::ZERO), None);
+    assert_eq!(other.next_request(Duration::from_millis(4_999)), Some(Request::Read));
+    other.handle_response(
         Duration::ZERO,
         Duration::from_millis(4_999),
-        LeaseAnswer::Read(Some(lease.clone())),
+        LeaseResponse::Read(Some(lease.clone())),
     );
     assert!(matches!(
-        other.request(Duration::from_secs(5)),
+        other.next_request(Duration::from_secs(5)),
         Some(Request::Write { .. })
     ));
 }

@@ -46,7 +46,7 @@ impl Interval {
     }
 
     /// Whether `next`, which starts no earlier, overlaps or directly follows.
-    const fn joins(self, next: Self) -> bool {
+    const fn can_merge_with(self, next: Self) -> bool {
         next.start <= self.end + 1
     }
 }
@@ -59,7 +59,7 @@ impl IntervalList {
         }
         // `dedup_by` passes the later element first and keeps the earlier one, which is extended here.
         intervals.dedup_by(|next, kept| {
-            let joined = kept.joins(*next);
+            let joined = kept.can_merge_with(*next);
             if joined {
                 kept.end = kept.end.max(next.end);
             }
@@ -81,7 +81,7 @@ impl IntervalList {
         self.0.iter().map(|interval| u128::from(interval.count())).sum()
     }
 
-    pub(crate) fn holds(&self, number: u64) -> bool {
+    pub(crate) fn contains_number(&self, number: u64) -> bool {
         let after = self.0.partition_point(|interval| interval.end < number);
         self.0.get(after).is_some_and(|interval| interval.start <= number)
     }
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(all.subtract(&last).union(&last), all);
         assert_eq!(last.subtract(&all), IntervalList::default());
         assert_eq!(all.intersect(&last), last);
-        assert!(all.contains(&last) && !last.contains(&all) && last.holds(top));
+        assert!(all.contains(&last) && !last.contains(&all) && last.contains_number(top));
         let mut grown = last;
         grown.insert(Interval::new(1, top - 1).unwrap());
         assert_eq!(grown, all);

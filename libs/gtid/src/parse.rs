@@ -11,7 +11,7 @@ use crate::set::{GtidSet, Tsid};
 use crate::tag::Tag;
 
 /// The characters that the server skips between tokens: ASCII white space, including vertical tab.
-const BLANKS: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
+const WHITESPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
 /// The longest excerpt in an error, in characters. A set can be megabytes, a status message cannot.
 const EXCERPT_LENGTH: usize = 64;
@@ -23,7 +23,7 @@ const EXCERPT_LENGTH: usize = 64;
 ///
 /// When the text has none of these forms. The error's position is 0.
 pub fn parse_uuid(text: &str) -> Result<Uuid, ParseGtidError> {
-    Token { position: 0, text }.trimmed().uuid()
+    Token { position: 0, text }.trim().uuid()
 }
 
 impl FromStr for GtidSet {
@@ -62,16 +62,16 @@ fn read_member(member: Token<'_>, sources: &mut BTreeMap<Tsid, Vec<Interval>>) -
     }
     let mut tag = None;
     while tokens.peek().is_some() {
-        if let Some(token) = tokens.next_if(Token::opens_tag) {
+        if let Some(token) = tokens.next_if(Token::is_tag) {
             tag = Some(token.tag()?);
         }
         let first = tokens.next().ok_or_else(|| missing(end))?;
-        if first.opens_tag() {
+        if first.is_tag() {
             return Err(missing(first.position));
         }
         let intervals = sources.entry(Tsid { uuid, tag: tag.clone() }).or_default();
         intervals.push(first.interval(uuid)?);
-        while let Some(next) = tokens.next_if(|token| !token.opens_tag()) {
+        while let Some(next) = tokens.next_if(|token| !token.is_tag()) {
             intervals.push(next.interval(uuid)?);
         }
     }
@@ -92,16 +92,16 @@ impl<'text> Token<'text> {
         self.text.split(separator).map(move |text| {
             let piece = Token { position, text };
             position += text.len() + separator.len_utf8();
-            piece.trimmed()
+            piece.trim()
         })
     }
 
-    fn trimmed(self) -> Self {
-        let text = self.text.trim_start_matches(BLANKS);
+    fn trim(self) -> Self {
+        let text = self.text.trim_start_matches(WHITESPACE);
         let position = self.position + (self.text.len() - text.len());
         Token {
             position,
-            text: text.trim_end_matches(BLANKS),
+            text: text.trim_end_matches(WHITESPACE),
         }
     }
 
@@ -114,7 +114,7 @@ impl<'text> Token<'text> {
     }
 
     /// Whether the token is meant as a tag: neither empty nor a number.
-    fn opens_tag(&self) -> bool {
+    fn is_tag(&self) -> bool {
         self.text
             .starts_with(|first: char| !first.is_ascii_digit() && first != '-')
     }

@@ -74,7 +74,9 @@ impl GtidSet {
             uuid,
             tag: tag.cloned(),
         };
-        self.sources.get(&tsid).is_some_and(|held| held.holds(sequence_number))
+        self.sources
+            .get(&tsid)
+            .is_some_and(|held| held.contains_number(sequence_number))
     }
 
     /// The GTIDs that are in this set, in `other` or in both.
@@ -164,13 +166,13 @@ impl GtidSet {
     /// The GTIDs that the server `uuid` originated, whatever their tags.
     #[must_use]
     pub fn only_from(&self, uuid: Uuid) -> Self {
-        self.filtered(|source| source == uuid)
+        self.filter_by_uuid(|source| source == uuid)
     }
 
     /// The GTIDs that originated on servers other than `uuid`, whatever their tags.
     #[must_use]
     pub fn without(&self, uuid: Uuid) -> Self {
-        self.filtered(|source| source != uuid)
+        self.filter_by_uuid(|source| source != uuid)
     }
 
     /// Adds the sequence numbers `start` to `end`, both included, of one source.
@@ -206,7 +208,7 @@ impl GtidSet {
         self.sources.iter()
     }
 
-    fn filtered(&self, keep: impl Fn(Uuid) -> bool) -> Self {
+    fn filter_by_uuid(&self, keep: impl Fn(Uuid) -> bool) -> Self {
         let kept = self.sources.iter().filter(|(tsid, _)| keep(tsid.uuid));
         Self {
             sources: kept.map(|(tsid, list)| (tsid.clone(), list.clone())).collect(),

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
 use uuid::Uuid;
 
-use crate::model::{Model, model_of, spelled};
+use crate::model::{Model, model_of, set_with_text};
 
 /// The text the server would print for the model, on one line; written without the crate's own code.
 fn canonical(model: &Model) -> String {
@@ -61,8 +61,8 @@ proptest! {
     /// canonical text and through serde.
     /// report: B01, B02, B05
     #[test]
-    fn text_and_set_agree(spelled in spelled()) {
-        let set = spelled.parsed();
+    fn text_and_set_agree(spelled in set_with_text()) {
+        let set = spelled.to_gtid_set();
         prop_assert_eq!(model_of(&set), spelled.model.clone());
         prop_assert_eq!(set.count(), spelled.model.len() as u128);
         prop_assert_eq!(set.is_empty(), spelled.model.is_empty());
@@ -89,8 +89,8 @@ proptest! {
     /// Union, subtraction, intersection and containment agree with the model.
     /// report: B05
     #[test]
-    fn operations_agree_with_the_model(left in spelled(), right in spelled()) {
-        let (a, b) = (left.parsed(), right.parsed());
+    fn operations_agree_with_the_model(left in set_with_text(), right in set_with_text()) {
+        let (a, b) = (left.to_gtid_set(), right.to_gtid_set());
         let (a_model, b_model) = (left.model, right.model);
         for (set, model) in [
             (a.union(&b), &a_model | &b_model),
@@ -108,8 +108,8 @@ proptest! {
 
     /// The set laws on which the promotion gate relies hold.
     #[test]
-    fn laws_hold(left in spelled(), right in spelled()) {
-        let (a, b) = (left.parsed(), right.parsed());
+    fn laws_hold(left in set_with_text(), right in set_with_text()) {
+        let (a, b) = (left.to_gtid_set(), right.to_gtid_set());
         let rest = a.subtract(&b);
         let common = a.intersect(&b);
         prop_assert!(rest.intersect(&b).is_empty());
@@ -123,8 +123,8 @@ proptest! {
 
     /// Splitting by source UUID loses and invents nothing.
     #[test]
-    fn filters_split_by_uuid(spelled in spelled()) {
-        let set = spelled.parsed();
+    fn filters_split_by_uuid(spelled in set_with_text()) {
+        let set = spelled.to_gtid_set();
         let uuids: Vec<_> = set.uuids().collect();
         let expected: BTreeSet<_> = spelled.model.iter().map(|gtid| gtid.0).collect();
         prop_assert_eq!(&uuids, &expected.into_iter().collect::<Vec<_>>());
@@ -141,11 +141,11 @@ proptest! {
 
     /// Inserting GTIDs one by one builds the set that the text names.
     #[test]
-    fn insertion_builds_the_same_set(spelled in spelled()) {
+    fn insertion_builds_the_same_set(spelled in set_with_text()) {
         let mut built = GtidSet::default();
         for (uuid, tag, number) in spelled.model.iter().rev() {
             built.insert_interval(*uuid, tag.as_ref(), *number, *number).unwrap();
         }
-        prop_assert_eq!(built, spelled.parsed());
+        prop_assert_eq!(built, spelled.to_gtid_set());
     }
 }

@@ -14,7 +14,7 @@ mod texts {
         text.parse().unwrap()
     }
 
-    fn refusal(text: &str) -> ParseGtidError {
+    fn parse_error(text: &str) -> ParseGtidError {
         text.parse::<GtidSet>().unwrap_err()
     }
 
@@ -142,11 +142,11 @@ mod texts {
             ),
         ] {
             let refused = ParseGtidError::Interval { position, source };
-            assert_eq!(refusal(&format!("{A}:{interval}")), refused);
+            assert_eq!(parse_error(&format!("{A}:{interval}")), refused);
         }
         let text = "18446744073709551616".to_owned();
         assert_eq!(
-            refusal(&format!("{A}:1-{text}")),
+            parse_error(&format!("{A}:1-{text}")),
             ParseGtidError::Overflow { position: 39, text }
         );
         assert_eq!(set(&format!("{A}:0001-007")), set(&format!("{A}:1-7")));
@@ -156,7 +156,7 @@ mod texts {
     #[test]
     fn damaged_texts_are_refused() {
         for interval in ["1-", "-1", "-", "1-2-3", "9a", "1 2", "+5", "1;2", "１"] {
-            let found = refusal(&format!("{A}:{interval}"));
+            let found = parse_error(&format!("{A}:{interval}"));
             let shown = matches!(&found,
                 ParseGtidError::Number { position: 37, text } | ParseGtidError::Tag { position: 37, text, .. }
                 if text == interval);
@@ -169,7 +169,7 @@ mod texts {
             (format!("{A}::1"), 37),
         ] {
             assert_eq!(
-                refusal(&text),
+                parse_error(&text),
                 ParseGtidError::MissingInterval { position, uuid: A },
                 "{text}"
             );
@@ -181,7 +181,7 @@ mod texts {
             (format!("{A}:t:u:1"), 39),
         ] {
             assert_eq!(
-                refusal(&text),
+                parse_error(&text),
                 ParseGtidError::MissingInterval { position, uuid: A },
                 "{text}"
             );
@@ -191,9 +191,9 @@ mod texts {
             (format!(" ,{A}:1"), 1),
             (format!("{A}:1,,{B}:1"), 39),
         ] {
-            assert_eq!(refusal(&text), ParseGtidError::EmptyMember { position }, "{text}");
+            assert_eq!(parse_error(&text), ParseGtidError::EmptyMember { position }, "{text}");
         }
-        let tag = refusal(&format!("{A}:1:b-d:1"));
+        let tag = parse_error(&format!("{A}:1:b-d:1"));
         let source = TagError::Character {
             character: '-',
             index: 1,
@@ -218,7 +218,7 @@ mod texts {
             format!("{A}:1{rubbish}"),
             format!("{A}:{}", "9".repeat(1 << 20)),
         ] {
-            assert!(refusal(&text).to_string().len() < 250);
+            assert!(parse_error(&text).to_string().len() < 250);
         }
     }
 

@@ -15,7 +15,7 @@ mod comparison {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;
 
-    use crate::model::{Spelled, spelled};
+    use crate::model::{SetWithText, set_with_text};
 
     const PAIRS: usize = 2_000;
     /// Pairs in one statement, so that a comparison costs far less than a round trip.
@@ -36,9 +36,9 @@ mod comparison {
             let rows: Vec<Row> = connection.query(comparison_of(batch)).await.unwrap();
             assert_eq!(rows.len(), batch.len());
             for row in rows {
-                let (pair, subset, superset, less, more, left, right): Answer = mysql_async::from_row(row);
+                let (pair, subset, superset, less, more, left, right): ComparisonRow = mysql_async::from_row(row);
                 let (a, b) = &batch[pair];
-                let (a_set, b_set) = (a.parsed(), b.parsed());
+                let (a_set, b_set) = (a.to_gtid_set(), b.to_gtid_set());
                 let context = format!("{:?} and {:?}", a.text, b.text);
                 assert_eq!(b_set.contains(&a_set), subset, "{context}");
                 assert_eq!(a_set.contains(&b_set), superset, "{context}");
@@ -63,8 +63,8 @@ mod comparison {
     async fn damaged_texts_are_never_read_differently() {
         let (_lab, mut connection) = server("gtid-damaged").await;
         let (mut same, mut stricter, mut refused) = (0, 0, 0);
-        for text in samples(damaged(), DAMAGED_TEXTS) {
-            let query = format!("SELECT GTID_SUBTRACT({}, '')", quoted(&text));
+        for text in samples(corrupted_text(), DAMAGED_TEXTS) {
+            let query = format!("SELECT GTID_SUBTRACT({}, '')", quote_literal(&text));
             let answer = connection.query_first::<Vec<u8>, _>(query).await;
             match (answer, text.parse::<GtidSet>()) {
                 (Ok(printed), Ok(set)) => {
@@ -89,14 +89,14 @@ mod comparison {
     }
 
     /// Pair index, left subset of right, right subset of left, left - right, right - left, left, right.
-    type Answer = (usize, bool, bool, String, String, String, String);
+    type ComparisonRow = (usize, bool, bool, String, String, String, String);
 
     /// One statement that makes the server compare all pairs.
-    fn comparison_of(pairs: &[(Spelled, Spelled)]) -> String {
+    fn comparison_of(pairs: &[(SetWithText, SetWithText)]) -> String {
         let rows: Vec<_> = pairs
             .iter()
             .enumerate()
-            .map(|(index, (a, b))| format!("ROW({index}, {}, {})", quoted(&a.text), quoted(&b.text)))
+            .map(|(index, (a, b))| format!("ROW({index}, {}, {})", quote_literal(&a.text), quote_literal(&b.text)))
             .collect();
         format!(
             "SELECT pair, GTID_SUBSET(a, b), GTID_SUBSET(b, a), GTID_SUBTRACT(a, b), GTID_SUBTRACT(b, a), \
@@ -106,21 +106,21 @@ mod comparison {
     }
 
     /// Two sets; in every third pair the second contains the first.
-    fn pair() -> impl Strategy<Value = (Spelled, Spelled)> {
-        (spelled(), spelled(), 0..3_u8).prop_map(|(a, b, kind)| {
+    fn pair() -> impl Strategy<Value = (SetWithText, SetWithText)> {
+        (set_with_text(), set_with_text(), 0..3_u8).prop_map(|(a, b, kind)| {
             if kind > 0 || a.model.is_empty() {
                 return (a, b);
             }
             let text = format!("{},{}", a.text.trim_end_matches([',', ' ', '\t', '\r', '\n']), b.text);
             let model = &a.model | &b.model;
-            (a, Spelled { model, text })
+            (a, SetWithText { model, text })
         })
     }
 
     /// The text of a set with one character corrupted.
-    fn damaged() -> impl Strategy<Value = String> {
+    fn corrupted_text() -> impl Strategy<Value = String> {
         let character = proptest::sample::select("0159afgz_AF:-,{}+;. \n\u{b}é".chars().collect::<Vec<_>>());
-        (spelled(), any::<Index>(), 0..3_u8, character).prop_map(|(spelled, at, kind, new)| {
+        (set_with_text(), any::<Index>(), 0..3_u8, character).prop_map(|(spelled, at, kind, new)| {
             let mut characters: Vec<_> = spelled.text.chars().collect();
             if characters.is_empty() {
                 return new.to_string();
@@ -162,7 +162,7 @@ mod comparison {
         }
     }
 
-    fn quoted(text: &str) -> String {
+    fn quote_literal(text: &str) -> String {
         Value::from(text).as_sql(false)
     }
 

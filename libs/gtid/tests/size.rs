@@ -13,7 +13,7 @@ const INTERVALS_PER_SOURCE: u64 = 4_000;
 const SLOWDOWN: u32 = if cfg!(debug_assertions) { 20 } else { 1 };
 
 /// A set with a gap after each interval, as text of about 3 MB.
-fn gappy() -> String {
+fn set_with_gaps() -> String {
     let mut text = String::new();
     for source in 1..=SOURCES {
         let uuid = Uuid::from_u128(source << 64 | 0x11f0_8000);
@@ -28,7 +28,7 @@ fn gappy() -> String {
 }
 
 /// The shortest of five runs, so that a busy machine does not decide the outcome, and the last result.
-fn timed<T>(run: impl Fn() -> T) -> (Duration, T) {
+fn measure_fastest<T>(run: impl Fn() -> T) -> (Duration, T) {
     let once = || {
         let start = Instant::now();
         let result = run();
@@ -45,17 +45,17 @@ fn timed<T>(run: impl Fn() -> T) -> (Duration, T) {
 /// report: B07
 #[test]
 fn a_huge_set_is_fast() {
-    let text = gappy();
-    let (parse, set) = timed(|| text.parse::<GtidSet>().unwrap());
+    let text = set_with_gaps();
+    let (parse, set) = measure_fastest(|| text.parse::<GtidSet>().unwrap());
     assert_eq!((set.interval_count(), set.uuids().count()), (200_000, 50));
     assert_eq!(set.count(), 2_000_000);
 
     let mut more = set.clone();
     let last = set.uuids().last().unwrap();
     more.insert_interval(last, None, 1, 5).unwrap();
-    let (contains, contained) = timed(|| more.contains(&set));
-    let (subtract, rest) = timed(|| more.subtract(&set));
-    let (print, printed) = timed(|| set.to_string());
+    let (contains, contained) = measure_fastest(|| more.contains(&set));
+    let (subtract, rest) = measure_fastest(|| more.subtract(&set));
+    let (print, printed) = measure_fastest(|| set.to_string());
     assert!(contained && !set.contains(&more));
     assert_eq!(rest.to_string(), format!("{last}:1-5"));
     assert_eq!(printed.parse::<GtidSet>().unwrap(), set);

@@ -7,23 +7,23 @@ use bloodraven_types::{Group, SiteName, SiteSpec};
 use kube::{Client, ResourceExt as _};
 use secrecy::SecretString;
 
-use crate::pods::{KnownPods, Labels, Pod, Pods, value};
+use crate::pods::{Labels, Pod, PodCache, Pods, label_value};
 use crate::publication::error;
 use crate::secrets::{SecretError, read_secret};
 
 /// The label for a cache's role.
-const ROLE: &str = "shipstream.io/dragonfly-role";
+const ROLE_LABEL: &str = "shipstream.io/dragonfly-role";
 /// The label that the group's cache Service selects by, in addition to the role.
-const TRAFFIC: &str = "shipstream.io/dragonfly-traffic";
+const TRAFFIC_LABEL: &str = "shipstream.io/dragonfly-traffic";
 const ENABLED: &str = "enabled";
 /// The label and value by which the Dragonfly operator marks its pods.
-const OPERATOR: (&str, &str) = ("app.kubernetes.io/managed-by", "dragonfly-operator");
+const OPERATOR_LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "dragonfly-operator");
 
 /// Labels the caches' pods and reads their password. Clones share connections.
 #[derive(Clone)]
 pub struct KubernetesCaches {
     client: Client,
-    pods: KnownPods,
+    pods: PodCache,
 }
 
 /// An error reading the cache password.
@@ -41,7 +41,7 @@ impl KubernetesCaches {
     pub fn new(client: Client) -> Self {
         Self {
             client,
-            pods: KnownPods::default(),
+            pods: PodCache::default(),
         }
     }
 
@@ -50,7 +50,7 @@ impl KubernetesCaches {
             client: &self.client,
             known: &self.pods,
             group,
-            program: "dragonfly",
+            application: "dragonfly",
             own_selector,
         }
     }
@@ -88,7 +88,7 @@ impl CachePublication for KubernetesCaches {
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> Result<u32, PublicationError> {
         let labels = labels.iter().map(|(site, labels)| (site.clone(), to_labels(*labels)));
-        let (changed, problems) = self.pods(group).label(&labels.collect(), |_, _| true).await;
+        let (changed, problems) = self.pods(group).update_labels(&labels.collect(), |_, _| true).await;
         if problems.is_empty() {
             Ok(changed)
         } else {
@@ -97,11 +97,12 @@ impl CachePublication for KubernetesCaches {
     }
 
     async fn cache_pods(&self, group: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
-        let pods = self.pods(group).of_site(site).await;
+        let pods = self.pods(group).list_site_pods(site).await;
         let pods = pods.map_err(|problem| error(group, "the cache's pods", problem.to_string()))?;
         let described = |pod: &Pod| CachePod {
             uid: pod.uid().unwrap_or_default(),
-            manager: (value(pod, OPERATOR.0) == Some(OPERATOR.1)).then(|| "the Dragonfly operator".to_owned()),
+            manager: (label_value(pod, OPERATOR_LABEL.0) == Some(OPERATOR_LABEL.1))
+                .then(|| "the Dragonfly operator".to_owned()),
         };
         Ok(pods.iter().map(described).collect())
     }
@@ -109,8 +110,8 @@ impl CachePublication for KubernetesCaches {
 
 fn to_labels(labels: CacheLabels) -> Labels {
     Labels::from([
-        (ROLE, Some(labels.role.as_str())),
-        (TRAFFIC, labels.traffic.then_some(ENABLED)),
+        (ROLE_LABEL, Some(labels.role.as_str())),
+        (TRAFFIC_LABEL, labels.traffic.then_some(ENABLED)),
     ])
 }
 

@@ -19,7 +19,7 @@ pub struct ConnectOptions {
     /// A kubeconfig file. If unset, `KUBECONFIG`, `~/.kube/config` and the pod's service account are tried in order.
     pub kubeconfig: Option<PathBuf>,
     /// The component's name. The user agent in the API server's audit log is `bloodraven-` followed by this name.
-    pub program: &'static str,
+    pub component: &'static str,
 }
 
 /// An error creating the client.
@@ -65,7 +65,7 @@ pub async fn connect(options: &ConnectOptions) -> Result<Client, ConnectError> {
     config.write_timeout = Some(WRITE_TIMEOUT);
     // Watches are idle for long periods, so each request sets its own deadline instead.
     config.read_timeout = None;
-    let program = format!("bloodraven-{}/{}", options.program, env!("CARGO_PKG_VERSION"));
+    let program = format!("bloodraven-{}/{}", options.component, env!("CARGO_PKG_VERSION"));
     if let Ok(program) = program.parse() {
         config.headers.push((USER_AGENT, program));
     }

@@ -33,9 +33,9 @@ const SEND_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for sending one Event.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest note that the API server accepts, in bytes.
-const NOTE_LENGTH: usize = 1024;
+const MAX_NOTE_LENGTH: usize = 1024;
 /// The maximum length of an object name, minus the dot and the 32 digits that make an Event's name unique.
-const NAME_LENGTH: usize = 253 - 33;
+const MAX_NAME_LENGTH: usize = 253 - 33;
 /// The `action` field of every Event.
 const ACTION: &str = "PlannedFailover";
 
@@ -47,7 +47,7 @@ pub(crate) struct EventSink {
 }
 
 enum Item {
-    Emitted(Emitted),
+    Emitted(QueuedEvent),
     Flush(oneshot::Sender<()>),
 }
 
@@ -59,7 +59,7 @@ struct EventKey {
     note: String,
 }
 
-struct Emitted {
+struct QueuedEvent {
     key: GroupKey,
     resource_version: String,
     event_key: EventKey,
@@ -68,7 +68,7 @@ struct Emitted {
 }
 
 /// An Event that was sent.
-struct Sent {
+struct SentEvent {
     name: String,
     count: i32,
     last: Duration,
@@ -76,7 +76,7 @@ struct Sent {
 
 /// How to send an Event.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum SendAction {
     /// Create a new Event.
     Create,
     /// Set the count of the named existing Event.
@@ -86,7 +86,7 @@ enum Step {
 /// The Events of the last minute.
 #[derive(Default)]
 struct RecentEvents {
-    sent: HashMap<EventKey, Sent>,
+    sent: HashMap<EventKey, SentEvent>,
 }
 
 struct Worker<C> {
@@ -118,7 +118,7 @@ impl EventSink {
 
     /// Queues an Event, or drops it when the queue is full.
     pub(crate) fn emit(&self, group: &Group, reason: EventReason, message: &str, outcome: Option<Outcome>) {
-        let emitted = Emitted {
+        let emitted = QueuedEvent {
             key: group.key.clone(),
             resource_version: group.resource_version.to_string(),
             event_key: EventKey {
@@ -160,17 +160,17 @@ impl<C: Clock> Worker<C> {
         }
     }
 
-    async fn send(&mut self, emitted: Emitted) {
-        let step = self.recent.step(&emitted.event_key, self.clock.monotonic());
+    async fn send(&mut self, emitted: QueuedEvent) {
+        let step = self.recent.next_action(&emitted.event_key, self.clock.monotonic());
         let api: Api<Event> = Api::namespaced(self.client.clone(), &emitted.key.namespace);
         let attempt = async {
             match &step {
-                Step::Create => {
+                SendAction::Create => {
                     let event = self.event(&emitted);
                     let name = event.metadata.name.clone().unwrap_or_default();
                     api.create(&PostParams::default(), &event).await.map(|_| (name, 1))
                 }
-                Step::Count(name, count) => {
+                SendAction::Count(name, count) => {
                     let patch =
                         json!({ "series": { "count": count, "lastObservedTime": MicroTime(emitted.at.inner()) } });
                     let answer = api.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
@@ -182,7 +182,8 @@ impl<C: Clock> Worker<C> {
         self.number += 1;
         let problem = match result {
             Ok(Ok((name, count))) => {
-                self.recent.sent(emitted.event_key, name, count, self.clock.monotonic());
+                self.recent
+                    .record_sent(emitted.event_key, name, count, self.clock.monotonic());
                 return;
             }
             Ok(Err(error)) => error.to_string(),
@@ -192,8 +193,8 @@ impl<C: Clock> Worker<C> {
         tracing::warn!(group = %emitted.key, %reason, note, problem, "Event could not be sent");
     }
 
-    fn event(&self, emitted: &Emitted) -> Event {
-        let Emitted {
+    fn event(&self, emitted: &QueuedEvent) -> Event {
+        let QueuedEvent {
             key,
             resource_version,
             event_key,
@@ -203,7 +204,7 @@ impl<C: Clock> Worker<C> {
         let nanoseconds = at.inner().as_nanosecond();
         let name = format!(
             "{}.{nanoseconds:016x}{:016x}",
-            truncate(&key.name, NAME_LENGTH),
+            truncate(&key.name, MAX_NAME_LENGTH),
             self.number
         );
         Event {
@@ -241,18 +242,18 @@ impl<C: Clock> Worker<C> {
 }
 
 impl RecentEvents {
-    fn step(&mut self, event_key: &EventKey, now: Duration) -> Step {
+    fn next_action(&mut self, event_key: &EventKey, now: Duration) -> SendAction {
         self.sent
             .retain(|_, sent| now.saturating_sub(sent.last) < AGGREGATION_WINDOW);
         match self.sent.get(event_key) {
-            Some(sent) => Step::Count(sent.name.clone(), sent.count.saturating_add(1)),
-            None => Step::Create,
+            Some(sent) => SendAction::Count(sent.name.clone(), sent.count.saturating_add(1)),
+            None => SendAction::Create,
         }
     }
 
-    fn sent(&mut self, event_key: EventKey, name: String, count: i32, now: Duration) {
+    fn record_sent(&mut self, event_key: EventKey, name: String, count: i32, now: Duration) {
         if self.sent.len() < MAX_TRACKED || self.sent.contains_key(&event_key) {
-            self.sent.insert(event_key, Sent { name, count, last: now });
+            self.sent.insert(event_key, SentEvent { name, count, last: now });
         }
     }
 }
@@ -265,7 +266,7 @@ fn note(reason: EventReason, message: &str, outcome: Option<Outcome>) -> String 
         Some(section) => format!(" ({})", section.link()),
         None => String::new(),
     };
-    format!("{}{link}", truncate(message, NOTE_LENGTH - link.len()))
+    format!("{}{link}", truncate(message, MAX_NOTE_LENGTH - link.len()))
 }
 
 /// Truncates `text` to at most `bytes` bytes, at a character boundary.
@@ -291,13 +292,19 @@ mod tests {
     fn repeated_events_are_counted() {
         let mut recent = RecentEvents::default();
         let at = Duration::from_secs;
-        assert_eq!(recent.step(&event_key("a"), at(0)), Step::Create);
-        recent.sent(event_key("a"), "e1".to_owned(), 1, at(0));
-        assert_eq!(recent.step(&event_key("a"), at(59)), Step::Count("e1".to_owned(), 2));
-        recent.sent(event_key("a"), "e1".to_owned(), 2, at(59));
-        assert_eq!(recent.step(&event_key("b"), at(60)), Step::Create);
-        assert_eq!(recent.step(&event_key("a"), at(118)), Step::Count("e1".to_owned(), 3));
-        assert_eq!(recent.step(&event_key("a"), at(119)), Step::Create);
+        assert_eq!(recent.next_action(&event_key("a"), at(0)), SendAction::Create);
+        recent.record_sent(event_key("a"), "e1".to_owned(), 1, at(0));
+        assert_eq!(
+            recent.next_action(&event_key("a"), at(59)),
+            SendAction::Count("e1".to_owned(), 2)
+        );
+        recent.record_sent(event_key("a"), "e1".to_owned(), 2, at(59));
+        assert_eq!(recent.next_action(&event_key("b"), at(60)), SendAction::Create);
+        assert_eq!(
+            recent.next_action(&event_key("a"), at(118)),
+            SendAction::Count("e1".to_owned(), 3)
+        );
+        assert_eq!(recent.next_action(&event_key("a"), at(119)), SendAction::Create);
     }
 
     /// The number of tracked Events is bounded.
@@ -305,7 +312,7 @@ mod tests {
     fn the_memory_is_bounded() {
         let mut recent = RecentEvents::default();
         for number in 0..MAX_TRACKED + 10 {
-            recent.sent(event_key(&number.to_string()), "e".to_owned(), 1, Duration::ZERO);
+            recent.record_sent(event_key(&number.to_string()), "e".to_owned(), 1, Duration::ZERO);
         }
         assert_eq!(recent.sent.len(), MAX_TRACKED);
     }
@@ -317,9 +324,9 @@ mod tests {
         let link = " (k8s/runbook.md#mysqlgroupwithoutwriter)";
         let lost = note(EventReason::NoPrimaryDetected, "no site is writable", None);
         assert_eq!(lost, format!("no site is writable{link}"));
-        let long = note(EventReason::NoPrimaryDetected, &"é".repeat(NOTE_LENGTH), None);
+        let long = note(EventReason::NoPrimaryDetected, &"é".repeat(MAX_NOTE_LENGTH), None);
         assert!(
-            long.len() <= NOTE_LENGTH && long.starts_with("éé") && long.ends_with(link),
+            long.len() <= MAX_NOTE_LENGTH && long.starts_with("éé") && long.ends_with(link),
             "{long}"
         );
         assert_eq!(note(EventReason::PlannedFailoverStarted, "to pdx", None), "to pdx");

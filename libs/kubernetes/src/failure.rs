@@ -12,36 +12,36 @@ use kube::core::Status;
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The API server returned an error status.
-    Answered(Box<Status>),
+    Status(Box<Status>),
     /// There was no response, or it could not be parsed.
-    Unanswered(String),
+    NoResponse(String),
 }
 
 impl Failure {
     /// Creates the failure for a request that timed out.
     pub(crate) fn timed_out(after: Duration) -> Self {
-        Self::Unanswered(format!("no response within {after:?}"))
+        Self::NoResponse(format!("no response within {after:?}"))
     }
 
     /// Whether the API server reports that the object does not exist. A server that does not serve the resource type
     /// also returns 404, but without naming the object.
     pub(crate) fn is_absent(&self, name: &str) -> bool {
         match self {
-            Self::Answered(status) => {
+            Self::Status(status) => {
                 status.code == 404 && status.details.as_ref().is_some_and(|details| details.name == name)
             }
-            Self::Unanswered(_) => false,
+            Self::NoResponse(_) => false,
         }
     }
 
     /// Whether the write's resource version precondition failed.
     pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Answered(status) if status.code == 409)
+        matches!(self, Self::Status(status) if status.code == 409)
     }
 
     /// Whether the request was denied for lack of permission.
     pub(crate) fn is_forbidden(&self) -> bool {
-        matches!(self, Self::Answered(status) if status.code == 403)
+        matches!(self, Self::Status(status) if status.code == 403)
     }
 
     /// Whether `field` is among the causes of an invalid write (422).
@@ -60,8 +60,8 @@ impl Failure {
             return StoreError::NotFound { group };
         }
         match self {
-            Self::Unanswered(detail) => StoreError::Ambiguous { group, detail },
-            Self::Answered(status) => {
+            Self::NoResponse(detail) => StoreError::Ambiguous { group, detail },
+            Self::Status(status) => {
                 // A merge patch with a different UID is rejected as a change to an immutable field, not with 409.
                 let other_object = status.code == 422 && Self::has_invalid_field(&status, "metadata.uid");
                 match status.code {
@@ -92,7 +92,7 @@ impl Failure {
 impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
         if let kube::Error::Api(status) = error {
-            return Self::Answered(status);
+            return Self::Status(status);
         }
         let mut text = error.to_string();
         let mut source = error.source();
@@ -101,15 +101,15 @@ impl From<kube::Error> for Failure {
             let _ = write!(text, ": {cause}");
             source = cause.source();
         }
-        Self::Unanswered(text)
+        Self::NoResponse(text)
     }
 }
 
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Answered(status) => write!(f, "{}: {}", status.code, status.message),
-            Self::Unanswered(detail) => f.write_str(detail),
+            Self::Status(status) => write!(f, "{}: {}", status.code, status.message),
+            Self::NoResponse(detail) => f.write_str(detail),
         }
     }
 }
@@ -124,8 +124,8 @@ mod tests {
         GroupKey::new("default", "orders")
     }
 
-    fn answered(code: u16) -> Failure {
-        Failure::Answered(Status::failure("why", "Reason").with_code(code).boxed())
+    fn status_failure(code: u16) -> Failure {
+        Failure::Status(Status::failure("why", "Reason").with_code(code).boxed())
     }
 
     /// A 4xx response means that the write was not applied; 408, 5xx and no response are ambiguous. spec: PF-DUR-02
@@ -141,8 +141,8 @@ mod tests {
     #[case(500, "Ambiguous")]
     #[case(503, "Ambiguous")]
     #[case(504, "Ambiguous")]
-    fn answers_are_told_apart(#[case] code: u16, #[case] wanted: &str) {
-        let error = answered(code).into_store_error(&key(), "7");
+    fn responses_are_distinguished(#[case] code: u16, #[case] wanted: &str) {
+        let error = status_failure(code).into_store_error(&key(), "7");
         assert!(format!("{error:?}").starts_with(wanted), "{code}: {error:?}");
     }
 
@@ -158,9 +158,9 @@ mod tests {
     fn an_unserved_resource_is_no_deleted_group() {
         let details = serde_json::from_value(json!({ "name": "orders" })).unwrap();
         let absent = Status::failure("gone", "NotFound").with_code(404).with_details(details);
-        let error = Failure::Answered(absent.boxed()).into_store_error(&key(), "7");
+        let error = Failure::Status(absent.boxed()).into_store_error(&key(), "7");
         assert!(matches!(error, StoreError::NotFound { .. }), "{error:?}");
-        let error = answered(404).into_store_error(&key(), "7");
+        let error = status_failure(404).into_store_error(&key(), "7");
         assert!(matches!(error, StoreError::Refused { code: 404, .. }), "{error:?}");
     }
 
@@ -171,7 +171,7 @@ mod tests {
         let status = Status::failure("immutable", "Invalid")
             .with_code(422)
             .with_details(details);
-        let error = Failure::Answered(status.boxed()).into_store_error(&key(), "7");
+        let error = Failure::Status(status.boxed()).into_store_error(&key(), "7");
         assert!(matches!(error, StoreError::Conflict { .. }), "{error:?}");
     }
 }

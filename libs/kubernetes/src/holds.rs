@@ -13,7 +13,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client};
 
 use crate::failure::Failure;
-use crate::requests::within;
+use crate::requests::await_with_timeout;
 use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
 
 /// Timeout for deleting a hold. The caller retries.
@@ -28,7 +28,7 @@ pub(crate) async fn list(client: &Client, key: &GroupKey, limit: Duration) -> Re
     let api: Api<Lease> = Api::namespaced(client.clone(), &key.namespace);
     let selector = format!("{HOLD_KIND_LABEL}={HOLD_KIND},{GROUP_LABEL}={}", key.name);
     let params = ListParams::default().labels(&selector);
-    let found = within(limit, api.list(&params)).await?;
+    let found = await_with_timeout(limit, api.list(&params)).await?;
     Ok(found.items.iter().filter_map(read_hold).collect())
 }
 
@@ -40,7 +40,7 @@ impl KubernetesHolds {
 }
 
 impl HoldStore for KubernetesHolds {
-    async fn end_hold(&self, hold: &DeploymentHold) -> Result<bool, StoreError> {
+    async fn delete_hold(&self, hold: &DeploymentHold) -> Result<bool, StoreError> {
         let api: Api<Lease> = Api::namespaced(self.0.clone(), &hold.group.namespace);
         let params = DeleteParams {
             preconditions: Some(Preconditions {
@@ -49,7 +49,7 @@ impl HoldStore for KubernetesHolds {
             }),
             ..DeleteParams::default()
         };
-        let Err(failure) = within(DELETE_TIMEOUT, api.delete(&hold.name, &params)).await else {
+        let Err(failure) = await_with_timeout(DELETE_TIMEOUT, api.delete(&hold.name, &params)).await else {
             return Ok(true);
         };
         if failure.is_absent(&hold.name) {
@@ -126,7 +126,7 @@ mod tests {
     /// An interrupted list reports nothing. A complete list reports all holds at once, so that a hold deleted during a
     /// gap in the watch is noticed. report: B56
     #[test]
-    fn only_a_whole_listing_is_told() {
+    fn only_a_complete_listing_is_reported() {
         let mut listed = Vec::new();
         let mut handle = |event| to_hold_event(&mut listed, event);
         assert_eq!(handle(watcher::Event::Init), None);

@@ -23,11 +23,11 @@ use serde_json::{Value, json};
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
-use crate::requests::{Built, patch_params, post_params, within};
+use crate::requests::{BuiltRequest, await_with_timeout, patch_params, post_params};
 use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
 
 /// Annotation for the boot ID of the leader's host.
-const BOOT: &str = "bloodraven.shipstream.io/leader-boot";
+const BOOT_ID_ANNOTATION: &str = "bloodraven.shipstream.io/leader-boot";
 
 /// APIs that a non-leader may write to: Events, and reviews of its own permissions.
 const NON_LEADER_APIS: [&str; 2] = ["/apis/events.k8s.io/", "/apis/authorization.k8s.io/"];
@@ -78,11 +78,11 @@ impl KubernetesLeaders {
         ))
     }
 
-    async fn send(&self, request: Built) -> Result<Value, Failure> {
+    async fn send(&self, request: BuiltRequest) -> Result<Value, Failure> {
         let request = request.map_err(kube::Error::BuildRequest)?;
         let method = request.method().clone();
         self.timeout
-            .run(method, |limit| within(limit, self.client.request(request)))
+            .run(method, |limit| await_with_timeout(limit, self.client.request(request)))
             .await
     }
 
@@ -99,7 +99,7 @@ impl KubernetesLeaders {
         let mut metadata = json!({
             "name": self.name,
             "namespace": self.namespace,
-            "annotations": { BOOT: holder.and_then(|holder| holder.boot.as_deref()) },
+            "annotations": { BOOT_ID_ANNOTATION: holder.and_then(|holder| holder.boot.as_deref()) },
         });
         if let (Some(over), Some(metadata)) = (over, metadata.as_object_mut()) {
             metadata.insert("uid".to_owned(), json!(over.uid));
@@ -118,13 +118,13 @@ impl KubernetesLeaders {
         json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec })
     }
 
-    fn read(&self, object: &Value) -> Result<LeaderLease, LeaderError> {
+    fn parse_lease(&self, object: &Value) -> Result<LeaderLease, LeaderError> {
         let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str);
         let number = |pointer: &str| object.pointer(pointer).and_then(Value::as_u64);
         let required = |pointer: &str| text(pointer).ok_or_else(|| self.failed(format!("field {pointer} is missing")));
         let boot = object
             .pointer("/metadata/annotations")
-            .and_then(|annotations| annotations.get(BOOT))
+            .and_then(|annotations| annotations.get(BOOT_ID_ANNOTATION))
             .and_then(Value::as_str);
         // A manual edit must not prevent every pod from becoming leader, so missing fields get their minimum values.
         let seconds = number("/spec/leaseDurationSeconds").and_then(|seconds| u32::try_from(seconds).ok());
@@ -143,17 +143,17 @@ impl KubernetesLeaders {
 }
 
 impl LeaderStore for KubernetesLeaders {
-    async fn read_leader(&self) -> Result<Option<LeaderLease>, LeaderError> {
+    async fn read_leader_lease(&self) -> Result<Option<LeaderLease>, LeaderError> {
         // No resourceVersion parameter: the server must answer from storage, not from its watch cache.
         let request = self.requests().get(&self.name, &GetParams::default());
         match self.send(request).await {
-            Ok(object) => self.read(&object).map(Some),
+            Ok(object) => self.parse_lease(&object).map(Some),
             Err(failure) if failure.is_absent(&self.name) => Ok(None),
             Err(failure) => Err(self.failed(failure)),
         }
     }
 
-    async fn write_leader(
+    async fn write_leader_lease(
         &self,
         over: Option<&LeaderLease>,
         content: &LeaderContent,
@@ -164,14 +164,14 @@ impl LeaderStore for KubernetesLeaders {
             None => self.requests().create(&post_params(), body.to_string().into_bytes()),
         };
         match self.send(request).await {
-            Ok(object) => self.read(&object),
+            Ok(object) => self.parse_lease(&object),
             Err(failure) => {
                 let conflict = match &failure {
                     // The version changed, or another pod created the Lease first.
-                    Failure::Answered(status) if status.code == 409 => true,
+                    Failure::Status(status) if status.code == 409 => true,
                     // The Lease was deleted (404) or recreated (422, because the UID is immutable).
-                    Failure::Answered(status) => over.is_some() && matches!(status.code, 404 | 422),
-                    Failure::Unanswered(_) => false,
+                    Failure::Status(status) => over.is_some() && matches!(status.code, 404 | 422),
+                    Failure::NoResponse(_) => false,
                 };
                 if conflict {
                     let version = over.map(|over| over.version.to_string()).unwrap_or_default();
@@ -198,7 +198,7 @@ pub fn leader_only_client(client: &Client, leadership: Leadership) -> Client {
                     .iter()
                     .any(|path| request.uri().path().starts_with(path))
             {
-                leadership.or_never().await;
+                leadership.block_unless_leader().await;
             }
             client.send(request).await
         }

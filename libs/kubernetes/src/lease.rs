@@ -20,15 +20,15 @@ use serde_json::{Value, json};
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
-use crate::requests::{Built, patch_params, post_params, with_timeout, within};
+use crate::requests::{BuiltRequest, await_with_timeout, patch_params, post_params, with_timeout};
 
 /// Annotation for the state of the lease.
-const STATE: &str = "bloodraven.shipstream.io/write-lease";
+const STATE_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease";
 /// Annotation for the site and server that hold the lease or last held it.
-const HOLDER: &str = "bloodraven.shipstream.io/write-lease-holder";
+const HOLDER_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease-holder";
 /// Annotation for the sites whose sidecars the holder may ask for promises, as `<holder's site>:<site>,<site>`. The
 /// holder's site is included because an older release leaves this annotation unchanged when the holder changes.
-const PEERS: &str = "bloodraven.shipstream.io/write-lease-peers";
+const PEERS_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease-peers";
 
 /// Stores write leases in the API server.
 #[derive(Clone)]
@@ -54,10 +54,12 @@ impl KubernetesLeases {
         format!("mysql-{}-writer", group.name)
     }
 
-    async fn send(&self, request: Built) -> Result<Value, Failure> {
+    async fn send(&self, request: BuiltRequest) -> Result<Value, Failure> {
         let request = request.map_err(kube::Error::BuildRequest)?;
         let method = request.method().clone();
-        let send = |limit| async move { within(limit, self.client.request(with_timeout(Ok(request), limit)?)).await };
+        let send = |limit| async move {
+            await_with_timeout(limit, self.client.request(with_timeout(Ok(request), limit)?)).await
+        };
         self.timeout.run(method, send).await
     }
 
@@ -115,7 +117,7 @@ impl LeaseStore for KubernetesLeases {
         read(group, &object)
     }
 
-    async fn rehearse_lease(
+    async fn dry_run_lease_write(
         &self,
         group: &GroupKey,
         over: Option<&WriteLease>,
@@ -135,7 +137,7 @@ fn body(group: &GroupKey, name: &str, over: Option<&WriteLease>, content: &Lease
     let mut metadata = json!({
         "name": name,
         "namespace": group.namespace,
-        "annotations": { STATE: content.state.as_str(), HOLDER: content.holder.to_string() },
+        "annotations": { STATE_ANNOTATION: content.state.as_str(), HOLDER_ANNOTATION: content.holder.to_string() },
     });
     let peers = content.peers.as_ref().map(|peers| {
         let names: Vec<&str> = peers.iter().map(SiteName::as_str).collect();
@@ -145,7 +147,7 @@ fn body(group: &GroupKey, name: &str, over: Option<&WriteLease>, content: &Lease
     if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut)
         && (peers.is_some() || over.is_some())
     {
-        annotations.insert(PEERS.to_owned(), json!(peers));
+        annotations.insert(PEERS_ANNOTATION.to_owned(), json!(peers));
     }
     if let (Some(over), Some(metadata)) = (over, metadata.as_object_mut()) {
         metadata.insert("uid".to_owned(), json!(over.uid));
@@ -181,16 +183,18 @@ fn read(group: &GroupKey, object: &Value) -> Result<WriteLease, LeaseError> {
         let value = value.unwrap_or(&Value::Null);
         value.as_str().ok_or_else(|| malformed(name, value))
     };
-    let state = match annotation(STATE)? {
+    let state = match annotation(STATE_ANNOTATION)? {
         "Held" => LeaseState::Held,
         "Revoked" => LeaseState::Revoked,
         "Released" => LeaseState::Released,
-        other => return Err(malformed(STATE, &json!(other))),
+        other => return Err(malformed(STATE_ANNOTATION, &json!(other))),
     };
-    let holder: HolderIdentity = annotation(HOLDER)?.parse().map_err(|error| LeaseError::Malformed {
-        group: group.clone(),
-        detail: format!("{HOLDER}: {error}"),
-    })?;
+    let holder: HolderIdentity = annotation(HOLDER_ANNOTATION)?
+        .parse()
+        .map_err(|error| LeaseError::Malformed {
+            group: group.clone(),
+            detail: format!("{HOLDER_ANNOTATION}: {error}"),
+        })?;
     let shown = object.pointer("/spec/holderIdentity").and_then(Value::as_str);
     if state == LeaseState::Held && shown != Some(holder.to_string().as_str()) {
         return Err(malformed("holderIdentity of a held lease", &json!(shown)));
@@ -209,7 +213,10 @@ fn read(group: &GroupKey, object: &Value) -> Result<WriteLease, LeaseError> {
 }
 
 fn peers(object: &Value, holder: &HolderIdentity) -> Option<BTreeSet<SiteName>> {
-    let annotation = object.pointer("/metadata/annotations")?.get(PEERS)?.as_str()?;
+    let annotation = object
+        .pointer("/metadata/annotations")?
+        .get(PEERS_ANNOTATION)?
+        .as_str()?;
     let (of, names) = annotation.split_once(':')?;
     if of != holder.site.as_str() {
         return None;
@@ -224,8 +231,8 @@ fn to_lease_error(failure: Failure, group: &GroupKey, version: &str, name: &str)
     let absent = failure.is_absent(name);
     let group = group.clone();
     match failure {
-        Failure::Unanswered(detail) => LeaseError::NoAnswer { group, detail },
-        Failure::Answered(status) => match status.code {
+        Failure::NoResponse(detail) => LeaseError::NoResponse { group, detail },
+        Failure::Status(status) => match status.code {
             409 => LeaseError::Conflict {
                 group,
                 version: version.to_owned(),
@@ -239,7 +246,7 @@ fn to_lease_error(failure: Failure, group: &GroupKey, version: &str, name: &str)
                 code: status.code,
                 detail: status.message.clone(),
             },
-            code => LeaseError::NoAnswer {
+            code => LeaseError::NoResponse {
                 group,
                 detail: format!("{code}: {}", status.message),
             },

@@ -13,7 +13,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::requests::{patch_params, within};
+use crate::requests::{await_with_timeout, patch_params};
 
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ const POD_CACHE_TTL: Duration = Duration::from_secs(15);
 /// A cache of each group's pods with their last written labels, so that a role change does not wait for a list request.
 /// Pods are listed whenever no label needs to change, so the next call finds any new pod.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KnownPods(Arc<Mutex<HashMap<GroupKey, BTreeMap<SiteName, SitePods>>>>);
+pub(crate) struct PodCache(Arc<Mutex<HashMap<GroupKey, BTreeMap<SiteName, SitePods>>>>);
 
 /// The pods of one site, and when they were listed.
 #[derive(Debug)]
@@ -76,10 +76,10 @@ impl PodErrors {
 /// The pods of one application across a group's sites.
 pub(crate) struct Pods<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) known: &'a KnownPods,
+    pub(crate) known: &'a PodCache,
     pub(crate) group: &'a Group,
     /// The value of the pods' `app.kubernetes.io/name` label.
-    pub(crate) program: &'static str,
+    pub(crate) application: &'static str,
     /// Returns the site's custom pod selector. If it is empty, the standard labels are used.
     pub(crate) own_selector: fn(&SiteSpec) -> &BTreeMap<String, String>,
 }
@@ -89,7 +89,7 @@ impl Pods<'_> {
     ///
     /// Pods for which `urgent` returns true are patched first. Applications wait for those, and would wait longer if
     /// the API server were busy with the other patches.
-    pub(crate) async fn label(
+    pub(crate) async fn update_labels(
         &self,
         wanted: &BTreeMap<SiteName, Labels>,
         urgent: fn(&Pod, &Labels) -> bool,
@@ -97,8 +97,8 @@ impl Pods<'_> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.key.namespace);
         let (mut changed, mut is_certain) = (0, self.known.covers(&self.group.key, wanted));
         for which in [urgent, |_, _| true] {
-            let known = self.known.to_label(&self.group.key, wanted, which);
-            for done in join_all(known.iter().map(|(pod, labels)| label(&api, pod, labels))).await {
+            let known = self.known.pods_to_label(&self.group.key, wanted, which);
+            for done in join_all(known.iter().map(|(pod, labels)| patch_labels(&api, pod, labels))).await {
                 match done {
                     Ok(true) => changed += 1,
                     // The list request below finds any deleted or failed pod that still needs a change.
@@ -110,12 +110,14 @@ impl Pods<'_> {
             return (changed, PodErrors::default());
         }
         let (pods, mut problems) = self.find(&api, wanted).await;
-        let differing = pods.iter().filter(|listed| differs(&listed.pod, listed.labels));
+        let differing = pods
+            .iter()
+            .filter(|listed| has_different_labels(&listed.pod, listed.labels));
         let differing = differing.map(|listed| (&listed.pod, listed.labels));
         let (first, others): (Vec<_>, Vec<_>) = differing.partition(|(pod, labels)| urgent(pod, labels));
         for pods in [first, others] {
             // Patch each pod independently: removing a role from one pod must not wait for adding it to another.
-            for result in join_all(pods.into_iter().map(|(pod, labels)| label(&api, pod, labels))).await {
+            for result in join_all(pods.into_iter().map(|(pod, labels)| patch_labels(&api, pod, labels))).await {
                 match result {
                     Ok(true) => changed += 1,
                     Ok(false) => {}
@@ -124,15 +126,15 @@ impl Pods<'_> {
             }
         }
         if problems.is_empty() {
-            self.known.keep(&self.group.key, wanted, pods);
+            self.known.store(&self.group.key, wanted, pods);
         } else {
-            self.known.forget(&self.group.key);
+            self.known.invalidate(&self.group.key);
         }
         (changed, problems)
     }
 
     /// Lists the pods of one site, bypassing the cache.
-    pub(crate) async fn of_site(&self, site: &SiteName) -> Result<Vec<Pod>, PodErrors> {
+    pub(crate) async fn list_site_pods(&self, site: &SiteName) -> Result<Vec<Pod>, PodErrors> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.key.namespace);
         let wanted = BTreeMap::from([(site.clone(), Labels::new())]);
         let (pods, problems) = self.find(&api, &wanted).await;
@@ -177,7 +179,7 @@ impl Pods<'_> {
                 Err(failure) => {
                     let sites = sites.iter().map(|(site, _)| site.name.to_string()).collect();
                     problems.0.push(PodError::List {
-                        application: self.program,
+                        application: self.application,
                         sites,
                         failure,
                     });
@@ -193,16 +195,19 @@ impl Pods<'_> {
         if !own.is_empty() {
             return format_selector(own);
         }
-        format!("{NAME_LABEL}={},{INSTANCE_LABEL}={}", self.program, self.group.key.name)
+        format!(
+            "{NAME_LABEL}={},{INSTANCE_LABEL}={}",
+            self.application, self.group.key.name
+        )
     }
 
     /// Whether a pod matched by the site's selector belongs to that site.
     fn belongs_to_site(&self, pod: &Pod, site: &SiteSpec) -> bool {
-        !(self.own_selector)(site).is_empty() || value(pod, SITE_LABEL) == Some(site.name.as_str())
+        !(self.own_selector)(site).is_empty() || label_value(pod, SITE_LABEL) == Some(site.name.as_str())
     }
 }
 
-impl KnownPods {
+impl PodCache {
     /// Whether the cache has a recent, nonempty pod list for every site in `wanted`.
     fn covers(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>) -> bool {
         let known = self.lock();
@@ -215,7 +220,7 @@ impl KnownPods {
 
     /// Returns the cached pods that need a change and satisfy `urgent`, each with its desired labels. The cache treats
     /// them as labelled from now on.
-    fn to_label<'w>(
+    fn pods_to_label<'w>(
         &self,
         group: &GroupKey,
         wanted: &'w BTreeMap<SiteName, Labels>,
@@ -226,7 +231,7 @@ impl KnownPods {
         for (site, known) in known.get_mut(group).into_iter().flatten() {
             let Some(labels) = wanted.get(site) else { continue };
             for pod in &mut known.pods {
-                if differs(pod, labels) && urgent(pod, labels) {
+                if has_different_labels(pod, labels) && urgent(pod, labels) {
                     found.push((pod.clone(), labels));
                     set_cached_labels(pod, labels);
                 }
@@ -236,7 +241,7 @@ impl KnownPods {
     }
 
     /// Caches the pods of the sites in `wanted`, which now have the desired labels.
-    fn keep(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>, pods: Vec<ListedPod<'_>>) {
+    fn store(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>, pods: Vec<ListedPod<'_>>) {
         let at = Instant::now();
         let mut known = self.lock();
         let sites = known.entry(group.clone()).or_default();
@@ -255,7 +260,7 @@ impl KnownPods {
     }
 
     /// Drops the group from the cache after an error, so that the next call lists its pods.
-    fn forget(&self, group: &GroupKey) {
+    fn invalidate(&self, group: &GroupKey) {
         self.lock().remove(group);
     }
 
@@ -280,7 +285,7 @@ pub(crate) fn format_selector(selector: &BTreeMap<String, String>) -> String {
     pairs.join(",")
 }
 
-pub(crate) fn value<'a>(pod: &'a Pod, label: &str) -> Option<&'a str> {
+pub(crate) fn label_value<'a>(pod: &'a Pod, label: &str) -> Option<&'a str> {
     pod.labels().get(label).map(String::as_str)
 }
 
@@ -288,11 +293,11 @@ pub(crate) fn value<'a>(pod: &'a Pod, label: &str) -> Option<&'a str> {
 pub(crate) async fn with_request_timeout<T>(
     answer: impl Future<Output = Result<T, kube::Error>>,
 ) -> Result<T, Failure> {
-    within(REQUEST_TIMEOUT, answer).await
+    await_with_timeout(REQUEST_TIMEOUT, answer).await
 }
 
 /// Sets all labels of one pod in a single patch. Returns `false` if the pod no longer exists.
-async fn label(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, PodError> {
+async fn patch_labels(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, PodError> {
     let name = pod.name_any();
     // The UID precondition protects a new pod that has since taken the same name.
     let patch = json!({ "metadata": { "uid": pod.uid(), "labels": labels } });
@@ -303,8 +308,8 @@ async fn label(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, PodEr
     }
 }
 
-fn differs(pod: &Pod, labels: &Labels) -> bool {
-    labels.iter().any(|(label, wanted)| value(pod, label) != *wanted)
+fn has_different_labels(pod: &Pod, labels: &Labels) -> bool {
+    labels.iter().any(|(label, wanted)| label_value(pod, label) != *wanted)
 }
 
 #[cfg(test)]
@@ -334,9 +339,9 @@ mod tests {
         let client = Client::try_from(kube::Config::new("http://127.0.0.1:1".parse().unwrap())).unwrap();
         let pods = Pods {
             client: &client,
-            known: &KnownPods::default(),
+            known: &PodCache::default(),
             group: &group,
-            program: "mysql",
+            application: "mysql",
             own_selector: |site| &site.pod_selector,
         };
         let [usual, own] = [&group.spec.sites[0], &group.spec.sites[1]];
@@ -358,16 +363,16 @@ mod tests {
         let group = GroupKey::new("default", "orders");
         let [iad, pdx] = ["iad", "pdx"].map(SiteName::new);
         let [leads, follows] = ["primary", "replica"].map(|role| Labels::from([("role", Some(role))]));
-        let known = KnownPods::default();
+        let known = PodCache::default();
         let wanted = BTreeMap::from([(iad.clone(), follows.clone()), (pdx.clone(), leads.clone())]);
-        let to_label = |urgent| known.to_label(&group, &wanted, urgent).len();
+        let to_label = |urgent| known.pods_to_label(&group, &wanted, urgent).len();
         assert_eq!(to_label(|_, _| true), 0, "no pod is known yet");
         let seen = |site: &SiteName, labels| ListedPod {
             site: site.clone(),
             pod: pod(&[]),
             labels,
         };
-        known.keep(&group, &wanted, vec![seen(&iad, &leads), seen(&pdx, &follows)]);
+        known.store(&group, &wanted, vec![seen(&iad, &leads), seen(&pdx, &follows)]);
         assert_eq!(to_label(|_, _| false), 0, "no pod is urgent");
         assert_eq!(to_label(|_, labels| labels["role"] == Some("primary")), 1);
         assert_eq!(to_label(|_, _| true), 1, "the other one");
@@ -388,18 +393,18 @@ mod tests {
                 labels: &labels,
             }]
         };
-        let known = KnownPods::default();
+        let known = PodCache::default();
         assert!(!known.covers(&group, &iad));
-        known.keep(&group, &iad, seen("iad"));
+        known.store(&group, &iad, seen("iad"));
         assert!(known.covers(&group, &iad) && !known.covers(&group, &both));
-        known.keep(&group, &pdx, seen("pdx"));
+        known.store(&group, &pdx, seen("pdx"));
         assert!(known.covers(&group, &both), "the first one is still known");
-        known.keep(&group, &iad, Vec::new());
+        known.store(&group, &iad, Vec::new());
         assert!(
             !known.covers(&group, &iad),
             "a site without pods may get one at any time"
         );
-        known.forget(&group);
+        known.invalidate(&group);
         assert!(!known.covers(&group, &pdx));
     }
 
@@ -412,8 +417,11 @@ mod tests {
             pod(&[("role", "master"), ("traffic", "enabled")]),
             pod(&[("role", "master")]),
         ];
-        assert!(!differs(&both, &leads) && differs(&one, &leads));
-        assert!(differs(&both, &shed) && !differs(&one, &shed));
-        assert!(differs(&pod(&[("role", "replica"), ("traffic", "enabled")]), &leads));
+        assert!(!has_different_labels(&both, &leads) && has_different_labels(&one, &leads));
+        assert!(has_different_labels(&both, &shed) && !has_different_labels(&one, &shed));
+        assert!(has_different_labels(
+            &pod(&[("role", "replica"), ("traffic", "enabled")]),
+            &leads
+        ));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bloodraven_crd::{API_GROUP, API_VERSION, KIND};
 use bloodraven_ports::{
-    ClientAddressError, DnsKeys, PodLabels, PodRole, Publication, PublicationError, StillStands, client_address,
+    ClientAddressError, DnsKeys, PodLabels, PodRole, Publication, PublicationError, ValidityCheck, client_address,
 };
 use bloodraven_types::group::DnsUpdateSpec;
 use bloodraven_types::{Group, SiteName};
@@ -16,16 +16,16 @@ use serde_json::{Value, json};
 
 use crate::CONTROLLER;
 use crate::failure::Failure;
-use crate::pods::{self, KnownPods, Labels, Pod, Pods, with_request_timeout};
+use crate::pods::{self, Labels, Pod, PodCache, Pods, with_request_timeout};
 use crate::requests::post_params;
 use crate::secrets::read_secret;
 
 /// The label that Services select by.
-pub(crate) const ROLE: &str = "shipstream.io/role";
+pub(crate) const ROLE_LABEL: &str = "shipstream.io/role";
 /// The additional label that the reader Service selects by.
-const HEALTHY: &str = "shipstream.io/healthy";
-/// The only value of the [`HEALTHY`] label.
-const YES: &str = "yes";
+const HEALTHY_LABEL: &str = "shipstream.io/healthy";
+/// The only value of the [`HEALTHY_LABEL`] label.
+const HEALTHY_VALUE: &str = "yes";
 /// Maximum number of attempts to write a DNS record that is being modified concurrently.
 const DNS_ATTEMPTS: u32 = 3;
 
@@ -33,7 +33,7 @@ const DNS_ATTEMPTS: u32 = 3;
 #[derive(Clone)]
 pub struct KubernetesPublication {
     client: Client,
-    pods: KnownPods,
+    pods: PodCache,
 }
 
 impl KubernetesPublication {
@@ -41,7 +41,7 @@ impl KubernetesPublication {
     pub fn new(client: Client) -> Self {
         Self {
             client,
-            pods: KnownPods::default(),
+            pods: PodCache::default(),
         }
     }
 }
@@ -52,11 +52,11 @@ impl Publication for KubernetesPublication {
             client: &self.client,
             known: &self.pods,
             group,
-            program: "mysql",
+            application: "mysql",
             own_selector: |site| &site.pod_selector,
         };
         let labels = labels.iter().map(|(site, labels)| (site.clone(), to_labels(*labels)));
-        let (changed, problems) = pods.label(&labels.collect(), affects_writers).await;
+        let (changed, problems) = pods.update_labels(&labels.collect(), affects_writers).await;
         if problems.is_empty() {
             Ok(changed)
         } else {
@@ -68,7 +68,7 @@ impl Publication for KubernetesPublication {
         &self,
         group: &Group,
         site: &SiteName,
-        still: &'a StillStands<'a>,
+        still: &'a ValidityCheck<'a>,
     ) -> Result<bool, PublicationError> {
         let failed = |detail: String| error(group, "the DNS record", detail);
         let Some(endpoint) = endpoint(group, site).map_err(|cause| failed(cause.to_string()))? else {
@@ -152,7 +152,7 @@ fn endpoint_object(group: &Group, name: &str, endpoint: &Value) -> Value {
 
 pub(crate) fn error(group: &Group, what: &str, detail: String) -> PublicationError {
     PublicationError {
-        what: what.to_owned(),
+        item: what.to_owned(),
         group: group.key.to_string(),
         detail,
     }
@@ -160,18 +160,18 @@ pub(crate) fn error(group: &Group, what: &str, detail: String) -> PublicationErr
 
 /// Whether the change adds the pod to the writer Service or removes it. Writing applications wait for such changes.
 fn affects_writers(pod: &Pod, wanted: &Labels) -> bool {
-    let primary = Some(value(PodRole::Primary));
-    (pods::value(pod, ROLE) == primary) != (wanted.get(ROLE).copied().flatten() == primary)
+    let primary = Some(role_label_value(PodRole::Primary));
+    (pods::label_value(pod, ROLE_LABEL) == primary) != (wanted.get(ROLE_LABEL).copied().flatten() == primary)
 }
 
 fn to_labels(labels: PodLabels) -> Labels {
     Labels::from([
-        (ROLE, Some(value(labels.role))),
-        (HEALTHY, labels.readable.then_some(YES)),
+        (ROLE_LABEL, Some(role_label_value(labels.role))),
+        (HEALTHY_LABEL, labels.readable.then_some(HEALTHY_VALUE)),
     ])
 }
 
-const fn value(role: PodRole) -> &'static str {
+const fn role_label_value(role: PodRole) -> &'static str {
     match role {
         PodRole::Primary => "primary",
         PodRole::Replica => "replica",

@@ -18,7 +18,7 @@ const JSON_PATCH: HeaderValue = HeaderValue::from_static("application/json-patch
 const STATUS: &str = "status";
 
 /// A request as kube builds it.
-pub(crate) type Built = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
+pub(crate) type BuiltRequest = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
 
 /// The API requests for groups.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ impl GroupRequests {
         // No resourceVersion parameter: the server must answer from storage, not from its watch cache.
         let request = resource(key).get(&key.name, &GetParams::default());
         let request = request.map_err(kube::Error::BuildRequest)?;
-        within(self.read_timeout, self.client.request(request)).await
+        await_with_timeout(self.read_timeout, self.client.request(request)).await
     }
 
     /// Replaces the status.
@@ -66,14 +66,14 @@ impl GroupRequests {
         self.write(request).await
     }
 
-    async fn write(&self, request: Built) -> Result<StoredGroup, Failure> {
+    async fn write(&self, request: BuiltRequest) -> Result<StoredGroup, Failure> {
         let request = with_timeout(request, self.write_timeout)?;
-        within(self.write_timeout, self.client.request(request)).await
+        await_with_timeout(self.write_timeout, self.client.request(request)).await
     }
 }
 
 /// Awaits a response for at most `limit`.
-pub(crate) async fn within<T>(
+pub(crate) async fn await_with_timeout<T>(
     limit: Duration,
     answer: impl Future<Output = Result<T, kube::Error>>,
 ) -> Result<T, Failure> {
@@ -84,7 +84,7 @@ pub(crate) async fn within<T>(
 }
 
 /// Sets the server-side timeout to the client's, so that a write is unlikely to commit after the client has timed out.
-pub(crate) fn with_timeout(request: Built, limit: Duration) -> Result<http::Request<Vec<u8>>, Failure> {
+pub(crate) fn with_timeout(request: BuiltRequest, limit: Duration) -> Result<http::Request<Vec<u8>>, Failure> {
     let mut request = request.map_err(kube::Error::BuildRequest)?;
     let uri = request.uri().to_string();
     let separator = if uri.contains('?') { '&' } else { '?' };

@@ -154,13 +154,13 @@ impl LeaseStore for KubernetesStore {
         self.leases.write_lease(group, over, content)
     }
 
-    fn rehearse_lease(
+    fn dry_run_lease_write(
         &self,
         group: &GroupKey,
         over: Option<&WriteLease>,
         content: &LeaseContent,
     ) -> impl Future<Output = Result<(), LeaseError>> + Send {
-        self.leases.rehearse_lease(group, over, content)
+        self.leases.dry_run_lease_write(group, over, content)
     }
 }
 

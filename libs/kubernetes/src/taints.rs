@@ -27,13 +27,13 @@ use crate::tolerations::list_intolerant_pods;
 
 /// Prefix of a group's taint key.
 const KEY_PREFIX: &str = "shipstream.io/db-readonly-";
-pub(crate) const VALUE: &str = "true";
-pub(crate) const EFFECT: &str = "NoExecute";
+pub(crate) const TAINT_VALUE: &str = "true";
+pub(crate) const TAINT_EFFECT: &str = "NoExecute";
 /// Key of both the label on nodes tainted by Bloodraven and the annotation that lists the owners:
 /// `{"<namespace>/<group>": "<site>"}`.
-const MARK: &str = "bloodraven.shipstream.io/db-readonly";
-/// The only value of the [`MARK`] label.
-const MARKED: &str = "true";
+const OWNER_KEY: &str = "bloodraven.shipstream.io/db-readonly";
+/// The only value of the [`OWNER_KEY`] label.
+const OWNER_LABEL_VALUE: &str = "true";
 /// Maximum number of attempts to patch a node that is being modified concurrently.
 const MAX_ATTEMPTS: usize = 5;
 
@@ -47,7 +47,7 @@ pub struct KubernetesTaints {
 }
 
 /// A node, and the sites that select it.
-struct Selected {
+struct SelectedNode {
     node: DynamicObject,
     sites: Vec<SiteName>,
 }
@@ -102,25 +102,25 @@ impl KubernetesTaints {
 
     /// Lists the nodes tainted for any group.
     async fn list_marked(&self) -> Result<Vec<DynamicObject>, Failure> {
-        self.list(&ListParams::default().labels(&format!("{MARK}={MARKED}")))
+        self.list(&ListParams::default().labels(&format!("{OWNER_KEY}={OWNER_LABEL_VALUE}")))
             .await
     }
 
     /// Lists the nodes that a site of the group selects or that have the group's taint.
-    async fn list_affected(&self, group: &Group) -> Result<Vec<Selected>, Failure> {
-        let mut found: BTreeMap<String, Selected> = BTreeMap::new();
+    async fn list_affected(&self, group: &Group) -> Result<Vec<SelectedNode>, Failure> {
+        let mut found: BTreeMap<String, SelectedNode> = BTreeMap::new();
         let own = group.key.to_string();
         for node in self.list_marked().await? {
             if owners(&node).contains_key(&own) {
                 let sites = Vec::new();
-                found.insert(node.name_any(), Selected { node, sites });
+                found.insert(node.name_any(), SelectedNode { node, sites });
             }
         }
         for site in group.spec.sites.iter().filter(|site| site.has_tainted_nodes()) {
             let selector = ListParams::default().labels(&format_selector(&site.taint_node_selector));
             for node in self.list(&selector).await? {
                 let sites = Vec::new();
-                let selected = found.entry(node.name_any()).or_insert(Selected { node, sites });
+                let selected = found.entry(node.name_any()).or_insert(SelectedNode { node, sites });
                 selected.sites.push(site.name.clone());
             }
         }
@@ -132,7 +132,7 @@ impl KubernetesTaints {
     async fn plan_taints(
         &self,
         group: &Group,
-        nodes: Vec<Selected>,
+        nodes: Vec<SelectedNode>,
         sites: Option<&BTreeMap<SiteName, bool>>,
     ) -> TaintPlan {
         let key = format!("{KEY_PREFIX}{}", group.key.name);
@@ -152,7 +152,7 @@ impl KubernetesTaints {
                 for pod in pods.iter().filter(|pod| pod.needs_node(&node, &selected.sites)) {
                     desired.tainted = false;
                     plan.problems.push(format!(
-                        "node {node} is left untainted, because pod {} does not tolerate {key}:{EFFECT}; add a \
+                        "node {node} is left untainted, because pod {} does not tolerate {key}:{TAINT_EFFECT}; add a \
                          toleration without tolerationSeconds to its pod template and restart the pod",
                         pod.name
                     ));
@@ -171,7 +171,7 @@ impl KubernetesTaints {
         for batch in [removals, additions] {
             let changes = batch
                 .into_iter()
-                .map(|(node, desired)| self.change(group, node, desired));
+                .map(|(node, desired)| self.apply_to_node(group, node, desired));
             for result in join_all(changes).await {
                 match result {
                     Ok(change) => outcome.changes.extend(change),
@@ -186,7 +186,7 @@ impl KubernetesTaints {
     }
 
     /// Applies the desired taint to one node. A deleted node needs no change.
-    async fn change(
+    async fn apply_to_node(
         &self,
         group: &GroupKey,
         mut node: DynamicObject,
@@ -244,9 +244,9 @@ impl NodeTaints for KubernetesTaints {
         }
     }
 
-    async fn tainting_groups(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
+    async fn list_groups_with_taints(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
         let nodes = self.list_marked().await.map_err(|failure| PublicationError {
-            what: "the node taints".to_owned(),
+            item: "the node taints".to_owned(),
             group: "all groups".to_owned(),
             detail: explain_failure(&failure),
         })?;
@@ -288,8 +288,9 @@ fn patch(group: &GroupKey, node: &DynamicObject, desired: &DesiredTaint) -> Opti
     };
     let key = format!("{KEY_PREFIX}{}", group.name);
     let text = |taint: &Value, field: &str| taint.get(field).and_then(Value::as_str).map(str::to_owned);
-    let is_ours =
-        |taint: &Value| text(taint, "key").as_ref() == Some(&key) && text(taint, "effect").as_deref() == Some(EFFECT);
+    let is_ours = |taint: &Value| {
+        text(taint, "key").as_ref() == Some(&key) && text(taint, "effect").as_deref() == Some(TAINT_EFFECT)
+    };
     let taints = node.data.pointer("/spec/taints").and_then(Value::as_array);
     let mut taints = taints.cloned().unwrap_or_default();
     let has = taints.iter().any(is_ours);
@@ -303,16 +304,16 @@ fn patch(group: &GroupKey, node: &DynamicObject, desired: &DesiredTaint) -> Opti
     if has && !is_wanted {
         taints.retain(|taint| !is_ours(taint));
     } else if is_wanted && !has {
-        taints.push(json!({ "key": key, "value": VALUE, "effect": EFFECT }));
+        taints.push(json!({ "key": key, "value": TAINT_VALUE, "effect": TAINT_EFFECT }));
     }
-    let mark = (!after.is_empty()).then_some(MARKED);
+    let mark = (!after.is_empty()).then_some(OWNER_LABEL_VALUE);
     let annotation = (!after.is_empty()).then(|| json!(after).to_string());
     let patch = json!({
         "metadata": {
             "uid": node.uid(),
             "resourceVersion": node.resource_version(),
-            "labels": { MARK: mark },
-            "annotations": { MARK: annotation },
+            "labels": { OWNER_KEY: mark },
+            "annotations": { OWNER_KEY: annotation },
         },
         "spec": { "taints": taints },
     });
@@ -330,7 +331,7 @@ fn patch(group: &GroupKey, node: &DynamicObject, desired: &DesiredTaint) -> Opti
 }
 
 fn owners(node: &DynamicObject) -> Owners {
-    let text = node.annotations().get(MARK);
+    let text = node.annotations().get(OWNER_KEY);
     text.and_then(|text| serde_json::from_str(text).ok())
         .unwrap_or_default()
 }
@@ -345,7 +346,7 @@ fn explain_failure(failure: &Failure) -> String {
 
 fn error(group: &GroupKey, detail: String) -> PublicationError {
     PublicationError {
-        what: "the node taints".to_owned(),
+        item: "the node taints".to_owned(),
         group: group.to_string(),
         detail,
     }

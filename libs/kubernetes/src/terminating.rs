@@ -8,7 +8,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 
 use crate::pods::Pod;
-use crate::publication::ROLE;
+use crate::publication::ROLE_LABEL;
 use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
 
 /// Yields all terminating pods that have a role label, after each listing and whenever that set changes. The publisher
@@ -21,7 +21,9 @@ pub fn watch_terminating_pods(
         Some(namespace) => Api::namespaced(client, namespace),
         None => Api::all(client),
     };
-    let config = watcher::Config::default().labels(ROLE).timeout(WATCH_TIMEOUT_SECONDS);
+    let config = watcher::Config::default()
+        .labels(ROLE_LABEL)
+        .timeout(WATCH_TIMEOUT_SECONDS);
     let mut pods = TerminatingPods::default();
     let mut is_failing = false;
     watcher(api, config).backoff(ConstantBackoff).filter_map(move |event| {

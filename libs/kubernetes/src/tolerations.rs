@@ -11,7 +11,7 @@ use kube::{Api, Client, ResourceExt};
 
 use crate::failure::Failure;
 use crate::pods::{format_selector, with_request_timeout};
-use crate::taints::{EFFECT, VALUE};
+use crate::taints::{TAINT_EFFECT, TAINT_VALUE};
 
 /// A pod that the taint would evict, or keep from being scheduled.
 pub(crate) struct IntolerantPod {
@@ -86,9 +86,9 @@ fn is_tolerated(tolerations: &[Toleration], key: &str) -> bool {
     let first_match = tolerations.iter().find(|toleration| {
         let operator = toleration.operator.as_deref();
         is_empty_or(toleration.key.as_deref(), key)
-            && is_empty_or(toleration.effect.as_deref(), EFFECT)
+            && is_empty_or(toleration.effect.as_deref(), TAINT_EFFECT)
             && (operator == Some("Exists")
-                || is_empty_or(operator, "Equal") && toleration.value.as_deref() == Some(VALUE))
+                || is_empty_or(operator, "Equal") && toleration.value.as_deref() == Some(TAINT_VALUE))
     });
     first_match.is_some_and(|toleration| toleration.toleration_seconds.is_none())
 }

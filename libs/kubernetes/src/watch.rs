@@ -188,7 +188,7 @@ mod tests {
     /// After a gap in the watch, a group that was deleted or recreated is reported as deleted, and one that still
     /// exists is reported as applied. report: B56; spec: PF-CLM-08
     #[test]
-    fn a_new_listing_tells_what_vanished() {
+    fn a_new_listing_reports_deleted_groups() {
         let mut known = KnownGroups::default();
         assert_eq!(list(&mut known, &[("a", "1"), ("b", "2"), ("c", "3")]).len(), 3);
         let events = list(&mut known, &[("a", "1"), ("b", "9")]);

@@ -17,11 +17,11 @@ use tokio::sync::Mutex;
 #[derive(Clone, Copy)]
 enum Behaviour {
     /// Responds with this status.
-    Answer(&'static str),
+    Respond(&'static str),
     /// Closes the connection.
     Close,
     /// Never responds.
-    Silence,
+    Hang,
 }
 
 /// A server that follows a scripted behaviour for each request and records its request line.
@@ -71,7 +71,7 @@ impl Server {
         std::fs::write(&kubeconfig, text.to_string()).unwrap();
         let options = ConnectOptions {
             kubeconfig: Some(kubeconfig),
-            program: "test",
+            component: "test",
         };
         let client = connect(&options).await.unwrap();
         let options = StoreOptions {
@@ -95,7 +95,7 @@ async fn serve(connection: TcpStream, behaviour: &[Behaviour], seen: Arc<Mutex<V
             seen.len() - 1
         };
         match behaviour.get(number).or(behaviour.last()) {
-            Some(Behaviour::Answer(status)) => {
+            Some(Behaviour::Respond(status)) => {
                 let code: u16 = status.split(' ').next().unwrap().parse().unwrap();
                 let body = json!({ "kind": "Status", "status": "Failure", "message": "no", "code": code }).to_string();
                 let length = body.len();
@@ -103,7 +103,7 @@ async fn serve(connection: TcpStream, behaviour: &[Behaviour], seen: Arc<Mutex<V
                 connection.write_all(answer.as_bytes()).await.unwrap();
             }
             Some(Behaviour::Close) | None => return,
-            Some(Behaviour::Silence) => std::future::pending().await,
+            Some(Behaviour::Hang) => std::future::pending().await,
         }
     }
 }
@@ -169,7 +169,7 @@ async fn answered_errors_are_not_retried() {
         ("500 Internal Server Error", true),
         ("429 Too Many Requests", false),
     ] {
-        let behaviour: &'static [Behaviour] = Box::leak(Box::new([Behaviour::Answer(status)]));
+        let behaviour: &'static [Behaviour] = Box::leak(Box::new([Behaviour::Respond(status)]));
         let server = Server::start(behaviour).await;
         for error in writes(&server.store).await {
             assert_eq!(
@@ -206,9 +206,9 @@ async fn answered_errors_are_not_retried() {
 async fn lost_replies_are_not_retried() {
     let lost: [&'static [Behaviour]; 4] = [
         &[Behaviour::Close],
-        &[Behaviour::Silence],
-        &[Behaviour::Answer("403 Forbidden"), Behaviour::Close],
-        &[Behaviour::Answer("403 Forbidden"), Behaviour::Silence],
+        &[Behaviour::Hang],
+        &[Behaviour::Respond("403 Forbidden"), Behaviour::Close],
+        &[Behaviour::Respond("403 Forbidden"), Behaviour::Hang],
     ];
     for (case, behaviour) in lost.into_iter().enumerate() {
         let server = Server::start(behaviour).await;

@@ -17,15 +17,15 @@ use bloodraven_types::{Fact, Phase, WaitReason};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-fn fenced() -> Message {
+fn fenced_message() -> Message {
     samples::all()
         .into_iter()
         .find(|message| message.payload.name() == "fenced")
         .unwrap()
 }
 
-fn edited(edit: impl FnOnce(&mut Value)) -> Vec<u8> {
-    let mut json: Value = serde_json::from_slice(&encode(&fenced()).unwrap()).unwrap();
+fn encode_edited(edit: impl FnOnce(&mut Value)) -> Vec<u8> {
+    let mut json: Value = serde_json::from_slice(&encode(&fenced_message()).unwrap()).unwrap();
     edit(&mut json);
     serde_json::to_vec(&json).unwrap()
 }
@@ -33,29 +33,29 @@ fn edited(edit: impl FnOnce(&mut Value)) -> Vec<u8> {
 /// Additional attributes and fields from a newer sender are ignored. spec: X-VER-01
 #[test]
 fn unknown_fields_are_ignored() {
-    let bytes = edited(|json| {
+    let bytes = encode_edited(|json| {
         json["priority"] = json!(5);
         json["data"]["relayLogs"] = json!({ "drained": true });
     });
-    assert_eq!(decode(None, &bytes).unwrap(), fenced());
+    assert_eq!(decode(None, &bytes).unwrap(), fenced_message());
 }
 
 /// An unknown version, even with a different envelope, and an unknown name are each rejected with their own error.
 /// spec: X-VER-01
 #[test]
 fn newer_versions_and_names_are_refused_as_such() {
-    let v2 = edited(|json| *json = json!({ "type": "io.shipstream.bloodraven.v2.fact.fenced" }));
+    let v2 = encode_edited(|json| *json = json!({ "type": "io.shipstream.bloodraven.v2.fact.fenced" }));
     assert!(matches!(decode(None, &v2), Err(DecodeError::UnknownVersion { found }) if found == "v2"));
-    let frozen = edited(|json| json["type"] = json!("io.shipstream.bloodraven.v1.fact.frozen"));
+    let frozen = encode_edited(|json| json["type"] = json!("io.shipstream.bloodraven.v1.fact.frozen"));
     assert!(matches!(decode(None, &frozen), Err(DecodeError::UnknownName { name, .. }) if name == "frozen"));
-    let other = edited(|json| json["specversion"] = json!("2.0"));
+    let other = encode_edited(|json| json["specversion"] = json!("2.0"));
     assert!(matches!(decode(None, &other), Err(DecodeError::SpecVersion { .. })));
     for foreign in [
         "com.example.thing",
         "io.shipstream.bloodraven",
         "io.shipstream.bloodraven.v1.wish.fenced",
     ] {
-        let bytes = edited(|json| json["type"] = json!(foreign));
+        let bytes = encode_edited(|json| json["type"] = json!(foreign));
         assert!(
             matches!(decode(None, &bytes), Err(DecodeError::ForeignType { .. })),
             "{foreign}"
@@ -67,7 +67,7 @@ fn newer_versions_and_names_are_refused_as_such() {
 /// a message about another group.
 #[test]
 fn a_message_agrees_with_its_subject_and_itself() {
-    let bytes = encode(&fenced()).unwrap();
+    let bytes = encode(&fenced_message()).unwrap();
     assert!(decode(Some("bloodraven.v1.default.orders%2Eeu.fact.fenced"), &bytes).is_ok());
     for subject in [
         "bloodraven.v1.default.orders%2Eeu.command.fence",
@@ -80,7 +80,7 @@ fn a_message_agrees_with_its_subject_and_itself() {
             "{subject}"
         );
     }
-    let other_id = edited(|json| json["attempt"] = json!(2));
+    let other_id = encode_edited(|json| json["attempt"] = json!(2));
     assert!(matches!(
         decode(None, &other_id),
         Err(DecodeError::Contradiction { attribute: "id", .. })
@@ -105,7 +105,7 @@ fn other_bytes_are_refused() {
             "{bytes:?}"
         );
     }
-    let no_set = edited(|json| {
+    let no_set = encode_edited(|json| {
         json["data"].as_object_mut().unwrap().remove("gtidSet");
     });
     assert!(matches!(decode(None, &no_set), Err(DecodeError::Data { .. })));
@@ -114,7 +114,7 @@ fn other_bytes_are_refused() {
 /// The envelope has the attributes that CloudEvents requires, and a time with millisecond precision.
 #[test]
 fn the_envelope_is_a_cloud_event() {
-    let json: Value = serde_json::from_slice(&encode(&fenced()).unwrap()).unwrap();
+    let json: Value = serde_json::from_slice(&encode(&fenced_message()).unwrap()).unwrap();
     assert_eq!(json["specversion"], "1.0");
     assert_eq!(json["type"], "io.shipstream.bloodraven.v1.fact.fenced");
     assert_eq!(json["source"], "/bloodraven/fencer");
@@ -169,7 +169,7 @@ fn long_sets_are_left_out_of_records() {
     assert_eq!(record.left_out[0].bytes, u64::try_from(long.len()).unwrap());
 }
 
-fn confirmed(group: &bloodraven_types::Group) -> bool {
+fn is_confirmed(group: &bloodraven_types::Group) -> bool {
     match Message::record("test", samples::at(0), group, 1).unwrap().payload {
         Payload::Record(record) => record.confirmed,
         Payload::Fact(_) | Payload::Command(_) | Payload::Emergency(_) => panic!("no record"),
@@ -180,13 +180,13 @@ fn confirmed(group: &bloodraven_types::Group) -> bool {
 #[test]
 fn only_this_runs_confirmation_counts() {
     let mut group = samples::group(Phase::Publishing);
-    assert!(confirmed(&group));
+    assert!(is_confirmed(&group));
     for annotation in group.annotations.values_mut() {
         *annotation = annotation.replace("01890a5d", "01890a5e");
     }
-    assert!(!confirmed(&group));
+    assert!(!is_confirmed(&group));
     group.annotations.clear();
-    assert!(!confirmed(&group));
+    assert!(!is_confirmed(&group));
     group.status.planned_failover = None;
     assert_eq!(Message::record("test", samples::at(0), &group, 1), None);
 }
@@ -195,7 +195,7 @@ proptest! {
     /// Any fact about any group round-trips through the codec.
     #[test]
     fn messages_read_back(namespace in ".*", name in ".*", detail in ".*", revision in any::<u64>(), attempt in any::<u64>()) {
-        let mut about = samples::about();
+        let mut about = samples::run_ref();
         about.group.namespace = namespace;
         about.group.name = name;
         about.revision = bloodraven_types::Revision::new(revision);

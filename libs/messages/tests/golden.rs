@@ -13,14 +13,14 @@ use std::path::PathBuf;
 use bloodraven_messages::latest::{Kind, SubjectFilter, asyncapi, decode, encode, nats_permissions, schemas};
 use serde_json::Value;
 
-fn committed(path: &str) -> PathBuf {
+fn committed_path(path: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("../../schemas")
         .join(path)
 }
 
 fn read(path: &str) -> String {
-    let file = committed(path);
+    let file = committed_path(path);
     fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}; run `cargo xtask schema`", file.display()))
 }
 
@@ -80,9 +80,9 @@ fn golden_messages_read_and_write_the_same() {
     for message in samples::all() {
         let path = format!("v1/golden/{}.{}.json", message.payload.kind(), message.payload.name());
         let written: Value = serde_json::from_slice(&encode(&message).unwrap()).unwrap();
-        if std::env::var_os("BLESS").is_some() && !committed(&path).exists() {
+        if std::env::var_os("BLESS").is_some() && !committed_path(&path).exists() {
             fs::write(
-                committed(&path),
+                committed_path(&path),
                 format!("{}\n", serde_json::to_string_pretty(&written).unwrap()),
             )
             .unwrap();

@@ -12,13 +12,13 @@ use mysql_async::{Conn, Row, Value};
 
 use crate::connector::{ConnectError, Connector};
 use crate::error_text::error_text;
-use crate::login::{self, Attempt};
+use crate::login::{self, LoginAttempt};
 use crate::options::MysqlOptions;
 use crate::worker::query;
 
 /// Session settings: predictable quoting, short lock waits, and an idle timeout long enough for interactive use. Every
 /// MySQL variant supports these.
-const SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, SESSION sql_mode = '', SESSION lock_wait_timeout = 10, \
+const SESSION_SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, SESSION sql_mode = '', SESSION lock_wait_timeout = 10, \
      SESSION wait_timeout = 604800";
 
 /// The rows of one statement, keyed by lowercase column name. NULL is `None`.
@@ -28,7 +28,7 @@ pub type TextRows = Vec<BTreeMap<String, Option<String>>>;
 #[derive(Debug)]
 pub struct Administrator {
     connection: Conn,
-    attempt: Attempt,
+    attempt: LoginAttempt,
 }
 
 /// An error from an administrator's session.
@@ -44,7 +44,7 @@ pub enum AdministratorError {
     },
     /// The connection could not be opened or was lost.
     #[error("the server does not respond: {0}")]
-    Silent(String),
+    Unreachable(String),
 }
 
 impl Administrator {
@@ -62,10 +62,10 @@ impl Administrator {
             options: Arc::new(options.clone()),
             address: address.clone(),
         };
-        let attempt = Attempt::new(&options.user, &options.tls, None);
+        let attempt = LoginAttempt::new(&options.user, &options.tls, None);
         let connected = connector.connect_named(certificate_host, connector.deadline()).await;
         let mut connection = connected.map_err(|error| connect_error(&error, &attempt))?;
-        let set = connection.query_drop(SETTINGS).await;
+        let set = connection.query_drop(SESSION_SETTINGS).await;
         set.map_err(|error| query_error(&error, &attempt))?;
         Ok(Self { connection, attempt })
     }
@@ -74,7 +74,7 @@ impl Administrator {
     ///
     /// # Errors
     /// Fails if the server does not respond or rejects a statement. Statements after a rejected one are not executed.
-    pub async fn ask(&mut self, text: &str) -> Result<Vec<TextRows>, AdministratorError> {
+    pub async fn query(&mut self, text: &str) -> Result<Vec<TextRows>, AdministratorError> {
         let answer = query(&mut self.connection, text)
             .await
             .map_err(|error| query_error(&error, &self.attempt))?;
@@ -91,19 +91,19 @@ impl Administrator {
     }
 }
 
-fn connect_error(error: &ConnectError, attempt: &Attempt) -> AdministratorError {
+fn connect_error(error: &ConnectError, attempt: &LoginAttempt) -> AdministratorError {
     match error {
         ConnectError::Client {
             source: source @ mysql_async::Error::Server(_),
             ..
         } => query_error(source, attempt),
         ConnectError::Client { .. } | ConnectError::Host(_) | ConnectError::Timeout { .. } => {
-            AdministratorError::Silent(error.to_string())
+            AdministratorError::Unreachable(error.to_string())
         }
     }
 }
 
-fn query_error(error: &mysql_async::Error, attempt: &Attempt) -> AdministratorError {
+fn query_error(error: &mysql_async::Error, attempt: &LoginAttempt) -> AdministratorError {
     match error {
         mysql_async::Error::Server(refusal) => AdministratorError::Refused {
             code: refusal.code,
@@ -112,7 +112,7 @@ fn query_error(error: &mysql_async::Error, attempt: &Attempt) -> AdministratorEr
         mysql_async::Error::Driver(_)
         | mysql_async::Error::Io(_)
         | mysql_async::Error::Other(_)
-        | mysql_async::Error::Url(_) => AdministratorError::Silent(error_text(error)),
+        | mysql_async::Error::Url(_) => AdministratorError::Unreachable(error_text(error)),
     }
 }
 

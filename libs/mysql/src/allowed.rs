@@ -9,7 +9,7 @@ use crate::host::{Host, InvalidHost};
 impl Connector {
     /// Parses a host from the spec and checks it against the allowed hosts. This precedes any name resolution or
     /// traffic, both for the adapter's own connections and for those that a replica makes with the replication account.
-    pub(crate) fn host(&self, text: &str) -> Result<Host, InvalidHost> {
+    pub(crate) fn parse_allowed_host(&self, text: &str) -> Result<Host, InvalidHost> {
         let host = Host::parse(text)?;
         check_allowed(&self.options.allowed_hosts, text)?;
         Ok(host)

@@ -21,16 +21,16 @@ use std::time::Duration;
 use bloodraven_types::observation::{BlockerKind, BlockingSession};
 use mysql_async::Row;
 
-use crate::rows::{Answer, Malformation, column, rows, seconds};
+use crate::rows::{ResultSets, RowParseError, column, rows, seconds};
 
 /// Lists the current statement of each session.
-pub(crate) const STATEMENTS: &str = "SELECT id AS id, user AS user, command AS command, time AS time, state AS state, \
+pub(crate) const STATEMENTS_QUERY: &str = "SELECT id AS id, user AS user, command AS command, time AS time, state AS state, \
      LEFT(info, 4096) AS info FROM information_schema.processlist \
      WHERE id <> CONNECTION_ID() AND command NOT IN ('Binlog Dump', 'Binlog Dump GTID', 'Daemon')";
 
 /// Lists the metadata locks that sessions hold; empty if the Performance Schema is disabled. The event scheduler's
 /// locks are not blockers, because a fence restarts the scheduler.
-pub(crate) const LOCKS: &str = "SELECT t.processlist_id AS id, t.processlist_user AS user, t.processlist_command AS command, \
+pub(crate) const LOCKS_QUERY: &str = "SELECT t.processlist_id AS id, t.processlist_user AS user, t.processlist_command AS command, \
      t.processlist_time AS time, m.object_type AS object_type, m.lock_type AS lock_type, \
      CONCAT_WS('.', m.object_schema, m.object_name) AS object \
      FROM performance_schema.metadata_locks m JOIN performance_schema.threads t ON t.thread_id = m.owner_thread_id \
@@ -39,7 +39,7 @@ pub(crate) const LOCKS: &str = "SELECT t.processlist_id AS id, t.processlist_use
      OR (m.object_type = 'TABLE' AND m.lock_type IN ('SHARED_NO_READ_WRITE', 'SHARED_NO_WRITE', 'SHARED_READ_ONLY')))";
 
 /// First keywords of statements that write or that take write locks.
-const WRITING: [&str; 25] = [
+const WRITE_KEYWORDS: [&str; 25] = [
     "ALTER",
     "ANALYZE",
     "CALL",
@@ -69,7 +69,7 @@ const WRITING: [&str; 25] = [
 
 /// First keywords of statements that take as long on a replica as on the source, because the replica also rebuilds the
 /// table.
-const CHANGING_SCHEMA: [&str; 4] = ["ALTER", "CREATE", "DROP", "OPTIMIZE"];
+const DDL_KEYWORDS: [&str; 4] = ["ALTER", "CREATE", "DROP", "OPTIMIZE"];
 
 /// The session that a row describes.
 struct SessionInfo {
@@ -89,33 +89,39 @@ struct HeldLock {
 
 /// Returns at most one blocker per session, ordered by session ID. The most informative description wins: a schema
 /// change, then a held lock, then a statement's first keyword, then the mere fact that the session is writing.
-pub(crate) fn blockers(answer: &Answer, longer_than: Duration) -> Result<Vec<BlockingSession>, Malformation> {
-    let locks = rows(answer, 1).iter().map(held_lock).collect::<Result<Vec<_>, _>>()?;
-    let statements = rows(answer, 0).iter().map(statement).collect::<Result<Vec<_>, _>>()?;
+pub(crate) fn blockers(answer: &ResultSets, longer_than: Duration) -> Result<Vec<BlockingSession>, RowParseError> {
+    let locks = rows(answer, 1)
+        .iter()
+        .map(parse_held_lock)
+        .collect::<Result<Vec<_>, _>>()?;
+    let statements = rows(answer, 0)
+        .iter()
+        .map(parse_statement)
+        .collect::<Result<Vec<_>, _>>()?;
     let mut found = BTreeMap::new();
     for one in &statements {
-        record_blocker(&mut found, &one.who, one.changes_schema());
+        record_blocker(&mut found, &one.who, one.as_schema_change_blocker());
     }
     for lock in &locks {
-        record_blocker(&mut found, &lock.who, lock_blocks(lock, longer_than));
+        record_blocker(&mut found, &lock.who, lock_blocker(lock, longer_than));
     }
     for one in &statements {
-        record_blocker(&mut found, &one.who, one.blocks(longer_than));
+        record_blocker(&mut found, &one.who, one.as_blocker(longer_than));
     }
     for lock in &locks {
-        record_blocker(&mut found, &lock.who, writer_blocks(lock, longer_than));
+        record_blocker(&mut found, &lock.who, writer_blocker(lock, longer_than));
     }
     Ok(found.into_values().collect())
 }
 
 /// The kind and description of a blocker, and whether a fence waits for it.
-struct Block {
+struct Blocker {
     kind: BlockerKind,
     holds_up_fence: bool,
     what: String,
 }
 
-impl Block {
+impl Blocker {
     fn new(kind: BlockerKind, holds_up_fence: bool, what: impl Into<String>) -> Self {
         Self {
             kind,
@@ -126,7 +132,7 @@ impl Block {
 }
 
 /// Records a blocker. The first one found for a session describes it; `holds_up_fence` is set if any of them sets it.
-fn record_blocker(found: &mut BTreeMap<u64, BlockingSession>, who: &SessionInfo, block: Option<Block>) {
+fn record_blocker(found: &mut BTreeMap<u64, BlockingSession>, who: &SessionInfo, block: Option<Blocker>) {
     let Some(block) = block else { return };
     let SessionInfo { id, user, seconds, .. } = who;
     let known = found.entry(*id).or_insert_with(|| BlockingSession {
@@ -140,16 +146,16 @@ fn record_blocker(found: &mut BTreeMap<u64, BlockingSession>, who: &SessionInfo,
     known.holds_up_fence |= block.holds_up_fence;
 }
 
-fn held_lock(row: &Row) -> Result<HeldLock, Malformation> {
+fn parse_held_lock(row: &Row) -> Result<HeldLock, RowParseError> {
     Ok(HeldLock {
-        who: who(row)?,
+        who: parse_session_info(row)?,
         object_type: column(row, "object_type")?,
         lock_type: column(row, "lock_type")?,
         object: column::<Option<String>>(row, "object")?.unwrap_or_default(),
     })
 }
 
-fn who(row: &Row) -> Result<SessionInfo, Malformation> {
+fn parse_session_info(row: &Row) -> Result<SessionInfo, RowParseError> {
     let command: Option<String> = column(row, "command")?;
     Ok(SessionInfo {
         id: column(row, "id")?,
@@ -159,9 +165,9 @@ fn who(row: &Row) -> Result<SessionInfo, Malformation> {
     })
 }
 
-fn statement(row: &Row) -> Result<Statement, Malformation> {
+fn parse_statement(row: &Row) -> Result<Statement, RowParseError> {
     Ok(Statement {
-        who: who(row)?,
+        who: parse_session_info(row)?,
         state: column::<Option<String>>(row, "state")?.unwrap_or_default(),
         text: column(row, "info")?,
     })
@@ -176,41 +182,41 @@ struct Statement {
 }
 
 impl Statement {
-    fn blocks(&self, longer_than: Duration) -> Option<Block> {
+    fn as_blocker(&self, longer_than: Duration) -> Option<Blocker> {
         if self.who.is_idle || !has_run_for(&self.who, longer_than) {
             return None;
         }
-        if self.waits_for_acknowledgement() {
+        if self.is_waiting_for_acknowledgement() {
             let what = "a commit that waits for a semi-sync acknowledgement";
-            return Some(Block::new(BlockerKind::SemiSyncAck, true, what));
+            return Some(Blocker::new(BlockerKind::SemiSyncAck, true, what));
         }
         let verb = verb(self.text.as_deref()?)?;
-        let writes = WRITING.contains(&verb.as_str());
-        writes.then(|| self.block(BlockerKind::Statement, &verb))
+        let writes = WRITE_KEYWORDS.contains(&verb.as_str());
+        writes.then(|| self.blocker(BlockerKind::Statement, &verb))
     }
 
     /// A schema change is a blocker at any age: its duration is unknown, and replicas start it only after it completes
     /// on the source. Temporary tables are exempt, because they do not affect replicas.
-    fn changes_schema(&self) -> Option<Block> {
+    fn as_schema_change_blocker(&self) -> Option<Blocker> {
         let mut words = Words::of(self.text.as_deref()?);
         let verb = words.next()?;
-        let changes = CHANGING_SCHEMA.contains(&verb.as_str()) && words.next().is_some_and(|word| word != "TEMPORARY");
-        (changes && !self.who.is_idle && !self.waits_for_acknowledgement())
-            .then(|| self.block(BlockerKind::SchemaChange, &verb))
+        let changes = DDL_KEYWORDS.contains(&verb.as_str()) && words.next().is_some_and(|word| word != "TEMPORARY");
+        (changes && !self.who.is_idle && !self.is_waiting_for_acknowledgement())
+            .then(|| self.blocker(BlockerKind::SchemaChange, &verb))
     }
 
-    fn waits_for_acknowledgement(&self) -> bool {
+    fn is_waiting_for_acknowledgement(&self) -> bool {
         self.state.to_ascii_lowercase().contains("semi-sync ack")
     }
 
-    fn block(&self, kind: BlockerKind, verb: &str) -> Block {
-        Block::new(kind, true, format!("{verb} (state: {:?})", self.state))
+    fn blocker(&self, kind: BlockerKind, verb: &str) -> Blocker {
+        Blocker::new(kind, true, format!("{verb} (state: {:?})", self.state))
     }
 }
 
-fn lock_blocks(lock: &HeldLock, longer_than: Duration) -> Option<Block> {
+fn lock_blocker(lock: &HeldLock, longer_than: Duration) -> Option<Blocker> {
     let object = &lock.object;
-    let block = |kind, holds_up_fence, what: &str| Some(Block::new(kind, holds_up_fence, what));
+    let block = |kind, holds_up_fence, what: &str| Some(Blocker::new(kind, holds_up_fence, what));
     match (lock.object_type.as_str(), lock.lock_type.as_str()) {
         ("GLOBAL" | "COMMIT", "SHARED") => block(BlockerKind::BackupLock, false, "FLUSH TABLES WITH READ LOCK"),
         ("BACKUP LOCK", "SHARED") => block(BlockerKind::BackupLock, false, "LOCK INSTANCE FOR BACKUP"),
@@ -233,10 +239,10 @@ fn lock_blocks(lock: &HeldLock, longer_than: Duration) -> Option<Block> {
 }
 
 /// Every write statement holds a global intention lock while it runs.
-fn writer_blocks(lock: &HeldLock, longer_than: Duration) -> Option<Block> {
+fn writer_blocker(lock: &HeldLock, longer_than: Duration) -> Option<Blocker> {
     let writes = lock.object_type == "GLOBAL" && lock.lock_type == "INTENTION_EXCLUSIVE" && !lock.who.is_idle;
     (writes && has_run_for(&lock.who, longer_than))
-        .then(|| Block::new(BlockerKind::Statement, true, "a statement that writes"))
+        .then(|| Blocker::new(BlockerKind::Statement, true, "a statement that writes"))
 }
 
 /// The server reports the time in whole seconds.
@@ -340,7 +346,7 @@ fn after_quote(text: &str, quote: char) -> &str {
 mod tests {
     use super::*;
 
-    fn running(seconds: u64) -> SessionInfo {
+    fn running_session(seconds: u64) -> SessionInfo {
         SessionInfo {
             id: 7,
             user: "app".to_owned(),
@@ -351,7 +357,10 @@ mod tests {
 
     fn lock(object_type: &str, lock_type: &str, is_idle: bool) -> HeldLock {
         HeldLock {
-            who: SessionInfo { is_idle, ..running(0) },
+            who: SessionInfo {
+                is_idle,
+                ..running_session(0)
+            },
             object_type: object_type.to_owned(),
             lock_type: lock_type.to_owned(),
             object: "app.t".to_owned(),
@@ -384,7 +393,7 @@ mod tests {
 
     fn active_statement(seconds: u64, state: &str, text: &str) -> Statement {
         Statement {
-            who: running(seconds),
+            who: running_session(seconds),
             state: state.to_owned(),
             text: Some(text.to_owned()),
         }
@@ -394,19 +403,19 @@ mod tests {
     #[test]
     fn long_statements_that_write_block() {
         let threshold = Duration::from_secs(3);
-        let blocks = |seconds, text| active_statement(seconds, "updating", text).blocks(threshold);
+        let blocks = |seconds, text| active_statement(seconds, "updating", text).as_blocker(threshold);
         let what = blocks(3, "UPDATE t SET secret = 'x'").unwrap().what;
         assert_eq!(what, "UPDATE (state: \"updating\")");
         assert!(blocks(2, "UPDATE t SET n = 1").is_none());
         assert!(blocks(99, "SELECT 1").is_none());
         let mut other = active_statement(99, "", "UPDATE t SET n = 1");
         other.who.is_idle = true;
-        assert!(other.blocks(threshold).is_none());
+        assert!(other.as_blocker(threshold).is_none());
         other = Statement {
             text: None,
             ..active_statement(99, "", "")
         };
-        assert!(other.blocks(threshold).is_none());
+        assert!(other.as_blocker(threshold).is_none());
     }
 
     /// A schema change blocks immediately, because its duration is unknown, unless the table is temporary.
@@ -422,7 +431,7 @@ mod tests {
             ("DROP TEMPORARY TABLE t", false),
             ("INSERT INTO t VALUES ('ALTER TABLE t')", false),
         ] {
-            let found = active_statement(0, "altering table", text).changes_schema();
+            let found = active_statement(0, "altering table", text).as_schema_change_blocker();
             let kind = found.map(|block| (block.kind, block.holds_up_fence));
             assert_eq!(kind, changes.then_some((BlockerKind::SchemaChange, true)), "{text}");
         }
@@ -432,7 +441,7 @@ mod tests {
     #[test]
     fn waiting_for_an_acknowledgement_blocks() {
         let statement = active_statement(1, "Waiting for semi-sync ACK from replica", "COMMIT");
-        let block = statement.blocks(Duration::from_secs(1)).unwrap();
+        let block = statement.as_blocker(Duration::from_secs(1)).unwrap();
         assert!(
             block.kind == BlockerKind::SemiSyncAck && block.holds_up_fence,
             "{}",
@@ -446,7 +455,7 @@ mod tests {
     fn locks_block() {
         let threshold = Duration::from_secs(1);
         let describe = |object_type, lock_type, is_idle| {
-            lock_blocks(&lock(object_type, lock_type, is_idle), threshold).map(|block| block.what)
+            lock_blocker(&lock(object_type, lock_type, is_idle), threshold).map(|block| block.what)
         };
         assert_eq!(
             describe("GLOBAL", "SHARED", true).as_deref(),
@@ -467,7 +476,7 @@ mod tests {
         assert!(describe("TABLE", "SHARED_NO_WRITE", true).is_some());
         assert_eq!(describe("TABLE", "SHARED_NO_WRITE", false), None);
         assert_eq!(describe("BACKUP LOCK", "INTENTION_EXCLUSIVE", false), None);
-        assert!(writer_blocks(&lock("GLOBAL", "INTENTION_EXCLUSIVE", false), threshold).is_none());
-        assert!(writer_blocks(&lock("GLOBAL", "INTENTION_EXCLUSIVE", false), Duration::ZERO).is_some());
+        assert!(writer_blocker(&lock("GLOBAL", "INTENTION_EXCLUSIVE", false), threshold).is_none());
+        assert!(writer_blocker(&lock("GLOBAL", "INTENTION_EXCLUSIVE", false), Duration::ZERO).is_some());
     }
 }

@@ -8,11 +8,11 @@
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 
 use crate::options::ReplicationTls;
-use crate::rows::{Answer, Malformation, column};
+use crate::rows::{ResultSets, RowParseError, column};
 use crate::statement::quoted;
 
 /// Parses the TLS settings from `SHOW REPLICA STATUS`. With several channels, returns the strictest.
-pub(crate) fn read(answer: &Answer) -> Result<Option<ChannelTls>, Malformation> {
+pub(crate) fn read(answer: &ResultSets) -> Result<Option<ChannelTls>, RowParseError> {
     let mut strictest: Option<ChannelTls> = None;
     for row in answer.first().ok_or("no result set for SHOW REPLICA STATUS")? {
         let setting = |name: &str| {

@@ -21,7 +21,7 @@ const WAIT_TIMEOUT_SECONDS: usize = 28_800;
 const MAX_PACKET_BYTES: usize = 64 * 1024 * 1024;
 
 /// Idle time before the kernel sends TCP keepalive probes.
-const KEEPALIVE: Duration = Duration::from_secs(5);
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// The settings of a pinned session. The crate documentation explains them.
 pub(crate) const SESSION_SETTINGS: &str = "SET NAMES utf8mb4, SESSION autocommit = 1, SESSION sql_mode = '', SESSION lock_wait_timeout = 1, \
@@ -59,7 +59,7 @@ impl Connector {
 
     /// Connects and authenticates before `deadline`.
     pub(crate) async fn connect(&self, deadline: Instant) -> Result<Conn, ConnectError> {
-        let host = self.host(&self.address.host)?;
+        let host = self.parse_allowed_host(&self.address.host)?;
         let options = self.client_options(&host);
         self.connect_with(&host, options, deadline).await
     }
@@ -70,7 +70,7 @@ impl Connector {
         certificate_host: Option<&str>,
         deadline: Instant,
     ) -> Result<Conn, ConnectError> {
-        let host = self.host(&self.address.host)?;
+        let host = self.parse_allowed_host(&self.address.host)?;
         let named = certificate_host.map_or_else(|| Ok(host.clone()), Host::parse)?;
         let options = self
             .client_options(&host)
@@ -81,12 +81,12 @@ impl Connector {
     /// Connects with the replication account before `deadline`. Uses this adapter's CA and client certificate, because
     /// the replicas' certificate files exist only on the replicas' hosts.
     pub(crate) async fn connect_as_replica(&self, deadline: Instant) -> Result<Conn, ConnectError> {
-        let host = self.host(&self.address.host)?;
+        let host = self.parse_allowed_host(&self.address.host)?;
         let (options, tls) = (&self.options, self.replica_tls());
         let account = self
             .client_options(&host)
             .user(Some(options.replication_user.clone()))
-            .pass(Some(options.replication_password.now().expose_secret()))
+            .pass(Some(options.replication_password.current().expose_secret()))
             .ssl_opts(client_tls(&tls, &host));
         self.connect_with(&host, account, deadline).await
     }
@@ -126,9 +126,9 @@ impl Connector {
             // Otherwise the client switches to the server's Unix socket, bypassing the given address.
             .prefer_socket(false)
             .user(Some(options.user.clone()))
-            .pass(Some(options.password.now().expose_secret()))
+            .pass(Some(options.password.current().expose_secret()))
             .tcp_nodelay(true)
-            .tcp_keepalive(Some(KEEPALIVE))
+            .tcp_keepalive(Some(KEEPALIVE_IDLE_TIME))
             .max_allowed_packet(Some(MAX_PACKET_BYTES))
             .wait_timeout(Some(WAIT_TIMEOUT_SECONDS))
             .stmt_cache_size(0)
@@ -147,7 +147,7 @@ pub(crate) fn client_tls(choice: &ClientTls, host: &Host) -> Option<SslOpts> {
     let certificate = choice.certificate.clone();
     let options = SslOpts::default()
         .with_client_identity(certificate.map(|(file, key)| ClientIdentity::new(file.into(), key.into())))
-        .with_root_certs(choice.authority.iter().map(|file| file.clone().into()).collect())
+        .with_root_certs(choice.ca_file.iter().map(|file| file.clone().into()).collect())
         .with_disable_built_in_roots(choice.mode.verifies());
     match choice.mode {
         TlsMode::Disabled => None,

@@ -7,12 +7,12 @@ use bloodraven_types::tls::ChannelTls;
 use mysql_async::prelude::Queryable as _;
 
 use crate::connector::{ConnectError, Connector};
-use crate::login::{self, Attempt};
+use crate::login::{self, LoginAttempt};
 use crate::options::MysqlOptions;
 use crate::session::MysqlSession;
 
 /// The configuration section that holds the TLS settings for these connections.
-const SECTION: Option<&str> = Some("mysql.tls");
+const TLS_CONFIG_SECTION: Option<&str> = Some("mysql.tls");
 
 /// Opens sessions to MySQL servers. Sessions are never pooled.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl Database for MysqlDatabase {
         match connector.connect(deadline).await {
             Ok(connection) => MysqlSession::start(connector, connection, deadline).await,
             Err(error) => {
-                let attempt = Attempt::new(&self.options.user, &self.options.tls, SECTION);
+                let attempt = LoginAttempt::new(&self.options.user, &self.options.tls, TLS_CONFIG_SECTION);
                 Err(open_error(address, error, &attempt))
             }
         }
@@ -58,7 +58,11 @@ impl Database for MysqlDatabase {
             options: Arc::clone(&self.options),
             address: address.clone(),
         };
-        let attempt = Attempt::new(&self.options.replication_user, &connector.replica_tls(), SECTION);
+        let attempt = LoginAttempt::new(
+            &self.options.replication_user,
+            &connector.replica_tls(),
+            TLS_CONFIG_SECTION,
+        );
         let deadline = connector.deadline();
         let mut connection = connector
             .connect_as_replica(deadline)
@@ -90,14 +94,14 @@ impl Database for MysqlDatabase {
     }
 }
 
-fn open_error(address: &ServerAddress, error: ConnectError, attempt: &Attempt) -> DatabaseError {
+fn open_error(address: &ServerAddress, error: ConnectError, attempt: &LoginAttempt) -> DatabaseError {
     let site = address.site.clone();
     if let ConnectError::Client {
         source: mysql_async::Error::Server(refusal),
         ..
     } = error
     {
-        let statement = DatabaseError::LOGIN.to_owned();
+        let statement = DatabaseError::LOGIN_STATEMENT.to_owned();
         DatabaseError::Refused {
             site,
             statement,

@@ -21,7 +21,7 @@ pub(crate) const RESTART_EVENT_SCHEDULER: &str = "SET GLOBAL event_scheduler = O
 /// and the guard is watching. An event that is in another schema, is not enabled, or is invisible to the account counts
 /// as missing. A read-only server counts as watched: it starts no events, but does so as soon as it becomes writable.
 /// The event of an older release does not run continuously, so its last execution time is checked instead.
-pub(crate) fn observation() -> String {
+pub(crate) fn observation_query() -> String {
     format!(
         "SELECT COUNT(*) AS event_enabled, @@GLOBAL.event_scheduler = 'ON' AS scheduler_on, \
          IS_USED_LOCK('{GUARD_LOCK}') IS NOT NULL AS lock_held, \
@@ -57,7 +57,7 @@ pub(crate) struct ServerClock {
 impl ServerClock {
     /// Returns a lower bound for the server's clock once `left` has passed. The clock had already advanced when the
     /// reading arrived.
-    pub(crate) fn after(self, left: Duration) -> i128 {
+    pub(crate) fn lower_bound_after(self, left: Duration) -> i128 {
         let micros = |span: Duration| i128::try_from(span.as_micros()).unwrap_or(i128::MAX / 4);
         i128::from(self.reading) + micros(self.received_at.elapsed()) + micros(left)
     }

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-use bloodraven_ports::{LocalDatabase, LocalError, LocalLook, Password, SemiSyncWaits};
+use bloodraven_ports::{LocalDatabase, LocalError, LocalProbe, Password, SemiSyncWaits};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, ServerError};
 use secrecy::ExposeSecret as _;
@@ -24,10 +24,10 @@ use crate::connector::client_tls;
 use crate::error_text::error_text;
 use crate::guard::{self, GUARD_LOCK, RESTART_EVENT_SCHEDULER, ServerClock};
 use crate::host::Host;
-use crate::login::{self, Attempt};
+use crate::login::{self, LoginAttempt};
 use crate::options::ClientTls;
 use crate::process::ServerProcess;
-use crate::rows::{column, only_row, parsed};
+use crate::rows::{column, only_row, parse_column};
 use crate::semi_sync;
 use crate::version;
 use crate::worker::query;
@@ -48,7 +48,7 @@ pub struct LocalOptions {
     /// The password of the sidecar's account.
     pub password: Password,
     /// Timeout for a probe, including the time to connect.
-    pub look_timeout: Duration,
+    pub probe_timeout: Duration,
     /// Timeout for a fencing statement, including the time to connect.
     pub fence_timeout: Duration,
     /// mysqld's PID file. Without it, the process is never considered exited and is never killed.
@@ -72,14 +72,14 @@ pub struct LocalServer {
 }
 
 impl LocalDatabase for LocalServer {
-    async fn look(&self) -> Result<LocalLook, LocalError> {
+    async fn probe(&self) -> Result<LocalProbe, LocalError> {
         const QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.offline_mode AS offline_mode, \
                             NOT (@@GLOBAL.read_only = 1 AND @@GLOBAL.super_read_only = 1) AND NOT (@@GLOBAL.read_only = 1 AND @@GLOBAL.offline_mode = 1 \
                             AND IS_USED_LOCK('bloodraven.clone') IS NOT NULL) AS writable, \
                             IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS guard_watches, \
                             IS_USED_LOCK('bloodraven.fenced') IS NOT NULL AS guard_has_fenced, \
                             TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock";
-        let answer = self.run(&self.probe, QUERY, QUERY, self.options.look_timeout).await?;
+        let answer = self.run(&self.probe, QUERY, QUERY, self.options.probe_timeout).await?;
         let read = || {
             let row = only_row(&answer, 0)?;
             let clock = ServerClock {
@@ -87,15 +87,15 @@ impl LocalDatabase for LocalServer {
                 received_at: Instant::now(),
             };
             *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Some(clock);
-            Ok(LocalLook {
-                server_uuid: parsed(row, "server_uuid")?,
+            Ok(LocalProbe {
+                server_uuid: parse_column(row, "server_uuid")?,
                 writable: column(row, "writable")?,
                 offline_mode: column(row, "offline_mode")?,
-                guard_watches: column(row, "guard_watches")?,
+                guard_is_running: column(row, "guard_watches")?,
                 guard_has_fenced: column(row, "guard_has_fenced")?,
             })
         };
-        read().map_err(LocalError::Silent)
+        read().map_err(LocalError::Unresponsive)
     }
 
     async fn fence(&self) -> Result<(), LocalError> {
@@ -111,69 +111,85 @@ impl LocalDatabase for LocalServer {
             .map(drop)
     }
 
-    async fn shut_out(&self) -> Result<Option<SemiSyncWaits>, LocalError> {
-        const OFFLINE: &str = "SET GLOBAL offline_mode = ON";
-        let text = format!("{OFFLINE}; {}", semi_sync::STATEMENT);
-        let answer = self.run(&self.shut, &text, OFFLINE, self.options.fence_timeout).await?;
-        let found = semi_sync::parse_state(answer.get(1), answer.get(2)).map_err(LocalError::Silent)?;
+    async fn enable_offline_mode(&self) -> Result<Option<SemiSyncWaits>, LocalError> {
+        const ENABLE_OFFLINE_MODE: &str = "SET GLOBAL offline_mode = ON";
+        let text = format!("{ENABLE_OFFLINE_MODE}; {}", semi_sync::STATE_QUERY);
+        let answer = self
+            .run(&self.shut, &text, ENABLE_OFFLINE_MODE, self.options.fence_timeout)
+            .await?;
+        let found = semi_sync::parse_state(answer.get(1), answer.get(2)).map_err(LocalError::Unresponsive)?;
         Ok(found.source.map(|source| SemiSyncWaits {
             enabled: source.enabled,
             waiting: source.waiting,
         }))
     }
 
-    async fn end_sessions(&self) -> Result<(), LocalError> {
-        const END: &str = "SET GLOBAL offline_mode = ON, GLOBAL offline_mode = @offline";
-        let text = format!("SET @offline = @@GLOBAL.offline_mode; {END}");
-        self.run(&self.shut, &text, END, self.options.fence_timeout)
+    async fn kill_unprivileged_sessions(&self) -> Result<(), LocalError> {
+        const DISCONNECT_APPLICATIONS: &str = "SET GLOBAL offline_mode = ON, GLOBAL offline_mode = @offline";
+        let text = format!("SET @offline = @@GLOBAL.offline_mode; {DISCONNECT_APPLICATIONS}");
+        self.run(&self.shut, &text, DISCONNECT_APPLICATIONS, self.options.fence_timeout)
             .await
             .map(drop)
     }
 
-    async fn let_commits_go(&self) -> Result<(), LocalError> {
+    async fn release_waiting_commits(&self) -> Result<(), LocalError> {
         self.set_semi_sync("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
             .await
     }
 
-    async fn let_in(&self, semi_sync: bool) -> Result<(), LocalError> {
-        const ONLINE: &str = "SET GLOBAL offline_mode = OFF";
-        const AS_BEFORE: &str = "SET GLOBAL rpl_semi_sync_source_enabled = ON, GLOBAL offline_mode = OFF";
-        self.set_semi_sync(if semi_sync { AS_BEFORE } else { ONLINE }).await
+    async fn disable_offline_mode(&self, semi_sync: bool) -> Result<(), LocalError> {
+        const DISABLE_OFFLINE_MODE: &str = "SET GLOBAL offline_mode = OFF";
+        const RESTORE_SEMI_SYNC_AND_GO_ONLINE: &str =
+            "SET GLOBAL rpl_semi_sync_source_enabled = ON, GLOBAL offline_mode = OFF";
+        self.set_semi_sync(if semi_sync {
+            RESTORE_SEMI_SYNC_AND_GO_ONLINE
+        } else {
+            DISABLE_OFFLINE_MODE
+        })
+        .await
     }
 
-    async fn guard(&self, wait_timeout_seconds: u32) -> Result<bool, LocalError> {
-        const GUARD: &str = "SELECT GET_LOCK('bloodraven.lease', 0)";
+    async fn hold_guard_lock(&self, wait_timeout_seconds: u32) -> Result<bool, LocalError> {
+        const ACQUIRE_GUARD_LOCK: &str = "SELECT GET_LOCK('bloodraven.lease', 0)";
         let text = format!(
             "SET SESSION wait_timeout = {wait_timeout_seconds}; \
              SELECT IF(IS_USED_LOCK('{GUARD_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{GUARD_LOCK}', 0)) AS held"
         );
-        let answer = self.run(&self.guard, &text, GUARD, self.options.look_timeout).await?;
+        let answer = self
+            .run(&self.guard, &text, ACQUIRE_GUARD_LOCK, self.options.probe_timeout)
+            .await?;
         let held: Result<Option<bool>, _> = only_row(&answer, 1).and_then(|row| column(row, "held"));
-        held.map(|held| held.unwrap_or(false)).map_err(LocalError::Silent)
+        held.map(|held| held.unwrap_or(false)).map_err(LocalError::Unresponsive)
     }
 
-    async fn tell_guard(&self, left: Duration) -> Result<(), LocalError> {
-        const TELL: &str = "INSERT INTO bloodraven.lease";
+    async fn set_guard_deadline(&self, left: Duration) -> Result<(), LocalError> {
+        const RENEW_GUARD: &str = "INSERT INTO bloodraven.lease";
         let clock = *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
-        let clock = clock.ok_or_else(|| LocalError::Silent("the server's clock has not been read yet".to_owned()))?;
-        let text = guard::renewal_statement(left, clock.after(left));
-        self.run(&self.renewal, &text, TELL, self.options.look_timeout)
+        let clock =
+            clock.ok_or_else(|| LocalError::Unresponsive("the server's clock has not been read yet".to_owned()))?;
+        let text = guard::renewal_statement(left, clock.lower_bound_after(left));
+        self.run(&self.renewal, &text, RENEW_GUARD, self.options.probe_timeout)
             .await
             .map(drop)
     }
 
-    async fn let_guard_fence(&self) -> Result<(), LocalError> {
-        const RELEASE: &str = "DO RELEASE_LOCK('bloodraven.lease')";
+    async fn trigger_guard_fence(&self) -> Result<(), LocalError> {
+        const RELEASE_GUARD_LOCK: &str = "DO RELEASE_LOCK('bloodraven.lease')";
         let (notified, released) = tokio::join!(
-            self.tell_guard(Duration::ZERO),
-            self.run(&self.guard, RELEASE, RELEASE, self.options.look_timeout)
+            self.set_guard_deadline(Duration::ZERO),
+            self.run(
+                &self.guard,
+                RELEASE_GUARD_LOCK,
+                RELEASE_GUARD_LOCK,
+                self.options.probe_timeout
+            )
         );
         // Even if the lease table could not be updated, the guard sees that the lock is free.
         drop(notified);
         released.map(drop)
     }
 
-    async fn restart_events(&self) -> Result<(), LocalError> {
+    async fn restart_event_scheduler(&self) -> Result<(), LocalError> {
         // Hold the lock long enough for the event to fire once.
         let text = format!(
             "SELECT GET_LOCK('bloodraven.anew', 0); {RESTART_EVENT_SCHEDULER} DO SLEEP(1.2); DO RELEASE_LOCK('bloodraven.anew')"
@@ -187,8 +203,10 @@ impl LocalDatabase for LocalServer {
     }
 
     async fn missing_privileges(&self) -> Result<Vec<&'static str>, LocalError> {
-        const SHOW: &str = "SHOW GRANTS";
-        let answer = self.run(&self.probe, SHOW, SHOW, self.options.look_timeout).await?;
+        const SHOW_GRANTS: &str = "SHOW GRANTS";
+        let answer = self
+            .run(&self.probe, SHOW_GRANTS, SHOW_GRANTS, self.options.probe_timeout)
+            .await?;
         let grants: Vec<String> = answer
             .into_iter()
             .flatten()
@@ -204,8 +222,8 @@ impl LocalDatabase for LocalServer {
             .collect())
     }
 
-    fn kill(&self) {
-        let Some(pid) = self.process().and_then(|pid| i32::try_from(pid).ok()) else {
+    fn kill_process(&self) {
+        let Some(pid) = self.running_pid().and_then(|pid| i32::try_from(pid).ok()) else {
             return;
         };
         let killed = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
@@ -248,10 +266,10 @@ impl LocalServer {
 
     async fn is_event_scheduler_on(&self, slot: &Mutex<Option<Conn>>) -> Result<bool, LocalError> {
         const QUERY: &str = "SELECT @@GLOBAL.event_scheduler = 'ON' AS is_on";
-        let answer = self.run(slot, QUERY, QUERY, self.options.look_timeout).await?;
+        let answer = self.run(slot, QUERY, QUERY, self.options.probe_timeout).await?;
         only_row(&answer, 0)
             .and_then(|row| column(row, "is_on"))
-            .map_err(LocalError::Silent)
+            .map_err(LocalError::Unresponsive)
     }
 
     async fn run(
@@ -260,7 +278,7 @@ impl LocalServer {
         text: &str,
         shown: &'static str,
         timeout: Duration,
-    ) -> Result<crate::rows::Answer, LocalError> {
+    ) -> Result<crate::rows::ResultSets, LocalError> {
         let sent = async {
             // The wait for the mutex is bounded, because an earlier call on this connection has the same timeout. The
             // connection is taken out of its slot, so that a cancelled call closes it instead of leaving it for reuse.
@@ -291,12 +309,12 @@ impl LocalServer {
                         detail: error.message,
                     })
                 }
-                Err(error) => Err(LocalError::Silent(error_text(&error))),
+                Err(error) => Err(LocalError::Unresponsive(error_text(&error))),
             }
         };
         match tokio::time::timeout(timeout, sent).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(LocalError::Silent(format!(
+            Err(_) => Err(LocalError::Unresponsive(format!(
                 "no response to {shown:?} within {timeout:?}"
             ))),
         }
@@ -306,7 +324,7 @@ impl LocalServer {
         let options = &self.options;
         let builder = OptsBuilder::default()
             .user(Some(options.user.clone()))
-            .pass(Some(options.password.now().expose_secret()))
+            .pass(Some(options.password.current().expose_secret()))
             .prefer_socket(false)
             .tcp_nodelay(true)
             .stmt_cache_size(0)
@@ -316,7 +334,7 @@ impl LocalServer {
         let builder = match &options.socket {
             Some(socket) => builder.socket(Some(socket.display().to_string())),
             None => {
-                let host = Host::parse(&options.host).map_err(|error| LocalError::Silent(error.to_string()))?;
+                let host = Host::parse(&options.host).map_err(|error| LocalError::Unresponsive(error.to_string()))?;
                 builder
                     .ip_or_hostname(host.as_str())
                     .tcp_port(options.port)
@@ -332,14 +350,14 @@ impl LocalServer {
             Ok(()) => {
                 self.record_refusal(None);
                 // Record the process now, to distinguish a later exit from a process that was never visible.
-                self.process.running();
+                self.process.running_pid();
                 Ok(connection)
             }
             Err(mysql_async::Error::Server(refusal)) => {
-                let unsupported = version::query_unsupported(&mut connection).await;
+                let unsupported = version::query_unsupported_reason(&mut connection).await;
                 Err(self.login_error(&refusal, unsupported))
             }
-            Err(error) => Err(LocalError::Silent(error.to_string())),
+            Err(error) => Err(LocalError::Unresponsive(error.to_string())),
         }
     }
 
@@ -347,9 +365,9 @@ impl LocalServer {
     fn login_error(&self, refusal: &ServerError, unsupported: Option<String>) -> LocalError {
         let options = &self.options;
         let (place, attempt) = match &options.socket {
-            Some(socket) => (socket.display().to_string(), Attempt::by_socket(&options.user)),
+            Some(socket) => (socket.display().to_string(), LoginAttempt::by_socket(&options.user)),
             None => {
-                let attempt = Attempt::new(&options.user, &options.tls, Some("sidecar.tls"));
+                let attempt = LoginAttempt::new(&options.user, &options.tls, Some("sidecar.tls"));
                 (format!("{}:{}", options.host, options.port), attempt)
             }
         };
@@ -357,7 +375,7 @@ impl LocalServer {
         let detail = format!("{} at {place}: {why}", options.user);
         self.record_refusal(Some(detail.clone()));
         LocalError::Refused {
-            statement: LocalError::LOGIN,
+            statement: LocalError::LOGIN_STATEMENT,
             code: refusal.code,
             detail,
         }
@@ -392,15 +410,15 @@ impl LocalServer {
         }
         let detail = error_text(&error);
         if no_process_listens && self.process.has_exited() {
-            LocalError::Gone(detail)
+            LocalError::Exited(detail)
         } else {
-            LocalError::Silent(detail)
+            LocalError::Unresponsive(detail)
         }
     }
 
     /// Returns mysqld's PID if the PID file names a process that still has a running thread.
-    pub fn process(&self) -> Option<u32> {
-        self.process.running()
+    pub fn running_pid(&self) -> Option<u32> {
+        self.process.running_pid()
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn normalize_error(error: Error) -> Error {
 /// Context for explaining a rejected login. The server returns the same error for a wrong password and for a missing
 /// client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Attempt {
+pub(crate) struct LoginAttempt {
     user: String,
     /// The state of the client certificate, worded as the end of a sentence.
     certificate: String,
@@ -32,9 +32,9 @@ pub(crate) struct Attempt {
 }
 
 /// The diagnostic command suggested in statuses and logs.
-const DOCTOR: &str = "kubectl bloodraven doctor GROUP --user ADMINISTRATOR";
+const DOCTOR_COMMAND: &str = "kubectl bloodraven doctor GROUP --user ADMINISTRATOR";
 
-impl Attempt {
+impl LoginAttempt {
     /// Describes a login over TCP. `section` is the TLS section of the component's configuration. `None` means that the
     /// kubectl plugin is logging in: it has no certificate setting, and a user who cannot log in cannot run `doctor`
     /// either.
@@ -47,7 +47,7 @@ impl Attempt {
             (None, None) => "and this client does not present one".to_owned(),
         };
         let diagnostic = match section {
-            Some(_) => DOCTOR.to_owned(),
+            Some(_) => DOCTOR_COMMAND.to_owned(),
             None => format!("SELECT host, ssl_type FROM mysql.user WHERE user = '{user}'"),
         };
         let user = user.to_owned();
@@ -63,16 +63,16 @@ impl Attempt {
         Self {
             user: user.to_owned(),
             certificate: "which cannot be presented over a socket: run ALTER USER … REQUIRE NONE".to_owned(),
-            diagnostic: DOCTOR.to_owned(),
+            diagnostic: DOCTOR_COMMAND.to_owned(),
         }
     }
 }
 
 /// Returns the server's error message, followed by the possible causes and the fix.
-pub(crate) fn explain(refusal: &ServerError, attempt: &Attempt) -> String {
+pub(crate) fn explain(refusal: &ServerError, attempt: &LoginAttempt) -> String {
     let advice = match refusal.code {
         1045 => {
-            let Attempt {
+            let LoginAttempt {
                 user,
                 certificate,
                 diagnostic,
@@ -109,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    fn refused(code: u16, attempt: &Attempt) -> String {
+    fn explain_refusal(code: u16, attempt: &LoginAttempt) -> String {
         let refusal = ServerError {
             code,
             message: "no".to_owned(),
@@ -121,13 +121,13 @@ mod tests {
     /// A wrong password or missing certificate, an expired password, a locked account and an unknown plugin each get a
     /// distinct message.
     #[test]
-    fn refusals_are_told_apart() {
-        let attempt = Attempt::new("fence", &ClientTls::default(), Some("sidecar.tls"));
+    fn refusals_are_distinguished() {
+        let attempt = LoginAttempt::new("fence", &ClientTls::default(), Some("sidecar.tls"));
         let messages: BTreeSet<String> = [1045, 1130, 1862, 3118, UNKNOWN_PLUGIN]
-            .map(|code| refused(code, &attempt))
+            .map(|code| explain_refusal(code, &attempt))
             .into();
         assert_eq!(messages.len(), 5, "{messages:#?}");
-        assert_eq!(refused(1820, &attempt), refused(1862, &attempt));
+        assert_eq!(explain_refusal(1820, &attempt), explain_refusal(1862, &attempt));
     }
 
     /// Error 1045 names both possible causes, whether a certificate was presented, and the command that finds the
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_certificate_that_is_missing_or_not_taken() {
         let mut tls = ClientTls::new(TlsMode::Required, None);
-        let without = refused(1045, &Attempt::new("fence", &tls, Some("sidecar.tls")));
+        let without = explain_refusal(1045, &LoginAttempt::new("fence", &tls, Some("sidecar.tls")));
         for words in [
             "password is wrong",
             "REQUIRE X509",
@@ -144,18 +144,18 @@ mod tests {
         ] {
             assert!(without.contains(words), "{words}: {without}");
         }
-        let by_plugin = refused(1045, &Attempt::new("root", &tls, None));
+        let by_plugin = explain_refusal(1045, &LoginAttempt::new("root", &tls, None));
         assert!(
             by_plugin.contains("WHERE user = 'root'") && !by_plugin.contains("doctor"),
             "{by_plugin}"
         );
         tls.certificate = Some(("/etc/tls.crt".into(), "/etc/tls.key".into()));
-        let with = refused(1045, &Attempt::new("fence", &tls, Some("sidecar.tls")));
+        let with = explain_refusal(1045, &LoginAttempt::new("fence", &tls, Some("sidecar.tls")));
         assert!(
             with.contains("does not accept /etc/tls.crt") && !with.contains("cert-file"),
             "{with}"
         );
-        let by_socket = refused(1045, &Attempt::by_socket("fence"));
+        let by_socket = explain_refusal(1045, &LoginAttempt::by_socket("fence"));
         assert!(by_socket.contains("over a socket"), "{by_socket}");
     }
 }

@@ -40,7 +40,7 @@ pub struct ClientTls {
     /// The required level of encryption and verification.
     pub mode: TlsMode,
     /// A PEM file of CA certificates, for the two modes that verify the server.
-    pub authority: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
     /// PEM files of the client certificate and its key, for accounts with `REQUIRE X509`.
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
@@ -50,7 +50,7 @@ impl ClientTls {
     pub const fn new(mode: TlsMode, authority: Option<PathBuf>) -> Self {
         Self {
             mode,
-            authority,
+            ca_file: authority,
             certificate: None,
         }
     }
@@ -90,15 +90,15 @@ impl Default for ReplicationTls {
 }
 
 /// The longest `SOURCE_PASSWORD` that MySQL accepts, in bytes. An account's own password may be longer.
-const MAX_SOURCE_PASSWORD: usize = 32;
+const MAX_SOURCE_PASSWORD_LENGTH: usize = 32;
 
 impl MysqlOptions {
     /// Why `CHANGE REPLICATION SOURCE TO` would reject the replication account, although it can log in.
     pub(crate) fn unusable_replication_credentials(&self) -> Option<String> {
         use secrecy::ExposeSecret as _;
 
-        (self.replication_password.now().expose_secret().len() > MAX_SOURCE_PASSWORD).then(|| {
-format!("the replication password is longer than the {MAX_SOURCE_PASSWORD} bytes that CHANGE REPLICATION SOURCE TO accepts (error 3056)")
+        (self.replication_password.current().expose_secret().len() > MAX_SOURCE_PASSWORD_LENGTH).then(|| {
+format!("the replication password is longer than the {MAX_SOURCE_PASSWORD_LENGTH} bytes that CHANGE REPLICATION SOURCE TO accepts (error 3056)")
 })
     }
 

@@ -32,7 +32,7 @@ impl ServerProcess {
     }
 
     /// Returns the PID from the PID file if that process is mysqld and any of its threads is still running.
-    pub(crate) fn running(&self) -> Option<u32> {
+    pub(crate) fn running_pid(&self) -> Option<u32> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let text = fs::read_to_string(self.pid_file.as_ref()?).ok()?;
         let pid = text.trim().parse().ok()?;
@@ -50,7 +50,7 @@ impl ServerProcess {
 
     /// Whether a process that was seen running has exited and has not been replaced.
     pub(crate) fn has_exited(&self) -> bool {
-        if self.running().is_some() {
+        if self.running_pid().is_some() {
             return false;
         }
         let seen = *self.seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -129,7 +129,7 @@ mod tests {
         let process = ServerProcess::new(Some(file.clone()));
         assert!(!process.has_exited(), "there is no file yet");
         fs::write(&file, std::process::id().to_string()).unwrap();
-        assert_eq!(process.running(), None, "the test process is not mysqld");
+        assert_eq!(process.running_pid(), None, "the test process is not mysqld");
         fs::write(&file, "4194303").unwrap();
         assert!(!process.has_exited(), "no process was ever observed with that PID");
 
@@ -137,7 +137,7 @@ mod tests {
         std::os::unix::fs::symlink("/bin/sleep", &mysqld).unwrap();
         let mut child: Child = Command::new(&mysqld).arg("60").spawn().unwrap();
         fs::write(&file, child.id().to_string()).unwrap();
-        assert_eq!(process.running(), Some(child.id()));
+        assert_eq!(process.running_pid(), Some(child.id()));
         assert!(!process.has_exited());
         child.kill().unwrap();
         child.wait().unwrap();

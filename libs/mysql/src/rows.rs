@@ -8,14 +8,14 @@ use mysql_async::Row;
 use mysql_async::prelude::FromValue;
 
 /// The result sets of one round trip, in statement order.
-pub(crate) type Answer = Vec<Vec<Row>>;
+pub(crate) type ResultSets = Vec<Vec<Row>>;
 
 /// A description of why a result set cannot be parsed.
-pub(crate) type Malformation = String;
+pub(crate) type RowParseError = String;
 
-/// The query that [`observation`] parses. It also stores the server's time in `@bloodraven_seen`, so that a later
+/// The query that [`parse_observation`] parses. It also stores the server's time in `@bloodraven_seen`, so that a later
 /// statement in the session can check how much time has passed.
-pub(crate) const OBSERVATION: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.read_only AS read_only, \
+pub(crate) const OBSERVATION_QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.read_only AS read_only, \
      @@GLOBAL.super_read_only AS super_read_only, @@GLOBAL.offline_mode AS offline_mode, \
      IS_USED_LOCK('bloodraven.clone') AS clone_session, @@GLOBAL.gtid_mode AS gtid_mode, \
      @@GLOBAL.gtid_executed AS gtid_executed; SHOW REPLICA STATUS; SELECT CHANNEL_NAME AS channel_name, \
@@ -24,12 +24,12 @@ pub(crate) const OBSERVATION: &str = "SELECT @@server_uuid AS server_uuid, @@GLO
      AS heard_milliseconds FROM performance_schema.replication_connection_status; SET @bloodraven_seen = UTC_TIMESTAMP(6)";
 
 /// The rows of the statement at `index`.
-pub(crate) fn rows(answer: &Answer, index: usize) -> &[Row] {
+pub(crate) fn rows(answer: &ResultSets, index: usize) -> &[Row] {
     answer.get(index).map_or(&[][..], Vec::as_slice)
 }
 
 /// The only row of the statement at `index`.
-pub(crate) fn only_row(answer: &Answer, index: usize) -> Result<&Row, Malformation> {
+pub(crate) fn only_row(answer: &ResultSets, index: usize) -> Result<&Row, RowParseError> {
     match answer.get(index).map(Vec::as_slice) {
         Some([row]) => Ok(row),
         Some(rows) => Err(format!(
@@ -42,7 +42,7 @@ pub(crate) fn only_row(answer: &Answer, index: usize) -> Result<&Row, Malformati
 }
 
 /// Reads a column by name. Names are case-insensitive, as in the server.
-pub(crate) fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, Malformation> {
+pub(crate) fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, RowParseError> {
     let index = row
         .columns_ref()
         .iter()
@@ -56,7 +56,7 @@ pub(crate) fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, Malformat
 }
 
 /// Reads a text column and parses it as `T`.
-pub(crate) fn parsed<T: FromStr>(row: &Row, name: &str) -> Result<T, Malformation>
+pub(crate) fn parse_column<T: FromStr>(row: &Row, name: &str) -> Result<T, RowParseError>
 where
     T::Err: std::fmt::Display,
 {
@@ -65,35 +65,35 @@ where
         .map_err(|error| format!("column {name} is {text:?}: {error}"))
 }
 
-/// Parses the result of [`OBSERVATION`].
-pub(crate) fn observation(answer: &Answer) -> Result<ServerObservation, Malformation> {
+/// Parses the result of [`OBSERVATION_QUERY`].
+pub(crate) fn parse_observation(answer: &ResultSets) -> Result<ServerObservation, RowParseError> {
     let row = only_row(answer, 0)?;
     let channels = answer.get(1).ok_or("no result set for SHOW REPLICA STATUS")?;
     let heard = answer.get(2).ok_or("no result set for the heartbeat query")?;
     Ok(ServerObservation {
-        server_uuid: parsed(row, "server_uuid")?,
+        server_uuid: parse_column(row, "server_uuid")?,
         read_only: column(row, "read_only")?,
         super_read_only: column(row, "super_read_only")?,
         offline_mode: column(row, "offline_mode")?,
         clone_session: column(row, "clone_session")?,
-        gtid_mode: parsed(row, "gtid_mode")?,
+        gtid_mode: parse_column(row, "gtid_mode")?,
         gtid_executed: column(row, "gtid_executed")?,
         channels: channels
             .iter()
-            .map(|row| channel(row, heard))
+            .map(|row| parse_channel(row, heard))
             .collect::<Result<_, _>>()?,
     })
 }
 
 /// Reads the state of the replication channels without using the Performance Schema.
-pub(crate) const CHANNELS: &str = "SHOW REPLICA STATUS";
+pub(crate) const CHANNELS_QUERY: &str = "SHOW REPLICA STATUS";
 
 /// `ER_REPLICA_RLI_INIT_REPOSITORY`: its number in the server's error log, and its number for clients.
 const NO_RELAY_LOG: [u32; 2] = [13_124, 1_872];
 
 /// If the server has exactly one channel and its applier failed to start because the current relay log is missing,
 /// returns the channel's delay in seconds.
-pub(crate) fn lost_relay_log(answer: &Answer) -> Result<Option<u64>, Malformation> {
+pub(crate) fn lost_relay_log(answer: &ResultSets) -> Result<Option<u64>, RowParseError> {
     let [row] = answer
         .first()
         .ok_or("no result set for SHOW REPLICA STATUS")?
@@ -107,7 +107,7 @@ pub(crate) fn lost_relay_log(answer: &Answer) -> Result<Option<u64>, Malformatio
 }
 
 /// Whether a running applier has not yet reached the end of the received events.
-pub(crate) fn is_behind(answer: &Answer) -> Result<bool, Malformation> {
+pub(crate) fn is_behind(answer: &ResultSets) -> Result<bool, RowParseError> {
     for row in answer.first().ok_or("no result set for SHOW REPLICA STATUS")? {
         let text = |name: &str| column::<Option<String>>(row, name);
         let position = |name: &str| column::<Option<u64>>(row, name);
@@ -121,13 +121,13 @@ pub(crate) fn is_behind(answer: &Answer) -> Result<bool, Malformation> {
 }
 
 /// Parses a row of `SHOW REPLICA STATUS`, adding the channel's heartbeat age from the Performance Schema.
-fn channel(row: &Row, heard: &[Row]) -> Result<Channel, Malformation> {
+fn parse_channel(row: &Row, heard: &[Row]) -> Result<Channel, RowParseError> {
     let name: String = column(row, "Channel_Name")?;
     let source_uuid: Option<String> = column(row, "Source_UUID")?;
     let io_running: String = column(row, "Replica_IO_Running")?;
     let sql_running: String = column(row, "Replica_SQL_Running")?;
     Ok(Channel {
-        source_heard_milliseconds: heard_milliseconds(&name, heard)?,
+        source_heard_milliseconds: heartbeat_age_ms(&name, heard)?,
         name,
         source_host: column(row, "Source_Host")?,
         source_port: column(row, "Source_Port")?,
@@ -150,7 +150,7 @@ fn channel(row: &Row, heard: &[Row]) -> Result<Channel, Malformation> {
 }
 
 /// Returns the time since the channel last received a heartbeat or a transaction. A busy source sends no heartbeats.
-fn heard_milliseconds(channel: &str, heard: &[Row]) -> Result<Option<u64>, Malformation> {
+fn heartbeat_age_ms(channel: &str, heard: &[Row]) -> Result<Option<u64>, RowParseError> {
     for row in heard {
         if column::<String>(row, "channel_name")? == channel {
             let milliseconds: Option<i64> = column(row, "heard_milliseconds")?;
@@ -161,14 +161,14 @@ fn heard_milliseconds(channel: &str, heard: &[Row]) -> Result<Option<u64>, Malfo
 }
 
 /// An error with its number, such as `1062: Could not execute ...`.
-fn last_error(row: &Row, number: &str, message: &str) -> Result<Option<String>, Malformation> {
+fn last_error(row: &Row, number: &str, message: &str) -> Result<Option<String>, RowParseError> {
     let number: u64 = column(row, number)?;
     let message: String = column(row, message)?;
     Ok((number != 0).then(|| format!("{number}: {message}")))
 }
 
 /// Parses a process list row with the column names used by the query in [`crate::session`].
-pub(crate) fn application_session(row: &Row) -> Result<ApplicationSession, Malformation> {
+pub(crate) fn parse_application_session(row: &Row) -> Result<ApplicationSession, RowParseError> {
     Ok(ApplicationSession {
         id: column(row, "id")?,
         user: column(row, "user")?,
@@ -178,7 +178,7 @@ pub(crate) fn application_session(row: &Row) -> Result<ApplicationSession, Malfo
 }
 
 /// Reads how long a session has been in its state. The value is negative if the server's clock was set back.
-pub(crate) fn seconds(row: &Row, name: &str) -> Result<u64, Malformation> {
+pub(crate) fn seconds(row: &Row, name: &str) -> Result<u64, RowParseError> {
     let seconds: Option<i64> = column(row, name)?;
     Ok(seconds.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(0))
 }

@@ -11,10 +11,10 @@
 use bloodraven_types::observation::{SemiSync, SemiSyncReplica, SemiSyncSource};
 use mysql_async::Row;
 
-use crate::rows::{Malformation, column};
+use crate::rows::{RowParseError, column};
 
 /// Reads the variables and status of both the source and the replica side.
-pub(crate) const STATEMENT: &str =
+pub(crate) const STATE_QUERY: &str =
     "SHOW GLOBAL VARIABLES LIKE 'rpl\\_semi\\_sync\\_%'; SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%'";
 
 /// The largest timeout that the server accepts, in milliseconds, so that a commit never completes unacknowledged.
@@ -48,11 +48,11 @@ pub(crate) fn with_legacy_names(text: &str) -> String {
         .collect()
 }
 
-/// Parses the two result sets of [`STATEMENT`]. A side whose plugin is not loaded has no variables and yields `None`.
-pub(crate) fn parse_state(variables: Option<&Vec<Row>>, status: Option<&Vec<Row>>) -> Result<SemiSync, Malformation> {
+/// Parses the two result sets of [`STATE_QUERY`]. A side whose plugin is not loaded has no variables and yields `None`.
+pub(crate) fn parse_state(variables: Option<&Vec<Row>>, status: Option<&Vec<Row>>) -> Result<SemiSync, RowParseError> {
     let variables = variables.map_or(&[][..], Vec::as_slice);
     let status = status.map_or(&[][..], Vec::as_slice);
-    let is_on = |rows, name| Ok::<_, Malformation>(value(rows, name)?.as_deref() == Some("ON"));
+    let is_on = |rows, name| Ok::<_, RowParseError>(value(rows, name)?.as_deref() == Some("ON"));
     let source = match value(variables, "rpl_semi_sync_source_enabled")? {
         None => None,
         Some(enabled) => Some(SemiSyncSource {
@@ -76,7 +76,7 @@ pub(crate) fn parse_state(variables: Option<&Vec<Row>>, status: Option<&Vec<Row>
     Ok(SemiSync { source, replica })
 }
 
-fn value(rows: &[Row], wanted: &str) -> Result<Option<String>, Malformation> {
+fn value(rows: &[Row], wanted: &str) -> Result<Option<String>, RowParseError> {
     let old = with_legacy_names(wanted);
     for row in rows {
         let name: String = column(row, "Variable_name")?;
@@ -87,7 +87,7 @@ fn value(rows: &[Row], wanted: &str) -> Result<Option<String>, Malformation> {
     Ok(None)
 }
 
-fn number(text: Option<String>) -> Result<u64, Malformation> {
+fn number(text: Option<String>) -> Result<u64, RowParseError> {
     let text = text.unwrap_or_default();
     text.parse()
         .map_err(|error| format!("{text:?} is not a number: {error}"))

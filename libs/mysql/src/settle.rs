@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 
 use crate::connector::{ConnectError, Connector};
-use crate::rows::{Malformation, column, parsed};
+use crate::rows::{RowParseError, column, parse_column};
 use crate::statement::{SESSION_LOCK_PREFIX, quoted};
 
 /// Time to wait for a killed session to disappear.
@@ -39,11 +39,11 @@ pub(crate) enum KillError {
     #[error("the connection used to kill the session failed: {0}")]
     Client(#[from] mysql_async::Error),
     #[error("cannot parse the state of the session: {0}")]
-    Malformed(Malformation),
+    Malformed(RowParseError),
     #[error("a different server now responds at this address: server_uuid is {found}, expected {expected}")]
     OtherServer { expected: ServerUuid, found: ServerUuid },
     #[error("session {connection_id} still exists {waited:?} after it was killed")]
-    StillThere { connection_id: u64, waited: Duration },
+    StillRunning { connection_id: u64, waited: Duration },
 }
 
 /// The state of a session, as seen from another connection.
@@ -58,7 +58,7 @@ pub(crate) async fn kill_and_confirm(connector: &Connector, identity: &SessionId
     let mut side = connector.connect(connector.deadline()).await?;
     let outcome = match tokio::time::timeout(KILL_TIMEOUT, kill_until_gone(&mut side, identity)).await {
         Ok(outcome) => outcome,
-        Err(_elapsed) => Err(KillError::StillThere {
+        Err(_elapsed) => Err(KillError::StillRunning {
             connection_id: identity.connection_id,
             waited: KILL_TIMEOUT,
         }),
@@ -101,9 +101,9 @@ async fn probe_session(side: &mut Conn, identity: &SessionIdentity) -> Result<Se
     );
     let row: Option<Row> = side.query_first(query).await?;
     let row = row.ok_or_else(|| KillError::Malformed("no row".to_owned()))?;
-    let read = || -> Result<SessionState, Malformation> {
+    let read = || -> Result<SessionState, RowParseError> {
         Ok(SessionState {
-            server_uuid: parsed(&row, "server_uuid")?,
+            server_uuid: parse_column(&row, "server_uuid")?,
             holds_its_lock: column(&row, "holds_its_lock")?,
             is_listed: column(&row, "is_listed")?,
         })

@@ -11,7 +11,7 @@ use crate::host::Host;
 use crate::options::MysqlOptions;
 
 /// The role lock, which a session must hold to change a server's role.
-pub(crate) const AUTHORITY_LOCK: &str = "bloodraven.authority";
+pub(crate) const ROLE_LOCK: &str = "bloodraven.authority";
 
 /// Prefix of the lock that a session holds for its whole lifetime. The session's token follows the prefix.
 pub(crate) const SESSION_LOCK_PREFIX: &str = "bloodraven.session.";
@@ -56,7 +56,7 @@ pub(crate) enum SourceChange<'a> {
 
 impl Statement {
     /// Creates a statement that only reads or waits.
-    pub(crate) fn reading(text: impl Into<String>) -> Self {
+    pub(crate) fn read_only(text: impl Into<String>) -> Self {
         let text = text.into();
         Self {
             shown: text.clone(),
@@ -67,15 +67,15 @@ impl Statement {
     }
 
     /// Creates a statement that changes server state.
-    pub(crate) fn changing(text: impl Into<String>) -> Self {
+    pub(crate) fn mutating(text: impl Into<String>) -> Self {
         Self {
             effect: Effect::Changes,
-            ..Self::reading(text)
+            ..Self::read_only(text)
         }
     }
 
     /// Sets a more readable description for messages and logs.
-    pub(crate) fn shown_as(self, shown: impl Into<String>) -> Self {
+    pub(crate) fn with_display_text(self, shown: impl Into<String>) -> Self {
         Self {
             shown: shown.into(),
             ..self
@@ -84,11 +84,11 @@ impl Statement {
 
     /// Builds `CHANGE REPLICATION SOURCE TO`; no other code does. Omitted options keep their current values.
     pub(crate) fn change_source(change: SourceChange<'_>) -> Self {
-        const CHANGE: &str = "CHANGE REPLICATION SOURCE TO";
+        const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
         match change {
-            SourceChange::Delay(seconds) => Self::changing(format!("{CHANGE} SOURCE_DELAY={seconds}")),
-            SourceChange::Address { host, port } => Self::changing(format!(
-                "{CHANGE} SOURCE_HOST={}, SOURCE_PORT={port}",
+            SourceChange::Delay(seconds) => Self::mutating(format!("{CHANGE_SOURCE} SOURCE_DELAY={seconds}")),
+            SourceChange::Address { host, port } => Self::mutating(format!(
+                "{CHANGE_SOURCE} SOURCE_HOST={}, SOURCE_PORT={port}",
                 quoted(host.as_str())
             )),
             SourceChange::Source {
@@ -98,7 +98,7 @@ impl Statement {
                 tls,
             } => Self::with_password(Effect::Changes, options, |password| {
                 format!(
-                    "{CHANGE} SOURCE_HOST={}, SOURCE_PORT={port}, SOURCE_USER={}, SOURCE_PASSWORD={password}, \
+                    "{CHANGE_SOURCE} SOURCE_HOST={}, SOURCE_PORT={port}, SOURCE_USER={}, SOURCE_PASSWORD={password}, \
                      SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=86400, \
                      SOURCE_HEARTBEAT_PERIOD=1, {tls}",
                     quoted(host.as_str()),
@@ -128,7 +128,7 @@ impl Statement {
     /// Builds a statement that contains the replication password, which is redacted in messages and logs.
     fn with_password(effect: Effect, options: &MysqlOptions, text: impl Fn(&str) -> String) -> Self {
         Self {
-            text: text(&quoted(options.replication_password.now().expose_secret())),
+            text: text(&quoted(options.replication_password.current().expose_secret())),
             shown: text("<redacted>"),
             effect,
             has_secret: true,
@@ -139,7 +139,7 @@ impl Statement {
     /// would become the definer. The body, schedule and `sql_mode` are unchanged.
     pub(crate) fn enable_event(event: &ScheduledEvent) -> Self {
         let (user, host) = event.definer.rsplit_once('@').unwrap_or((&event.definer, "%"));
-        Self::changing(format!(
+        Self::mutating(format!(
             "ALTER DEFINER = {}@{} EVENT {}.{} ENABLE",
             quoted(user),
             quoted(host),
@@ -154,7 +154,7 @@ impl Statement {
     }
 
     /// The text for messages and logs, without secrets.
-    pub(crate) fn shown(&self) -> &str {
+    pub(crate) fn display_text(&self) -> &str {
         &self.shown
     }
 
@@ -173,7 +173,7 @@ impl Statement {
 
     /// Returns the server's error message in a form that is safe to log. A syntax error quotes the statement, which may
     /// contain a password.
-    pub(crate) fn detail(&self, code: u16, message: &str) -> String {
+    pub(crate) fn redact_error(&self, code: u16, message: &str) -> String {
         if self.has_secret && code == PARSE_ERROR {
             "syntax error (the message is withheld since it quotes the statement)".to_owned()
         } else {
@@ -234,11 +234,15 @@ mod tests {
         let host = Host::parse("db.example.").unwrap();
         let statement = change_source(&host, &options("s3cret"));
         assert!(statement.text().contains("s3cret"));
-        assert!(!statement.shown().contains("s3cret"), "{}", statement.shown());
+        assert!(
+            !statement.display_text().contains("s3cret"),
+            "{}",
+            statement.display_text()
+        );
         assert!(!format!("{statement:?}").contains("s3cret"), "{statement:?}");
-        let detail = statement.detail(1064, "near 's3cret' at line 1");
+        let detail = statement.redact_error(1064, "near 's3cret' at line 1");
         assert!(!detail.contains("s3cret"), "{detail}");
-        assert_eq!(statement.detail(3021, "running"), "running");
+        assert_eq!(statement.redact_error(3021, "running"), "running");
     }
 
     /// An event keeps its definer, and names with special characters are quoted. report: B75
@@ -262,6 +266,10 @@ mod tests {
         let host = Host::parse("db.example.").unwrap();
         let statement = Statement::clone_from(&host, 3306, &options("s3cret"), "");
         assert!(statement.text().contains("s3cret") && statement.is_detached());
-        assert!(!statement.shown().contains("s3cret"), "{}", statement.shown());
+        assert!(
+            !statement.display_text().contains("s3cret"),
+            "{}",
+            statement.display_text()
+        );
     }
 }

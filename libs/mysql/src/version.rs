@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable as _;
 
 /// Returns why this version is unsupported and how to fix that, or `None` if it is supported. Percona Server uses the
 /// same version numbers as MySQL.
-pub(crate) fn unsupported(version: &str) -> Option<String> {
+pub(crate) fn unsupported_reason(version: &str) -> Option<String> {
     if version.to_ascii_lowercase().contains("mariadb") {
         return Some(format!(
             "MariaDB ({version}) is not supported because its GTIDs and replication statements differ; use MySQL or Percona Server {MYSQL} or later"
@@ -16,11 +16,11 @@ pub(crate) fn unsupported(version: &str) -> Option<String> {
     is_old.then(|| format!("MySQL {version} is older than the minimum version {MYSQL}; upgrade the server"))
 }
 
-/// Queries the version and applies [`unsupported`]. For a server that rejected a statement that every supported version
+/// Queries the version and applies [`unsupported_reason`]. For a server that rejected a statement that every supported version
 /// accepts.
-pub(crate) async fn query_unsupported(connection: &mut Conn) -> Option<String> {
+pub(crate) async fn query_unsupported_reason(connection: &mut Conn) -> Option<String> {
     let version: String = connection.query_first("SELECT VERSION()").await.ok()??;
-    unsupported(&version)
+    unsupported_reason(&version)
 }
 
 #[cfg(test)]
@@ -31,17 +31,17 @@ mod tests {
     #[test]
     fn refusals_say_what_to_do() {
         for version in ["8.0.26", "8.0.36-28", "8.4.2", "9.7.4-2", "10.0.1"] {
-            assert_eq!(unsupported(version), None);
+            assert_eq!(unsupported_reason(version), None);
         }
         for version in ["5.7.44-log", "8.0.25", "8.0.25-15"] {
-            let message = unsupported(version).unwrap();
+            let message = unsupported_reason(version).unwrap();
             assert!(
                 message.contains(version) && message.contains("8.0.26") && message.contains("upgrade"),
                 "{message}"
             );
         }
         for version in ["10.11.6-MariaDB-0+deb12u1", "5.5.5-11.4.2-MariaDB", "11.4.2-mariadb"] {
-            let message = unsupported(version).unwrap();
+            let message = unsupported_reason(version).unwrap();
             assert!(
                 message.contains("MariaDB") && message.contains("Percona Server 8.0.26"),
                 "{message}"

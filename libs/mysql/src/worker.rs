@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::connector::Connector;
 use crate::error_text::error_text;
-use crate::rows::Answer;
+use crate::rows::ResultSets;
 use crate::settle::{SessionIdentity, kill_and_confirm};
 use crate::statement::Statement;
 
@@ -22,7 +22,7 @@ const SESSION_FATAL_ERRORS: [u16; 4] = [1053, 1317, 3169, 4031];
 pub(crate) struct Request {
     pub(crate) statement: Statement,
     pub(crate) timeout: Duration,
-    pub(crate) answer: oneshot::Sender<Result<Answer, DatabaseError>>,
+    pub(crate) reply: oneshot::Sender<Result<ResultSets, DatabaseError>>,
 }
 
 /// A session's connection, with everything needed to kill the session from another connection.
@@ -34,7 +34,7 @@ pub(crate) struct Worker {
 
 /// The outcome of a statement, as seen by the client.
 enum Completion {
-    Answered(Answer),
+    Succeeded(ResultSets),
     Refused(ServerError),
     /// The connection broke, or the server terminated the session.
     Lost(String),
@@ -55,9 +55,9 @@ impl Worker {
             let Request {
                 statement,
                 timeout,
-                mut answer,
+                reply: mut answer,
             } = request;
-            if !self.connector.options.leadership.holds() {
+            if !self.connector.options.leadership.is_leader() {
                 // This process is no longer the leader, so the waiting caller is about to be dropped. The caller would
                 // mistake an error for an unreachable server.
                 answer.closed().await;
@@ -74,7 +74,7 @@ impl Worker {
                     () = answer.closed() => Completion::Cancelled,
                 }
             };
-            let (result, usable) = self.conclude(&statement, timeout, completion).await;
+            let (result, usable) = self.finish_statement(&statement, timeout, completion).await;
             if !usable {
                 // Close the queue before replying, so that it accepts no request that would never be sent.
                 requests.close();
@@ -92,14 +92,14 @@ impl Worker {
     }
 
     /// Returns the final result of a statement and whether the session is still usable.
-    async fn conclude(
+    async fn finish_statement(
         &self,
         statement: &Statement,
         timeout: Duration,
         completion: Completion,
-    ) -> (Result<Answer, DatabaseError>, bool) {
+    ) -> (Result<ResultSets, DatabaseError>, bool) {
         match completion {
-            Completion::Answered(rows) => (Ok(rows), true),
+            Completion::Succeeded(rows) => (Ok(rows), true),
             Completion::Refused(error) => (Err(self.refused_error(statement, &error)), true),
             // Only a clone is detached. Its connection is lost when the server exits or restarts.
             Completion::Lost(detail) if statement.is_detached() => (Err(self.unreachable_error(detail)), false),
@@ -118,7 +118,7 @@ impl Worker {
                 tracing::warn!(
                     site = %self.connector.address.site,
                     session = self.identity.connection_id,
-                    statement = statement.shown(),
+                    statement = statement.display_text(),
                     outcome = %error,
                     "a running statement was cancelled",
                 );
@@ -130,9 +130,9 @@ impl Worker {
     fn refused_error(&self, statement: &Statement, error: &ServerError) -> DatabaseError {
         DatabaseError::Refused {
             site: self.connector.address.site.clone(),
-            statement: statement.shown().to_owned(),
+            statement: statement.display_text().to_owned(),
             code: error.code,
-            detail: statement.detail(error.code, &error.message),
+            detail: statement.redact_error(error.code, &error.message),
         }
     }
 
@@ -149,15 +149,15 @@ impl Worker {
         match kill_and_confirm(&self.connector, &self.identity).await {
             Ok(()) => DatabaseError::Killed {
                 site,
-                statement: statement.shown().to_owned(),
+                statement: statement.display_text().to_owned(),
                 timeout,
             },
             Err(why) => {
                 let detail = format!("{detail}; {why}");
                 if statement.has_side_effects() {
-                    DatabaseError::Unsettled {
+                    DatabaseError::OutcomeUnknown {
                         site,
-                        statement: statement.shown().to_owned(),
+                        statement: statement.display_text().to_owned(),
                         detail,
                     }
                 } else {
@@ -171,7 +171,7 @@ impl Worker {
 /// Sends the statement and reads all of its result sets.
 async fn send(connection: &mut Conn, statement: &Statement, timeout: Duration) -> Completion {
     match tokio::time::timeout(timeout, query(connection, statement.text())).await {
-        Ok(Ok(rows)) => Completion::Answered(rows),
+        Ok(Ok(rows)) => Completion::Succeeded(rows),
         Ok(Err(mysql_async::Error::Server(error))) if !SESSION_FATAL_ERRORS.contains(&error.code) => {
             Completion::Refused(error)
         }
@@ -181,9 +181,9 @@ async fn send(connection: &mut Conn, statement: &Statement, timeout: Duration) -
 }
 
 /// Executes one or more statements in a single round trip.
-pub(crate) async fn query(connection: &mut Conn, text: &str) -> mysql_async::Result<Answer> {
+pub(crate) async fn query(connection: &mut Conn, text: &str) -> mysql_async::Result<ResultSets> {
     let mut result = connection.query_iter(text).await?;
-    let mut answer = Answer::new();
+    let mut answer = ResultSets::new();
     loop {
         answer.push(result.collect().await?);
         if result.is_empty() {

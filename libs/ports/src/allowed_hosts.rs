@@ -19,7 +19,7 @@ enum Pattern {
     /// Exactly this name.
     Name(String),
     /// Every name with this suffix, which starts with a dot.
-    Below(String),
+    Suffix(String),
     /// Every address of the network.
     Network(IpNet),
 }
@@ -57,7 +57,7 @@ impl AllowedHosts {
     /// # Errors
     /// When no entry allows the host.
     pub fn check(&self, host: &str) -> Result<(), HostNotAllowed> {
-        let asked = Host::of(host);
+        let asked = Host::parse_normalized(host);
         if self.0.is_empty() || self.0.iter().any(|pattern| pattern.allows(&asked)) {
             return Ok(());
         }
@@ -72,7 +72,7 @@ enum Host {
 }
 
 impl Host {
-    fn of(text: &str) -> Self {
+    fn parse_normalized(text: &str) -> Self {
         let text = text.trim();
         let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         let bare = bare.unwrap_or(text);
@@ -101,10 +101,10 @@ impl Pattern {
             Some(rest) => (rest, true),
             None => (text, false),
         };
-        match Host::of(name) {
+        match Host::parse_normalized(name) {
             Host::Address(address) if !is_below => Ok(Self::Network(address.into())),
-            Host::Name(name) if is_name(&name) && is_below => Ok(Self::Below(format!(".{name}"))),
-            Host::Name(name) if is_name(&name) => Ok(Self::Name(name)),
+            Host::Name(name) if is_host_name(&name) && is_below => Ok(Self::Suffix(format!(".{name}"))),
+            Host::Name(name) if is_host_name(&name) => Ok(Self::Name(name)),
             Host::Address(_) | Host::Name(_) => Err(invalid()),
         }
     }
@@ -113,15 +113,15 @@ impl Pattern {
         match (self, host) {
             (Self::Any, _) => true,
             (Self::Name(allowed), Host::Name(name)) => allowed == name,
-            (Self::Below(end), Host::Name(name)) => name.len() > end.len() && name.ends_with(end),
+            (Self::Suffix(end), Host::Name(name)) => name.len() > end.len() && name.ends_with(end),
             (Self::Network(network), Host::Address(address)) => network.contains(address),
-            (Self::Name(_) | Self::Below(_), Host::Address(_)) | (Self::Network(_), Host::Name(_)) => false,
+            (Self::Name(_) | Self::Suffix(_), Host::Address(_)) | (Self::Network(_), Host::Name(_)) => false,
         }
     }
 }
 
 /// Whether the text is a host name, and not a number that a resolver would interpret as an address.
-fn is_name(text: &str) -> bool {
+fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()
             && label

@@ -37,7 +37,7 @@ pub struct CacheTakeover {
 
 /// A takeover that was acknowledged to this process and verified on the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CacheTaken {
+pub struct ConfirmedTakeover {
     /// The takeover command, which depends on the cache engine.
     pub method: TakeoverMethod,
     /// The target's offset when it became the master.
@@ -49,9 +49,9 @@ pub struct CacheTaken {
 /// An error from a cache server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CacheError {
-    /// No process listens at the address, so the server has exited. A frozen or partitioned server is [`Self::Silent`].
+    /// No process listens at the address, so the server has exited. A frozen or partitioned server is [`Self::Unresponsive`].
     #[error("{site}: no server listens at the cache's address: {detail}")]
-    Gone {
+    Exited {
         /// The site.
         site: SiteName,
         /// The client's error message.
@@ -59,7 +59,7 @@ pub enum CacheError {
     },
     /// The request timed out, or the connection broke. A command may have taken effect, or may still.
     #[error("{site}: the cache is unreachable: {detail}")]
-    Silent {
+    Unresponsive {
         /// The site.
         site: SiteName,
         /// The client's error message.
@@ -134,10 +134,13 @@ pub trait Cache: Clone + Send + Sync + 'static {
 
     /// Requests the takeover once, waits for the reply, and verifies the target's role. No request is sent to a target
     /// that is already a master, because its `+OK` would prove nothing.
-    fn take_over(&self, takeover: &CacheTakeover) -> impl Future<Output = Result<CacheTaken, TakeoverError>> + Send;
+    fn take_over(
+        &self,
+        takeover: &CacheTakeover,
+    ) -> impl Future<Output = Result<ConfirmedTakeover, TakeoverError>> + Send;
 
     /// Makes a server a replica of another, which discards its data. Does not wait for the replication link.
-    fn follow(
+    fn replicate_from(
         &self,
         replica: &CacheAddress,
         master: &CacheAddress,
@@ -152,13 +155,13 @@ pub trait Cache: Clone + Send + Sync + 'static {
 
     /// Promotes a replica with the data that it has, regardless of its old master. The old master must be fenced or
     /// have exited, or there will be two masters.
-    fn lead(&self, replica: &CacheAddress) -> impl Future<Output = Result<(), CacheError>> + Send;
+    fn promote(&self, replica: &CacheAddress) -> impl Future<Output = Result<(), CacheError>> + Send;
 
     /// Disconnects ordinary clients, so that they reconnect to the current master (report B67). Returns their number.
-    fn cut_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
+    fn disconnect_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
 
     /// Disconnects the clients that would block a takeover because they do not read their replies. Returns how many.
-    fn cut_stalled_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
+    fn disconnect_stalled_clients(&self, at: &CacheAddress) -> impl Future<Output = Result<u64, CacheError>> + Send;
 }
 
 impl CacheAddress {

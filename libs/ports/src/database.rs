@@ -59,9 +59,9 @@ pub struct TableLocks {
 
 /// The role lock (`bloodraven.authority`) was acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AuthorityTaken {
+pub struct RoleLockAcquired {
     /// The previous holder's session, if it had to be killed.
-    pub ended: Option<u64>,
+    pub killed_holder: Option<u64>,
 }
 
 /// The server to replicate from. The adapter supplies the credentials.
@@ -109,7 +109,7 @@ pub enum DatabaseError {
     },
     /// The statement may have taken effect, or may still, because its session could not be verified gone.
     #[error("the result of {statement:?} on {site} is unknown: {detail}")]
-    Unsettled {
+    OutcomeUnknown {
         /// The site.
         site: SiteName,
         /// The statement.
@@ -119,7 +119,7 @@ pub enum DatabaseError {
     },
     /// The role lock is held by a session that could not be killed.
     #[error("the role lock on {site} is held by session {holder}")]
-    AuthorityHeld {
+    RoleLockHeld {
         /// The site.
         site: SiteName,
         /// The holder's connection ID.
@@ -167,7 +167,7 @@ pub trait Database: Clone + Send + Sync + 'static {
 ///
 /// Each call is bounded by the adapter's statement timeout unless it takes its own. When a statement times out, the
 /// adapter kills its session from another connection and verifies that it has left the process list before the call
-/// returns ([`DatabaseError::Killed`]). If that cannot be verified, the call returns [`DatabaseError::Unsettled`] for a
+/// returns ([`DatabaseError::Killed`]). If that cannot be verified, the call returns [`DatabaseError::OutcomeUnknown`] for a
 /// statement that changes something, and [`DatabaseError::Unreachable`] for one that only reads or waits. The same
 /// applies when the connection breaks during a statement, except that no verification is attempted for a read. After
 /// `Unreachable`, `Killed` or `Unsettled`, the session is unusable.
@@ -179,10 +179,10 @@ pub trait DatabaseSession: Send + 'static {
     fn observe(&mut self) -> impl Future<Output = Result<ServerObservation, DatabaseError>> + Send;
 
     /// Reads only `@@server_uuid` and `@@GLOBAL.gtid_executed`. This is the cheapest probe.
-    fn executed(&mut self) -> impl Future<Output = Result<(ServerUuid, String), DatabaseError>> + Send;
+    fn read_gtid_executed(&mut self) -> impl Future<Output = Result<(ServerUuid, String), DatabaseError>> + Send;
 
     /// `@@GLOBAL.gtid_purged`: the transactions that the server has executed but can no longer send to a replica.
-    fn purged(&mut self) -> impl Future<Output = Result<String, DatabaseError>> + Send;
+    fn read_gtid_purged(&mut self) -> impl Future<Output = Result<String, DatabaseError>> + Send;
 
     /// Whether the server has any application tables.
     fn has_tables(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
@@ -190,25 +190,25 @@ pub trait DatabaseSession: Send + 'static {
     /// Checks that the server responds promptly on this session, which may have been idle for a long time. An adapter
     /// can detect a hung server sooner by giving this call a shorter timeout than a statement.
     fn ping(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send {
-        async { self.executed().await.map(drop) }
+        async { self.read_gtid_executed().await.map(drop) }
     }
 
     /// Reads the state of the write lease's guard.
-    fn guard(&mut self) -> impl Future<Output = Result<GuardObservation, DatabaseError>> + Send;
+    fn read_guard_state(&mut self) -> impl Future<Output = Result<GuardObservation, DatabaseError>> + Send;
 
     /// Takes the role lock, `GET_LOCK('bloodraven.authority')`, on this session. Another session that holds it is first
     /// killed and verified gone (X-AUTH-01). The lock lasts as long as the session.
-    fn take_authority(&mut self) -> impl Future<Output = Result<AuthorityTaken, DatabaseError>> + Send;
+    fn acquire_role_lock(&mut self) -> impl Future<Output = Result<RoleLockAcquired, DatabaseError>> + Send;
 
     /// Releases the role lock.
-    fn release_authority(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn release_role_lock(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Sets `super_read_only=ON` under `lock_wait_timeout=1`. The caller must verify the result with `observe`.
     fn set_super_read_only(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Sets `super_read_only=OFF`, then `read_only=OFF`, then `offline_mode=OFF`, because a fence may have left the
     /// server in offline mode. The result is not verified.
-    fn open_for_writes(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn make_writable(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Lists application sessions, which excludes replication, the server's own threads and the controllers.
     fn application_sessions(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
@@ -241,10 +241,16 @@ pub trait DatabaseSession: Send + 'static {
     fn table_locks(&mut self) -> impl Future<Output = Result<Option<TableLocks>, DatabaseError>> + Send;
 
     /// Whether the server's binary log proves that none of these transactions changes data.
-    fn changes_no_data(&mut self, transactions: &GtidSet) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
+    fn has_no_data_changes(
+        &mut self,
+        transactions: &GtidSet,
+    ) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
     /// Commits an empty transaction for each GTID. The server skips those that it has executed already.
-    fn commit_empty(&mut self, transactions: &GtidSet) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn commit_empty_transactions(
+        &mut self,
+        transactions: &GtidSet,
+    ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// `SET GLOBAL event_scheduler = ON`. Refused on a server that was started with the scheduler `DISABLED`.
     fn start_event_scheduler(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
@@ -264,16 +270,16 @@ pub trait DatabaseSession: Send + 'static {
     fn examine(&mut self) -> impl Future<Output = Result<ServerExamination, DatabaseError>> + Send;
 
     /// The IDs of prepared XA transactions. `None` if the account may not list them.
-    fn prepared(&mut self) -> impl Future<Output = Result<Option<Vec<String>>, DatabaseError>> + Send {
+    fn list_prepared_xa(&mut self) -> impl Future<Output = Result<Option<Vec<String>>, DatabaseError>> + Send {
         async { self.examine().await.map(|examined| examined.prepared) }
     }
 
     /// Both sides of semi-sync replication.
-    fn semi_sync(&mut self) -> impl Future<Output = Result<SemiSync, DatabaseError>> + Send;
+    fn read_semi_sync(&mut self) -> impl Future<Output = Result<SemiSync, DatabaseError>> + Send;
 
     /// Makes each commit wait until `wait_count` replicas have received it, before any client can see it and with no
     /// fallback to asynchronous replication. Fails if the plugin is not loaded.
-    fn protect_commits(&mut self, wait_count: u32) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn require_semi_sync_acks(&mut self, wait_count: u32) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Enables or disables the source side of semi-sync replication. Disabling it is the only way to end a wait for an
     /// acknowledgement, because a killed session keeps waiting (report B19). The waiting commits are then acknowledged
@@ -286,7 +292,7 @@ pub trait DatabaseSession: Send + 'static {
     /// Fences a server whose commits wait for acknowledgements that will not arrive. One statement first disconnects
     /// all unprivileged clients, so that those commits are not acknowledged to them. It then ends the waits, sets
     /// `super_read_only`, and accepts connections again.
-    fn fence_unacknowledged(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn fence_with_unacknowledged_commits(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Waits on the server for up to `timeout` until it has executed the GTID set. Returns whether it has.
     fn wait_for_executed(
@@ -300,13 +306,16 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Whether a running applier has not applied everything that was received. If the receiver is stopped, the applier
     /// may have only part of a transaction, and `STOP REPLICA` would wait a minute for the rest.
-    fn waits_for_rest(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
+    fn has_unapplied_relay_log(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
     /// Kills appliers that are waiting for more events. Fails if the account lacks `SYSTEM_USER`.
-    fn end_waiting_appliers(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn kill_waiting_appliers(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Points the receiver at another server while the applier keeps running. Only the address changes.
-    fn receive_from(&mut self, source: &ReplicationSource) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn repoint_receiver(
+        &mut self,
+        source: &ReplicationSource,
+    ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// The TLS settings of the connection to the source. `None` if there is no source (X-TLS-01).
     fn channel_tls(&mut self) -> impl Future<Output = Result<Option<ChannelTls>, DatabaseError>> + Send {
@@ -343,14 +352,14 @@ pub trait DatabaseSession: Send + 'static {
     /// `super_read_only=OFF`, so applications are locked out first and `read_only` stays ON. The server executes
     /// [`GIVEN_UP`](bloodraven_types::reclone::GIVEN_UP), so that no controller treats its data as complete from then
     /// on.
-    fn shut_for_clone(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn prepare_for_clone(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Replaces the server's data with a clone of the donor. The server then exits and its supervisor restarts it. The
     /// clone continues even if the caller stops waiting or disconnects. An immediate response indicates an error.
     fn clone_from(&mut self, donor: &ReplicationSource) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Sets `offline_mode=OFF`, so that applications and replicas can connect again.
-    fn let_in(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn disable_offline_mode(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 }
 
 impl ServerAddress {
@@ -386,25 +395,25 @@ impl fmt::Display for ServerAddress {
 
 impl DatabaseError {
     /// The placeholder for the statement when the server rejects the login.
-    pub const LOGIN: &'static str = "(connect)";
+    pub const LOGIN_STATEMENT: &'static str = "(connect)";
 
     /// Whether the server did not respond at all. Such an error counts towards a loss window.
-    pub const fn is_no_answer(&self) -> bool {
+    pub const fn is_unresponsive(&self) -> bool {
         match self {
-            Self::Unreachable { .. } | Self::Killed { .. } | Self::Unsettled { .. } => true,
-            Self::Refused { .. } | Self::AuthorityHeld { .. } | Self::Unsupported { .. } | Self::Malformed { .. } => {
+            Self::Unreachable { .. } | Self::Killed { .. } | Self::OutcomeUnknown { .. } => true,
+            Self::Refused { .. } | Self::RoleLockHeld { .. } | Self::Unsupported { .. } | Self::Malformed { .. } => {
                 false
             }
         }
     }
 
     /// Whether the server rejects the controller's account, which makes it as unusable as an unreachable server.
-    pub fn is_refused_login(&self) -> bool {
-        matches!(self, Self::Refused { statement, .. } if statement == Self::LOGIN)
+    pub fn is_login_rejected(&self) -> bool {
+        matches!(self, Self::Refused { statement, .. } if statement == Self::LOGIN_STATEMENT)
     }
 
     /// Whether the controller's account may not kill the session (`ER_KILL_DENIED_ERROR`).
-    pub const fn is_denied_kill(&self) -> bool {
+    pub const fn is_kill_denied(&self) -> bool {
         matches!(self, Self::Refused { code: 1095, .. })
     }
 
@@ -414,12 +423,12 @@ impl DatabaseError {
     }
 
     /// Whether the statement may have had an effect.
-    pub const fn may_have_happened(&self) -> bool {
+    pub const fn may_have_taken_effect(&self) -> bool {
         match self {
-            Self::Killed { .. } | Self::Unsettled { .. } => true,
+            Self::Killed { .. } | Self::OutcomeUnknown { .. } => true,
             Self::Unreachable { .. }
             | Self::Refused { .. }
-            | Self::AuthorityHeld { .. }
+            | Self::RoleLockHeld { .. }
             | Self::Unsupported { .. }
             | Self::Malformed { .. } => false,
         }

@@ -30,11 +30,11 @@ pub enum LeaderError {
 /// A controller's leader Lease. Reads are uncached, but only an accepted write is proof.
 pub trait LeaderStore: Clone + Send + Sync + 'static {
     /// Reads the current Lease. `None` if it does not exist.
-    fn read_leader(&self) -> impl Future<Output = Result<Option<LeaderLease>, LeaderError>> + Send;
+    fn read_leader_lease(&self) -> impl Future<Output = Result<Option<LeaderLease>, LeaderError>> + Send;
 
     /// Replaces exactly the version `over`. If `over` is `None`, creates the Lease, which must not exist. Never
     /// retried.
-    fn write_leader(
+    fn write_leader_lease(
         &self,
         over: Option<&LeaderLease>,
         content: &LeaderContent,
@@ -56,14 +56,14 @@ impl Leadership {
     }
 
     /// Whether this process may act now.
-    pub fn holds(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         (self.0)()
     }
 
     /// Returns immediately while this process is the leader, and otherwise never. The calling task is about to be
     /// dropped, and must not draw conclusions from a request that was never sent.
-    pub async fn or_never(&self) {
-        if !self.holds() {
+    pub async fn block_unless_leader(&self) {
+        if !self.is_leader() {
             std::future::pending::<()>().await;
         }
     }
@@ -78,6 +78,6 @@ impl Default for Leadership {
 
 impl fmt::Debug for Leadership {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_tuple("Leadership").field(&self.holds()).finish()
+        formatter.debug_tuple("Leadership").field(&self.is_leader()).finish()
     }
 }

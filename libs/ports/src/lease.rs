@@ -30,7 +30,7 @@ pub enum LeaseError {
     },
     /// No response. A write may have been accepted, or may still be.
     #[error("a request for the write lease of {group} got no response: {detail}")]
-    NoAnswer {
+    NoResponse {
         /// The group.
         group: GroupKey,
         /// The client's error message.
@@ -61,7 +61,7 @@ pub trait LeaseStore: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<WriteLease, LeaseError>> + Send;
 
     /// Performs a dry run of a write, to check that the lease could be written.
-    fn rehearse_lease(
+    fn dry_run_lease_write(
         &self,
         group: &GroupKey,
         over: Option<&WriteLease>,
@@ -74,7 +74,7 @@ pub trait LeaseStore: Clone + Send + Sync + 'static {
 pub enum SidecarError {
     /// There was no response, or the peer could not prove that it is the site's sidecar.
     #[error("the sidecar of \"{site}\" is unreachable: {detail}")]
-    NoAnswer {
+    NoResponse {
         /// The site.
         site: SiteName,
         /// The client's error message.
@@ -96,7 +96,7 @@ pub const CERTIFICATE_EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 *
 /// The sidecars of sites, over mutually authenticated connections.
 pub trait Sidecars: Clone + Send + Sync + 'static {
     /// Asks a candidate's sidecar to promise not to take over for `duration`, measured from when the request arrives.
-    fn promise(
+    fn request_promise(
         &self,
         group: &GroupKey,
         site: &SiteSpec,
@@ -105,7 +105,7 @@ pub trait Sidecars: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Promise, SidecarError>> + Send;
 
     /// Asks a candidate's sidecar to consent to `epoch`, after which it makes no promises for older epochs.
-    fn consent(
+    fn request_consent(
         &self,
         group: &GroupKey,
         site: &SiteSpec,

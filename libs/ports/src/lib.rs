@@ -27,19 +27,20 @@ pub use bloodraven_types::observation::{
     SemiSyncReplica, SemiSyncSource, ServerExamination, ServerObservation,
 };
 pub use bus::{Bus, BusError};
-pub use cache::{Cache, CacheAddress, CacheError, CacheTaken, CacheTakeover, TakeoverError};
+pub use cache::{Cache, CacheAddress, CacheError, CacheTakeover, ConfirmedTakeover, TakeoverError};
 pub use clock::Clock;
 pub use database::{
-    ApplicationSession, AuthorityTaken, BlockedApplier, Database, DatabaseError, DatabaseSession, ReplicationSource,
+    ApplicationSession, BlockedApplier, Database, DatabaseError, DatabaseSession, ReplicationSource, RoleLockAcquired,
     ServerAddress, TableLocks,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseError, LeaseStore, SidecarError, Sidecars};
-pub use local::{LocalDatabase, LocalError, LocalLook, SemiSyncWaits};
+pub use local::{LocalDatabase, LocalError, LocalProbe, SemiSyncWaits};
 pub use password::Password;
 pub use presence::{Actor, PresenceReply};
 pub use publication::{
     CacheLabels, CachePod, CachePublication, ClientAddressError, DnsKeys, NodeTaints, PodLabels, PodRole, Publication,
-    PublicationError, StaleDecision, StillStands, TaintAction, TaintChange, TaintOutcome, client_address, stands,
+    PublicationError, StaleDecision, TaintAction, TaintChange, TaintOutcome, ValidityCheck, always_valid,
+    client_address,
 };
 pub use store::{AnnotationChanges, GroupStore, HoldEvent, HoldStore, SitesUpdate, StoreError, TerminatingPod};

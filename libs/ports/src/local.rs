@@ -7,7 +7,7 @@ use bloodraven_types::ServerUuid;
 
 /// The result of one probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LocalLook {
+pub struct LocalProbe {
     /// `@@server_uuid`.
     pub server_uuid: ServerUuid,
     /// Whether `read_only` or `super_read_only` is OFF, unless the server is receiving a clone. During a clone, no
@@ -17,7 +17,7 @@ pub struct LocalLook {
     /// `@@GLOBAL.offline_mode`.
     pub offline_mode: bool,
     /// Whether the guard's event is running and monitoring. An older release's event does not keep running.
-    pub guard_watches: bool,
+    pub guard_is_running: bool,
     /// Whether the server is read-only because the guard fenced it.
     pub guard_has_fenced: bool,
 }
@@ -36,11 +36,11 @@ pub struct SemiSyncWaits {
 pub enum LocalError {
     /// No process listens, and the previously seen process has exited along with its sessions.
     #[error("the server has exited: {0}")]
-    Gone(String),
+    Exited(String),
     /// The request timed out, or the connection broke. The server may be hung, and may acknowledge commits when it
     /// resumes.
     #[error("the server is unreachable: {0}")]
-    Silent(String),
+    Unresponsive(String),
     /// The server returned an error.
     #[error("the server refused {statement:?} with {code}: {detail}")]
     Refused {
@@ -55,7 +55,7 @@ pub enum LocalError {
 
 impl LocalError {
     /// The placeholder for the statement when the server rejects the login.
-    pub const LOGIN: &'static str = "login";
+    pub const LOGIN_STATEMENT: &'static str = "login";
 }
 
 /// The sidecar's local MySQL server. Each call has its own deadline, and a call that hangs does not delay others.
@@ -64,7 +64,7 @@ pub trait LocalDatabase: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn look(&self) -> impl Future<Output = Result<LocalLook, LocalError>> + Send;
+    fn probe(&self) -> impl Future<Output = Result<LocalProbe, LocalError>> + Send;
 
     /// Sets `super_read_only=ON` under `lock_wait_timeout=1`. The next probe verifies the result. The Event Scheduler
     /// is restarted first, because while it waits behind a backup lock it holds a lock that would block the fence
@@ -81,14 +81,14 @@ pub trait LocalDatabase: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn shut_out(&self) -> impl Future<Output = Result<Option<SemiSyncWaits>, LocalError>> + Send;
+    fn enable_offline_mode(&self) -> impl Future<Output = Result<Option<SemiSyncWaits>, LocalError>> + Send;
 
     /// Kills every unprivileged session, including those of replicas, which reconnect. Otherwise an application could
     /// still prepare and commit an open XA transaction on a fenced server (X-FEN-04).
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn end_sessions(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
+    fn kill_unprivileged_sessions(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Lets current and future commits complete without semi-sync acknowledgements. This is safe once applications are
     /// disconnected, because no client is left to be told that the commits are durable (report B19). It may take a
@@ -96,21 +96,21 @@ pub trait LocalDatabase: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn let_commits_go(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
+    fn release_waiting_commits(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Sets `offline_mode=OFF`, so that applications can connect again. With `semi_sync`, commits wait for
     /// acknowledgements again. Call this only once the server is read-only.
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn let_in(&self, semi_sync: bool) -> impl Future<Output = Result<(), LocalError>> + Send;
+    fn disable_offline_mode(&self, semi_sync: bool) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Holds the guard's lock until the session has been idle for `wait_timeout_seconds`. Returns whether the lock is
     /// held.
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn guard(&self, wait_timeout_seconds: u32) -> impl Future<Output = Result<bool, LocalError>> + Send;
+    fn hold_guard_lock(&self, wait_timeout_seconds: u32) -> impl Future<Output = Result<bool, LocalError>> + Send;
 
     /// Tells the guard that writes are allowed for `left` from now. If no sidecar holds its lock, the guard fences when
     /// that time expires, and not earlier (X-LEASE-06). Each probe reads the server's time.
@@ -118,7 +118,7 @@ pub trait LocalDatabase: Send + Sync + 'static {
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error. A server prepared by an older release returns
     /// an error because it lacks the table.
-    fn tell_guard(&self, left: Duration) -> impl Future<Output = Result<(), LocalError>> + Send;
+    fn set_guard_deadline(&self, left: Duration) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Makes the guard fence immediately, in addition to the sidecar's own fence. The guard can kill administrators'
     /// sessions, which block a fence and survive `offline_mode`. An older release's event also fences when no sidecar
@@ -126,7 +126,7 @@ pub trait LocalDatabase: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn let_guard_fence(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
+    fn trigger_guard_fence(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Restarts the Event Scheduler so that it recalculates when events are due. It sleeps until wall-clock times, so a
     /// backward clock step delays events by the same amount. A disabled scheduler stays disabled. The running guard
@@ -134,7 +134,7 @@ pub trait LocalDatabase: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the server has exited, is unreachable, or returns an error.
-    fn restart_events(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
+    fn restart_event_scheduler(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// The privileges that a fence needs and the account lacks.
     ///
@@ -143,5 +143,5 @@ pub trait LocalDatabase: Send + Sync + 'static {
     fn missing_privileges(&self) -> impl Future<Output = Result<Vec<&'static str>, LocalError>> + Send;
 
     /// Kills the server's process immediately, if the process is known.
-    fn kill(&self);
+    fn kill_process(&self);
 }

@@ -17,7 +17,7 @@ impl Password {
     }
 
     /// The current password.
-    pub fn now(&self) -> SecretString {
+    pub fn current(&self) -> SecretString {
         (self.0)()
     }
 }

@@ -6,7 +6,7 @@ use bloodraven_types::{GroupKey, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Actor<'a> {
     /// Any process of the named controller.
-    Binary(&'a str),
+    Controller(&'a str),
     /// The topology manager's actor for one group.
     TopologyManager(&'a GroupKey),
 }

@@ -34,10 +34,10 @@ pub struct PodLabels {
 
 /// A publication failure. The level-triggered publisher retries it.
 #[derive(Debug, thiserror::Error)]
-#[error("{what} of {group}: {detail}")]
+#[error("{item} of {group}: {detail}")]
 pub struct PublicationError {
     /// The item that could not be changed.
-    pub what: String,
+    pub item: String,
     /// `namespace/name`.
     pub group: String,
     /// The error message of the API server or the name server.
@@ -63,10 +63,10 @@ pub enum StaleDecision {
 
 /// Checks that a decision is still valid, and returns the reason if not. The process may have been paused since it
 /// decided.
-pub type StillStands<'a> = dyn Fn() -> BoxFuture<'a, Result<(), StaleDecision>> + Send + Sync + 'a;
+pub type ValidityCheck<'a> = dyn Fn() -> BoxFuture<'a, Result<(), StaleDecision>> + Send + Sync + 'a;
 
-/// A [`StillStands`] check that always passes, for a caller that has only just decided.
-pub fn stands() -> BoxFuture<'static, Result<(), StaleDecision>> {
+/// A [`ValidityCheck`] check that always passes, for a caller that has only just decided.
+pub fn always_valid() -> BoxFuture<'static, Result<(), StaleDecision>> {
     Box::pin(ready(Ok(())))
 }
 
@@ -89,7 +89,7 @@ pub trait Publication: Clone + Send + Sync + 'static {
         &self,
         group: &Group,
         site: &SiteName,
-        still: &'a StillStands<'a>,
+        still: &'a ValidityCheck<'a>,
     ) -> impl Future<Output = Result<bool, PublicationError>> + Send;
 }
 
@@ -183,7 +183,7 @@ pub trait NodeTaints: Clone + Send + Sync + 'static {
     fn clear_taints(&self, group: &GroupKey) -> impl Future<Output = TaintOutcome> + Send;
 
     /// The groups that have a taint on some node, whether or not they still exist.
-    fn tainting_groups(&self) -> impl Future<Output = Result<BTreeSet<GroupKey>, PublicationError>> + Send;
+    fn list_groups_with_taints(&self) -> impl Future<Output = Result<BTreeSet<GroupKey>, PublicationError>> + Send;
 }
 
 /// The labels of a cache's pods: `shipstream.io/dragonfly-role` and `shipstream.io/dragonfly-traffic`.

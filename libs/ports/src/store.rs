@@ -96,7 +96,7 @@ pub struct TerminatingPod {
 pub trait HoldStore: Clone + Send + Sync + 'static {
     /// Deletes the hold if it is still at the watched version, so a hold that was renewed in the meantime survives.
     /// Returns whether this call deleted it. The caller must retry after an error.
-    fn end_hold(&self, hold: &DeploymentHold) -> impl Future<Output = Result<bool, StoreError>> + Send;
+    fn delete_hold(&self, hold: &DeploymentHold) -> impl Future<Output = Result<bool, StoreError>> + Send;
 }
 
 /// Reads and writes of groups. No call is served from a cache.
@@ -140,11 +140,11 @@ pub trait GroupStore: LeaseStore {
     ) -> impl Future<Output = Result<(), StoreError>> + Send;
 
     /// Emits a Kubernetes Event about the group. Best effort: nothing waits for it (PF-DUR-13).
-    fn emit(&self, group: &Group, reason: EventReason, message: &str) -> impl Future<Output = ()> + Send {
+    fn emit_event(&self, group: &Group, reason: EventReason, message: &str) -> impl Future<Output = ()> + Send {
         self.emit_with_outcome(group, reason, message, None)
     }
 
-    /// Like [`emit`](Self::emit), with the outcome of the run if it has just completed. The outcome determines whether
+    /// Like [`emit_event`](Self::emit_event), with the outcome of the run if it has just completed. The outcome determines whether
     /// the Event links to the runbook.
     fn emit_with_outcome(
         &self,

@@ -6,7 +6,7 @@ use bloodraven_types::{SiteName, SiteState};
 use crate::facts::{Account, Server};
 use crate::finding::Finding;
 use crate::plan::{Need, Stage};
-use crate::role::{Login, Role};
+use crate::role::{AccountSpec, Role};
 use crate::sql::Sql;
 use crate::survey::{Propagation, View};
 
@@ -14,11 +14,11 @@ use crate::survey::{Propagation, View};
 type Grant = (&'static str, Vec<&'static str>);
 
 /// The privilege needed to alter events that have another definer. `SET_USER_ID` is its name before MySQL 8.2.
-const DEFINER: [&str; 2] = ["SET_ANY_DEFINER", "SET_USER_ID"];
+const DEFINER_PRIVILEGES: [&str; 2] = ["SET_ANY_DEFINER", "SET_USER_ID"];
 
 impl Role {
     /// The privileges that this role needs on the server.
-    fn grants(self, server: &Server, has_admin_port: bool) -> Vec<Grant> {
+    fn required_grants(self, server: &Server, has_admin_port: bool) -> Vec<Grant> {
         let known = |name: &&str| server.privileges.contains(*name);
         match self {
             Self::Controllers => {
@@ -36,7 +36,7 @@ impl Role {
                     "XA_RECOVER_ADMIN",
                     "CLONE_ADMIN",
                 ];
-                all.extend(DEFINER.into_iter().find(known));
+                all.extend(DEFINER_PRIVILEGES.into_iter().find(known));
                 vec![("*", all), ("performance_schema", vec!["SELECT"])]
             }
             Self::Replication => vec![("*", vec!["REPLICATION SLAVE", "BACKUP_ADMIN"])],
@@ -49,7 +49,7 @@ impl Role {
     }
 }
 
-impl Login {
+impl AccountSpec {
     /// Whether `account` matches this login.
     fn is_served_by(&self, account: &Account, server: &Server) -> bool {
         if account.user != self.user {
@@ -74,10 +74,10 @@ impl Login {
 }
 
 /// Finds the missing and misconfigured accounts on a server.
-pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
+pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
     let wanted = view
         .survey
-        .logins
+        .accounts
         .iter()
         .filter(|login| login.role != Role::Sidecar || view.has_lease());
     wanted
@@ -102,7 +102,7 @@ pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Ne
 }
 
 /// Whether this is the sidecar's login and no host was specified for it.
-fn is_for_any_sidecar(login: &Login) -> bool {
+fn is_for_any_sidecar(login: &AccountSpec) -> bool {
     login.role == Role::Sidecar && login.from.is_none()
 }
 
@@ -120,7 +120,7 @@ fn name(user: &str, host: &str) -> String {
 /// `localhost` regardless of `skip_name_resolve`, or over TCP from 127.0.0.1, which is `localhost` only without that
 /// option. A connection to `admin_address` comes from that address, which is not known here. A sidecar that connects by
 /// host name comes from its pod's address; if the sidecars of other sites do so, this one gets the same host pattern.
-fn addresses(view: &View<'_>, site: &SiteName, login: &Login) -> Vec<String> {
+fn account_hosts(view: &View<'_>, site: &SiteName, login: &AccountSpec) -> Vec<String> {
     match &login.from {
         Some(from) => vec![from.clone()],
         None if is_for_any_sidecar(login) && !has_admin_port(view, site) => match remote_sidecar_host(view, login) {
@@ -133,7 +133,7 @@ fn addresses(view: &View<'_>, site: &SiteName, login: &Login) -> Vec<String> {
 
 /// The host pattern that admits a running sidecar that connects from outside its server's host, judged by its session
 /// or else by its accounts. A host without a wildcard is specific to one site and is skipped.
-fn remote_sidecar_host(view: &View<'_>, login: &Login) -> Option<String> {
+fn remote_sidecar_host(view: &View<'_>, login: &AccountSpec) -> Option<String> {
     let mut running = view.survey.servers.values().filter(|server| server.has_sidecar);
     running.find_map(|server| {
         let from = server.sidecar_from.as_deref();
@@ -156,7 +156,7 @@ fn remote_sidecar_host(view: &View<'_>, login: &Login) -> Option<String> {
     })
 }
 
-fn hosts(server: &Server, login: &Login) -> Vec<String> {
+fn hosts(server: &Server, login: &AccountSpec) -> Vec<String> {
     let own = server.accounts.iter().filter(|account| account.user == login.user);
     own.map(|account| account.host.clone()).collect()
 }
@@ -164,23 +164,23 @@ fn hosts(server: &Server, login: &Login) -> Vec<String> {
 /// Whether a sidecar that connects by host name would be denied: it comes from its pod's address, but the accounts are
 /// for loopback only.
 pub(crate) fn refuses_remote_sidecar(view: &View<'_>, site: &SiteName, server: &Server) -> bool {
-    let mut logins = view.survey.logins.iter();
+    let mut logins = view.survey.accounts.iter();
     logins.find(|login| is_for_any_sidecar(login)).is_some_and(|login| {
         let mut hosts = hosts(server, login);
         if hosts.is_empty() {
-            hosts = addresses(view, site, login);
+            hosts = account_hosts(view, site, login);
         }
         hosts.iter().all(|host| is_loopback(host))
     })
 }
 
-fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Login) -> Need {
+fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &AccountSpec) -> Need {
     let others: Vec<&Account> = server
         .accounts
         .iter()
         .filter(|other| other.user == login.user)
         .collect();
-    let accounts: Vec<String> = addresses(view, site, login)
+    let accounts: Vec<String> = account_hosts(view, site, login)
         .into_iter()
         .filter(|host| !others.iter().any(|other| other.host.eq_ignore_ascii_case(host)))
         .map(|host| name(&login.user, &host))
@@ -197,11 +197,11 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Lo
         format!("; {} is not sufficient: {why}", others.join(", "))
     };
     let (role, wanted) = (login.role.as_str(), accounts.join(" and "));
-    let finding = Finding::error(format!("missing account {wanted} for the {role}{others}")).at(site);
+    let finding = Finding::error(format!("missing account {wanted} for the {role}{others}")).at_site(site);
     if !login.has_password {
-        return without_password(view, finding, login.role);
+        return missing_password_need(view, finding, login.role);
     }
-    let grants = login.role.grants(server, has_admin_port(view, site));
+    let grants = login.role.required_grants(server, has_admin_port(view, site));
     let statements = accounts.iter().flat_map(|account| {
         let create = Sql::new(format!(
             "CREATE USER IF NOT EXISTS {account} IDENTIFIED WITH caching_sha2_password BY "
@@ -210,7 +210,7 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Lo
         .then(" PASSWORD EXPIRE NEVER");
         let grants = grants
             .iter()
-            .map(move |(schema, privileges)| grant(schema, privileges, account));
+            .map(move |(schema, privileges)| grant_statement(schema, privileges, account));
         std::iter::once(create).chain(grants)
     });
     view.needs_table_write(
@@ -229,7 +229,7 @@ fn has_admin_port(view: &View<'_>, site: &SiteName) -> bool {
         .is_some_and(|spec| spec.admin_port.is_some())
 }
 
-fn without_password(view: &View<'_>, finding: Finding, role: Role) -> Need {
+fn missing_password_need(view: &View<'_>, finding: Finding, role: Role) -> Need {
     let group = &view.survey.group.key.name;
     let fix = format!(
         "kubectl bloodraven prepare {group} --account {}=SECRET, where SECRET holds the account's password",
@@ -238,7 +238,7 @@ fn without_password(view: &View<'_>, finding: Finding, role: Role) -> Need {
     Need::manual(finding.with_fix(fix))
 }
 
-fn grant(schema: &str, privileges: &[&str], account: &str) -> Sql {
+fn grant_statement(schema: &str, privileges: &[&str], account: &str) -> Sql {
     let place = if schema == "*" {
         "*.*".to_owned()
     } else {
@@ -248,11 +248,17 @@ fn grant(schema: &str, privileges: &[&str], account: &str) -> Sql {
 }
 
 /// Finds the problems of an existing account.
-fn account_problems(view: &View<'_>, site: &SiteName, server: &Server, login: &Login, account: &Account) -> Vec<Need> {
+fn account_problems(
+    view: &View<'_>,
+    site: &SiteName,
+    server: &Server,
+    login: &AccountSpec,
+    account: &Account,
+) -> Vec<Need> {
     let shown = name(&account.user, &account.host);
     let change = |finding: Finding, statements: Vec<Sql>| {
         view.needs_table_write(
-            finding.at(site),
+            finding.at_site(site),
             site,
             Stage::Tables,
             statements,
@@ -261,7 +267,7 @@ fn account_problems(view: &View<'_>, site: &SiteName, server: &Server, login: &L
     };
     let alter = |what: &str| vec![Sql::new(format!("ALTER USER {shown} {what}"))];
     let mut found = Vec::new();
-    for (schema, privileges) in login.role.grants(server, has_admin_port(view, site)) {
+    for (schema, privileges) in login.role.required_grants(server, has_admin_port(view, site)) {
         let has = |privilege: &&str| {
             ["*", schema]
                 .iter()
@@ -279,7 +285,10 @@ fn account_problems(view: &View<'_>, site: &SiteName, server: &Server, login: &L
                 login.role.as_str(),
                 lacks.join(", ")
             );
-            found.push(change(Finding::error(detail), vec![grant(schema, &lacks, &shown)]));
+            found.push(change(
+                Finding::error(detail),
+                vec![grant_statement(schema, &lacks, &shown)],
+            ));
         }
     }
     if account.locked {
@@ -289,25 +298,35 @@ fn account_problems(view: &View<'_>, site: &SiteName, server: &Server, login: &L
         ));
     }
     if account.needs_certificate {
-        found.push(Need::manual(certificate(view, site, server, login, &shown).at(site)));
+        found.push(Need::manual(
+            client_certificate_finding(view, site, server, login, &shown).at_site(site),
+        ));
     }
     if account.expires && !account.expired {
         let detail = format!("the password of {shown} has an expiry date, after which every login is denied");
         found.push(change(Finding::warning(detail), alter("PASSWORD EXPIRE NEVER")));
     }
-    found.extend(password(view, site, server, login, account).map(|(detail, statement)| {
-        if login.has_password {
-            change(Finding::error(detail), vec![statement])
-        } else {
-            without_password(view, Finding::error(detail).at(site), login.role)
-        }
-    }));
+    found.extend(
+        password_problem(view, site, server, login, account).map(|(detail, statement)| {
+            if login.has_password {
+                change(Finding::error(detail), vec![statement])
+            } else {
+                missing_password_need(view, Finding::error(detail).at_site(site), login.role)
+            }
+        }),
+    );
     found
 }
 
 /// The finding for an account that requires a client certificate. `prepare` and `doctor` have no certificate to test it
 /// with, so they rely on whether its users are connected.
-fn certificate(view: &View<'_>, site: &SiteName, server: &Server, login: &Login, shown: &str) -> Finding {
+fn client_certificate_finding(
+    view: &View<'_>,
+    site: &SiteName,
+    server: &Server,
+    login: &AccountSpec,
+    shown: &str,
+) -> Finding {
     let (is_shown, by_whom, fix) = match login.role {
         Role::Controllers => (
             are_controllers_connected(view, site),
@@ -352,7 +371,7 @@ fn are_controllers_connected(view: &View<'_>, site: &SiteName) -> bool {
 }
 
 /// Whether the server accepts this login only with a client certificate.
-pub(crate) fn requires_certificate(login: &Login, server: &Server) -> bool {
+pub(crate) fn requires_certificate(login: &AccountSpec, server: &Server) -> bool {
     let mut usable = server
         .accounts
         .iter()
@@ -362,11 +381,11 @@ pub(crate) fn requires_certificate(login: &Login, server: &Server) -> bool {
 
 /// Finds a problem that only setting the password fixes: an authentication plugin that is not loaded, or an expired or
 /// different password.
-fn password(
+fn password_problem(
     view: &View<'_>,
     site: &SiteName,
     server: &Server,
-    login: &Login,
+    login: &AccountSpec,
     account: &Account,
 ) -> Option<(String, Sql)> {
     let shown = name(&account.user, &account.host);

@@ -10,7 +10,7 @@ use crate::group::Objects;
 pub const BREAK_ON_RESTART: &str = "break_replication_on_master_restart";
 
 /// Finds the cache problems that can lose sessions.
-pub(crate) fn judge(group: &Group, objects: &Objects) -> Vec<Finding> {
+pub(crate) fn check_caches(group: &Group, objects: &Objects) -> Vec<Finding> {
     let is_enabled = group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled);
     let Some(status) = group.status.dragonfly.as_deref().filter(|_| is_enabled) else {
         return Vec::new();
@@ -25,7 +25,11 @@ pub(crate) fn judge(group: &Group, objects: &Objects) -> Vec<Finding> {
     for site in &status.sites {
         let name = SiteName::new(site.name.clone());
         if let Some(problem) = &site.message {
-            found.push(Finding::warning(format!("cache: {problem}")).at(&name).with_fix(&show));
+            found.push(
+                Finding::warning(format!("cache: {problem}"))
+                    .at_site(&name)
+                    .with_fix(&show),
+            );
         }
         if site.engine != Some(CacheEngine::Dragonfly) {
             continue;
@@ -40,7 +44,7 @@ pub(crate) fn judge(group: &Group, objects: &Objects) -> Vec<Finding> {
                  pod)"
             )),
         };
-        found.push(finding.at(&name));
+        found.push(finding.at_site(&name));
     }
     found
 }

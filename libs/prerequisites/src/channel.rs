@@ -7,7 +7,7 @@ use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use crate::accounts;
 use crate::facts::{Channel, Server};
 use crate::finding::Finding;
-use crate::plan::{Act, Need, Stage, Step};
+use crate::plan::{Action, Need, Stage, Step};
 use crate::role::Role;
 use crate::sql::Sql;
 use crate::survey::View;
@@ -17,7 +17,7 @@ use crate::variables::run;
 const MAX_HEARTBEAT_SECONDS: u64 = 5;
 
 /// Finds the problems in a site's replication configuration.
-pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
+pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
     let Some((primary, source)) = view
         .primary
         .as_ref()
@@ -31,7 +31,7 @@ pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Ne
     match server.channels.as_slice() {
         [] => vec![check_new_replica(view, site, server, source)],
         [_] if source.has_data && !server.has_data && source.executed.subtract(&server.executed).is_empty() => {
-            vec![needs_clone(view, site, "the server replicates")]
+            vec![clone_need(view, site, "the server replicates")]
         }
         [channel] => check_channel(view, site, channel),
         several => {
@@ -40,7 +40,7 @@ pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Ne
                 several.len()
             );
             let fix = "RESET REPLICA ALL FOR CHANNEL '…' for each channel whose source is not the primary";
-            vec![Need::manual(Finding::error(detail).at(site).with_fix(fix))]
+            vec![Need::manual(Finding::error(detail).at_site(site).with_fix(fix))]
         }
     }
 }
@@ -48,7 +48,7 @@ pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Ne
 fn check_primary(site: &SiteName, server: &Server) -> Option<Need> {
     let channel = server.channels.first()?;
     let detail = format!("the intended primary replicates from {}", channel.source);
-    Some(Need::manual(Finding::error(detail).at(site).with_fix(
+    Some(Need::manual(Finding::error(detail).at_site(site).with_fix(
         "specify its source as the primary, or remove replication on this server (STOP REPLICA; RESET REPLICA ALL)",
     )))
 }
@@ -61,7 +61,7 @@ fn check_channel(view: &View<'_>, site: &SiteName, channel: &Channel) -> Vec<Nee
             "STOP REPLICA FOR CHANNEL {on}; RESET REPLICA ALL FOR CHANNEL {on}; then kubectl bloodraven prepare {}",
             view.survey.group.key.name
         );
-        return vec![Need::manual(Finding::error(detail).at(site).with_fix(fix))];
+        return vec![Need::manual(Finding::error(detail).at_site(site).with_fix(fix))];
     }
     if !channel.errors.is_empty() {
         let detail = format!("replication has stopped: {}", channel.errors.join("; "));
@@ -70,7 +70,7 @@ fn check_channel(view: &View<'_>, site: &SiteName, channel: &Channel) -> Vec<Nee
              {site} --cold",
             view.survey.group.key.name
         );
-        return vec![Need::manual(Finding::error(detail).at(site).with_fix(fix))];
+        return vec![Need::manual(Finding::error(detail).at_site(site).with_fix(fix))];
     }
     let mut found = Vec::new();
     if !channel.auto_position || channel.heartbeat_seconds > MAX_HEARTBEAT_SECONDS {
@@ -93,13 +93,13 @@ fn check_channel(view: &View<'_>, site: &SiteName, channel: &Channel) -> Vec<Nee
             Finding::error
         };
         found.push(view.automatic(
-            rate(detail).at(site),
+            rate(detail).at_site(site),
             replication_steps(site, statements.map(Sql::new).to_vec()),
         ));
     } else if !channel.runs {
         let start = vec![Sql::new("START REPLICA")];
         found.push(view.automatic(
-            Finding::error("replication is not running").at(site),
+            Finding::error("replication is not running").at_site(site),
             replication_steps(site, start),
         ));
     }
@@ -110,20 +110,20 @@ fn replication_steps(site: &SiteName, statements: Vec<Sql>) -> Vec<Step> {
     let wait = Step {
         stage: Stage::Channels,
         site: site.clone(),
-        act: Act::AwaitReplication,
+        act: Action::AwaitReplication,
     };
     vec![run(Stage::Channels, site, statements), wait]
 }
 
 /// The need for a site that lacks data that replication cannot deliver.
-fn needs_clone(view: &View<'_>, site: &SiteName, how: &str) -> Need {
+fn clone_need(view: &View<'_>, site: &SiteName, how: &str) -> Need {
     let (name, primary) = (&view.survey.group.key.name, view.primary.as_ref());
     let detail = format!(
         "{how}, and has no copy of the data on {}",
         primary.map_or("", SiteName::as_str)
     );
     let fix = format!("kubectl bloodraven reclone {name} {site} --cold, once the controllers are running");
-    Need::manual(Finding::error(detail).at(site).with_fix(fix))
+    Need::manual(Finding::error(detail).at_site(site).with_fix(fix))
 }
 
 /// Checks a site that has no replication channel, and plans one if that is safe.
@@ -131,7 +131,8 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
     let group = view.survey.group;
     let name = &group.key.name;
     let primary = view.primary.as_ref().map_or("", SiteName::as_str);
-    let finding = |why: &str| Finding::error(format!("the server does not replicate from {primary}{why}")).at(site);
+    let finding =
+        |why: &str| Finding::error(format!("the server does not replicate from {primary}{why}")).at_site(site);
     let own = server.executed.subtract(&source.executed);
     if !own.is_empty() {
         let why = format!(
@@ -146,13 +147,17 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
     if !source.purged.subtract(&server.executed).is_empty()
         || source.has_data && !(server.has_data && has_common_history)
     {
-        return needs_clone(view, site, &format!("the server does not replicate from {primary}"));
+        return clone_need(view, site, &format!("the server does not replicate from {primary}"));
     }
     if server.has_data && !source.has_data {
         let fix = format!("kubectl bloodraven prepare {name} --primary {site}, if this site has the data to keep");
         return Need::manual(finding(", and has tables although the primary has none").with_fix(fix));
     }
-    let login = view.survey.logins.iter().find(|login| login.role == Role::Replication);
+    let login = view
+        .survey
+        .accounts
+        .iter()
+        .find(|login| login.role == Role::Replication);
     let spec = view.primary.as_ref().and_then(|primary| group.site(primary));
     let (Some(login), Some(spec)) = (login.filter(|login| login.has_password), spec) else {
         let fix = format!(

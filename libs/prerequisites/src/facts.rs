@@ -29,7 +29,7 @@ pub struct Server {
     /// Its replication channels.
     pub channels: Vec<Channel>,
     /// The `server_uuid` of each connected replica.
-    pub followers: Vec<String>,
+    pub replicas: Vec<String>,
     /// `gtid_executed`.
     pub executed: GtidSet,
     /// `gtid_purged`: executed transactions that are no longer in the binary logs.
@@ -103,7 +103,7 @@ pub struct Guard {
     pub body: String,
 }
 
-/// Why the result sets of [`questions`] could not be parsed.
+/// Why the result sets of [`fact_queries`] could not be parsed.
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
     /// The server returned this number of result sets, which is not one for each query.
@@ -123,12 +123,12 @@ pub enum FactsError {
 }
 
 /// The queries that collect a server's facts, as one multi-statement text. `users` selects the accounts.
-pub fn questions(users: &[&str]) -> String {
+pub fn fact_queries(users: &[&str]) -> String {
     let names = users.iter().map(|user| quoted(user)).collect::<Vec<_>>().join(", ");
     // A grantee is written as `'user'@'host'`.
     let grantees: Vec<String> = users
         .iter()
-        .map(|user| format!("grantee LIKE {}", quoted(&format!("'{}'@%", like(user)))))
+        .map(|user| format!("grantee LIKE {}", quoted(&format!("'{}'@%", escape_like(user)))))
         .collect();
     let grantees = grantees.join(" OR ");
     [
@@ -164,12 +164,12 @@ pub fn questions(users: &[&str]) -> String {
     .join("; ")
 }
 
-fn like(text: &str) -> String {
+fn escape_like(text: &str) -> String {
     text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_")
 }
 
 impl Server {
-    /// Parses the result sets of [`questions`].
+    /// Parses the result sets of [`fact_queries`].
     ///
     /// # Errors
     /// Fails if a result set is missing or cannot be parsed.
@@ -203,13 +203,13 @@ impl Server {
             persisted: pairs(persisted, "name", "value"),
             origins: pairs(origins, "name", "value"),
             plugins: plugins.iter().map(|row| column_text(row, "name")).collect(),
-            accounts: users.iter().map(|row| account(row, grants)).collect(),
+            accounts: users.iter().map(|row| parse_account(row, grants)).collect(),
             privileges: privileges
                 .iter()
                 .map(|row| column_text(row, "privilege").to_ascii_uppercase())
                 .collect(),
-            channels: status.iter().map(|row| channel(row, connections)).collect(),
-            followers: replicas.iter().map(|row| column_text(row, "replica_uuid")).collect(),
+            channels: status.iter().map(|row| parse_channel(row, connections)).collect(),
+            replicas: replicas.iter().map(|row| column_text(row, "replica_uuid")).collect(),
             executed: set("executed")?,
             purged: set("purged")?,
             has_sidecar: column_text(state, "sidecar") == "1",
@@ -260,7 +260,7 @@ fn pairs(rows: &[Row], name: &str, value: &str) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn account(row: &Row, grants: &[Row]) -> Account {
+fn parse_account(row: &Row, grants: &[Row]) -> Account {
     let (user, host) = (column_text(row, "user"), column_text(row, "host"));
     let grantee = format!("'{user}'@'{host}'");
     let mut granted = BTreeMap::<String, BTreeSet<String>>::new();
@@ -280,7 +280,7 @@ fn account(row: &Row, grants: &[Row]) -> Account {
     }
 }
 
-fn channel(row: &Row, connections: &[Row]) -> Channel {
+fn parse_channel(row: &Row, connections: &[Row]) -> Channel {
     let name = column_text(row, "channel_name");
     let heartbeat = connections.iter().find(|one| column_text(one, "name") == name);
     let applies = column_text(row, "replica_sql_running") == "Yes";
@@ -323,7 +323,7 @@ mod tests {
         let of = |file: &str, is_encrypted: &str| {
             let row = [("source_ssl_cert", file), ("source_ssl_allowed", is_encrypted)];
             let row = row.map(|(column, value)| (column.to_owned(), Some(value.to_owned())));
-            channel(&row.into(), &[]).has_certificate
+            parse_channel(&row.into(), &[]).has_certificate
         };
         let file = "/etc/mysql/replica.pem";
         assert!(of(file, "Yes") && !of(file, "No") && !of("", "Yes"));

@@ -77,7 +77,7 @@ impl Finding {
 
     /// Attributes the finding to a site.
     #[must_use]
-    pub fn at(self, site: &SiteName) -> Self {
+    pub fn at_site(self, site: &SiteName) -> Self {
         Self {
             site: Some(site.clone()),
             ..self
@@ -95,6 +95,6 @@ impl Finding {
 }
 
 /// The severity of the worst finding.
-pub fn worst(findings: &[Finding]) -> Option<Severity> {
+pub fn worst_severity(findings: &[Finding]) -> Option<Severity> {
     findings.iter().map(|finding| finding.severity).min()
 }

@@ -43,11 +43,11 @@ pub struct Objects {
     /// The name and key of each Secret entry that the spec references but that does not exist.
     pub missing_secrets: Vec<(String, String)>,
     /// The result of the controllers' dry run.
-    pub answer: Option<DryRun>,
+    pub dry_run: Option<DryRun>,
     /// Whether a dry run was requested and the controllers did not respond.
-    pub silent: bool,
+    pub dry_run_timed_out: bool,
     /// The checks that were skipped, each with its reason.
-    pub unseen: Vec<String>,
+    pub skipped: Vec<String>,
 }
 
 /// Why this machine could not resolve a host name.
@@ -81,7 +81,7 @@ impl Objects {
 }
 
 /// Finds every unmet failover prerequisite in the group and its objects.
-pub fn judge(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
+pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let name = &group.key.name;
     let mut found: Vec<Finding> = group
         .problems
@@ -90,13 +90,13 @@ pub fn judge(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
         .collect();
     found.extend(check_automation_hold(group));
     for status in &group.status.sites {
-        found.extend(site(group, status, now));
+        found.extend(check_site(group, status, now));
     }
-    found.extend(problems(group, objects));
-    found.extend(pods(group, objects));
-    found.extend(crate::caches::judge(group, objects));
+    found.extend(check_fitness(group, objects));
+    found.extend(check_pods(group, objects));
+    found.extend(crate::caches::check_caches(group, objects));
     found.extend(check_tolerations(group, &objects.tolerations));
-    found.extend(dns(group, objects));
+    found.extend(check_dns(group, objects));
     found.extend(objects.external_dns.as_deref().and_then(check_sources));
     found.extend(check_rfc2136_record(group, objects));
     for (secret, entry) in &objects.missing_secrets {
@@ -107,17 +107,17 @@ pub fn judge(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
         );
         found.push(Finding::error(detail).with_fix(fix));
     }
-    if objects.silent {
+    if objects.dry_run_timed_out {
         let detail = "no topology manager is responding for this group, so failover is unavailable";
         let inspect = objects.controllers_command("get pods,leases");
         let fix = format!("check that the controllers are running and can reach NATS and the API server: {inspect}");
         found.push(Finding::error(detail).with_fix(fix));
     }
-    let answer = objects.answer.iter().flat_map(|answer| &answer.findings);
+    let answer = objects.dry_run.iter().flat_map(|answer| &answer.findings);
     found.extend(answer.filter_map(|finding| from_dry_run(finding, group, objects)));
     found.extend(
         objects
-            .unseen
+            .skipped
             .iter()
             .map(|what| Finding::note(format!("not checked: {what}"))),
     );
@@ -134,7 +134,7 @@ fn check_automation_hold(group: &Group) -> Option<Finding> {
     })
 }
 
-fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
+fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
     let site = SiteName::new(&status.name);
     let (mut found, name) = (Vec::new(), &group.key.name);
     let suffix = status
@@ -143,7 +143,7 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
         .map_or_else(String::new, |message| format!(": {message}"));
     let without_answer = |fix: String| {
         let detail = format!("the controllers report the server as {}{suffix}", status.state);
-        Finding::error(detail).at(&site).with_fix(fix)
+        Finding::error(detail).at_site(&site).with_fix(fix)
     };
     match status.state {
         SiteState::Unreachable => found.push(without_answer(format!(
@@ -164,7 +164,7 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
                 };
                 found.push(
                     weigh(format!("the controllers report: {message}"))
-                        .at(&site)
+                        .at_site(&site)
                         .with_fix(fix),
                 );
             }
@@ -176,27 +176,27 @@ fn site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding> {
              enough replicas are connected"
         );
         let finding = Finding::error(format!("spec.durability is not in effect: {problem}"));
-        found.push(finding.at(&site).with_fix(fix));
+        found.push(finding.at_site(&site).with_fix(fix));
     }
     if let Some(problem) = &status.sidecar_problem {
-        found.push(Finding::error(problem).at(&site).with_fix(sidecar_fix(name)));
+        found.push(Finding::error(problem).at_site(&site).with_fix(sidecar_fix(name)));
     }
     if let Some(end) = status.sidecar_certificate_end {
         let fix = format!(
             "kubectl bloodraven prepare {name}, if prepare issued the certificate; otherwise see {}",
             Section::CertificateEnds.link()
         );
-        let finding = certificate("the sidecar's or the controllers' certificate", end, now);
-        found.extend(finding.map(|finding| finding.at(&site).with_fix(fix)));
+        let finding = check_certificate_expiry("the sidecar's or the controllers' certificate", end, now);
+        found.extend(finding.map(|finding| finding.at_site(&site).with_fix(fix)));
     }
     found
 }
 
 /// Reports the fitness problems that the dry run did not. The dry run checks only one target, so another candidate's
 /// problem is rated here as a failover to that site would rate it.
-fn problems(group: &Group, objects: &Objects) -> Vec<Finding> {
+fn check_fitness(group: &Group, objects: &Objects) -> Vec<Finding> {
     let named = |site: &SiteName, code: &str| {
-        let mut findings = objects.answer.iter().flat_map(|answer| &answer.findings);
+        let mut findings = objects.dry_run.iter().flat_map(|answer| &answer.findings);
         findings.any(|finding| finding.site.as_ref() == Some(site) && finding.code.as_deref() == Some(code))
     };
     let mut found = Vec::new();
@@ -216,7 +216,7 @@ fn problems(group: &Group, objects: &Objects) -> Vec<Finding> {
                 SiteRole::PrimaryCandidate if problem.prevents(job) => Finding::error,
                 SiteRole::PrimaryCandidate | SiteRole::DisasterRecovery => Finding::warning,
             };
-            found.push(rate(format!("{}: {}", problem.code, problem.message)).at(&site.name));
+            found.push(rate(format!("{}: {}", problem.code, problem.message)).at_site(&site.name));
         }
     }
     found
@@ -252,7 +252,7 @@ pub fn expires_soon(end: Timestamp, now: Timestamp) -> bool {
 }
 
 /// The finding for a certificate that has expired or is about to. The caller adds the fix.
-fn certificate(whose: &str, end: Timestamp, now: Timestamp) -> Option<Finding> {
+fn check_certificate_expiry(whose: &str, end: Timestamp, now: Timestamp) -> Option<Finding> {
     if end <= now {
         return Some(Finding::error(format!("{whose} expired at {end}")));
     }
@@ -260,7 +260,7 @@ fn certificate(whose: &str, end: Timestamp, now: Timestamp) -> Option<Finding> {
     expires_soon(end, now).then(|| Finding::warning(format!("{whose} expires in {days} days, at {end}")))
 }
 
-fn pods(group: &Group, objects: &Objects) -> Vec<Finding> {
+fn check_pods(group: &Group, objects: &Objects) -> Vec<Finding> {
     let Some(pods) = &objects.pods else { return Vec::new() };
     let of = |site: &SiteName| pods.get(site).copied().unwrap_or_default();
     let sites = &group.spec.sites;
@@ -280,13 +280,13 @@ fn pods(group: &Group, objects: &Objects) -> Vec<Finding> {
             let labels = labels(group, site);
             let detail = "no pod has the site's labels, so its Service would have no endpoints after a failover";
             let fix = format!("add the labels to the pod template, and until then: kubectl label pod POD {labels}");
-            found.push(Finding::error(detail).at(&site.name).with_fix(fix));
+            found.push(Finding::error(detail).at_site(&site.name).with_fix(fix));
         } else if group.status.active_site.as_ref() == Some(&site.name) && seen.primary == 0 {
             let detail = "this site is the primary, but no pod has the label shipstream.io/role=primary, so the -primary \
                  Service has no endpoints";
             let inspect = objects.controllers_command("get pods");
             let fix = format!("check that bloodraven-publisher is running: {inspect}");
-            found.push(Finding::error(detail).at(&site.name).with_fix(fix));
+            found.push(Finding::error(detail).at_site(&site.name).with_fix(fix));
         }
     }
     found
@@ -304,7 +304,7 @@ fn labels(group: &Group, site: &SiteSpec) -> String {
     labels.collect::<Vec<_>>().join(" ")
 }
 
-fn dns(group: &Group, objects: &Objects) -> Option<Finding> {
+fn check_dns(group: &Group, objects: &Objects) -> Option<Finding> {
     let spec = group.spec.dns.as_ref().filter(|dns| dns.rfc2136.is_none())?;
     let active = group
         .status
@@ -367,7 +367,7 @@ fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) 
         } else {
             Finding::warning
         };
-        return Some(rate(format!("{code}: {}", finding.detail)).at(site));
+        return Some(rate(format!("{code}: {}", finding.detail)).at_site(site));
     }
     let name = &group.key.name;
     let fix = match finding.check {
@@ -423,7 +423,7 @@ fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) 
     };
     let rated = rated.with_fix(fix);
     Some(match &finding.site {
-        Some(site) => rated.at(site),
+        Some(site) => rated.at_site(site),
         None => rated,
     })
 }
@@ -435,7 +435,7 @@ fn has_sidecar_problem(group: &Group, site: &SiteName) -> bool {
 
 /// Reports servers whose clocks differ by more than a few seconds: one clock is wrong, and their logs cannot be
 /// correlated. `clocks` are microseconds since any common instant.
-pub fn clocks(clocks: &BTreeMap<SiteName, i64>) -> Option<Finding> {
+pub fn check_clock_skew(clocks: &BTreeMap<SiteName, i64>) -> Option<Finding> {
     let (first, earliest) = clocks.iter().min_by_key(|(_, clock)| **clock)?;
     let (last, latest) = clocks.iter().max_by_key(|(_, clock)| **clock)?;
     let apart = Duration::from_micros(latest.saturating_sub(*earliest).unsigned_abs());
@@ -446,14 +446,14 @@ pub fn clocks(clocks: &BTreeMap<SiteName, i64>) -> Option<Finding> {
 }
 
 /// Reports server TLS certificates that have expired or are about to.
-pub fn server_certificates(servers: &BTreeMap<SiteName, Server>, now: Timestamp) -> Vec<Finding> {
+pub fn check_server_certificates(servers: &BTreeMap<SiteName, Server>, now: Timestamp) -> Vec<Finding> {
     let ends = servers
         .iter()
         .filter_map(|(site, server)| Some((site, parse_expiry(server.certificate_end.as_deref()?)?)));
     let found = ends.filter_map(|(site, end)| {
-        let finding = certificate("the server's TLS certificate", end, now)?;
+        let finding = check_certificate_expiry("the server's TLS certificate", end, now)?;
         let fix = "replace the certificate files (SELECT @@ssl_cert, @@ssl_key), then ALTER INSTANCE RELOAD TLS";
-        Some(finding.at(site).with_fix(fix))
+        Some(finding.at_site(site).with_fix(fix))
     });
     found.collect()
 }

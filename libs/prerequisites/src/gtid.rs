@@ -8,19 +8,19 @@ use bloodraven_types::observation::GtidMode;
 
 use crate::facts::Server;
 use crate::finding::Finding;
-use crate::plan::{Act, Need, Stage, Step};
+use crate::plan::{Action, Need, Stage, Step};
 use crate::sql::Sql;
 use crate::survey::View;
 use crate::variables::run;
 
-const ENFORCE: &str = "enforce_gtid_consistency";
+const ENFORCE_GTID_CONSISTENCY: &str = "enforce_gtid_consistency";
 
 /// Enabling GTIDs is one need for the whole group, because no server may be two modes ahead of another.
-pub(crate) fn needs(view: &View<'_>) -> Vec<Need> {
+pub(crate) fn find_needs(view: &View<'_>) -> Vec<Need> {
     let servers = view.survey.servers;
     let behind: Vec<&SiteName> = servers
         .iter()
-        .filter(|(_, server)| mode(server) != GtidMode::On || server.variable(ENFORCE) != "ON")
+        .filter(|(_, server)| mode(server) != GtidMode::On || server.variable(ENFORCE_GTID_CONSISTENCY) != "ON")
         .map(|(site, _)| site)
         .collect();
     if behind.is_empty() {
@@ -34,7 +34,7 @@ pub(crate) fn needs(view: &View<'_>) -> Vec<Need> {
         .filter_map(|site| Some(format!("{site} has {}", servers.get(*site).map(mode)?)))
         .collect();
     let finding = Finding::error(format!(
-        "gtid_mode and {ENFORCE} are not ON everywhere ({}): transactions without a GTID are not tracked, so a \
+        "gtid_mode and {ENFORCE_GTID_CONSISTENCY} are not ON everywhere ({}): transactions without a GTID are not tracked, so a \
          failover could lose them unnoticed",
         names.join(", ")
     ));
@@ -86,7 +86,7 @@ fn external_replicas(view: &View<'_>) -> Vec<String> {
         .values()
         .map(|server| server.variable("server_uuid"))
         .collect();
-    let followers = view.survey.servers.values().flat_map(|server| &server.followers);
+    let followers = view.survey.servers.values().flat_map(|server| &server.replicas);
     let external_replicas: BTreeSet<&String> = followers
         .filter(|uuid| !uuid.is_empty() && !known.contains(uuid.as_str()))
         .collect();
@@ -95,7 +95,7 @@ fn external_replicas(view: &View<'_>) -> Vec<String> {
 
 /// Reports GTID settings that were set at runtime and not persisted, so that a restart may revert them.
 fn check_persisted(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
-    let lost: Vec<&str> = [ENFORCE, "gtid_mode"]
+    let lost: Vec<&str> = [ENFORCE_GTID_CONSISTENCY, "gtid_mode"]
         .into_iter()
         .filter(|name| {
             let is_dynamic = server.origins.get(*name).is_some_and(|origin| origin == "DYNAMIC");
@@ -113,7 +113,10 @@ fn check_persisted(view: &View<'_>, site: &SiteName, server: &Server) -> Option<
         .iter()
         .map(|name| Sql::new(format!("SET PERSIST {name} = ON")))
         .collect();
-    Some(view.automatic(Finding::warning(detail).at(site), vec![run(Stage::Boot, site, set)]))
+    Some(view.automatic(
+        Finding::warning(detail).at_site(site),
+        vec![run(Stage::Boot, site, set)],
+    ))
 }
 
 fn steps(view: &View<'_>) -> Vec<Step> {
@@ -122,12 +125,20 @@ fn steps(view: &View<'_>) -> Vec<Step> {
     let mut set = |stage, site: &SiteName, text: String| all.push(run(stage, site, vec![Sql::new(text)]));
     let mut violations_unknown = false;
     for (site, server) in servers {
-        if server.variable(ENFORCE) != "ON" {
+        if server.variable(ENFORCE_GTID_CONSISTENCY) != "ON" {
             violations_unknown = true;
-            if server.variable(ENFORCE) != "WARN" {
-                set(Stage::Warn, site, format!("SET GLOBAL {ENFORCE} = WARN"));
+            if server.variable(ENFORCE_GTID_CONSISTENCY) != "WARN" {
+                set(
+                    Stage::Warn,
+                    site,
+                    format!("SET GLOBAL {ENFORCE_GTID_CONSISTENCY} = WARN"),
+                );
             }
-            set(Stage::Enforce, site, format!("SET PERSIST {ENFORCE} = ON"));
+            set(
+                Stage::Enforce,
+                site,
+                format!("SET PERSIST {ENFORCE_GTID_CONSISTENCY} = ON"),
+            );
         }
         for (step, stage) in [
             (GtidMode::OffPermissive, Stage::OffPermissive),
@@ -147,11 +158,11 @@ fn steps(view: &View<'_>) -> Vec<Step> {
         });
     };
     if let Some(primary) = view.primary.as_ref().filter(|_| violations_unknown) {
-        wait(Stage::Watch, primary, Act::WatchViolations);
+        wait(Stage::Watch, primary, Action::WatchViolations);
     }
     for (site, server) in servers {
         if mode(server) != GtidMode::On {
-            wait(Stage::NoAnonymous, site, Act::AwaitNoAnonymous);
+            wait(Stage::NoAnonymous, site, Action::AwaitNoAnonymous);
         }
         for channel in server.channels.iter().filter(|channel| channel.runs) {
             let source = servers
@@ -161,7 +172,7 @@ fn steps(view: &View<'_>) -> Vec<Step> {
                 wait(
                     Stage::Applied,
                     site,
-                    Act::AwaitApplied {
+                    Action::AwaitApplied {
                         source: source.clone(),
                         channel: channel.name.clone(),
                     },

@@ -15,16 +15,16 @@ use crate::survey::{Propagation, View};
 use crate::variables::run;
 
 /// The SQL file that installs the guard.
-const GUARD: &str = include_str!("../../../bins/sidecar/guard.sql");
+const GUARD_SQL: &str = include_str!("../../../bins/sidecar/guard.sql");
 
 /// Finds the problems of the sidecar and the guard.
-pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
+pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
     let mut found: Vec<Need> = check_replica_fenced(view, site, server).into_iter().collect();
     if !view.has_lease() {
         return found;
     }
     let group = &view.survey.group.key.name;
-    found.extend(guard(view, site, server));
+    found.extend(check_guard(view, site, server));
     if !server.has_sidecar {
         let detail =
             "no sidecar holds its lock on the server, so the site can neither keep the write lease nor be promoted";
@@ -38,12 +38,12 @@ pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Ne
                  its pod's address: kubectl bloodraven prepare {group} --from sidecar=ADDRESS"
             ));
         }
-        found.push(Need::manual(Finding::error(detail).at(site).with_fix(fix)));
+        found.push(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)));
     }
     found
 }
 
-fn guard(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
+fn check_guard(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
     let group = &view.survey.group.key.name;
     let detail = match &server.guard {
         None => "the guard is not installed, so nothing fences the server if its sidecar is lost",
@@ -56,12 +56,12 @@ fn guard(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
                 && server.is_on("event_scheduler") =>
         {
             let fix = "SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON";
-            let finding = Finding::error("the guard is installed but not running").at(site);
+            let finding = Finding::error("the guard is installed but not running").at_site(site);
             return Some(Need::manual(finding.with_fix(fix)));
         }
         Some(_) => return None,
     };
-    let finding = Finding::error(detail).at(site);
+    let finding = Finding::error(detail).at_site(site);
     if view.is_primary(site) && !server.is_fenced() {
         if !server.has_sidecar {
             let fix = format!(
@@ -80,14 +80,14 @@ fn check_replica_fenced(view: &View<'_>, site: &SiteName, server: &Server) -> Op
     if view.primary.is_none() || view.is_primary(site) || server.is_fenced() {
         return None;
     }
-    let finding = Finding::error("the server accepts writes but is not the primary").at(site);
+    let finding = Finding::error("the server accepts writes but is not the primary").at_site(site);
     let fence = vec![Sql::new("SET GLOBAL super_read_only = ON")];
     Some(view.automatic(finding, vec![run(Stage::Settings, site, fence)]))
 }
 
 /// Splits the guard's file into statements, as the `mysql` client does.
 fn statements() -> Vec<Sql> {
-    let (plain, _) = GUARD.split_once("DELIMITER $$").unwrap_or((GUARD, ""));
+    let (plain, _) = GUARD_SQL.split_once("DELIMITER $$").unwrap_or((GUARD_SQL, ""));
     let is_statement = |text: &&str| text.lines().any(|line| !line.is_empty() && !line.starts_with("--"));
     let plain = plain.split(";\n").filter(is_statement).map(|text| {
         let lines: Vec<&str> = text
@@ -96,7 +96,7 @@ fn statements() -> Vec<Sql> {
             .collect();
         Sql::new(lines.join("\n"))
     });
-    let event = Sql::new(event()).shown_as(
+    let event = Sql::new(event()).with_display_text(
         "CREATE DEFINER = 'bloodraven_guard'@'localhost' EVENT bloodraven.lease_guard … (guard.sql of the sidecar)",
     );
     plain.chain([event]).collect()
@@ -104,7 +104,7 @@ fn statements() -> Vec<Sql> {
 
 /// The statement that creates the event.
 fn event() -> &'static str {
-    let (_, event) = GUARD.split_once("DELIMITER $$").unwrap_or(("", GUARD));
+    let (_, event) = GUARD_SQL.split_once("DELIMITER $$").unwrap_or(("", GUARD_SQL));
     event.split_once("$$").map_or(event, |(event, _)| event)
 }
 
@@ -127,7 +127,7 @@ mod tests {
     /// the guard and the sidecar from acting, and fences it again on any failure.
     #[test]
     fn the_file_says_how_it_is_installed_safely() {
-        let (advice, _) = GUARD.split_once("SET SESSION").unwrap();
+        let (advice, _) = GUARD_SQL.split_once("SET SESSION").unwrap();
         assert!(advice.contains("kubectl bloodraven prepare"), "{advice}");
         let opened = advice.find("super_read_only = OFF").unwrap();
         let (before, after) = advice.split_at(opened);
@@ -141,7 +141,7 @@ mod tests {
     /// Before MySQL 9.2, a stored program caches the first result of `IS_USED_LOCK() IS NULL`. A guard that used that
     /// form would never see its lock released. spec: X-LEASE-03
     #[test]
-    fn the_guard_asks_anew_whether_a_lock_is_free() {
+    fn the_guard_rechecks_whether_a_lock_is_free() {
         let keeps = |rest: &str| rest.split_once(')').is_some_and(|(_, rest)| rest.starts_with(" IS"));
         let body = without_comments(body());
         assert!(!body.split("IS_USED_LOCK(").skip(1).any(keeps), "{body}");
@@ -158,7 +158,10 @@ mod tests {
             "{sent}"
         );
         assert_eq!(others.len(), 7, "{others:#?}");
-        assert!(others.iter().all(|sql| !sql.shown().contains("--")), "{others:#?}");
+        assert!(
+            others.iter().all(|sql| !sql.display_text().contains("--")),
+            "{others:#?}"
+        );
         assert!(body().starts_with("guard: BEGIN"), "{}", body());
         let stripped: String = body()
             .lines()

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use crate::finding::Finding;
-use crate::plan::{Act, Need, Stage, Step};
+use crate::plan::{Action, Need, Stage, Step};
 use crate::sql::Sql;
 use crate::survey::View;
-use crate::variables::RESTART;
+use crate::variables::RESTART_COMMANDS;
 
 /// Finds duplicate identities. Two servers with the same identity cannot replicate from each other.
-pub(crate) fn needs(view: &View<'_>) -> Vec<Need> {
+pub(crate) fn find_needs(view: &View<'_>) -> Vec<Need> {
     let mut found = Vec::new();
     let mut uuids = BTreeSet::new();
     // Check the primary first, so that it keeps the `server_id` by which its replicas know it.
@@ -24,9 +24,10 @@ pub(crate) fn needs(view: &View<'_>) -> Vec<Need> {
                  server"
             );
             let directory = server.variable("datadir");
-            let fix =
-                format!("delete auto.cnf and restart mysqld to generate a new one: rm {directory}auto.cnf; {RESTART}");
-            found.push(Need::manual(Finding::error(detail).at(site).with_fix(fix)));
+            let fix = format!(
+                "delete auto.cnf and restart mysqld to generate a new one: rm {directory}auto.cnf; {RESTART_COMMANDS}"
+            );
+            found.push(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)));
             continue;
         }
         if id != "0" && ids.insert(id) {
@@ -41,9 +42,9 @@ pub(crate) fn needs(view: &View<'_>) -> Vec<Need> {
         let step = Step {
             stage: Stage::Settings,
             site: (*site).clone(),
-            act: Act::Run(vec![Sql::new(format!("SET PERSIST server_id = {own}"))]),
+            act: Action::Run(vec![Sql::new(format!("SET PERSIST server_id = {own}"))]),
         };
-        found.push(view.automatic(Finding::error(detail).at(site), vec![step]));
+        found.push(view.automatic(Finding::error(detail).at_site(site), vec![step]));
     }
     found
 }

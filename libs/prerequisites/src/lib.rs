@@ -30,13 +30,15 @@ pub mod wire;
 
 pub use caches::BREAK_ON_RESTART;
 pub use external_dns::ExternalDns;
-pub use facts::{Account, Channel, FactsError, Guard, Row, Server, Table, questions};
-pub use finding::{Finding, Severity, worst};
-pub use group::{LookupError, Objects, Pods, clocks, expires_soon, judge as judge_group, server_certificates};
-pub use needs::needs;
-pub use plan::{Act, Need, Stage, Step, steps};
-pub use product::{PRODUCT, unsupported_reason};
-pub use role::{Login, Role};
+pub use facts::{Account, Channel, FactsError, Guard, Row, Server, Table, fact_queries};
+pub use finding::{Finding, Severity, worst_severity};
+pub use group::{
+    LookupError, Objects, Pods, check_clock_skew, check_group as judge_group, check_server_certificates, expires_soon,
+};
+pub use needs::find_needs;
+pub use plan::{Action, Need, Stage, Step, steps};
+pub use product::{PRODUCT_QUERY, unsupported_reason};
+pub use role::{AccountSpec, Role};
 pub use sql::Sql;
 pub use survey::Survey;
 pub use taints::{PodTolerations, Toleration};

@@ -5,22 +5,22 @@ use crate::survey::{Survey, View};
 use crate::{accounts, channel, gtid, guard, identity, variables};
 
 /// Finds every prerequisite that the servers do not meet.
-pub fn needs(survey: &Survey<'_>) -> Vec<Need> {
+pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
     let (primary, unknown) = match survey.primary() {
         Ok(primary) => (Some(primary), None),
         Err(finding) => (None, Some(Need::manual(finding))),
     };
     let view = View { survey, primary };
     let mut found: Vec<Need> = unknown.into_iter().collect();
-    found.extend(identity::needs(&view));
+    found.extend(identity::find_needs(&view));
     for (site, server) in survey.servers {
-        found.extend(variables::needs(&view, site, server));
-        found.extend(accounts::needs(&view, site, server));
+        found.extend(variables::find_needs(&view, site, server));
+        found.extend(accounts::find_needs(&view, site, server));
     }
-    found.extend(gtid::needs(&view));
+    found.extend(gtid::find_needs(&view));
     for (site, server) in survey.servers {
-        found.extend(channel::needs(&view, site, server));
-        found.extend(guard::needs(&view, site, server));
+        found.extend(channel::find_needs(&view, site, server));
+        found.extend(guard::find_needs(&view, site, server));
     }
     found
 }

@@ -44,19 +44,19 @@ pub struct Step {
     /// The site on which the step runs.
     pub site: SiteName,
     /// The action.
-    pub act: Act,
+    pub act: Action,
 }
 
 /// The action of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum Action {
     /// Executes statements without binary logging.
     Run(Vec<Sql>),
     /// Like `Run`, on a server that is or should be read-only. The server is made writable for administrators only, and
     /// fenced afterwards.
-    Opened(Vec<Sql>),
+    RunUnfenced(Vec<Sql>),
     /// Executes statements with binary logging, so that the replicas apply them too.
-    Logged(Vec<Sql>),
+    RunLogged(Vec<Sql>),
     /// Watches for statements that violate GTID consistency.
     WatchViolations,
     /// Waits until no transaction without a GTID is running.
@@ -101,9 +101,9 @@ pub fn steps(needs: &[Need]) -> Vec<Step> {
             .last_mut()
             .filter(|last| last.stage == step.stage && last.site == step.site);
         match (last.map(|last| &mut last.act), &step.act) {
-            (Some(Act::Run(before)), Act::Run(more))
-            | (Some(Act::Opened(before)), Act::Opened(more))
-            | (Some(Act::Logged(before)), Act::Logged(more)) => {
+            (Some(Action::Run(before)), Action::Run(more))
+            | (Some(Action::RunUnfenced(before)), Action::RunUnfenced(more))
+            | (Some(Action::RunLogged(before)), Action::RunLogged(more)) => {
                 let more: Vec<Sql> = more.iter().filter(|sql| !before.contains(sql)).cloned().collect();
                 before.extend(more);
             }

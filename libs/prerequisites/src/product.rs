@@ -5,9 +5,9 @@ use bloodraven_types::requirements::{MYSQL, Version};
 use crate::facts::Table;
 
 /// The query for the product and version. It runs first, because other products do not support the other queries.
-pub const PRODUCT: &str = "SELECT VERSION() AS version, @@version_comment AS comment";
+pub const PRODUCT_QUERY: &str = "SELECT VERSION() AS version, @@version_comment AS comment";
 
-/// The reason why a server is unsupported, given its result for [`PRODUCT`]. `None` if it is supported.
+/// The reason why a server is unsupported, given its result for [`PRODUCT_QUERY`]. `None` if it is supported.
 pub fn unsupported_reason(answer: &[Table]) -> Option<String> {
     let row = answer.first().and_then(|rows| rows.first());
     let column = |name: &str| row.and_then(|row| row.get(name)).cloned().flatten().unwrap_or_default();

@@ -13,7 +13,7 @@ pub enum Role {
 
 /// The requested settings of an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Login {
+pub struct AccountSpec {
     /// The account's role.
     pub role: Role,
     /// The user name.

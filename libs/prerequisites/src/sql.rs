@@ -5,7 +5,7 @@ use bloodraven_types::sql::quoted;
 use crate::role::Role;
 
 /// The text that is printed instead of a password.
-const HIDDEN: &str = "'<hidden>'";
+const PASSWORD_PLACEHOLDER: &str = "'<hidden>'";
 
 /// One statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Sql {
 
     /// Sets the summary that is printed instead of the statement.
     #[must_use]
-    pub(crate) fn shown_as(self, summary: impl Into<String>) -> Self {
+    pub(crate) fn with_display_text(self, summary: impl Into<String>) -> Self {
         Self {
             summary: Some(summary.into()),
             ..self
@@ -63,13 +63,13 @@ impl Sql {
     }
 
     /// The text to print, without passwords.
-    pub fn shown(&self) -> String {
+    pub fn display_text(&self) -> String {
         if let Some(summary) = &self.summary {
             return summary.clone();
         }
         let shown = |part: &Part| match part {
             Part::Text(text) => text.clone(),
-            Part::Password(_) => HIDDEN.to_owned(),
+            Part::Password(_) => PASSWORD_PLACEHOLDER.to_owned(),
         };
         self.parts.iter().map(shown).collect()
     }
@@ -87,7 +87,7 @@ mod tests {
             .then(" END");
         let sent = sql.text(|_| Some("a'b\\c".to_owned())).unwrap();
         assert_eq!(sent, "CREATE USER x IDENTIFIED BY 'a\\'b\\\\c' END");
-        assert_eq!(sql.shown(), "CREATE USER x IDENTIFIED BY '<hidden>' END");
+        assert_eq!(sql.display_text(), "CREATE USER x IDENTIFIED BY '<hidden>' END");
         assert_eq!(sql.text(|_| None), None);
     }
 }

@@ -8,8 +8,8 @@ use bloodraven_types::{Group, SiteName};
 
 use crate::facts::Server;
 use crate::finding::Finding;
-use crate::plan::{Act, Need, Stage, Step};
-use crate::role::{Login, Role};
+use crate::plan::{Action, Need, Stage, Step};
+use crate::role::{AccountSpec, Role};
 use crate::sql::Sql;
 
 /// The group, its accounts and its servers.
@@ -18,13 +18,13 @@ pub struct Survey<'a> {
     /// The group.
     pub group: &'a Group,
     /// The accounts that the group needs.
-    pub logins: &'a [Login],
+    pub accounts: &'a [AccountSpec],
     /// The servers that could be inspected.
     pub servers: &'a BTreeMap<SiteName, Server>,
     /// The access-denied message for each account that was rejected with the provided password.
     pub refused: &'a BTreeMap<(SiteName, Role), String>,
     /// The primary site, if the user specified it.
-    pub named: Option<&'a SiteName>,
+    pub named_primary: Option<&'a SiteName>,
     /// The TLS settings for new replicas. If `None`, they encrypt when the primary supports TLS, and verify nothing.
     pub replication_tls: Option<&'a ChannelTls>,
     /// Whether controllers manage the group. If so, they make a primary that starts read-only writable again.
@@ -34,7 +34,7 @@ pub struct Survey<'a> {
 impl Survey<'_> {
     /// Determines the current or intended primary.
     pub(crate) fn primary(&self) -> Result<SiteName, Finding> {
-        if let Some(named) = self.named {
+        if let Some(named) = self.named_primary {
             return Ok(named.clone());
         }
         let active = self.group.status.active_site.as_ref();
@@ -128,10 +128,10 @@ impl View<'_> {
             }]
         };
         if self.is_primary(site) && !server.is_fenced() {
-            return self.automatic(finding, step(site, Act::Run(statements)));
+            return self.automatic(finding, step(site, Action::Run(statements)));
         }
         if !server.has_sidecar {
-            return self.automatic(finding, step(site, Act::Opened(statements)));
+            return self.automatic(finding, step(site, Action::RunUnfenced(statements)));
         }
         let source = self.primary.as_ref().and_then(|primary| {
             let source = self.survey.servers.get(primary).filter(|source| !source.is_fenced())?;
@@ -143,7 +143,7 @@ impl View<'_> {
             (how == Propagation::ByReplication && follows).then_some(primary)
         });
         match source {
-            Some(primary) => self.automatic(finding, step(primary, Act::Logged(statements))),
+            Some(primary) => self.automatic(finding, step(primary, Action::RunLogged(statements))),
             None => {
                 let name = &self.survey.group.key.name;
                 Need::manual(finding.with_fix(format!(

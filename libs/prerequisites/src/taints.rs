@@ -72,7 +72,7 @@ pub(crate) fn check_tolerations(group: &Group, pods: &[PodTolerations]) -> Vec<F
             "put {{key: {key}, operator: Exists, effect: {EFFECT}}} first in the tolerations of the pod template: \
              kubectl edit statefulset NAME"
         );
-        Some(rate(detail).at(&pod.site).with_fix(fix))
+        Some(rate(detail).at_site(&pod.site).with_fix(fix))
     };
     pods.iter().filter_map(check_pod).collect()
 }

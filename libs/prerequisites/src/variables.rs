@@ -5,16 +5,16 @@ use bloodraven_types::enums::Durability;
 
 use crate::facts::Server;
 use crate::finding::{Finding, Severity};
-use crate::plan::{Act, Need, Stage, Step};
+use crate::plan::{Action, Need, Stage, Step};
 use crate::sql::Sql;
 use crate::survey::{Propagation, View};
 
 /// The maximum `replica_net_timeout`.
 const MAX_NET_TIMEOUT_SECONDS: u32 = 10;
-/// Makes a replica commit in its source's order. The applier must be stopped to change this variable or [`PARALLEL`].
+/// Makes a replica commit in its source's order. The applier must be stopped to change this variable or [`PARALLEL_TYPE`].
 const COMMIT_ORDER: &str = "replica_preserve_commit_order";
 /// Selects how a replica decides which transactions to apply in parallel. MySQL 9.x no longer offers a choice.
-const PARALLEL: &str = "replica_parallel_type";
+const PARALLEL_TYPE: &str = "replica_parallel_type";
 
 /// How a setting is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,15 +97,15 @@ const REQUIRED_SETTINGS: [RequiredSetting; 8] = [
 ];
 
 /// Finds the settings and plugins that differ from the requirements.
-pub(crate) fn needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
+pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
     let mut found: Vec<Need> = REQUIRED_SETTINGS
         .iter()
         .filter(|wanted| !is_satisfied(server, wanted))
-        .map(|wanted| setting(view, site, server, wanted))
+        .map(|wanted| setting_need(view, site, server, wanted))
         .collect();
-    found.extend(scheduler(view, site, server));
-    found.extend(admin_address(view, site, server));
-    found.extend(plugins(view, site, server));
+    found.extend(check_event_scheduler(view, site, server));
+    found.extend(check_admin_address(view, site, server));
+    found.extend(check_plugins(view, site, server));
     found.extend(check_starts_read_only(view, site, server));
     found
 }
@@ -126,21 +126,21 @@ fn is_satisfied(server: &Server, wanted: &RequiredSetting) -> bool {
 /// Whether the replica parallelizes by schema, the default before MySQL 8.0.27. A multithreaded replica that preserves
 /// commit order cannot start in that mode.
 fn is_parallel_by_schema(server: &Server) -> bool {
-    server.variable(PARALLEL) == "DATABASE"
+    server.variable(PARALLEL_TYPE) == "DATABASE"
 }
 
-fn setting(view: &View<'_>, site: &SiteName, server: &Server, wanted: &RequiredSetting) -> Need {
+fn setting_need(view: &View<'_>, site: &SiteName, server: &Server, wanted: &RequiredSetting) -> Need {
     let RequiredSetting { name, value, why, .. } = wanted;
     let mut current = format!("{name} is {}", server.variable(name));
     if *name == COMMIT_ORDER && is_parallel_by_schema(server) {
-        current.push_str(&format!(" and {PARALLEL} is DATABASE"));
+        current.push_str(&format!(" and {PARALLEL_TYPE} is DATABASE"));
     }
-    let finding = Finding::new(wanted.severity, format!("{current}: {why}")).at(site);
+    let finding = Finding::new(wanted.severity, format!("{current}: {why}")).at_site(site);
     match wanted.how {
         ApplyMode::Configuration(line) => Need::manual(finding.with_fix(option_file_fix(line))),
         ApplyMode::NextStart if server.persisted.get(*name).is_some_and(|kept| kept == value) => Need::manual(
             Finding::note(format!("{current} until the server is restarted"))
-                .at(site)
+                .at_site(site)
                 .with_fix("no action needed; the setting takes effect at the next restart"),
         ),
         ApplyMode::NextStart => view.automatic(
@@ -154,7 +154,7 @@ fn setting(view: &View<'_>, site: &SiteName, server: &Server, wanted: &RequiredS
         ApplyMode::Persist => {
             let set = Sql::new(format!("SET PERSIST {name} = {value}"));
             let statements = if *name == COMMIT_ORDER {
-                commit_order(server, set)
+                commit_order_statements(server, set)
             } else {
                 vec![set]
             };
@@ -163,12 +163,12 @@ fn setting(view: &View<'_>, site: &SiteName, server: &Server, wanted: &RequiredS
     }
 }
 
-fn commit_order(server: &Server, set: Sql) -> Vec<Sql> {
+fn commit_order_statements(server: &Server, set: Sql) -> Vec<Sql> {
     let applies = server.channels.iter().any(|channel| channel.applies);
     let by_schema = is_parallel_by_schema(server);
     let statements = [
         applies.then(|| Sql::new("STOP REPLICA SQL_THREAD")),
-        by_schema.then(|| Sql::new(format!("SET PERSIST {PARALLEL} = LOGICAL_CLOCK"))),
+        by_schema.then(|| Sql::new(format!("SET PERSIST {PARALLEL_TYPE} = LOGICAL_CLOCK"))),
         Some(set),
         applies.then(|| Sql::new("START REPLICA SQL_THREAD")),
     ];
@@ -179,20 +179,21 @@ pub(crate) fn run(stage: Stage, site: &SiteName, statements: Vec<Sql>) -> Step {
     Step {
         stage,
         site: site.clone(),
-        act: Act::Run(statements),
+        act: Action::Run(statements),
     }
 }
 
 /// The commands that restart a server.
-pub(crate) const RESTART: &str = "systemctl restart mysqld (on Debian and Ubuntu: mysql), or kubectl delete pod POD";
+pub(crate) const RESTART_COMMANDS: &str =
+    "systemctl restart mysqld (on Debian and Ubuntu: mysql), or kubectl delete pod POD";
 
 /// The fix for settings that can be changed only in the server's configuration file.
 pub(crate) fn option_file_fix(lines: &str) -> String {
-    format!("add {lines} to [mysqld] in the server's configuration file and restart it: {RESTART}")
+    format!("add {lines} to [mysqld] in the server's configuration file and restart it: {RESTART_COMMANDS}")
 }
 
 /// Checks the event scheduler, which runs the guard. Enabling it also runs the application's events on the primary.
-fn scheduler(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
+fn check_event_scheduler(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
     if !view.has_lease() || server.is_on("event_scheduler") {
         return None;
     }
@@ -200,7 +201,7 @@ fn scheduler(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> 
         let detail = "event_scheduler is DISABLED: the guard cannot run";
         return Some(Need::manual(
             Finding::error(detail)
-                .at(site)
+                .at_site(site)
                 .with_fix(option_file_fix("event_scheduler = ON")),
         ));
     }
@@ -208,12 +209,12 @@ fn scheduler(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> 
         0 => String::new(),
         count => format!("; enabling it also starts {count} application events"),
     };
-    let finding = Finding::error(format!("event_scheduler is OFF: the guard does not run{others}")).at(site);
+    let finding = Finding::error(format!("event_scheduler is OFF: the guard does not run{others}")).at_site(site);
     let set = vec![Sql::new("SET PERSIST event_scheduler = ON")];
     Some(view.automatic(finding, vec![run(Stage::Settings, site, set)]))
 }
 
-fn admin_address(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
+fn check_admin_address(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
     let spec = view.survey.group.site(site)?;
     if !server.variable("admin_address").is_empty() {
         return None;
@@ -227,13 +228,13 @@ fn admin_address(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Ne
                 "admin_address = the server's own address (MySQL does not accept *) and admin_port = 33062"
             )
         );
-        return Some(Need::manual(Finding::note(detail).at(site).with_fix(fix)));
+        return Some(Need::manual(Finding::note(detail).at_site(site).with_fix(fix)));
     };
     let detail = format!(
         "the site has adminPort {port}, but the server has no admin_address, so the controllers cannot connect"
     );
     let fix = option_file_fix(&format!("admin_address and admin_port = {port}"));
-    Some(Need::manual(Finding::error(detail).at(site).with_fix(fix)))
+    Some(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)))
 }
 
 /// A plugin's name and library file.
@@ -252,7 +253,7 @@ const SEMI_SYNC: [(Plugin, Plugin); 2] = [
     ),
 ];
 
-fn plugins(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
+fn check_plugins(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
     let is_loaded = |(name, _): &Plugin| server.plugins.contains(*name);
     let why = "the site cannot be recloned if it diverges or falls too far behind";
     let mut missing: Vec<_> = (!is_loaded(&CLONE))
@@ -269,7 +270,7 @@ fn plugins(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
     missing
         .into_iter()
         .map(|((name, library), severity, why)| {
-            let finding = Finding::new(severity, format!("the plugin {name} is not loaded: {why}")).at(site);
+            let finding = Finding::new(severity, format!("the plugin {name} is not loaded: {why}")).at_site(site);
             let install = Sql::new(format!("INSTALL PLUGIN {name} SONAME '{library}'"));
             view.needs_table_write(finding, site, Stage::Tables, vec![install], Propagation::Never)
         })
@@ -290,9 +291,10 @@ fn check_starts_read_only(view: &View<'_>, site: &SiteName, server: &Server) -> 
         Finding::note(
             "cannot determine whether the server starts read-only, because super_read_only was changed at runtime",
         )
-        .at(site)
+        .at_site(site)
     } else {
-        Finding::warning("the server accepts writes as soon as it starts, even if another site is the primary").at(site)
+        Finding::warning("the server accepts writes as soon as it starts, even if another site is the primary")
+            .at_site(site)
     };
     let is_opened_again = view.survey.is_managed && (server.has_sidecar || !view.has_lease());
     if view.primary.is_none() || view.is_primary(site) && !is_opened_again {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::facts::Table;
 
 /// The protocol version, which the client prints first. A mismatch means that the client is from another release.
-pub const PROTOCOL: u32 = 2;
+pub const PROTOCOL_VERSION: u32 = 2;
 
 /// A request from the plugin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -27,7 +27,8 @@ pub(crate) type SharedContext = Context<CommonConfig>;
 pub type DatabaseContext = StepContext<MysqlDatabase, KubernetesStore, SystemClock>;
 
 /// The topology manager's context for one group.
-pub type GroupTools = GroupContext<MysqlDatabase, KubernetesStore, SystemClock, NatsBus<SystemClock>, SidecarClient>;
+pub type TopologyContext =
+    GroupContext<MysqlDatabase, KubernetesStore, SystemClock, NatsBus<SystemClock>, SidecarClient>;
 
 /// The end of this replica's leadership, in nanoseconds on its monotonic clock.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +48,7 @@ pub struct Clients {
     /// The end of the current term.
     pub(crate) deadline: LeaderDeadline,
     /// The API server client for work that every replica does, leader or not.
-    pub(crate) own_client: Client,
+    pub(crate) unrestricted_client: Client,
     instance: String,
     /// The hosts that a group's spec may direct this controller to.
     pub allowed_hosts: AllowedHosts,
@@ -61,7 +62,7 @@ pub struct Clients {
 
 impl LeaderDeadline {
     /// Sets the end of the term. Zero ends it immediately.
-    pub(crate) fn lasts(&self, until: Duration) {
+    pub(crate) fn set_term_end(&self, until: Duration) {
         self.0
             .store(u64::try_from(until.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
     }
@@ -90,7 +91,7 @@ impl Clients {
         let bus = NatsBus::new(&connection, context.clock).await?;
         let own_client = bloodraven_kubernetes::connect(&ConnectOptions {
             kubeconfig: common.kubernetes.kubeconfig.clone(),
-            program: context.binary,
+            component: context.binary,
         })
         .await?;
         let deadline = LeaderDeadline::default();
@@ -108,7 +109,7 @@ impl Clients {
             client,
             leadership,
             deadline,
-            own_client,
+            unrestricted_client: own_client,
             instance: common.instance.clone(),
             allowed_hosts: common.mysql.allowed_hosts()?,
             store,
@@ -123,7 +124,7 @@ impl Clients {
             config.user.clone(),
             config.admin_password(),
             config.replication_user.clone(),
-            config.replica_password(),
+            config.current_replication_password(),
         );
         options.connect_timeout = config.connect_timeout;
         options.statement_timeout = config.statement_timeout;
@@ -145,15 +146,15 @@ fn spawn_background_tasks(
     client: &Client,
     store: &KubernetesStore,
 ) {
-    let ready = context.health.check("bus");
+    let ready = context.health.register_check("bus");
     let (checked, cancel) = (connection.clone(), context.cancel.clone());
     let (bus_to_flush, store_to_flush) = (bus.clone(), store.clone());
     context.tasks.spawn_loop("bus-readiness", async move {
         cancel
-            .run_until_cancelled(readiness::follow_bus(&checked, &ready))
+            .run_until_cancelled(readiness::track_bus_readiness(&checked, &ready))
             .await;
         tokio::join!(
-            bus_to_flush.settled_within(SHUTDOWN_FLUSH_TIMEOUT),
+            bus_to_flush.flush_within(SHUTDOWN_FLUSH_TIMEOUT),
             store_to_flush.flush_events(SHUTDOWN_FLUSH_TIMEOUT)
         );
         Ok::<(), BoxError>(())
@@ -169,7 +170,7 @@ fn spawn_background_tasks(
     let cancelled = context.cancel.clone();
     context.tasks.spawn("rights", async move {
         cancelled
-            .run_until_cancelled(crate::rights::answer(asked, asking))
+            .run_until_cancelled(crate::permissions::serve_permission_checks(asked, asking))
             .await;
     });
 }
@@ -180,7 +181,7 @@ fn tls_options(config: &MysqlConfig) -> (ClientTls, ReplicationTls) {
     let (own, replicas) = (&config.tls, &config.replication_tls);
     let sessions = ClientTls {
         mode: own.mode,
-        authority: own.ca_file.clone(),
+        ca_file: own.ca_file.clone(),
         certificate: own.cert_file.clone().zip(own.key_file.clone()),
     };
     let channels = ReplicationTls {

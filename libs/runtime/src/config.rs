@@ -53,9 +53,9 @@ impl SidecarsConfig {
                 let identity = Identity {
                     certificate: certificate.clone(),
                     key: key.clone(),
-                    authority: authority.clone(),
+                    ca_file: authority.clone(),
                 };
-                let credentials = Credentials::follow(&identity, clock)?;
+                let credentials = Credentials::load_and_watch(&identity, clock)?;
                 Ok(SidecarClient::new(credentials, None, SIDECAR_TIMEOUT))
             }
             (_, _, _) => Ok(SidecarClient::without_identity()),

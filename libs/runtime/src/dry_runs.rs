@@ -9,7 +9,7 @@ use bloodraven_types::Group;
 use bloodraven_types::preflight::{DryRun, Rights};
 
 use crate::clients::Clients;
-use crate::rights;
+use crate::permissions;
 
 /// Queries the controllers over the bus, and writes the result to the API server.
 #[derive(Clone)]
@@ -35,15 +35,15 @@ impl DryRunClient for DryRuns {
         &self.bus
     }
 
-    async fn rights(&self, group: &Group) -> Rights {
-        let mut programs = rights::PROGRAMS.to_vec();
+    async fn check_permissions(&self, group: &Group) -> Rights {
+        let mut programs = permissions::REQUIRED_CONTROLLERS.to_vec();
         if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) {
-            programs.push(rights::CACHE_PROGRAM);
+            programs.push(permissions::CACHE_CONTROLLER);
         }
-        rights::ask(&self.connection, &programs, group).await
+        permissions::request_permission_checks(&self.connection, &programs, group).await
     }
 
-    async fn write(&self, group: &Group, answer: &DryRun) -> Result<(), StoreError> {
+    async fn write_result(&self, group: &Group, answer: &DryRun) -> Result<(), StoreError> {
         self.store.write_dry_run(&group.key, &group.uid, answer).await
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_controllers::common::watched_groups::GroupNews;
+use bloodraven_controllers::common::watched_groups::GroupWatchEvent;
 use bloodraven_kubernetes::{GroupEvent, watch_groups};
 use bloodraven_service::Context;
 use bloodraven_service::config::Config;
@@ -16,22 +16,25 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Streams the events of every group until the process stops. The controller becomes ready once all groups have been
 /// listed. `heartbeat` names the consuming loop.
-pub fn group_news<C: Config>(
+pub fn watch_group_events<C: Config>(
     context: &Context<C>,
     clients: &Clients,
     heartbeat: &'static str,
-) -> impl Stream<Item = GroupNews> + Send + use<C> {
-    let ready = context.health.check("groups");
-    let heartbeat = context.health.heartbeat(heartbeat, HEARTBEAT_TIMEOUT);
+) -> impl Stream<Item = GroupWatchEvent> + Send + use<C> {
+    let ready = context.health.register_check("groups");
+    let heartbeat = context.health.register_heartbeat(heartbeat, HEARTBEAT_TIMEOUT);
     let events = watch_groups(clients.client.clone(), clients.namespace.as_deref());
     let watch = (events, context.cancel.clone(), ready, heartbeat);
     unfold(watch, |(mut events, cancel, ready, heartbeat)| async move {
         let news = loop {
-            match heartbeat.idle(cancel.run_until_cancelled(events.next())).await?? {
-                GroupEvent::Listed => ready.ready(),
-                GroupEvent::Applied(group) => break GroupNews::Applied(Arc::from(group)),
-                GroupEvent::Deleted { key, .. } => break GroupNews::Gone(key),
-                GroupEvent::Unreadable { key, problem } => break GroupNews::Unreadable { key, problem },
+            match heartbeat
+                .beat_while_waiting(cancel.run_until_cancelled(events.next()))
+                .await??
+            {
+                GroupEvent::Listed => ready.set_ready(),
+                GroupEvent::Applied(group) => break GroupWatchEvent::Applied(Arc::from(group)),
+                GroupEvent::Deleted { key, .. } => break GroupWatchEvent::Deleted(key),
+                GroupEvent::Unreadable { key, problem } => break GroupWatchEvent::Unreadable { key, problem },
             }
         };
         Some((news, (events, cancel, ready, heartbeat)))

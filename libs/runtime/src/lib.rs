@@ -11,14 +11,14 @@ mod config;
 mod dry_runs;
 mod groups;
 mod lead;
+pub mod permissions;
 mod readiness;
-pub mod rights;
 mod serve;
 
 pub use acknowledgement::Acknowledgement;
-pub use clients::{Clients, DatabaseContext, GroupTools};
+pub use clients::{Clients, DatabaseContext, TopologyContext};
 pub use config::{BusOnlyConfig, DatabaseConfig, SidecarsConfig};
 pub use dry_runs::DryRuns;
-pub use groups::group_news;
-pub use lead::lead;
+pub use groups::watch_group_events;
+pub use lead::run_as_leader;
 pub use serve::serve;

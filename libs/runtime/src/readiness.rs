@@ -14,7 +14,7 @@ const BUS_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const FAILURES_PER_DIAGNOSIS: u32 = 40;
 
 /// Keeps the readiness check in sync with the connection, for as long as the future is polled.
-pub(crate) async fn follow_bus(connection: &Connection, ready: &ReadinessCheck) {
+pub(crate) async fn track_bus_readiness(connection: &Connection, ready: &ReadinessCheck) {
     let (mut reported, mut failures): (Option<String>, u32) = (None, 0);
     loop {
         let is_connected = connection.is_connected();
@@ -28,11 +28,11 @@ pub(crate) async fn follow_bus(connection: &Connection, ready: &ReadinessCheck) 
             reported = problem;
         }
         let pause = if is_connected && reported.is_none() {
-            ready.ready();
+            ready.set_ready();
             BUS_CHECK_INTERVAL
         } else {
             let default_problem = || "the bus is not responding".to_owned();
-            ready.unready(reported.clone().unwrap_or_else(default_problem));
+            ready.set_unready(reported.clone().unwrap_or_else(default_problem));
             BUS_RETRY_INTERVAL
         };
         tokio::time::sleep(pause).await;

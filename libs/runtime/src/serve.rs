@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_bus::{Delivery, Inbox, InboxOptions, Presence};
-use bloodraven_controllers::common::commands::{self, CommandInput, CommandResult, Route, Work};
-use bloodraven_controllers::common::mailboxes::{Mailboxes, Posted};
+use bloodraven_controllers::common::commands::{self, CommandHandler, CommandInput, CommandResult, Route};
+use bloodraven_controllers::common::mailboxes::{Mailboxes, PostResult};
 use bloodraven_messages::latest::{Message, Payload, SubjectFilter};
 use bloodraven_ports::Actor;
 use bloodraven_service::config::Config;
@@ -20,17 +20,21 @@ use crate::clients::Clients;
 /// The loop is alive while it waits for messages, or iterates at least this often.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
 
-enum Next {
+enum LoopEvent {
     Command(Box<Delivery>),
     Record(Box<Message>),
     LivenessCheck,
 }
 
-/// Serves the commands named by [`Work::COMMANDS`] until the process stops.
+/// Serves the commands named by [`CommandHandler::COMMANDS`] until the process stops.
 ///
 /// # Errors
 /// If subscribing to the bus fails.
-pub async fn serve<C: Config, W: Work>(context: &Context<C>, clients: &Clients, work: W) -> Result<(), BoxError> {
+pub async fn serve<C: Config, W: CommandHandler>(
+    context: &Context<C>,
+    clients: &Clients,
+    work: W,
+) -> Result<(), BoxError> {
     let filters = W::COMMANDS.iter().copied().map(SubjectFilter::command).collect();
     let options = InboxOptions {
         durable: context.binary.to_owned(),
@@ -39,10 +43,10 @@ pub async fn serve<C: Config, W: Work>(context: &Context<C>, clients: &Clients, 
         keeps_stream: false,
     };
     let inbox = Inbox::open(&clients.connection, options).await?;
-    let mut presence = Presence::of(&clients.connection, Actor::Binary(context.binary)).await?;
-    let heartbeat = context.health.heartbeat("orders", HEARTBEAT_TIMEOUT);
-    let groups = Groups {
-        served: Served {
+    let mut presence = Presence::of(&clients.connection, Actor::Controller(context.binary)).await?;
+    let heartbeat = context.health.register_heartbeat("orders", HEARTBEAT_TIMEOUT);
+    let groups = GroupDispatcher {
+        served: ServeState {
             work: Arc::new(work),
             bus: clients.bus.clone(),
             clock: clients.clock,
@@ -58,19 +62,19 @@ pub async fn serve<C: Config, W: Work>(context: &Context<C>, clients: &Clients, 
         let mut inbox = inbox;
         let records = inbox.records();
         loop {
-            let next = heartbeat.idle(async {
+            let next = heartbeat.beat_while_waiting(async {
                 tokio::select! {
                     () = cancel.cancelled() => None,
-                    delivery = inbox.next() => delivery.map(|delivery| Next::Command(Box::new(delivery))),
-                    record = records.next() => Some(Next::Record(Box::new(record))),
+                    delivery = inbox.next() => delivery.map(|delivery| LoopEvent::Command(Box::new(delivery))),
+                    record = records.next() => Some(LoopEvent::Record(Box::new(record))),
                     // The command loop itself answers liveness checks, so that a stuck loop does not respond.
-                    open = presence.answer(true, &clock) => open.then_some(Next::LivenessCheck),
+                    open = presence.respond(true, &clock) => open.then_some(LoopEvent::LivenessCheck),
                 }
             });
             match next.await {
-                Some(Next::LivenessCheck) => {}
-                Some(Next::Command(delivery)) => groups.command(*delivery),
-                Some(Next::Record(record)) => groups.record(&record),
+                Some(LoopEvent::LivenessCheck) => {}
+                Some(LoopEvent::Command(delivery)) => groups.dispatch_command(*delivery),
+                Some(LoopEvent::Record(record)) => groups.dispatch_record(&record),
                 None => break,
             }
         }
@@ -81,7 +85,7 @@ pub async fn serve<C: Config, W: Work>(context: &Context<C>, clients: &Clients, 
     Ok(())
 }
 
-struct Served<W> {
+struct ServeState<W> {
     work: Arc<W>,
     bus: bloodraven_bus::NatsBus<bloodraven_service::SystemClock>,
     clock: bloodraven_service::SystemClock,
@@ -90,16 +94,16 @@ struct Served<W> {
     cancel: CancellationToken,
 }
 
-struct Groups<W> {
-    served: Served<W>,
+struct GroupDispatcher<W> {
+    served: ServeState<W>,
     mailboxes: Mailboxes<Route, CommandInput<Acknowledgement>>,
 }
 
-impl<W: Work> Groups<W> {
-    fn command(&mut self, delivery: Delivery) {
+impl<W: CommandHandler> GroupDispatcher<W> {
+    fn dispatch_command(&mut self, delivery: Delivery) {
         let message = delivery.message();
         let Payload::Command(command) = &message.payload else {
-            delivery.done();
+            delivery.ack();
             return;
         };
         let (about, command) = (message.about.clone(), command.clone());
@@ -108,7 +112,7 @@ impl<W: Work> Groups<W> {
         self.post(&route, input);
     }
 
-    fn record(&mut self, message: &Message) {
+    fn dispatch_record(&mut self, message: &Message) {
         let about = message.about.clone();
         let (route, input) = match &message.payload {
             Payload::Record(payload) => CommandInput::planned(about, &payload.planned_failover),
@@ -120,11 +124,11 @@ impl<W: Work> Groups<W> {
 
     fn post(&mut self, route: &Route, input: CommandInput<Acknowledgement>) {
         // A message that does not fit is left on the stream, which redelivers it.
-        let Posted::Opened(mailbox) = self.mailboxes.post(route, input) else {
+        let PostResult::Opened(mailbox) = self.mailboxes.post(route, input) else {
             return;
         };
         let name = format!("commands {}", route.group);
-        let input = commands::with_idle(mailbox, self.served.clock);
+        let input = commands::with_idle_timeout(mailbox, self.served.clock);
         let (work, bus) = (Arc::clone(&self.served.work), self.served.bus.clone());
         let (messages, cancel) = (self.served.messages.clone(), self.served.cancel.clone());
         self.served.tasks.spawn(name, async move {

@@ -23,7 +23,7 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::wall;
+use crate::clock::wall_clock_now;
 use crate::health::{Failing, Health};
 use crate::listen;
 use crate::metrics::MetricsHandle;
@@ -73,21 +73,21 @@ pub(crate) fn serve(
 }
 
 async fn livez(State(endpoints): State<Endpoints>) -> Response {
-    report("alive", endpoints.health.not_alive())
+    health_response("alive", endpoints.health.liveness_failures())
 }
 
 async fn readyz(State(endpoints): State<Endpoints>) -> Response {
-    report("ready", endpoints.health.not_ready())
+    health_response("ready", endpoints.health.readiness_failures())
 }
 
 async fn hook(State(endpoints): State<Endpoints>, Path(name): Path<String>) -> Response {
     match endpoints.health.call_hook(&name) {
-        Some(failure) => report(&name, failure.await.into_iter().collect()),
+        Some(failure) => health_response(&name, failure.await.into_iter().collect()),
         None => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
-fn report(what: &str, failing: Vec<Failing>) -> Response {
+fn health_response(what: &str, failing: Vec<Failing>) -> Response {
     let status = if failing.is_empty() {
         StatusCode::OK
     } else {
@@ -95,7 +95,9 @@ fn report(what: &str, failing: Vec<Failing>) -> Response {
     };
     // After the clock is set back, hyper keeps its cached date until the clock catches up, and would report the
     // uncorrected time.
-    let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&wall()).ok();
+    let date = DateTimePrinter::new()
+        .timestamp_to_rfc9110_string(&wall_clock_now())
+        .ok();
     (
         status,
         date.map(|date| [(DATE, date)]),
@@ -131,8 +133,8 @@ mod tests {
     use crate::metrics;
     use crate::testing::expect_no_errors;
 
-    async fn served(health: &Health) -> (SocketAddr, CancellationToken) {
-        let (_, handle) = metrics::recorder(&[]).unwrap();
+    async fn start_server(health: &Health) -> (SocketAddr, CancellationToken) {
+        let (_, handle) = metrics::build_recorder(&[]).unwrap();
         let stop = CancellationToken::new();
         let address = SocketAddr::from(([127, 0, 0, 1], 0));
         let text = "shutdown-grace = \"25s\" # default\n".to_owned();
@@ -163,16 +165,16 @@ mod tests {
     async fn readiness_over_http() {
         let _errors = expect_no_errors();
         let health = Health::default();
-        let (admin, _stop) = served(&health).await;
-        let [bus, api] = [health.check("bus"), health.check("api")];
-        api.unready("401 Unauthorized");
+        let (admin, _stop) = start_server(&health).await;
+        let [bus, api] = [health.register_check("bus"), health.register_check("api")];
+        api.set_unready("401 Unauthorized");
         let (status, body) = fetch(admin, "/readyz").await;
         assert_eq!(status, 503);
         let body: serde_json::Value = serde_json::from_str(&body).unwrap();
         let expected = json!([{"name": "api", "reason": "401 Unauthorized"}, {"name": "bus", "reason": "starting"}]);
         assert_eq!(body, json!({"ready": false, "failing": expected}));
-        bus.ready();
-        api.ready();
+        bus.set_ready();
+        api.set_ready();
         assert_eq!(
             fetch(admin, "/readyz").await,
             (200, r#"{"failing":[],"ready":true}"#.to_owned())
@@ -184,9 +186,9 @@ mod tests {
     async fn liveness_over_http() {
         let _errors = expect_no_errors();
         let health = Health::default();
-        let (admin, _stop) = served(&health).await;
+        let (admin, _stop) = start_server(&health).await;
         assert_eq!(fetch(admin, "/livez").await.0, 200);
-        let poll = health.heartbeat("poll", Duration::ZERO);
+        let poll = health.register_heartbeat("poll", Duration::ZERO);
         let (status, body) = fetch(admin, "/livez").await;
         assert_eq!(status, 503);
         assert!(body.contains(r#""name":"poll""#), "{body}");
@@ -198,7 +200,7 @@ mod tests {
     #[tokio::test]
     async fn configuration_and_metrics() {
         let _errors = expect_no_errors();
-        let (admin, _stop) = served(&Health::default()).await;
+        let (admin, _stop) = start_server(&Health::default()).await;
         assert_eq!(
             fetch(admin, "/configz").await,
             (200, "shutdown-grace = \"25s\" # default\n".to_owned())
@@ -210,7 +212,7 @@ mod tests {
     /// Nothing is served after the stop.
     #[tokio::test]
     async fn the_stop_closes_the_port() {
-        let (admin, stop) = served(&Health::default()).await;
+        let (admin, stop) = start_server(&Health::default()).await;
         stop.cancel();
         let refused = async {
             while TcpStream::connect(admin).await.is_ok() {

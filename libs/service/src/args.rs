@@ -40,7 +40,7 @@ pub struct CommonArgs {
     pub bus_urls: Vec<String>,
 
     /// Set any configuration key, such as mysql.connect-timeout=3s; repeatable
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     pub settings: Vec<(String, String)>,
 
     /// Print the effective configuration with the origin of each value, secrets redacted, and exit
@@ -109,7 +109,7 @@ pub(crate) fn parse(
     CommonArgs::from_arg_matches(&command.try_get_matches_from(args)?)
 }
 
-fn key_value(text: &str) -> Result<(String, String), String> {
+fn parse_key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.to_owned())),
         Some(_) | None => Err("expected KEY=VALUE".to_owned()),

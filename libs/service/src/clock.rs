@@ -31,7 +31,7 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        Timestamp::new(wall())
+        Timestamp::new(wall_clock_now())
     }
 
     fn monotonic(&self) -> Duration {
@@ -51,11 +51,11 @@ fn since_boot() -> Duration {
 
 /// The wall time of a log line, in UTC with microseconds.
 pub(crate) fn log_time() -> String {
-    format!("{:.6}", wall())
+    format!("{:.6}", wall_clock_now())
 }
 
 #[expect(clippy::disallowed_methods, reason = "the one reader of the wall clock")]
-pub(crate) fn wall() -> jiff::Timestamp {
+pub(crate) fn wall_clock_now() -> jiff::Timestamp {
     jiff::Timestamp::now()
 }
 

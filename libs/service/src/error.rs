@@ -7,7 +7,7 @@ pub type BoxError = Box<dyn Error + Send + Sync + 'static>;
 
 /// Formats the error and its causes on one line: `outer: inner: innermost`. Skips causes whose text is already
 /// included.
-pub fn chain(error: &(dyn Error + 'static)) -> String {
+pub fn format_error_chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

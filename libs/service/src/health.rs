@@ -27,7 +27,7 @@ struct State {
     /// Each check with the reason why it fails, if it does.
     checks: BTreeMap<String, Option<String>>,
     next_heartbeat: u64,
-    heartbeats: BTreeMap<u64, Beat>,
+    heartbeats: BTreeMap<u64, HeartbeatState>,
     hooks: BTreeMap<&'static str, Hook>,
 }
 
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Hook {
 }
 
 #[derive(Debug)]
-struct Beat {
+struct HeartbeatState {
     name: String,
     bound: Duration,
     last: Instant,
@@ -73,9 +73,9 @@ pub struct Heartbeat {
 }
 
 impl Health {
-    /// Adds a check, which fails as "starting" until [`ReadinessCheck::ready`] is called. Register it before the first
+    /// Adds a check, which fails as "starting" until [`ReadinessCheck::set_ready`] is called. Register it before the first
     /// await, so that the process is never ready without it.
-    pub fn check(&self, name: impl Into<String>) -> ReadinessCheck {
+    pub fn register_check(&self, name: impl Into<String>) -> ReadinessCheck {
         let name = name.into();
         self.added
             .lock()
@@ -106,13 +106,13 @@ impl Health {
     }
 
     /// Watches a loop that calls [`Heartbeat::beat`] at least once within `bound`.
-    pub fn heartbeat(&self, name: impl Into<String>, bound: Duration) -> Heartbeat {
+    pub fn register_heartbeat(&self, name: impl Into<String>, bound: Duration) -> Heartbeat {
         let mut state = lock(&self.state);
         let id = state.next_heartbeat;
         state.next_heartbeat += 1;
         state.heartbeats.insert(
             id,
-            Beat {
+            HeartbeatState {
                 name: name.into(),
                 bound,
                 last: Instant::now(),
@@ -126,7 +126,7 @@ impl Health {
     }
 
     /// The reasons why the process is not ready. Empty if it is ready.
-    pub fn not_ready(&self) -> Vec<Failing> {
+    pub fn readiness_failures(&self) -> Vec<Failing> {
         let state = lock(&self.state);
         if state.stopping {
             return vec![Failing {
@@ -150,10 +150,10 @@ impl Health {
     }
 
     /// The loops whose heartbeat is overdue.
-    pub fn not_alive(&self) -> Vec<Failing> {
+    pub fn liveness_failures(&self) -> Vec<Failing> {
         let now = Instant::now();
         let state = lock(&self.state);
-        let silent = |beat: &Beat| {
+        let silent = |beat: &HeartbeatState| {
             let silence = now.saturating_duration_since(beat.last);
             (silence > beat.bound).then(|| Failing {
                 name: beat.name.clone(),
@@ -167,7 +167,7 @@ impl Health {
         state.heartbeats.values().filter_map(silent).collect()
     }
 
-    /// A handle for work that can end before the process does. [`Health::forget`] removes the checks added through it.
+    /// A handle for work that can end before the process does. [`Health::remove_scoped_checks`] removes the checks added through it.
     pub(crate) fn scope(&self) -> Self {
         Self {
             state: Arc::clone(&self.state),
@@ -176,30 +176,30 @@ impl Health {
     }
 
     /// Removes every check that was added through this handle.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn remove_scoped_checks(&self) {
         let added = std::mem::take(&mut *self.added.lock().unwrap_or_else(PoisonError::into_inner));
         lock(&self.state).checks.retain(|name, _| !added.contains(name));
     }
 
     /// Records that the body has returned. A component without checks is now ready.
-    pub(crate) fn started(&self) {
+    pub(crate) fn mark_started(&self) {
         lock(&self.state).started = true;
     }
 
     /// Marks the process as not ready from now on, regardless of its checks.
-    pub(crate) fn stopping(&self) {
+    pub(crate) fn mark_stopping(&self) {
         lock(&self.state).stopping = true;
     }
 }
 
 impl ReadinessCheck {
     /// Marks the check as passing.
-    pub fn ready(&self) {
+    pub fn set_ready(&self) {
         lock(&self.state).checks.insert(self.name.clone(), None);
     }
 
     /// Marks the check as failing for `reason`.
-    pub fn unready(&self, reason: impl Into<String>) {
+    pub fn set_unready(&self, reason: impl Into<String>) {
         lock(&self.state).checks.insert(self.name.clone(), Some(reason.into()));
     }
 }
@@ -214,7 +214,7 @@ impl Heartbeat {
 
     /// Awaits something that may legitimately take long, such as the next message, and sends heartbeats meanwhile. Do
     /// not wrap work in it: the heartbeat exists to detect work that hangs.
-    pub async fn idle<F: Future>(&self, waiting: F) -> F::Output {
+    pub async fn beat_while_waiting<F: Future>(&self, waiting: F) -> F::Output {
         let mut waiting = pin!(waiting);
         let mut tick = tokio::time::interval((self.bound / 3).max(Duration::from_millis(1)));
         loop {
@@ -256,57 +256,57 @@ mod tests {
     #[test]
     fn ready_means_every_check() {
         let health = Health::default();
-        assert_eq!(names(health.not_ready()), ["process: starting"]);
-        let [bus, api] = [health.check("bus"), health.check("api")];
-        bus.ready();
-        assert_eq!(names(health.not_ready()), ["api: starting"]);
-        api.ready();
-        assert!(health.not_ready().is_empty());
-        bus.unready("no server answers");
-        assert_eq!(names(health.not_ready()), ["bus: no server answers"]);
-        bus.ready();
-        assert!(health.not_ready().is_empty());
-        health.stopping();
-        assert_eq!(names(health.not_ready()), ["process: stopping"]);
+        assert_eq!(names(health.readiness_failures()), ["process: starting"]);
+        let [bus, api] = [health.register_check("bus"), health.register_check("api")];
+        bus.set_ready();
+        assert_eq!(names(health.readiness_failures()), ["api: starting"]);
+        api.set_ready();
+        assert!(health.readiness_failures().is_empty());
+        bus.set_unready("no server answers");
+        assert_eq!(names(health.readiness_failures()), ["bus: no server answers"]);
+        bus.set_ready();
+        assert!(health.readiness_failures().is_empty());
+        health.mark_stopping();
+        assert_eq!(names(health.readiness_failures()), ["process: stopping"]);
     }
 
     /// A component without checks is ready once its body has returned.
     #[test]
     fn without_checks_ready_means_started() {
         let health = Health::default();
-        health.started();
-        assert!(health.not_ready().is_empty());
+        health.mark_started();
+        assert!(health.readiness_failures().is_empty());
     }
 
     /// A loop is dead after its bound without a beat, alive again after one, and forgotten when it is dropped.
     #[tokio::test(start_paused = true)]
-    async fn a_silent_loop_is_not_alive() {
+    async fn a_loop_without_heartbeats_is_not_alive() {
         let health = Health::default();
-        let poll = health.heartbeat("poll", Duration::from_secs(5));
+        let poll = health.register_heartbeat("poll", Duration::from_secs(5));
         tokio::time::advance(Duration::from_secs(5)).await;
-        assert!(health.not_alive().is_empty());
+        assert!(health.liveness_failures().is_empty());
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(
-            names(health.not_alive()),
+            names(health.liveness_failures()),
             ["poll: no heartbeat for 6.0 s (limit 5.0 s)"]
         );
         poll.beat();
-        assert!(health.not_alive().is_empty());
+        assert!(health.liveness_failures().is_empty());
         tokio::time::advance(Duration::from_secs(6)).await;
         drop(poll);
-        assert!(health.not_alive().is_empty());
+        assert!(health.liveness_failures().is_empty());
     }
 
     /// A long wait for a message does not count as a stall.
     #[tokio::test(start_paused = true)]
     async fn an_idle_loop_is_alive() {
         let health = Health::default();
-        let poll = health.heartbeat("poll", Duration::from_secs(3));
-        let wait = poll.idle(tokio::time::sleep(Duration::from_secs(60)));
+        let poll = health.register_heartbeat("poll", Duration::from_secs(3));
+        let wait = poll.beat_while_waiting(tokio::time::sleep(Duration::from_secs(60)));
         let watch = async {
             for _ in 0..50 {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                assert!(health.not_alive().is_empty());
+                assert!(health.liveness_failures().is_empty());
             }
         };
         tokio::join!(wait, watch);

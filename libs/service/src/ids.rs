@@ -9,7 +9,7 @@ pub struct IdSource(());
 impl IdSource {
     /// A fresh id. Ids of one process are strictly ascending.
     #[expect(clippy::disallowed_methods, reason = "the one source of ids")]
-    pub fn fresh(&self) -> Uuid {
+    pub fn next_id(&self) -> Uuid {
         Uuid::now_v7()
     }
 }
@@ -22,7 +22,7 @@ mod tests {
     #[test]
     fn ids_ascend() {
         let source = IdSource::default();
-        let ids: Vec<Uuid> = (0..1000).map(|_| source.fresh()).collect();
+        let ids: Vec<Uuid> = (0..1000).map(|_| source.next_id()).collect();
         assert!(ids.is_sorted_by(|a, b| a < b));
         assert_eq!(ids.first().unwrap().get_version_num(), 7);
     }

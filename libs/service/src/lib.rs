@@ -92,10 +92,10 @@ mod testing;
 
 pub use args::CommonArgs;
 pub use clock::SystemClock;
-pub use error::{BoxError, chain};
+pub use error::{BoxError, format_error_chain};
 pub use health::{Failing, Health, Heartbeat, ReadinessCheck};
 pub use ids::IdSource;
-pub use listen::{everywhere, listen};
+pub use listen::{listen, wildcard_address};
 pub use run::{Context, Service, run};
 pub use tasks::{TaskOutput, Tasks};
 pub use term::Term;

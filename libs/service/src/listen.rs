@@ -12,17 +12,17 @@ use tokio::net::{TcpListener, TcpSocket};
 const ACCEPT_BACKLOG: u32 = 1024;
 
 /// The wildcard address. An IPv6 wildcard socket also accepts IPv4.
-pub const fn everywhere(port: u16) -> SocketAddr {
+pub const fn wildcard_address(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port)
 }
 
-/// Listens on `address`. On a host without IPv6, [`everywhere`] falls back to the IPv4 wildcard address.
+/// Listens on `address`. On a host without IPv6, [`wildcard_address`] falls back to the IPv4 wildcard address.
 ///
 /// # Errors
 ///
 /// Fails if the address cannot be bound.
 pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    if address != everywhere(address.port()) {
+    if address != wildcard_address(address.port()) {
         return TcpListener::bind(address).await;
     }
     match bind_dual_stack(address) {
@@ -53,12 +53,12 @@ mod tests {
     use nix::errno::Errno;
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::{everywhere, is_ipv6_unavailable, listen};
+    use super::{is_ipv6_unavailable, listen, wildcard_address};
 
     /// The wildcard listener accepts IPv4, and IPv6 if the host supports it.
     #[tokio::test]
     async fn both_kinds_of_addresses_are_served() {
-        let listener = listen(everywhere(0)).await.unwrap();
+        let listener = listen(wildcard_address(0)).await.unwrap();
         let address = listener.local_addr().unwrap();
         assert!(TcpStream::connect((Ipv4Addr::LOCALHOST, address.port())).await.is_ok());
         if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.is_ok() {
@@ -68,7 +68,7 @@ mod tests {
 
     /// Only missing IPv6 support triggers the fallback. A port in use does not.
     #[test]
-    fn a_taken_port_is_told() {
+    fn a_port_in_use_is_reported() {
         let is = |errno: Errno| is_ipv6_unavailable(&Error::from_raw_os_error(errno as i32));
         assert!(is(Errno::EAFNOSUPPORT) && is(Errno::EADDRNOTAVAIL));
         assert!(!is(Errno::EADDRINUSE));

@@ -58,7 +58,7 @@ impl std::fmt::Debug for MetricsHandle {
 pub type Buckets = (&'static str, &'static [f64]);
 
 /// Builds the recorder. `buckets` override [`SECONDS_BUCKETS`].
-pub(crate) fn recorder(buckets: &[Buckets]) -> Result<(PrometheusRecorder, MetricsHandle), BuildError> {
+pub(crate) fn build_recorder(buckets: &[Buckets]) -> Result<(PrometheusRecorder, MetricsHandle), BuildError> {
     let mut builder =
         PrometheusBuilder::new().set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS_BUCKETS)?;
     for (name, bounds) in buckets {
@@ -73,13 +73,13 @@ pub(crate) fn recorder(buckets: &[Buckets]) -> Result<(PrometheusRecorder, Metri
 
 /// Installs the global recorder.
 pub(crate) fn install(buckets: &[Buckets]) -> Result<MetricsHandle, BoxError> {
-    let (recorder, handle) = recorder(buckets)?;
+    let (recorder, handle) = build_recorder(buckets)?;
     metrics::set_global_recorder(recorder).map_err(|error| error.to_string())?;
     Ok(handle)
 }
 
 /// Describes and sets the metrics that every component exports.
-pub(crate) fn announce(binary: &'static str, version: &'static str) {
+pub(crate) fn register_common_metrics(binary: &'static str, version: &'static str) {
     metrics::describe_gauge!(BUILD_INFO, "The running binary and its version. Always 1.");
     metrics::describe_counter!(
         MESSAGES_HANDLED,
@@ -143,9 +143,10 @@ mod tests {
     /// The shared metrics carry their labels, and duration histograms use the default buckets unless overridden.
     #[test]
     fn metrics_are_rendered() {
-        let (recorder, handle) = recorder(&[("bloodraven_planned_failover_duration_seconds", &[1.0, 300.0])]).unwrap();
+        let (recorder, handle) =
+            build_recorder(&[("bloodraven_planned_failover_duration_seconds", &[1.0, 300.0])]).unwrap();
         ::metrics::with_local_recorder(&recorder, || {
-            announce("fencer", "1.2.3");
+            register_common_metrics("fencer", "1.2.3");
             MessageCounter::new("fencer").count("fence", MessageResult::Refused);
             ::metrics::histogram!("bloodraven_fence_seconds").record(0.004);
             ::metrics::histogram!("bloodraven_planned_failover_duration_seconds").record(12.0);

@@ -16,18 +16,18 @@ use crate::admin;
 use crate::args;
 use crate::clock::SystemClock;
 use crate::config::{Config, Loaded, Sources, load};
-use crate::error::{BoxError, chain};
+use crate::error::{BoxError, format_error_chain};
 use crate::health::Health;
 use crate::ids::IdSource;
 use crate::metrics::{self, Buckets, MessageCounter, MetricsHandle};
-use crate::shutdown::{self, Ending};
+use crate::shutdown::{self, ShutdownOutcome};
 use crate::tasks::{TaskOutput, Tasks};
 use crate::telemetry;
 
 /// Usage error (`EX_USAGE` in sysexits).
-const USAGE: u8 = 64;
+const USAGE_EXIT_CODE: u8 = 64;
 /// The operating system refused an address, a thread or a signal handler (`EX_OSERR` in sysexits).
-const OS_ERROR: u8 = 71;
+const OS_ERROR_EXIT_CODE: u8 = 71;
 
 /// The context passed to a component's main function.
 #[derive(Clone, Debug)]
@@ -153,24 +153,24 @@ impl Service {
         let started = telemetry::init(self.name, &loaded.config.common().log).map_err(BoxError::from);
         let metrics = match started.and_then(|()| metrics::install(&self.buckets)) {
             Ok(metrics) => metrics,
-            Err(error) => return self.cannot_start(error.as_ref()),
+            Err(error) => return self.report_startup_failure(error.as_ref()),
         };
-        metrics::announce(self.name, self.version);
+        metrics::register_common_metrics(self.name, self.version);
         self.describe.iter().for_each(|describe| describe());
         self.log_start(&loaded);
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,
-            Err(error) => return self.cannot_start(&error),
+            Err(error) => return self.report_startup_failure(&error),
         };
         let ending = runtime.block_on(self.run_until_shutdown(loaded, metrics, body));
         // Blocked threads must not delay the exit. The tasks have already been awaited.
         runtime.shutdown_background();
         match ending {
             Ok(ending) => {
-                tracing::info!(exitCode = ending.code(), ending = ?ending, "ended");
-                ending.code()
+                tracing::info!(exitCode = ending.exit_code(), ending = ?ending, "ended");
+                ending.exit_code()
             }
-            Err(error) => self.cannot_start(error.as_ref()),
+            Err(error) => self.report_startup_failure(error.as_ref()),
         }
     }
 
@@ -180,7 +180,7 @@ impl Service {
         let args = args::parse(self.name, self.version, self.purpose, args).map_err(|error| {
             // A failed write to the terminal cannot be reported anywhere.
             let _ = error.print();
-            if error.use_stderr() { USAGE } else { 0 }
+            if error.use_stderr() { USAGE_EXIT_CODE } else { 0 }
         })?;
         let mut sources = Sources::from_process();
         args.add_to(&mut sources);
@@ -189,7 +189,7 @@ impl Service {
                 let _ = write!(std::io::stdout(), "{effective}");
             }
             let _ = writeln!(std::io::stderr(), "{}: {errors}", self.name);
-            USAGE
+            USAGE_EXIT_CODE
         })?;
         if args.print_config {
             let _ = write!(std::io::stdout(), "{}", loaded.show());
@@ -215,14 +215,14 @@ impl Service {
         }
     }
 
-    fn cannot_start(&self, error: &(dyn std::error::Error + 'static)) -> u8 {
-        let text = chain(error);
+    fn report_startup_failure(&self, error: &(dyn std::error::Error + 'static)) -> u8 {
+        let text = format_error_chain(error);
         if tracing::dispatcher::has_been_set() {
             tracing::error!(error = text, "cannot start");
         } else {
             let _ = writeln!(std::io::stderr(), "{}: cannot start: {text}", self.name);
         }
-        OS_ERROR
+        OS_ERROR_EXIT_CODE
     }
 
     async fn run_until_shutdown<C, F, Fut>(
@@ -230,14 +230,14 @@ impl Service {
         loaded: Loaded<C>,
         metrics: MetricsHandle,
         body: F,
-    ) -> Result<Ending, BoxError>
+    ) -> Result<ShutdownOutcome, BoxError>
     where
         C: Config,
         F: FnOnce(Context<C>) -> Fut + Send + 'static,
         Fut: Future + Send + 'static,
         Fut::Output: TaskOutput,
     {
-        let signals = shutdown::signals()?;
+        let signals = shutdown::install_signal_handlers()?;
         metrics.spawn_upkeep();
         let grace = loaded.config.common().shutdown_grace;
         let (health, stop_admin, cancel) = (Health::default(), CancellationToken::new(), CancellationToken::new());
@@ -275,12 +275,12 @@ where
     let (health, cancel) = (context.health.clone(), context.cancel.clone());
     tokio::spawn(async move {
         cancel.cancelled().await;
-        health.stopping();
+        health.mark_stopping();
     });
     let (health, tasks) = (context.health.clone(), context.tasks.clone());
     tasks.spawn("main", async move {
         let result = body(context).await.into_result();
-        health.started();
+        health.mark_started();
         result
     });
 }

@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::chain;
+use crate::error::format_error_chain;
 use crate::tasks::{Failure, FailureKind, Tasks};
 
 /// A signal that asks the process to stop.
@@ -26,7 +26,7 @@ impl Signal {
     }
 
     /// The exit code that a shell reports for a process killed by this signal.
-    const fn code(self) -> u8 {
+    const fn exit_code(self) -> u8 {
         match self {
             Self::Interrupt => 128 + 2,
             Self::Terminate => 128 + 15,
@@ -42,7 +42,7 @@ impl fmt::Display for Signal {
 
 /// How the process ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum ShutdownOutcome {
     /// All tasks stopped cleanly.
     Clean,
     /// A task failed, and the remaining tasks were drained.
@@ -53,13 +53,13 @@ pub(crate) enum Ending {
     Forced(Signal),
 }
 
-impl Ending {
+impl ShutdownOutcome {
     /// The exit code: 0 clean, 1 failed or stuck, 128 + n forced by signal n.
-    pub(crate) const fn code(&self) -> u8 {
+    pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Clean => 0,
             Self::Failed | Self::Stuck(_) => 1,
-            Self::Forced(signal) => signal.code(),
+            Self::Forced(signal) => signal.exit_code(),
         }
     }
 }
@@ -69,7 +69,7 @@ impl Ending {
 /// # Errors
 ///
 /// Fails if the handlers cannot be installed.
-pub(crate) fn signals() -> std::io::Result<impl Stream<Item = Signal> + Unpin> {
+pub(crate) fn install_signal_handlers() -> std::io::Result<impl Stream<Item = Signal> + Unpin> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -88,7 +88,7 @@ pub(crate) async fn supervise(
     cancel: &CancellationToken,
     mut signals: impl Stream<Item = Signal> + Unpin,
     grace: Duration,
-) -> Ending {
+) -> ShutdownOutcome {
     let mut failed = false;
     tokio::select! {
         // Check for a failure first, since it may be the reason that all tasks have ended.
@@ -101,7 +101,7 @@ pub(crate) async fn supervise(
             tracing::info!(%signal, graceSeconds = grace.as_secs_f64(), "stopping");
         }
         () = cancel.cancelled() => tracing::info!("stopping at the request of a task"),
-        () = tasks.ended() => tracing::info!("all tasks have ended"),
+        () = tasks.wait_until_empty() => tracing::info!("all tasks have ended"),
     }
     cancel.cancel();
     let deadline = tokio::time::sleep(grace);
@@ -113,16 +113,16 @@ pub(crate) async fn supervise(
                 log_failure(&failure);
                 failed = true;
             }
-            () = tasks.ended() => break,
+            () = tasks.wait_until_empty() => break,
             Some(signal) = signals.next() => {
-                tracing::warn!(%signal, waitingFor = tasks.running().join(", "), "received a second signal; exiting immediately");
-                return Ending::Forced(signal);
+                tracing::warn!(%signal, waitingFor = tasks.running_task_names().join(", "), "received a second signal; exiting immediately");
+                return ShutdownOutcome::Forced(signal);
             }
             () = &mut deadline => {
-                let waiting_for = tasks.running();
+                let waiting_for = tasks.running_task_names();
                 let names = waiting_for.join(", ");
                 tracing::error!(waitingFor = names, graceSeconds = grace.as_secs_f64(), "tasks did not stop in time");
-                return Ending::Stuck(waiting_for);
+                return ShutdownOutcome::Stuck(waiting_for);
             }
         }
     }
@@ -131,15 +131,19 @@ pub(crate) async fn supervise(
         log_failure(&failure);
         failed = true;
     }
-    if failed { Ending::Failed } else { Ending::Clean }
+    if failed {
+        ShutdownOutcome::Failed
+    } else {
+        ShutdownOutcome::Clean
+    }
 }
 
 /// Logs the failure of a task, here and nowhere else.
 fn log_failure(failure: &Failure) {
     let task = &*failure.task;
     match &failure.kind {
-        FailureKind::Error(error) => tracing::error!(task, error = chain(error.as_ref()), "task failed"),
-        FailureKind::EndedEarly => tracing::error!(task, "task exited unexpectedly before shutdown"),
+        FailureKind::Error(error) => tracing::error!(task, error = format_error_chain(error.as_ref()), "task failed"),
+        FailureKind::ExitedEarly => tracing::error!(task, "task exited unexpectedly before shutdown"),
     }
 }
 
@@ -169,7 +173,7 @@ mod tests {
 
     impl Fixture {
         /// Runs to the end with these signals, each after its delay.
-        async fn end(self, signals: impl IntoIterator<Item = (u64, Signal)>) -> Ending {
+        async fn run_to_end(self, signals: impl IntoIterator<Item = (u64, Signal)>) -> ShutdownOutcome {
             let signals: Vec<_> = signals.into_iter().collect();
             let signals = futures::stream::iter(signals)
                 .then(async |(seconds, signal)| {
@@ -190,7 +194,10 @@ mod tests {
             let cancel = fixture.cancel.clone();
             fixture.tasks.spawn_loop(name, async move { cancel.cancelled().await });
         }
-        assert_eq!(fixture.end([(1, Signal::Terminate)]).await, Ending::Clean);
+        assert_eq!(
+            fixture.run_to_end([(1, Signal::Terminate)]).await,
+            ShutdownOutcome::Clean
+        );
     }
 
     /// Only tasks that ignore cancellation are named when the grace period expires.
@@ -203,9 +210,9 @@ mod tests {
         fixture.tasks.spawn("polite", async move { cancel.cancelled().await });
         fixture.tasks.spawn("stubborn", std::future::pending::<()>());
         let before = tokio::time::Instant::now();
-        let ending = fixture.end([(0, Signal::Terminate)]).await;
-        assert_eq!(ending, Ending::Stuck(vec!["stubborn".to_owned()]));
-        assert_eq!(ending.code(), 1);
+        let ending = fixture.run_to_end([(0, Signal::Terminate)]).await;
+        assert_eq!(ending, ShutdownOutcome::Stuck(vec!["stubborn".to_owned()]));
+        assert_eq!(ending.exit_code(), 1);
         assert_eq!(before.elapsed(), GRACE);
         assert!(errors.errors().concat().contains("waitingFor=\"stubborn\""));
     }
@@ -217,9 +224,11 @@ mod tests {
         let fixture = fixture();
         fixture.tasks.spawn("stubborn", std::future::pending::<()>());
         let before = tokio::time::Instant::now();
-        let ending = fixture.end([(1, Signal::Terminate), (2, Signal::Interrupt)]).await;
-        assert_eq!(ending, Ending::Forced(Signal::Interrupt));
-        assert_eq!(ending.code(), 130);
+        let ending = fixture
+            .run_to_end([(1, Signal::Terminate), (2, Signal::Interrupt)])
+            .await;
+        assert_eq!(ending, ShutdownOutcome::Forced(Signal::Interrupt));
+        assert_eq!(ending.exit_code(), 130);
         assert_eq!(before.elapsed(), Duration::from_secs(3));
     }
 
@@ -236,8 +245,8 @@ mod tests {
         fixture
             .tasks
             .spawn("reader", async { Err::<(), BoxError>("the bus is gone".into()) });
-        let ending = fixture.end([]).await;
-        assert_eq!((ending.code(), ending), (1, Ending::Failed));
+        let ending = fixture.run_to_end([]).await;
+        assert_eq!((ending.exit_code(), ending), (1, ShutdownOutcome::Failed));
         assert_eq!(
             errors.errors(),
             ["task failed task=\"reader\" error=\"the bus is gone\""]
@@ -251,11 +260,11 @@ mod tests {
         errors.allow("task=\"loop\"");
         let with_loop = fixture();
         with_loop.tasks.spawn_loop("loop", async {});
-        assert_eq!(with_loop.end([]).await, Ending::Failed);
+        assert_eq!(with_loop.run_to_end([]).await, ShutdownOutcome::Failed);
 
         let with_work = fixture();
         with_work.tasks.spawn("work", async {});
-        assert_eq!(with_work.end([]).await, Ending::Clean);
+        assert_eq!(with_work.run_to_end([]).await, ShutdownOutcome::Clean);
     }
 
     /// Cancelling the token from within stops the process like a signal does.
@@ -265,6 +274,6 @@ mod tests {
         let fixture = fixture();
         let cancel = fixture.cancel.clone();
         fixture.tasks.spawn("main", async move { cancel.cancel() });
-        assert_eq!(fixture.end([]).await, Ending::Clean);
+        assert_eq!(fixture.run_to_end([]).await, ShutdownOutcome::Clean);
     }
 }

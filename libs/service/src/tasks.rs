@@ -27,11 +27,11 @@ struct Shared {
     abandon: CancellationToken,
     failures: mpsc::UnboundedSender<Failure>,
     /// Shared by all scopes, so that any task that delays shutdown can be named.
-    running: Arc<Mutex<Running>>,
+    running: Arc<Mutex<RunningTasks>>,
 }
 
 #[derive(Debug, Default)]
-struct Running {
+struct RunningTasks {
     next: u64,
     names: BTreeMap<u64, Arc<str>>,
 }
@@ -48,7 +48,7 @@ pub(crate) enum FailureKind {
     /// The task returned an error.
     Error(BoxError),
     /// The task had to run until shutdown but returned early.
-    EndedEarly,
+    ExitedEarly,
 }
 
 /// What a task may return: nothing, or a result.
@@ -107,7 +107,7 @@ impl Tasks {
     }
 
     /// Drops every task at its current await point.
-    pub(crate) fn abandon(&self) {
+    pub(crate) fn abort_all(&self) {
         self.shared.abandon.cancel();
     }
 
@@ -131,24 +131,24 @@ impl Tasks {
     }
 
     /// The names of the tasks that have not ended, oldest first.
-    pub fn running(&self) -> Vec<String> {
+    pub fn running_task_names(&self) -> Vec<String> {
         self.lock().names.values().map(ToString::to_string).collect()
     }
 
     /// Waits until no task is left. Tasks spawned meanwhile are waited for too.
-    pub(crate) async fn ended(&self) {
+    pub(crate) async fn wait_until_empty(&self) {
         self.shared.tracker.close();
         self.shared.tracker.wait().await;
     }
 
     /// Takes a boxed future, so that the runtime's code for a task is compiled once and not for each kind of task.
     fn start(&self, name: Arc<str>, future: BoxFuture<'static, Result<(), BoxError>>, must_last: bool) {
-        let entry = Entry::new(Arc::clone(&self.shared), Arc::clone(&name));
+        let entry = TaskRegistration::new(Arc::clone(&self.shared), Arc::clone(&name));
         let span = tracing::info_span!("task", task = %name);
         let shared = Arc::clone(&self.shared);
         let work = async move {
             let kind = match shared.abandon.run_until_cancelled(future).await {
-                Some(Ok(())) if must_last && !shared.cancel.is_cancelled() => Some(FailureKind::EndedEarly),
+                Some(Ok(())) if must_last && !shared.cancel.is_cancelled() => Some(FailureKind::ExitedEarly),
                 Some(Ok(())) | None => None,
                 Some(Err(error)) => Some(FailureKind::Error(error)),
             };
@@ -161,18 +161,18 @@ impl Tasks {
         self.shared.tracker.spawn(work.instrument(span));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Running> {
+    fn lock(&self) -> MutexGuard<'_, RunningTasks> {
         self.shared.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Keeps a task in the list of running tasks until dropped.
-struct Entry {
+struct TaskRegistration {
     shared: Arc<Shared>,
     id: u64,
 }
 
-impl Entry {
+impl TaskRegistration {
     fn new(shared: Arc<Shared>, name: Arc<str>) -> Self {
         let mut running = shared.running.lock().unwrap_or_else(PoisonError::into_inner);
         let id = running.next;
@@ -183,7 +183,7 @@ impl Entry {
     }
 }
 
-impl Drop for Entry {
+impl Drop for TaskRegistration {
     fn drop(&mut self) {
         self.shared
             .running

@@ -22,7 +22,7 @@ pub struct Term {
 impl<C> Context<C> {
     /// Creates a context for work that stops with the returned [`Term`] or with the process. A failure in that work
     /// still stops the process.
-    pub fn term(&self) -> (Self, Term) {
+    pub fn start_term(&self) -> (Self, Term) {
         let cancel = self.cancel.child_token();
         let tasks = self.tasks.scope(cancel.clone());
         let health = self.health.scope();
@@ -43,15 +43,15 @@ impl<C> Context<C> {
 
 impl Term {
     /// Drops all of the term's tasks at their current await points, as a process exit would.
-    pub fn abandon(&self) {
+    pub fn abort(&self) {
         self.cancel.cancel();
-        self.tasks.abandon();
+        self.tasks.abort_all();
     }
 
     /// Waits until all of the term's tasks have exited. Cancel safe.
-    pub async fn ended(&self) {
-        self.tasks.ended().await;
-        self.health.forget();
+    pub async fn wait_for_tasks(&self) {
+        self.tasks.wait_until_empty().await;
+        self.health.remove_scoped_checks();
     }
 }
 
@@ -84,15 +84,15 @@ mod tests {
         });
         term.cancel.cancel();
         let began = tokio::time::Instant::now();
-        term.ended().await;
+        term.wait_for_tasks().await;
         assert_eq!(began.elapsed(), Duration::from_secs(2));
 
         let (other, term, _) = scope();
         term.tasks.spawn_loop("stuck", std::future::pending::<()>());
-        assert_eq!(other.running(), ["stuck"]);
-        term.abandon();
-        term.ended().await;
-        assert!(other.running().is_empty() && process.running().is_empty());
+        assert_eq!(other.running_task_names(), ["stuck"]);
+        term.abort();
+        term.wait_for_tasks().await;
+        assert!(other.running_task_names().is_empty() && process.running_task_names().is_empty());
         assert!(failures.try_recv().is_err());
     }
 
@@ -101,16 +101,16 @@ mod tests {
     async fn checks_end_with_their_term() {
         let (_, term, _) = scope();
         let process = Health::default();
-        process.check("bus").ready();
+        process.register_check("bus").set_ready();
         let term = Term {
             health: process.scope(),
             ..term
         };
-        let groups = term.health.check("groups");
-        assert_eq!(process.not_ready().len(), 1);
+        let groups = term.health.register_check("groups");
+        assert_eq!(process.readiness_failures().len(), 1);
         drop(groups);
-        term.abandon();
-        term.ended().await;
-        assert!(process.not_ready().is_empty());
+        term.abort();
+        term.wait_for_tasks().await;
+        assert!(process.readiness_failures().is_empty());
     }
 }

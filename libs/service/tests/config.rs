@@ -70,7 +70,7 @@ fn sources(flags: &[&str], variables: &[(&str, &str)]) -> Sources {
     sources
 }
 
-fn loaded(flags: &[&str], variables: &[(&str, &str)]) -> Result<Loaded<FencerConfig>, ConfigErrors> {
+fn load_config(flags: &[&str], variables: &[(&str, &str)]) -> Result<Loaded<FencerConfig>, ConfigErrors> {
     load(&sources(flags, variables))
 }
 
@@ -87,7 +87,8 @@ fn later_sources_win() {
         ("BLOODRAVEN_KUBERNETES__NAMESPACE", "environment"),
         ("BLOODRAVEN_MYSQL__USER", "environment"),
     ];
-    let Loaded { config, origins, .. } = loaded(&["--namespace", "flag", "--log-format", "text"], &variables).unwrap();
+    let Loaded { config, origins, .. } =
+        load_config(&["--namespace", "flag", "--log-format", "text"], &variables).unwrap();
     assert_eq!(config.common.kubernetes.namespace.as_deref(), Some("flag"));
     assert_eq!(config.common.mysql.user, "environment");
     assert_eq!(config.common.mysql.connect_timeout, Duration::from_secs(1));
@@ -117,7 +118,7 @@ fn text_is_read_by_the_type_of_the_field() {
         ("BLOODRAVEN_LOG__FILTER", "info,bloodraven_fencer=debug"),
         ("BLOODRAVEN_LOG__FIELDS__POD", "fencer-0"),
     ];
-    let config = loaded(
+    let config = load_config(
         &["--set", "mysql.user=true", "--set", "fence-timeout=1m30s"],
         &variables,
     )
@@ -137,7 +138,7 @@ fn text_is_read_by_the_type_of_the_field() {
 fn a_namespace_that_cannot_exist_is_refused() {
     for key in ["kubernetes.namespace", "leader.namespace"] {
         for name in ["Shop", "shop.orders", &"a".repeat(64)] {
-            let refused = loaded(&["--set", &format!("{key}={name}")], &[PASSWORD]).unwrap_err();
+            let refused = load_config(&["--set", &format!("{key}={name}")], &[PASSWORD]).unwrap_err();
             let problem = refused.problems.iter().find(|problem| problem.key == key).unwrap();
             assert_eq!(
                 problem.message,
@@ -164,7 +165,7 @@ fn every_problem_is_listed_at_once() {
         "--log-filter",
         "fencer=loud",
     ];
-    let text = loaded(&flags, &variables).unwrap_err().to_string();
+    let text = load_config(&flags, &variables).unwrap_err().to_string();
     insta::assert_snapshot!(text);
     for secret in ["hunter2", "12345", "swordfish"] {
         assert!(!text.contains(secret), "{secret} is in\n{text}");
@@ -174,7 +175,7 @@ fn every_problem_is_listed_at_once() {
 /// The binary's own and the shared checks are reported together, with the variable to set for each missing key.
 #[test]
 fn missing_keys_say_how_to_set_them() {
-    let errors = loaded(&["--set", "retries=0"], &[]).unwrap_err();
+    let errors = load_config(&["--set", "retries=0"], &[]).unwrap_err();
     // All keys can be listed before any is set.
     let effective = errors.effective.as_deref().unwrap_or_default();
     assert!(effective.contains("shutdown-grace = "), "{effective}");
@@ -184,7 +185,7 @@ fn missing_keys_say_how_to_set_them() {
 /// A file that is not there or is not TOML is one problem that names it.
 #[test]
 fn an_unreadable_file_is_named() {
-    let missing = loaded(&["--config", "/nonexistent/fencer.toml"], &[])
+    let missing = load_config(&["--config", "/nonexistent/fencer.toml"], &[])
         .unwrap_err()
         .to_string();
     assert!(
@@ -194,13 +195,13 @@ fn an_unreadable_file_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("fencer.toml");
     std::fs::write(&path, "[mysql\nuser = 1").unwrap();
-    let broken = loaded(&["--config", path.to_str().unwrap()], &[])
+    let broken = load_config(&["--config", path.to_str().unwrap()], &[])
         .unwrap_err()
         .to_string();
     assert!(broken.contains("TOML parse error at line 1"), "{broken}");
     for encoded in [&b"instance = \"B\xf6rse\""[..], b"\xff\xfea\0=\0x\0", b"a\0=\0x\0"] {
         std::fs::write(&path, encoded).unwrap();
-        let message = loaded(&["--config", path.to_str().unwrap()], &[])
+        let message = load_config(&["--config", path.to_str().unwrap()], &[])
             .unwrap_err()
             .to_string();
         assert!(message.contains("fix: save it as UTF-8"), "{message}");
@@ -213,7 +214,7 @@ fn the_effective_configuration_is_printed() {
     let variables = [PASSWORD, ("HOSTNAME", "fencer-0")];
     let file = "mysql.replication-password-file=tests/fixtures/password";
     let flags = ["--config", "tests/fixtures/right.toml", "--set", file];
-    let loaded = loaded(&flags, &variables).unwrap();
+    let loaded = load_config(&flags, &variables).unwrap();
     assert_eq!(loaded.config.common.mysql.replication_password.expose(), "swordfish");
     let text = loaded.show();
     insta::assert_snapshot!(text);
@@ -233,14 +234,14 @@ fn the_effective_configuration_is_printed() {
 #[test]
 fn what_protects_nothing_is_refused() {
     for mode in ["verify-ca", "verify-identity"] {
-        let errors = loaded(&["--set", &format!("mysql.tls.mode={mode}")], &[PASSWORD]).unwrap_err();
+        let errors = load_config(&["--set", &format!("mysql.tls.mode={mode}")], &[PASSWORD]).unwrap_err();
         let [problem] = &errors.problems[..] else {
             panic!("{errors}")
         };
         assert_eq!(problem.key, "mysql.tls.ca-file");
         assert!(problem.message.contains("needs it to verify certificates"), "{errors}");
     }
-    let hosts = |list: &str| loaded(&["--set", &format!("mysql.allowed-hosts={list}")], &[PASSWORD]);
+    let hosts = |list: &str| load_config(&["--set", &format!("mysql.allowed-hosts={list}")], &[PASSWORD]);
     let allowed = hosts("*.db.example.com, 10.1.0.0/16").unwrap().config.common.mysql;
     let allowed = allowed.allowed_hosts().unwrap();
     assert!(allowed.check("iad.db.example.com").is_ok() && allowed.check("10.2.0.1").is_err());
@@ -254,7 +255,7 @@ fn what_protects_nothing_is_refused() {
 /// A secret is given once: as a value or as a file.
 #[test]
 fn a_secret_has_one_source() {
-    let errors = loaded(&["--set", "mysql.password-file=/nonexistent"], &[PASSWORD]).unwrap_err();
+    let errors = load_config(&["--set", "mysql.password-file=/nonexistent"], &[PASSWORD]).unwrap_err();
     let [problem] = &errors.problems[..] else {
         panic!("{errors}")
     };
@@ -273,7 +274,7 @@ fn variables_of_a_service_are_ignored() {
         ("BLOODRAVEN_SERVICE_HOST", "10.0.0.1"),
         ("BLOODRAVEN_PORT_8080_TCP", "tcp://10.0.0.1:8080"),
     ];
-    let loaded = loaded(&[], &variables).unwrap();
+    let loaded = load_config(&[], &variables).unwrap();
     assert_eq!(
         loaded.ignored_variables,
         ["BLOODRAVEN_PORT_8080_TCP", "BLOODRAVEN_SERVICE_HOST"]
@@ -283,7 +284,7 @@ fn variables_of_a_service_are_ignored() {
 /// A variable with `_` instead of `__` is an error, not a silent fallback to the default.
 #[test]
 fn a_misjoined_variable_is_a_problem() {
-    let errors = loaded(&[], &[("BLOODRAVEN_MYSQL_PASSWORD", "swordfish")]).unwrap_err();
+    let errors = load_config(&[], &[("BLOODRAVEN_MYSQL_PASSWORD", "swordfish")]).unwrap_err();
     let text = errors.to_string();
     assert!(text.contains("did you mean BLOODRAVEN_MYSQL__PASSWORD?"), "{text}");
     assert!(!text.contains("swordfish"), "{text}");
@@ -292,7 +293,7 @@ fn a_misjoined_variable_is_a_problem() {
 /// A secret is serialised as redacted wherever the configuration goes.
 #[test]
 fn secrets_are_redacted_in_every_form() {
-    let config = loaded(&[], &[PASSWORD]).unwrap().config;
+    let config = load_config(&[], &[PASSWORD]).unwrap().config;
     let json = serde_json::to_value(&config).unwrap();
     assert_eq!(json["mysql"]["password"], REDACTED);
     assert_eq!(json["mysql"]["replication-password"], "");
@@ -308,7 +309,7 @@ fn encryption_is_checked_at_the_start() {
     let own = format!("mysql.tls.ca-file={}", own.display());
     let with = |settings: &[&str]| {
         let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
-        loaded(&flags, &[PASSWORD])
+        load_config(&flags, &[PASSWORD])
     };
     for (settings, words) in [
         (&["mysql.tls.mode=verify-ca"][..], "mysql.tls.ca-file"),

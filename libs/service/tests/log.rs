@@ -31,7 +31,7 @@ impl MakeWriter<'_> for Lines {
 }
 
 /// Returns the log output of `body`, with a fixed timestamp.
-fn logged(body: impl FnOnce()) -> String {
+fn capture_log(body: impl FnOnce()) -> String {
     let lines = Lines::default();
     let layer = JsonLayer::new(lines.clone())
         .with_field("binary", "fencer")
@@ -47,7 +47,7 @@ struct FenceError(#[source] std::io::Error);
 /// Lines begin with time, level, msg and fg, flatten the fields of all spans and have camelCase keys.
 #[test]
 fn json_lines_have_the_documented_shape() {
-    let text = logged(|| {
+    let text = capture_log(|| {
         let run = tracing::info_span!(
             "run",
             fg = "default/orders",

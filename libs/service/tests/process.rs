@@ -35,12 +35,16 @@ fn child() {
     let service = Service::new("child", "1.2.3", "Does as the test says.").with_args(args);
     let code = service.run_to_code(async move |context: Context<CommonConfig>| {
         match mode.as_str() {
-            "polite" => context.tasks.spawn_loop("waiter", wait(context.clone())),
+            "polite" => context
+                .tasks
+                .spawn_loop("waiter", wait_for_cancellation(context.clone())),
             "stubborn" => context.tasks.spawn_loop("stubborn", std::future::pending::<()>()),
             "failing" => return Err(BoxError::from("the bus is gone")),
             "panicking" => panic!("cannot be"),
             "panicking-aside" => {
-                context.tasks.spawn_loop("waiter", wait(context.clone()));
+                context
+                    .tasks
+                    .spawn_loop("waiter", wait_for_cancellation(context.clone()));
                 tokio::spawn(async { panic!("cannot be") });
             }
             other => panic!("no mode {other}"),
@@ -51,7 +55,7 @@ fn child() {
     std::process::exit(i32::from(code));
 }
 
-async fn wait(context: Context<CommonConfig>) {
+async fn wait_for_cancellation(context: Context<CommonConfig>) {
     context.cancel.cancelled().await;
 }
 
@@ -75,7 +79,7 @@ impl Running {
     }
 
     /// Reads the log up to the line with this message.
-    fn line(&mut self, msg: &str) -> Value {
+    fn read_log_until(&mut self, msg: &str) -> Value {
         let mut seen = String::new();
         loop {
             let mut line = String::new();
@@ -96,7 +100,7 @@ impl Running {
     }
 
     /// The exit status, and what was written after the last line that was read.
-    fn end(mut self) -> (ExitStatus, String, String) {
+    fn wait_for_exit(mut self) -> (ExitStatus, String, String) {
         let (mut out, mut log) = (String::new(), String::new());
         self.log.read_to_string(&mut log).unwrap();
         self.child.stdout.take().unwrap().read_to_string(&mut out).unwrap();
@@ -116,16 +120,16 @@ const FREE_PORT: &str = "--admin-address 127.0.0.1:0";
 #[test]
 fn a_signal_ends_a_service_in_order() {
     let mut service = Running::start("polite", FREE_PORT);
-    let start = service.line("starting");
+    let start = service.read_log_until("starting");
     assert_eq!(
         (&start["binary"], &start["version"]),
         (&"child".into(), &"1.2.3".into())
     );
     assert_eq!(start["purpose"], "Does as the test says.");
-    service.line("up");
+    service.read_log_until("up");
     service.signal(Signal::SIGTERM);
-    assert_eq!(service.line("stopping")["signal"], "SIGTERM");
-    let (status, ..) = service.end();
+    assert_eq!(service.read_log_until("stopping")["signal"], "SIGTERM");
+    let (status, ..) = service.wait_for_exit();
     assert_eq!(status.code(), Some(0));
 }
 
@@ -133,10 +137,10 @@ fn a_signal_ends_a_service_in_order() {
 #[test]
 fn a_stuck_task_is_named_in_the_log() {
     let mut service = Running::start("stubborn", &format!("{FREE_PORT} --set shutdown-grace=50ms"));
-    service.line("up");
+    service.read_log_until("up");
     service.signal(Signal::SIGTERM);
-    assert_waiting_for_stubborn(&service.line("tasks did not stop in time"));
-    let (status, ..) = service.end();
+    assert_waiting_for_stubborn(&service.read_log_until("tasks did not stop in time"));
+    let (status, ..) = service.wait_for_exit();
     assert_eq!(status.code(), Some(1));
 }
 
@@ -144,12 +148,12 @@ fn a_stuck_task_is_named_in_the_log() {
 #[test]
 fn a_second_signal_ends_a_service_at_once() {
     let mut service = Running::start("stubborn", &format!("{FREE_PORT} --set shutdown-grace=10m"));
-    service.line("up");
+    service.read_log_until("up");
     service.signal(Signal::SIGINT);
-    service.line("stopping");
+    service.read_log_until("stopping");
     service.signal(Signal::SIGTERM);
-    assert_waiting_for_stubborn(&service.line("received a second signal; exiting immediately"));
-    let (status, ..) = service.end();
+    assert_waiting_for_stubborn(&service.read_log_until("received a second signal; exiting immediately"));
+    let (status, ..) = service.wait_for_exit();
     assert_eq!(status.code(), Some(128 + 15));
 }
 
@@ -162,9 +166,9 @@ fn failures_are_logged_once_and_show_in_the_exit_code() {
         ("panicking", "panic", "cannot be", 70),
     ] {
         let mut service = Running::start(mode, FREE_PORT);
-        let line = service.line(msg);
+        let line = service.read_log_until(msg);
         assert_eq!((&line["error"], &line["task"]), (&error.into(), &"main".into()));
-        let (status, _, rest) = service.end();
+        let (status, _, rest) = service.wait_for_exit();
         assert!(!rest.contains("ERROR"), "{rest}");
         assert_eq!(status.code(), Some(code));
     }
@@ -174,9 +178,9 @@ fn failures_are_logged_once_and_show_in_the_exit_code() {
 #[test]
 fn a_panic_aside_ends_the_process() {
     let mut service = Running::start("panicking-aside", FREE_PORT);
-    assert_eq!(service.line("panic")["error"], "cannot be");
-    assert_eq!(service.line("ended")["exitCode"], 70);
-    assert_eq!(service.end().0.code(), Some(70));
+    assert_eq!(service.read_log_until("panic")["error"], "cannot be");
+    assert_eq!(service.read_log_until("ended")["exitCode"], 70);
+    assert_eq!(service.wait_for_exit().0.code(), Some(70));
 }
 
 /// Usage and configuration errors exit with 64 before anything starts. `--version` and `--print-config` print to
@@ -190,7 +194,7 @@ fn usage_errors_exit_with_64() {
             "child: 1 problem in the configuration\n\n  shutdown-grace = \"soon\" (flag --set)",
         ),
     ] {
-        let (status, _, log) = Running::start("polite", args).end();
+        let (status, _, log) = Running::start("polite", args).wait_for_exit();
         assert_eq!(status.code(), Some(64), "{log}");
         assert!(log.contains(expected) && !log.contains("starting"), "{log}");
     }
@@ -198,7 +202,7 @@ fn usage_errors_exit_with_64() {
         ("--version", "child 1.2.3"),
         ("--print-config", "shutdown-grace = \"25s\""),
     ] {
-        let (status, out, _) = Running::start("polite", args).end();
+        let (status, out, _) = Running::start("polite", args).wait_for_exit();
         assert_eq!(status.code(), Some(0));
         assert!(out.contains(expected), "{out}");
     }
@@ -210,12 +214,15 @@ fn a_taken_address_is_named() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let mut service = Running::start("polite", &format!("--admin-address {address}"));
-    let error = service.line("cannot start")["error"].as_str().unwrap().to_owned();
+    let error = service.read_log_until("cannot start")["error"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     assert!(
         error.starts_with(&format!("admin.address = {address}: Address already in use")),
         "{error}"
     );
-    let (status, ..) = service.end();
+    let (status, ..) = service.wait_for_exit();
     assert_eq!(status.code(), Some(71));
 }
 
@@ -223,24 +230,24 @@ fn a_taken_address_is_named() {
 #[test]
 fn endpoints_of_a_running_service() {
     let mut service = Running::start("stubborn", &format!("{FREE_PORT} --set shutdown-grace=10m"));
-    let address = service.line("admin endpoints are served")["address"]
+    let address = service.read_log_until("admin endpoints are served")["address"]
         .as_str()
         .unwrap()
         .to_owned();
-    service.line("up");
+    service.read_log_until("up");
     let metrics = get(&address, "/metrics");
     assert!(
         metrics.contains(r#"bloodraven_build_info{binary="child",version="1.2.3"} 1"#),
         "{metrics}"
     );
     service.signal(Signal::SIGTERM);
-    service.line("stopping");
+    service.read_log_until("stopping");
     let deadline = std::time::Instant::now() + Duration::from_secs(10);
     while !get(&address, "/readyz").contains(r#""reason":"stopping""#) {
         assert!(std::time::Instant::now() < deadline, "readiness outlives the stop");
     }
     service.signal(Signal::SIGTERM);
-    service.end();
+    service.wait_for_exit();
 }
 
 fn get(address: &str, path: &str) -> String {

@@ -19,7 +19,9 @@ use tokio_rustls::TlsConnector;
 
 use crate::credentials::Credentials;
 use crate::identity::server_name;
-use crate::wire::{BODY_LIMIT, CONSENT, ConsentBody, ConsentedBody, PROMISE, PromiseBody, Refusal, STATUS};
+use crate::wire::{
+    BODY_LIMIT, CONSENT_PATH, ConsentBody, ConsentedBody, PROMISE_PATH, PromiseBody, Refusal, STATUS_PATH,
+};
 
 /// A client for the sidecars of other sites.
 #[derive(Clone)]
@@ -55,7 +57,7 @@ impl SidecarClient {
 
     /// Restricts the client to `hosts`.
     #[must_use]
-    pub fn allowing(mut self, hosts: AllowedHosts) -> Self {
+    pub fn with_allowed_hosts(mut self, hosts: AllowedHosts) -> Self {
         self.allowed = hosts;
         self
     }
@@ -68,7 +70,7 @@ impl SidecarClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, SidecarError> {
-        let no_answer = |detail: String| SidecarError::NoAnswer {
+        let no_answer = |detail: String| SidecarError::NoResponse {
             site: site.name.clone(),
             detail,
         };
@@ -157,7 +159,7 @@ fn json(body: &impl Serialize) -> Vec<u8> {
 }
 
 impl Sidecars for SidecarClient {
-    async fn promise(
+    async fn request_promise(
         &self,
         group: &GroupKey,
         site: &SiteSpec,
@@ -176,7 +178,7 @@ impl Sidecars for SidecarClient {
             epoch,
             duration_seconds: duration,
         });
-        let promise: Promise = self.request(group, site, Method::POST, PROMISE, body).await?;
+        let promise: Promise = self.request(group, site, Method::POST, PROMISE_PATH, body).await?;
         if promise.epoch == epoch && promise.duration >= duration {
             return Ok(promise);
         }
@@ -186,9 +188,14 @@ impl Sidecars for SidecarClient {
         })
     }
 
-    async fn consent(&self, group: &GroupKey, site: &SiteSpec, epoch: LeaseEpoch) -> Result<Consented, SidecarError> {
+    async fn request_consent(
+        &self,
+        group: &GroupKey,
+        site: &SiteSpec,
+        epoch: LeaseEpoch,
+    ) -> Result<Consented, SidecarError> {
         let body = json(&ConsentBody { epoch });
-        let answer: ConsentedBody = self.request(group, site, Method::POST, CONSENT, body).await?;
+        let answer: ConsentedBody = self.request(group, site, Method::POST, CONSENT_PATH, body).await?;
         Ok(Consented {
             epoch: answer.epoch,
             promise_runs_for: Duration::from_millis(answer.promise_runs_for_milliseconds),
@@ -196,6 +203,6 @@ impl Sidecars for SidecarClient {
     }
 
     async fn status(&self, group: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
-        self.request(group, site, Method::GET, STATUS, Vec::new()).await
+        self.request(group, site, Method::GET, STATUS_PATH, Vec::new()).await
     }
 }

@@ -56,7 +56,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Fails if the initial load fails. Later failures are logged, and the previous credentials stay in use.
-    pub fn follow(identity: &Identity, clock: impl Clock) -> Result<Self, IdentityError> {
+    pub fn load_and_watch(identity: &Identity, clock: impl Clock) -> Result<Self, IdentityError> {
         metrics::describe_gauge!(
             DAYS_LEFT,
             "Days until the earliest expiry among the mutual TLS certificates of sidecars and controllers."
@@ -70,7 +70,7 @@ impl Credentials {
     }
 
     /// Returns the earliest expiry time of the certificates, including those of the CA.
-    pub fn end(&self) -> Option<Timestamp> {
+    pub fn earliest_expiry(&self) -> Option<Timestamp> {
         self.0.read().expiry
     }
 
@@ -144,7 +144,7 @@ async fn poll_files(shared: Weak<Shared>, clock: impl Clock) {
                 && warned_at.is_none_or(|warned_at| warned_at.elapsed() >= EXPIRY_WARNING_INTERVAL)
             {
                 warned_at = Some(tokio::time::Instant::now());
-                tracing::warn!(%end, certificate = %shared.identity.certificate.display(), authority = %shared.identity.authority.display(), "{}", expiry_warning(days));
+                tracing::warn!(%end, certificate = %shared.identity.certificate.display(), authority = %shared.identity.ca_file.display(), "{}", expiry_warning(days));
             }
         }
         drop(shared);

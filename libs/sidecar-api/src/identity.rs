@@ -19,7 +19,7 @@ pub struct Identity {
     /// The private key, as PEM.
     pub key: PathBuf,
     /// The CA certificates, as PEM.
-    pub authority: PathBuf,
+    pub ca_file: PathBuf,
 }
 
 /// An error loading an [`Identity`].
@@ -85,7 +85,7 @@ impl Identity {
         Ok(Files {
             certificate: read(&self.certificate)?,
             key: read(&self.key)?,
-            authority: read(&self.authority)?,
+            authority: read(&self.ca_file)?,
         })
     }
 
@@ -128,7 +128,7 @@ impl Identity {
 
     fn roots(&self, files: &Files) -> Result<RootCertStore, IdentityError> {
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(&self.authority, &files.authority)? {
+        for certificate in certificates(&self.ca_file, &files.authority)? {
             roots.add(certificate).map_err(|error| self.tls_error(error))?;
         }
         Ok(roots)

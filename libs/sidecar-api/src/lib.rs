@@ -20,5 +20,5 @@ mod wire;
 pub use client::SidecarClient;
 pub use credentials::Credentials;
 pub use identity::{Identity, IdentityError};
-pub use proof::{CertificateError, certificate_end, verify_certificate_chain, verify_certificate_identity};
+pub use proof::{CertificateError, certificate_expiry, verify_certificate_chain, verify_certificate_identity};
 pub use server::{Answer, Request, Responder, serve};

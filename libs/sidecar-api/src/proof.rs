@@ -38,7 +38,7 @@ pub enum CertificateError {
 }
 
 /// Returns the earliest expiry time of the PEM certificates, or `None` if none can be parsed.
-pub fn certificate_end(certificates: &str) -> Option<Timestamp> {
+pub fn certificate_expiry(certificates: &str) -> Option<Timestamp> {
     let all = CertificateDer::pem_slice_iter(certificates.as_bytes()).flatten();
     all.filter_map(|one| validity::expiry(&one)).min()
 }
@@ -56,7 +56,7 @@ pub fn verify_certificate_identity(
     at: Timestamp,
 ) -> Result<(), CertificateError> {
     verify_certificate_chain(certificate, authority, at)?;
-    let chain = certificates(certificate).ok_or(CertificateError::NoCertificate)?;
+    let chain = parse_certificates(certificate).ok_or(CertificateError::NoCertificate)?;
     let leaf = chain.first().ok_or(CertificateError::NoCertificate)?;
     let leaf = EndEntityCert::try_from(leaf).map_err(CertificateError::Malformed)?;
     let has_name = server_name(name).is_some_and(|name| leaf.verify_is_valid_for_subject_name(&name).is_ok());
@@ -76,8 +76,8 @@ pub fn verify_certificate_identity(
 /// # Errors
 /// Returns the first check that failed.
 pub fn verify_certificate_chain(certificate: &str, authority: &str, at: Timestamp) -> Result<(), CertificateError> {
-    let chain = certificates(certificate).ok_or(CertificateError::NoCertificate)?;
-    let trusted = certificates(authority).ok_or(CertificateError::NoCa)?;
+    let chain = parse_certificates(certificate).ok_or(CertificateError::NoCertificate)?;
+    let trusted = parse_certificates(authority).ok_or(CertificateError::NoCa)?;
     let anchors: Vec<_> = trusted
         .iter()
         .filter_map(|one| anchor_from_trusted_cert(one).ok())
@@ -94,7 +94,7 @@ pub fn verify_certificate_chain(certificate: &str, authority: &str, at: Timestam
 }
 
 /// Parses PEM certificates. Returns `None` if there are none or if any is malformed.
-fn certificates(text: &str) -> Option<Vec<CertificateDer<'static>>> {
+fn parse_certificates(text: &str) -> Option<Vec<CertificateDer<'static>>> {
     let found: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
         .ok()?;

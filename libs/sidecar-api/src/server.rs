@@ -20,7 +20,9 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::credentials::Credentials;
 use crate::identity::is_valid_for_name;
-use crate::wire::{BODY_LIMIT, CONSENT, ConsentBody, ConsentedBody, PROMISE, PromiseBody, Refusal, STATUS};
+use crate::wire::{
+    BODY_LIMIT, CONSENT_PATH, ConsentBody, ConsentedBody, PROMISE_PATH, PromiseBody, Refusal, STATUS_PATH,
+};
 
 /// Maximum number of concurrent connections. Clients are a few peers and controllers, each with one request at a time.
 const MAX_CONNECTIONS: usize = 64;
@@ -30,7 +32,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The request handler, implemented by the sidecar.
 pub trait Responder: Clone + Send + Sync + 'static {
     /// Handles one request.
-    fn answer(&self, request: Request) -> impl Future<Output = Answer> + Send;
+    fn handle(&self, request: Request) -> impl Future<Output = Answer> + Send;
 }
 
 /// Serves requests until the returned future is dropped.
@@ -103,29 +105,29 @@ async fn respond(
 ) -> Response<Full<Bytes>> {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let Ok(body) = Limited::new(request.into_body(), BODY_LIMIT).collect().await else {
-        return refusal(StatusCode::BAD_REQUEST, "cannot read the request body");
+        return error_response(StatusCode::BAD_REQUEST, "cannot read the request body");
     };
     let parsed = match parse_and_authorize(&method, &path, &body.to_bytes(), peer, group) {
         Ok(parsed) => parsed,
-        Err((status, detail)) => return refusal(status, &detail),
+        Err((status, detail)) => return error_response(status, &detail),
     };
-    match responder.answer(parsed).await {
+    match responder.handle(parsed).await {
         Answer::Promise(promise) => response(StatusCode::OK, &promise),
         Answer::Consented(consented) => response(
             StatusCode::OK,
             &ConsentedBody {
                 epoch: consented.epoch,
-                promise_runs_for_milliseconds: whole_milliseconds(consented.promise_runs_for),
+                promise_runs_for_milliseconds: ceil_milliseconds(consented.promise_runs_for),
             },
         ),
         Answer::Status(status) => response(StatusCode::OK, &status),
-        Answer::Refused(detail) => refusal(StatusCode::CONFLICT, &detail),
+        Answer::Refused(detail) => error_response(StatusCode::CONFLICT, &detail),
     }
 }
 
 /// Rounds up to whole milliseconds. A promise must not appear to expire early, and an expired one must not appear
 /// active.
-fn whole_milliseconds(span: Duration) -> u64 {
+fn ceil_milliseconds(span: Duration) -> u64 {
     u64::try_from(span.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
@@ -141,7 +143,7 @@ fn parse_and_authorize(
     let forbidden = |detail: String| (StatusCode::FORBIDDEN, detail);
     let is_controller = is_valid_for_name(peer, names::CONTROLLER_CERTIFICATE);
     match (method.as_str(), path) {
-        ("POST", PROMISE) => {
+        ("POST", PROMISE_PATH) => {
             let body: PromiseBody = serde_json::from_slice(body).map_err(malformed)?;
             let name = names::sidecar_certificate(group, &body.site);
             if !is_valid_for_name(peer, &name) {
@@ -152,12 +154,12 @@ fn parse_and_authorize(
                 duration: body.duration_seconds,
             })
         }
-        ("POST", CONSENT) if is_controller => {
+        ("POST", CONSENT_PATH) if is_controller => {
             let body: ConsentBody = serde_json::from_slice(body).map_err(malformed)?;
             Ok(Request::Consent { epoch: body.epoch })
         }
-        ("GET", STATUS) if is_controller => Ok(Request::Status),
-        ("POST", CONSENT) | ("GET", STATUS) => Err(forbidden(
+        ("GET", STATUS_PATH) if is_controller => Ok(Request::Status),
+        ("POST", CONSENT_PATH) | ("GET", STATUS_PATH) => Err(forbidden(
             "the client certificate is not a controller certificate".to_owned(),
         )),
         (_, _) => Err((StatusCode::NOT_FOUND, format!("no such endpoint: {method} {path}"))),
@@ -171,7 +173,7 @@ fn response(status: StatusCode, body: &impl serde::Serialize) -> Response<Full<B
     response
 }
 
-fn refusal(status: StatusCode, detail: &str) -> Response<Full<Bytes>> {
+fn error_response(status: StatusCode, detail: &str) -> Response<Full<Bytes>> {
     response(
         status,
         &Refusal {
@@ -187,7 +189,7 @@ mod tests {
     /// X-LEASE-02: the remaining time of a promise is rounded up, and an expired promise always reports zero.
     #[test]
     fn an_ended_promise_has_nothing_left() {
-        let rounded = [0, 1, 999_999, 1_000_000, 1_000_001].map(|left| whole_milliseconds(Duration::from_nanos(left)));
+        let rounded = [0, 1, 999_999, 1_000_000, 1_000_001].map(|left| ceil_milliseconds(Duration::from_nanos(left)));
         assert_eq!(rounded, [0, 1, 1, 1, 2]);
     }
 }

@@ -4,11 +4,11 @@ use bloodraven_types::{LeaseDuration, LeaseEpoch, SiteName};
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/promise`
-pub(crate) const PROMISE: &str = "/v1/promise";
+pub(crate) const PROMISE_PATH: &str = "/v1/promise";
 /// `POST /v1/consent`
-pub(crate) const CONSENT: &str = "/v1/consent";
+pub(crate) const CONSENT_PATH: &str = "/v1/consent";
 /// `GET /v1/status`
-pub(crate) const STATUS: &str = "/v1/status";
+pub(crate) const STATUS_PATH: &str = "/v1/status";
 /// Maximum body size, in bytes.
 pub(crate) const BODY_LIMIT: usize = 64 * 1024;
 

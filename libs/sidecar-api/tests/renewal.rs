@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bloodraven_ports::{AllowedHosts, Clock as _, SidecarError, Sidecars as _};
 use bloodraven_service::SystemClock;
 use bloodraven_sidecar_api::{
-    Answer, Credentials, Identity, Request, Responder, SidecarClient, certificate_end, serve,
+    Answer, Credentials, Identity, Request, Responder, SidecarClient, certificate_expiry, serve,
     verify_certificate_identity,
 };
 use bloodraven_types::group::SiteSpec;
@@ -17,13 +17,13 @@ use bloodraven_types::lease::SidecarStatus;
 use bloodraven_types::{GroupKey, SiteName, names};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-struct Well;
+struct HealthySidecar;
 
-impl Responder for Well {
-    async fn answer(&self, _: Request) -> Answer {
+impl Responder for HealthySidecar {
+    async fn handle(&self, _: Request) -> Answer {
         Answer::Status(SidecarStatus {
             site: "iad".into(),
             server_uuid: None,
@@ -61,7 +61,7 @@ fn issue(dir: &Path, name: &str, days: u32) {
     std::fs::copy(dir.join("../ca.crt"), dir.join("ca.crt")).unwrap();
 }
 
-fn authority(dir: &Path) {
+fn create_ca(dir: &Path) {
     std::fs::create_dir_all(dir).unwrap();
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
     openssl(
@@ -71,9 +71,9 @@ fn authority(dir: &Path) {
 }
 
 /// A mounted Secret: its files resolve through one symlink, which an update points to a new directory.
-struct Mounted(PathBuf);
+struct MountedSecret(PathBuf);
 
-impl Mounted {
+impl MountedSecret {
     fn new(dir: PathBuf, secret: &Path) -> Self {
         std::fs::create_dir_all(&dir).unwrap();
         for file in ["tls.crt", "tls.key", "ca.crt"] {
@@ -94,7 +94,7 @@ impl Mounted {
         Identity {
             certificate: self.0.join("tls.crt"),
             key: self.0.join("tls.key"),
-            authority: self.0.join("ca.crt"),
+            ca_file: self.0.join("ca.crt"),
         }
     }
 }
@@ -104,7 +104,7 @@ impl Mounted {
 fn a_certificate_proves_its_name() {
     let dir = TempDir::new().unwrap();
     let name = "iad.orders.default.sidecar.bloodraven";
-    authority(dir.path());
+    create_ca(dir.path());
     for (folder, name) in [("own", name), ("another", "pdx.orders.default.sidecar.bloodraven")] {
         issue(&dir.path().join(folder), name, 5);
     }
@@ -112,7 +112,7 @@ fn a_certificate_proves_its_name() {
     let (certificate, key, trusted) = (read("own/tls.crt"), read("own/tls.key"), read("ca.crt"));
     let now = SystemClock::default().now();
     verify_certificate_identity(&certificate, &key, &trusted, name, now).unwrap();
-    let end = certificate_end(&certificate).unwrap();
+    let end = certificate_expiry(&certificate).unwrap();
     for (key, trusted, name, at) in [
         (&key, &trusted, name, end.after(Duration::from_secs(1))),
         (&key, &trusted, "pdx.orders.default.sidecar.bloodraven", now),
@@ -126,25 +126,25 @@ fn a_certificate_proves_its_name() {
     }
 }
 
-struct Scene {
+struct Fixture {
     group: GroupKey,
     site: SiteSpec,
     client: SidecarClient,
     credentials: Credentials,
     clock: SystemClock,
-    at_sidecar: Mounted,
-    at_controller: Mounted,
+    at_sidecar: MountedSecret,
+    at_controller: MountedSecret,
     dir: TempDir,
 }
 
-impl Scene {
+impl Fixture {
     async fn begin() -> Self {
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
         let group = GroupKey::new("default", "orders");
         for generation in ["old", "new"] {
             let of = dir.path().join(generation);
-            authority(&of);
+            create_ca(&of);
             let days = if generation == "old" { 10 } else { 20 };
             issue(
                 &of.join("sidecar"),
@@ -154,15 +154,15 @@ impl Scene {
             issue(&of.join("controller"), names::CONTROLLER_CERTIFICATE, days);
         }
         let old = dir.path().join("old");
-        let at_sidecar = Mounted::new(dir.path().join("at-sidecar"), &old.join("sidecar"));
-        let at_controller = Mounted::new(dir.path().join("at-controller"), &old.join("controller"));
+        let at_sidecar = MountedSecret::new(dir.path().join("at-sidecar"), &old.join("sidecar"));
+        let at_controller = MountedSecret::new(dir.path().join("at-controller"), &old.join("controller"));
         let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let site = serde_json::json!({
             "name": "iad", "host": "127.0.0.1", "role": "PrimaryCandidate", "sidecarPort": listener.local_addr().unwrap().port(),
         });
-        let credentials = Credentials::follow(&at_sidecar.identity(), clock).unwrap();
-        tokio::spawn(serve(listener, credentials.clone(), group.clone(), Well));
-        let client = Credentials::follow(&at_controller.identity(), clock).unwrap();
+        let credentials = Credentials::load_and_watch(&at_sidecar.identity(), clock).unwrap();
+        tokio::spawn(serve(listener, credentials.clone(), group.clone(), HealthySidecar));
+        let client = Credentials::load_and_watch(&at_controller.identity(), clock).unwrap();
         Self {
             group,
             site: serde_json::from_value(site).unwrap(),
@@ -175,20 +175,20 @@ impl Scene {
         }
     }
 
-    async fn answers(&self) -> Result<(), SidecarError> {
+    async fn request_status(&self) -> Result<(), SidecarError> {
         let answer = self.client.status(&self.group, &self.site).await;
         answer.map(drop)
     }
 
     fn days_left(&self) -> u64 {
-        let left = self.credentials.end().unwrap().since(self.clock.now());
+        let left = self.credentials.earliest_expiry().unwrap().since(self.clock.now());
         left.as_secs().div_ceil(86_400)
     }
 
-    async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
+    async fn wait_until(&self, what: &str, holds: impl AsyncFn() -> bool) {
         let begin = Instant::now();
         while !holds().await {
-            assert!(begin.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+            assert!(begin.elapsed() < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {what}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -199,22 +199,22 @@ impl Scene {
 /// spec: X-TLS-01
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_certificates_are_used_without_a_restart() {
-    let scene = Scene::begin().await;
-    scene.answers().await.unwrap();
+    let scene = Fixture::begin().await;
+    scene.request_status().await.unwrap();
     assert_eq!(scene.days_left(), 10, "the nearest end counts");
     let new = scene.dir.path().join("new");
     scene.at_sidecar.replace(&new.join("sidecar"));
     scene
-        .until(
+        .wait_until(
             "the sidecar has a certificate that the controller does not know",
-            async || scene.answers().await.is_err(),
+            async || scene.request_status().await.is_err(),
         )
         .await;
     assert_eq!(scene.days_left(), 20);
     scene.at_controller.replace(&new.join("controller"));
     scene
-        .until("both have certificates of the new authority", async || {
-            scene.answers().await.is_ok()
+        .wait_until("both have certificates of the new authority", async || {
+            scene.request_status().await.is_ok()
         })
         .await;
 }
@@ -222,10 +222,10 @@ async fn replaced_certificates_are_used_without_a_restart() {
 /// The client does not contact a sidecar on a disallowed host, even if its certificate is valid.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_sidecar_is_asked_at_a_host_that_is_not_allowed() {
-    let scene = Scene::begin().await;
+    let scene = Fixture::begin().await;
     for (entry, answers) in [("*.db.example.com", false), ("127.0.0.0/8", true)] {
         let allowed = AllowedHosts::parse(&[entry.to_owned()]).unwrap();
-        let client = scene.client.clone().allowing(allowed);
+        let client = scene.client.clone().with_allowed_hosts(allowed);
         let answer = client.status(&scene.group, &scene.site).await;
         assert_eq!(answer.is_ok(), answers, "{entry}: {answer:?}");
         assert!(answers || answer.unwrap_err().to_string().contains("mysql.allowed-hosts"));
@@ -237,19 +237,22 @@ async fn no_sidecar_is_asked_at_a_host_that_is_not_allowed() {
 /// spec: X-TLS-01
 #[tokio::test(flavor = "multi_thread")]
 async fn half_a_replacement_changes_nothing() {
-    let scene = Scene::begin().await;
+    let scene = Fixture::begin().await;
     let (half, new) = (scene.dir.path().join("half"), scene.dir.path().join("new/sidecar"));
     std::fs::create_dir_all(&half).unwrap();
     std::fs::copy(new.join("tls.crt"), half.join("tls.crt")).unwrap();
     std::fs::copy(new.join("ca.crt"), half.join("ca.crt")).unwrap();
     scene.at_sidecar.replace(&half);
     assert!(scene.credentials.reload().is_err());
-    scene.answers().await.expect("without a key");
+    scene.request_status().await.expect("without a key");
     std::fs::copy(scene.dir.path().join("old/sidecar/tls.key"), half.join("tls.key")).unwrap();
     assert!(scene.credentials.reload().is_err());
-    scene.answers().await.expect("with the key of another certificate");
+    scene
+        .request_status()
+        .await
+        .expect("with the key of another certificate");
     std::fs::copy(new.join("tls.key"), half.join("tls.key")).unwrap();
     scene
-        .until("the whole pair is taken over", async || scene.days_left() == 20)
+        .wait_until("the whole pair is taken over", async || scene.days_left() == 20)
         .await;
 }

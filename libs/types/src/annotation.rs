@@ -170,7 +170,7 @@ pub enum RequestError {
 type Pairs<'a> = Vec<(&'a str, &'a str)>;
 
 /// Splits the value of a one-shot action, `<subject>(:<key>=<value>)*`, without interpreting its keys (PF-REQ-02).
-pub(crate) fn one_shot(value: &str) -> Result<(SiteName, Pairs<'_>), RequestError> {
+pub(crate) fn split_one_shot(value: &str) -> Result<(SiteName, Pairs<'_>), RequestError> {
     if value.len() > LONGEST_VALUE {
         return Err(RequestError::TooLong);
     }
@@ -234,7 +234,7 @@ impl PlannedFailoverRequest {
     /// # Errors
     /// When the value does not follow the grammar, or an override is unknown, repeated or out of bounds (PF-REQ-04).
     pub fn parse(value: &str) -> Result<Self, RequestError> {
-        let (target, pairs) = one_shot(value)?;
+        let (target, pairs) = split_one_shot(value)?;
         let mut request = Self {
             target,
             max_lag_wait: None,
@@ -507,7 +507,7 @@ mod tests {
     /// The error for stray white space or quotes shows the corrected value, and the error for a duration gives an
     /// example. spec: PF-REQ-03
     #[test]
-    fn the_right_spelling_is_told() {
+    fn the_correct_spelling_is_suggested() {
         for (value, words) in [
             ("pdx ", "; use pdx"),
             ("\"pdx\"", "; use pdx"),

@@ -174,7 +174,7 @@ mod tests {
 
     const RUN: &str = "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10";
 
-    fn ended(warnings: Vec<Warning>) -> EndedRun {
+    fn ended_run(warnings: Vec<Warning>) -> EndedRun {
         EndedRun {
             schema_version: SCHEMA_VERSION,
             run_id: RUN.parse().unwrap(),
@@ -192,12 +192,12 @@ mod tests {
     /// The payload matches the documented format key by key, and empty warnings are omitted. spec: PF-DUR-04
     #[test]
     fn the_payload_is_the_contracts() {
-        let bare = TerminalMarker::of_end(&ended(Vec::new())).to_string();
+        let bare = TerminalMarker::of_end(&ended_run(Vec::new())).to_string();
         assert_eq!(
             bare,
             format!(r#"{{"schemaVersion":1,"runID":"{RUN}","outcome":"SourceLeftFenced","reason":"StatusStalled"}}"#)
         );
-        let qualified = TerminalMarker::of_end(&ended(vec![Warning::FenceNotAttributable]));
+        let qualified = TerminalMarker::of_end(&ended_run(vec![Warning::FenceNotAttributable]));
         let text = qualified.to_string();
         assert!(text.ends_with(r#","warnings":["FenceNotAttributable"]}"#), "{text}");
         assert_eq!(TerminalMarker::parse(&text).unwrap(), qualified);
@@ -212,7 +212,7 @@ mod tests {
     /// Other payloads and other versions are rejected. spec: PF-DUR-06
     #[test]
     fn other_payloads_prove_nothing() {
-        let good = TerminalMarker::of_end(&ended(Vec::new())).to_string();
+        let good = TerminalMarker::of_end(&ended_run(Vec::new())).to_string();
         for (bad, why) in [
             (String::new(), "not a terminal marker"),
             ("SourceLeftFenced".to_owned(), "not a terminal marker"),

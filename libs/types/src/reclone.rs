@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::annotation::{RequestError, one_shot};
+use crate::annotation::{RequestError, split_one_shot};
 use crate::enums::ReclonePhase;
 use crate::ids::{ServerUuid, SiteName};
 use crate::time::Timestamp;
@@ -92,7 +92,7 @@ impl RecloneRequest {
     /// When the value does not follow the grammar, or lacks the site or the confirmation.
     pub fn parse(value: &str) -> Result<Self, RecloneRequestError> {
         let wrong = |problem: String| RecloneRequestError { problem };
-        let (site, pairs) = one_shot(value).map_err(|error| {
+        let (site, pairs) = split_one_shot(value).map_err(|error| {
             wrong(match error {
                 RequestError::NoSite { value } => format!("{value:?} does not name a site"),
                 other @ (RequestError::TooLong

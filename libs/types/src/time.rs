@@ -213,7 +213,7 @@ impl FromStr for ConfigDuration {
         while !rest.is_empty() {
             let (amount, after) = split_number(rest).ok_or_else(|| failed("a number is missing"))?;
             let (unit, after) = split_unit(after).ok_or_else(|| failed("a unit (ns, us, ms, s, m, h) is missing"))?;
-            let part = scaled(amount, unit).ok_or_else(|| failed("a number is malformed or too large"))?;
+            let part = scale_amount(amount, unit).ok_or_else(|| failed("a number is malformed or too large"))?;
             nanos = nanos.checked_add(part).ok_or_else(|| failed("it is too long"))?;
             rest = after;
         }
@@ -249,7 +249,7 @@ fn split_unit(text: &str) -> Option<(u128, &str)> {
         .find_map(|(name, nanos)| text.strip_prefix(name).map(|rest| (*nanos, rest)))
 }
 
-fn scaled(amount: &str, unit: u128) -> Option<u128> {
+fn scale_amount(amount: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = amount.split_once('.').unwrap_or((amount, ""));
     if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') || fraction.len() > 18 {
         return None;

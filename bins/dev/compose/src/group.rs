@@ -60,25 +60,25 @@ pub(crate) async fn prepare(arguments: &Prepare) -> anyhow::Result<()> {
     for site in &arguments.sites {
         // Use TCP: while the public image initialises its data, a temporary server listens on the socket only.
         while TcpStream::connect((site.as_str(), MYSQL_PORT)).await.is_err() {
-            wait(started, &format!("{site}'s MySQL server is unreachable")).await?;
+            sleep_or_time_out(started, &format!("{site}'s MySQL server is unreachable")).await?;
         }
     }
     let mut state = State::read(&arguments.keys)?;
     if state.progress == Progress::New {
-        make_group(arguments, &state.credentials).await?;
+        bootstrap_group(arguments, &state.credentials).await?;
         state.progress = Progress::Prepared;
         state.write(&arguments.keys)?;
         println!("accounts, guard and replication are configured on every server");
     }
     let client = bloodraven_lab::kube_client(&arguments.kubeconfig).await?;
     while !bloodraven_lab::kube_is_ready(&client).await {
-        wait(started, "the API server is not ready").await?;
+        sleep_or_time_out(started, "the API server is not ready").await?;
     }
     bloodraven_lab::apply_manifests(&client, &arguments.manifests, "default").await?;
     println!("the manifests are applied");
     for server in &arguments.nats {
         while !is_healthy(server, "/healthz").await {
-            wait(started, &format!("{server}/healthz: JetStream has no leader")).await?;
+            sleep_or_time_out(started, &format!("{server}/healthz: JetStream has no leader")).await?;
         }
     }
     Ok(())
@@ -90,7 +90,7 @@ pub(crate) async fn open(arguments: &Open) -> anyhow::Result<()> {
     let started = Instant::now();
     for site in &arguments.sites {
         while !is_healthy(&format!("{site}:{ADMIN_PORT}"), "/readyz").await {
-            wait(started, &format!("{site}'s sidecar is not ready")).await?;
+            sleep_or_time_out(started, &format!("{site}'s sidecar is not ready")).await?;
         }
     }
     let mut state = State::read(&arguments.keys)?;
@@ -108,7 +108,7 @@ pub(crate) async fn open(arguments: &Open) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn make_group(arguments: &Prepare, credentials: &Credentials) -> anyhow::Result<()> {
+async fn bootstrap_group(arguments: &Prepare, credentials: &Credentials) -> anyhow::Result<()> {
     let sockets: Vec<PathBuf> = arguments
         .sites
         .iter()
@@ -159,7 +159,7 @@ async fn is_healthy(server: &str, path: &str) -> bool {
     http_get(address, path).await.is_some_and(|(status, _)| status == 200)
 }
 
-async fn wait(started: Instant, what: &str) -> anyhow::Result<()> {
+async fn sleep_or_time_out(started: Instant, what: &str) -> anyhow::Result<()> {
     if started.elapsed() > STARTUP_TIMEOUT {
         bail!("{what} after {STARTUP_TIMEOUT:?}");
     }

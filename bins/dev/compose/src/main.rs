@@ -4,7 +4,7 @@
 //! setup ─► etcd, API server, NATS, MySQL ─► prepare ─► sidecars ─► open ─► controllers, service ─► client
 //! ```
 
-mod authority;
+mod ca;
 mod group;
 mod probe;
 mod service;
@@ -82,8 +82,8 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Ready {
             kubeconfig: Some(kubeconfig),
             ..
-        } => runtime.block_on(api_server_ready(&kubeconfig)),
-        Verb::Ready { address, path, .. } => runtime.block_on(ready(address, &path)),
+        } => runtime.block_on(check_api_server_ready(&kubeconfig)),
+        Verb::Ready { address, path, .. } => runtime.block_on(check_ready(address, &path)),
     }
 }
 
@@ -93,7 +93,7 @@ async fn host() -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn ready(address: SocketAddr, path: &str) -> anyhow::Result<()> {
+async fn check_ready(address: SocketAddr, path: &str) -> anyhow::Result<()> {
     match http_get(address, path).await {
         Some((200, _)) => Ok(()),
         Some((status, body)) => bail!("{path} returned {status}: {}", body.trim()),
@@ -101,7 +101,7 @@ async fn ready(address: SocketAddr, path: &str) -> anyhow::Result<()> {
     }
 }
 
-async fn api_server_ready(kubeconfig: &Path) -> anyhow::Result<()> {
+async fn check_api_server_ready(kubeconfig: &Path) -> anyhow::Result<()> {
     let client = bloodraven_lab::kube_client(kubeconfig).await?;
     if !bloodraven_lab::kube_is_ready(&client).await {
         bail!("the API server is not ready");

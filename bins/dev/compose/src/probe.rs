@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 /// The binary's name in the probe volume.
-const PROGRAM: &str = "bloodraven-compose";
+const BINARY_NAME: &str = "bloodraven-compose";
 /// The loader's name in the probe volume, on all architectures.
 const LOADER: &str = "ld.so";
 /// A health check starts with three loader arguments: this option, its value, and the binary to load.
@@ -30,7 +30,11 @@ pub(crate) fn files() -> anyhow::Result<BTreeMap<String, PathBuf>> {
 /// Like [`files`], for any binary and the contents of its `/proc/<pid>/maps`.
 fn files_of(program: PathBuf, maps: &str) -> BTreeMap<String, PathBuf> {
     let mut files: BTreeMap<String, PathBuf> = maps.lines().filter_map(library).collect();
-    let name = if files.contains_key(LOADER) { PROGRAM } else { LOADER };
+    let name = if files.contains_key(LOADER) {
+        BINARY_NAME
+    } else {
+        LOADER
+    };
     files.insert(name.to_owned(), program);
     files
 }
@@ -61,7 +65,7 @@ mod tests {
 
     use clap::Parser as _;
 
-    use super::{LOADER, PROGRAM, files, files_of, own_arguments};
+    use super::{BINARY_NAME, LOADER, files, files_of, own_arguments};
     use crate::{Arguments, Verb};
 
     /// A program that prints its own memory map.
@@ -78,7 +82,7 @@ mod tests {
             .arg("--library-path")
             .arg(folder.path())
             .arg("--list")
-            .arg(folder.path().join(PROGRAM))
+            .arg(folder.path().join(BINARY_NAME))
             .output()
             .unwrap();
         let stdout = String::from_utf8(output.stdout).unwrap();

@@ -20,10 +20,10 @@ pub(crate) struct Arguments {
     #[arg(long)]
     listen: SocketAddr,
     /// A label that the pod must have, as `key=value`. Can be repeated.
-    #[arg(long = "selector", required = true, value_parser = pair)]
+    #[arg(long = "selector", required = true, value_parser = parse_key_value)]
     selector: Vec<(String, String)>,
     /// The address of a site's server, as `site=host:port`. Can be repeated.
-    #[arg(long = "site", required = true, value_parser = pair)]
+    #[arg(long = "site", required = true, value_parser = parse_key_value)]
     sites: Vec<(String, String)>,
     /// The pods' namespace.
     #[arg(long, default_value = "default")]
@@ -38,7 +38,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     let client = bloodraven_lab::kube_client(&arguments.kubeconfig).await?;
     let selector: BTreeMap<String, String> = arguments.selector.iter().cloned().collect();
-    let sites = addresses(&arguments.sites).await?;
+    let sites = resolve_addresses(&arguments.sites).await?;
     let proxy =
         ServiceProxy::start_on(arguments.listen, client, &arguments.namespace, &selector, sites.clone()).await?;
     println!("serving on {}", proxy.address());
@@ -48,7 +48,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             () = tokio::time::sleep(DNS_REFRESH_INTERVAL) => {}
         }
         // A name that temporarily fails to resolve means that the site is down, not that its address has changed.
-        if let Ok(now) = addresses(&arguments.sites).await
+        if let Ok(now) = resolve_addresses(&arguments.sites).await
             && now != sites
         {
             bail!("a site's address has changed; current addresses: {now:?}");
@@ -56,7 +56,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
 }
 
-async fn addresses(sites: &[(String, String)]) -> anyhow::Result<BTreeMap<String, SocketAddr>> {
+async fn resolve_addresses(sites: &[(String, String)]) -> anyhow::Result<BTreeMap<String, SocketAddr>> {
     let mut found = BTreeMap::new();
     for (site, server) in sites {
         let mut addresses = lookup_host(server)
@@ -68,7 +68,7 @@ async fn addresses(sites: &[(String, String)]) -> anyhow::Result<BTreeMap<String
     Ok(found)
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
+fn parse_key_value(text: &str) -> Result<(String, String), String> {
     let (name, value) = text
         .split_once('=')
         .ok_or_else(|| format!("{text}: expected name=value"))?;

@@ -16,14 +16,14 @@ use bloodraven_lab::Account;
 use bloodraven_types::{GroupKey, names};
 use serde_json::json;
 
-use crate::authority::{Authority, Certified};
+use crate::ca::{CertificateAuthority, IssuedCertificate};
 use crate::probe;
 use crate::state::State;
 
 /// Where containers find the API server.
 const API_SERVER: &str = "https://kube-apiserver:6443";
 /// The namespace of the controllers' ServiceAccounts.
-const SYSTEM: &str = "bloodraven-system";
+const SYSTEM_NAMESPACE: &str = "bloodraven-system";
 /// The Secret with the caches' password.
 const CACHE_SECRET: &str = "orders-cache";
 /// The cluster administrator's identity.
@@ -66,17 +66,17 @@ pub(crate) struct Arguments {
 }
 
 /// The volume of one kind of service.
-struct Folder(PathBuf);
+struct Volume(PathBuf);
 
 /// The controllers' identities at the API server.
-fn controllers() -> [String; 8] {
+fn controller_identities() -> [String; 8] {
     names::CONTROLLERS.map(|name| format!("bloodraven-{name}"))
 }
 
 /// Generates all files.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut state = State::open(&arguments.keys)?;
-    let programs = controllers();
+    let programs = controller_identities();
     let identities = programs.iter().map(String::as_str).chain([SIDECAR, ADMIN, SERVICE]);
     for identity in identities {
         if !state.tokens.contains_key(identity) {
@@ -86,24 +86,24 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
     }
     state.write(&arguments.keys)?;
-    let authority = Authority::open(&arguments.keys)?;
+    let authority = CertificateAuthority::open(&arguments.keys)?;
     let setup = Setup {
         arguments,
         state: &state,
         authority: &authority,
     };
-    setup.control_plane()?;
-    setup.nats()?;
-    setup.controllers()?;
+    setup.write_control_plane()?;
+    setup.write_nats()?;
+    setup.write_controllers()?;
     for site in &arguments.sites {
-        setup.sidecar(site)?;
+        setup.write_sidecar(site)?;
     }
-    setup.caches()?;
-    setup.client()?;
-    setup.probe()?;
+    setup.write_caches()?;
+    setup.write_client()?;
+    setup.install_probe()?;
     let administrator = setup.kubeconfig(ADMIN, API_SERVER)?;
     bloodraven_lab::write_private(&arguments.keys.join("admin.kubeconfig"), administrator.as_bytes())?;
-    setup.host()?;
+    setup.write_host_credentials()?;
     println!("keys, certificates and configuration are ready");
     Ok(())
 }
@@ -111,17 +111,17 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
 struct Setup<'a> {
     arguments: &'a Arguments,
     state: &'a State,
-    authority: &'a Authority,
+    authority: &'a CertificateAuthority,
 }
 
 impl Setup<'_> {
-    fn control_plane(&self) -> anyhow::Result<()> {
-        let folder = self.folder("control-plane")?;
+    fn write_control_plane(&self) -> anyhow::Result<()> {
+        let folder = self.volume("control-plane")?;
         let names = ["kube-apiserver", "localhost", "127.0.0.1", "kubernetes.default.svc"];
-        folder.write_certified("apiserver", &self.authority.certify(&names)?)?;
+        folder.write_certificate("apiserver", &self.authority.issue(&names)?)?;
         // This key signs pod tokens. No pods run here, but the API server requires it.
         if !folder.0.join("service-accounts.crt").exists() {
-            folder.write_certified("service-accounts", &self.authority.certify(&["service-accounts"])?)?;
+            folder.write_certificate("service-accounts", &self.authority.issue(&["service-accounts"])?)?;
         }
         let tokens = self
             .state
@@ -133,7 +133,7 @@ impl Setup<'_> {
         folder.write("kubeconfig", &self.kubeconfig(SERVICE, "https://127.0.0.1:6443")?)
     }
 
-    fn nats(&self) -> anyhow::Result<()> {
+    fn write_nats(&self) -> anyhow::Result<()> {
         let user = |account: &Account| format!("{{ user: \"{}\", password: \"{}\" }}", account.user, account.password);
         let credentials = &self.state.credentials;
         let text = format!(
@@ -141,7 +141,7 @@ impl Setup<'_> {
             user(&credentials.nats_system),
             user(&credentials.nats)
         );
-        let folder = self.folder("nats")?;
+        let folder = self.volume("nats")?;
         folder.write("accounts.conf", &text)?;
         // Without route authentication, any client could join as a server and bypass the accounts.
         let Account { user: name, password } = &credentials.nats_system;
@@ -153,9 +153,9 @@ impl Setup<'_> {
         )
     }
 
-    fn controllers(&self) -> anyhow::Result<()> {
-        let folder = self.folder("controllers")?;
-        for program in controllers() {
+    fn write_controllers(&self) -> anyhow::Result<()> {
+        let folder = self.volume("controllers")?;
+        for program in controller_identities() {
             folder.write(
                 &format!("{program}.kubeconfig"),
                 &self.kubeconfig(&program, API_SERVER)?,
@@ -166,14 +166,14 @@ impl Setup<'_> {
         folder.write("mysql-password", &credentials.bloodraven.password)?;
         folder.write("replication-password", &credentials.replication.password)?;
         folder.write("ca.crt", &self.authority.certificate)?;
-        folder.write_certified("controller", &self.authority.certify(&[names::CONTROLLER_CERTIFICATE])?)
+        folder.write_certificate("controller", &self.authority.issue(&[names::CONTROLLER_CERTIFICATE])?)
     }
 
-    fn sidecar(&self, site: &str) -> anyhow::Result<()> {
+    fn write_sidecar(&self, site: &str) -> anyhow::Result<()> {
         let Arguments { group, namespace, .. } = self.arguments;
-        let folder = self.folder(&format!("sidecar-{site}"))?;
+        let folder = self.volume(&format!("sidecar-{site}"))?;
         let name = names::sidecar_certificate(&GroupKey::new(namespace, group), &site.into());
-        folder.write_certified("sidecar", &self.authority.certify(&[&name])?)?;
+        folder.write_certificate("sidecar", &self.authority.issue(&[&name])?)?;
         folder.write("ca.crt", &self.authority.certificate)?;
         folder.write("kubeconfig", &self.kubeconfig(SIDECAR, API_SERVER)?)?;
         folder.write("mysql-password", &self.state.credentials.fence.password)?;
@@ -185,9 +185,9 @@ impl Setup<'_> {
     }
 
     /// Writes the Valkey and Dragonfly configuration, and the Secret from which the controllers read the password.
-    fn caches(&self) -> anyhow::Result<()> {
+    fn write_caches(&self) -> anyhow::Result<()> {
         let password = &self.state.credentials.valkey.password;
-        let folder = self.folder("caches")?;
+        let folder = self.volume("caches")?;
         // A master that restarted empty would erase its replicas' data. Valkey therefore persists to disk, and
         // Dragonfly replicas refuse a restarted master.
         let valkey = format!("protected-mode no\nappendonly yes\nrequirepass {password}\nprimaryauth {password}\n");
@@ -209,15 +209,15 @@ impl Setup<'_> {
         Ok(())
     }
 
-    fn client(&self) -> anyhow::Result<()> {
-        let folder = self.folder("client")?;
+    fn write_client(&self) -> anyhow::Result<()> {
+        let folder = self.volume("client")?;
         folder.write("mysql-password", &self.state.credentials.app.password)?;
         folder.write("kubeconfig", &self.kubeconfig(SERVICE, API_SERVER)?)
     }
 
     /// Installs the health check binary for images that have none.
-    fn probe(&self) -> anyhow::Result<()> {
-        let folder = self.folder("probe")?;
+    fn install_probe(&self) -> anyhow::Result<()> {
+        let folder = self.volume("probe")?;
         for (name, from) in probe::files()? {
             let content = fs::read(&from).with_context(|| format!("reading {}", from.display()))?;
             folder.put(&name, &content, 0o555)?;
@@ -226,7 +226,7 @@ impl Setup<'_> {
     }
 
     /// Writes the user's credentials, readable only by the owner of the host directory.
-    fn host(&self) -> anyhow::Result<()> {
+    fn write_host_credentials(&self) -> anyhow::Result<()> {
         let folder = &self.arguments.host;
         let owner = fs::metadata(folder).with_context(|| format!("reading the owner of {}", folder.display()))?;
         let nats = &self.state.credentials.nats;
@@ -262,14 +262,14 @@ impl Setup<'_> {
         Ok(format!("{content:#}\n"))
     }
 
-    fn folder(&self, name: &str) -> anyhow::Result<Folder> {
+    fn volume(&self, name: &str) -> anyhow::Result<Volume> {
         let path = self.arguments.out.join(name);
         fs::create_dir_all(&path).with_context(|| format!("creating {}", path.display()))?;
-        Ok(Folder(path))
+        Ok(Volume(path))
     }
 }
 
-impl Folder {
+impl Volume {
     /// Writes a file atomically. It is world-readable, because only its consumers mount the volume.
     fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         self.put(name, text.as_bytes(), 0o444)
@@ -282,7 +282,7 @@ impl Folder {
             .with_context(|| format!("setting the mode of {}", path.display()))
     }
 
-    fn write_certified(&self, name: &str, certified: &Certified) -> anyhow::Result<()> {
+    fn write_certificate(&self, name: &str, certified: &IssuedCertificate) -> anyhow::Result<()> {
         self.write(&format!("{name}.key"), &certified.key)?;
         self.write(&format!("{name}.crt"), &certified.certificate)
     }
@@ -293,8 +293,8 @@ fn token_line(identity: &str, token: &str) -> String {
     if identity == ADMIN {
         return format!("{token},{ADMIN},{ADMIN},\"system:masters\"\n");
     }
-    let groups = format!("system:serviceaccounts,system:serviceaccounts:{SYSTEM}");
-    format!("{token},system:serviceaccount:{SYSTEM}:{identity},{identity},\"{groups}\"\n")
+    let groups = format!("system:serviceaccounts,system:serviceaccounts:{SYSTEM_NAMESPACE}");
+    format!("{token},system:serviceaccount:{SYSTEM_NAMESPACE}:{identity},{identity},\"{groups}\"\n")
 }
 
 #[cfg(test)]

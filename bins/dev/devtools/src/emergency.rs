@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::ledger_report::{MonotonicTime, Report};
-use bloodraven_stack::{Drill, Line, RunningLedger, Stack, StackOptions};
+use bloodraven_stack::{Drill, RunningLedger, SiteLink, Stack, StackOptions};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::pulse::Pulse;
 use bloodraven_types::enums::ConvergenceState;
@@ -35,11 +35,11 @@ const STEADY_WRITES: u64 = 300;
 
 /// Which servers must have a write before it is acknowledged (`spec.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Acknowledged {
+enum AcknowledgedBy {
     /// Only the primary: an emergency failover may lose writes.
-    ByPrimary,
+    PrimaryOnly,
     /// Another site too: an emergency failover loses no writes and does not wait for the lease.
-    ByAnother,
+    AnotherSite,
 }
 
 /// The results of all scenarios.
@@ -79,10 +79,32 @@ pub(crate) fn run(workspace: &Workspace, times: usize) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
     let outcome = runtime.block_on(async {
         let scenarios = vec![
-            Box::pin(run_kill_scenario(workspace, &programs, times, Acknowledged::ByPrimary)).await?,
-            Box::pin(cut(workspace, &programs, Acknowledged::ByPrimary)).await?,
-            Box::pin(run_kill_scenario(workspace, &programs, times, Acknowledged::ByAnother)).await?,
-            Box::pin(cut(workspace, &programs, Acknowledged::ByAnother)).await?,
+            Box::pin(run_kill_scenario(
+                workspace,
+                &programs,
+                times,
+                AcknowledgedBy::PrimaryOnly,
+            ))
+            .await?,
+            Box::pin(run_partition_scenario(
+                workspace,
+                &programs,
+                AcknowledgedBy::PrimaryOnly,
+            ))
+            .await?,
+            Box::pin(run_kill_scenario(
+                workspace,
+                &programs,
+                times,
+                AcknowledgedBy::AnotherSite,
+            ))
+            .await?,
+            Box::pin(run_partition_scenario(
+                workspace,
+                &programs,
+                AcknowledgedBy::AnotherSite,
+            ))
+            .await?,
         ];
         anyhow::Ok(Outcome { scenarios })
     })?;
@@ -102,14 +124,14 @@ pub(crate) fn run(workspace: &Workspace, times: usize) -> anyhow::Result<()> {
     bail!("these scenarios violated a guaranteed bound: {}", broken.join(", "))
 }
 
-fn options(workspace: &Workspace, programs: &std::path::Path, hint: &str, by: Acknowledged) -> StackOptions {
+fn options(workspace: &Workspace, programs: &std::path::Path, hint: &str, by: AcknowledgedBy) -> StackOptions {
     let options = StackOptions::for_test(hint).with_defaults();
     StackOptions {
-        program_dir: Some(PathBuf::from(programs)),
+        binary_dir: Some(PathBuf::from(programs)),
         checkout: Some(workspace.root().to_owned()),
         ..match by {
-            Acknowledged::ByPrimary => options,
-            Acknowledged::ByAnother => options.with_semi_sync(),
+            AcknowledgedBy::PrimaryOnly => options,
+            AcknowledgedBy::AnotherSite => options.with_semi_sync(),
         }
     }
 }
@@ -119,11 +141,11 @@ async fn run_kill_scenario(
     workspace: &Workspace,
     programs: &std::path::Path,
     times: usize,
-    by: Acknowledged,
+    by: AcknowledgedBy,
 ) -> anyhow::Result<Scenario> {
     let mut scenario = match by {
-        Acknowledged::ByPrimary => Scenario::of("mysqld SIGKILL", MAX_KILL_OUTAGE, by),
-        Acknowledged::ByAnother => Scenario::of("mysqld SIGKILL, semi-sync", MAX_KILL_OUTAGE, by),
+        AcknowledgedBy::PrimaryOnly => Scenario::of("mysqld SIGKILL", MAX_KILL_OUTAGE, by),
+        AcknowledgedBy::AnotherSite => Scenario::of("mysqld SIGKILL, semi-sync", MAX_KILL_OUTAGE, by),
     };
     while scenario.runs.len() < times {
         let stack = Stack::up(options(workspace, programs, "drill-killed", by)).await?;
@@ -145,9 +167,9 @@ async fn run_kill_scenario(
 }
 
 async fn kill(stack: &Stack, ledger: &RunningLedger) -> anyhow::Result<Window> {
-    let primary = ProcessName::mysql(&stack.settled().await?);
+    let primary = ProcessName::mysql(&stack.wait_until_settled().await?);
     stack.wait_for_writes(ledger, STEADY_WRITES, WRITE_TIMEOUT).await?;
-    let (before, from) = (latest_run_id(&stack.record().await?), ledger.running.now());
+    let (before, from) = (latest_run_id(&stack.read_group().await?), ledger.running.now());
     stack.lab().kill(&primary).await?;
     let run = stack.wait_for_emergency(before, FAILOVER_TIMEOUT).await?;
     stack.wait_for_writes(ledger, STEADY_WRITES, WRITE_TIMEOUT).await?;
@@ -190,19 +212,23 @@ fn latest_run_id(group: &Group) -> Option<RunId> {
 /// Verifies the writes against the active site and its replicas.
 async fn verify_writes(stack: &Stack, ledger: RunningLedger) -> anyhow::Result<Report> {
     let active = stack.active_site().await?;
-    let group = stack.record().await?;
-    Ok(stack.judge_by(ledger, &active, &replicas(&group)).await?)
+    let group = stack.read_group().await?;
+    Ok(stack.verify_ledger_against(ledger, &active, &replicas(&group)).await?)
 }
 
 /// Partitions the initial primary's host from everything but its clients.
-async fn cut(workspace: &Workspace, programs: &std::path::Path, by: Acknowledged) -> anyhow::Result<Scenario> {
+async fn run_partition_scenario(
+    workspace: &Workspace,
+    programs: &std::path::Path,
+    by: AcknowledgedBy,
+) -> anyhow::Result<Scenario> {
     let mut scenario = match by {
-        Acknowledged::ByPrimary => Scenario::of(
+        AcknowledgedBy::PrimaryOnly => Scenario::of(
             "primary's host cut from everything but its clients",
             MAX_PARTITION_OUTAGE,
             by,
         ),
-        Acknowledged::ByAnother => Scenario::of(
+        AcknowledgedBy::AnotherSite => Scenario::of(
             "primary's host cut from everything but its clients, semi-sync",
             MAX_SEMI_SYNC_PARTITION_OUTAGE,
             by,
@@ -210,10 +236,10 @@ async fn cut(workspace: &Workspace, programs: &std::path::Path, by: Acknowledged
     };
     let stack = Stack::up(options(workspace, programs, "drill-cut", by).with_lines()).await?;
     let ledger = stack.start_ledger_with(&stack.ledger_options()).await?;
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
     stack.wait_for_writes(&ledger, STEADY_WRITES, WRITE_TIMEOUT).await?;
     let from = ledger.running.now();
-    stack.lines()?.cut(&Line::ALL);
+    stack.site_links()?.cut(&SiteLink::ALL);
     let run = stack.wait_for_emergency(None, FAILOVER_TIMEOUT).await?;
     stack.wait_for_writes(&ledger, STEADY_WRITES, WRITE_TIMEOUT).await?;
     let to = ledger.running.now();
@@ -225,10 +251,10 @@ async fn cut(workspace: &Workspace, programs: &std::path::Path, by: Acknowledged
 }
 
 impl Scenario {
-    fn of(name: &'static str, bound: Duration, by: Acknowledged) -> Self {
+    fn of(name: &'static str, bound: Duration, by: AcknowledgedBy) -> Self {
         Self {
             name,
-            lossless: by == Acknowledged::ByAnother,
+            lossless: by == AcknowledgedBy::AnotherSite,
             bound_ms: bound.as_secs_f64() * 1000.0,
             outage_ms: 0.0,
             overlap_ms: 0.0,

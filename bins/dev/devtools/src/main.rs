@@ -53,15 +53,15 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use bloodraven_stack::Program;
+    use bloodraven_stack::Component;
 
     /// For the demo, `cargo xtask` builds exactly the binaries that a stack starts, and the plugin.
     #[test]
     fn every_program_is_built() {
-        let started = Program::ALL
-            .map(Program::name)
+        let started = Component::ALL
+            .map(Component::name)
             .into_iter()
-            .chain([Program::Sidecar.name(), "kubectl-bloodraven"]);
+            .chain([Component::Sidecar.name(), "kubectl-bloodraven"]);
         assert_eq!(started.collect::<BTreeSet<_>>(), bloodraven_tasks::DEMO_BINARIES.into());
     }
 

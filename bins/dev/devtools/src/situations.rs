@@ -40,7 +40,7 @@ fn table(rows: &[Situation]) -> String {
             row.name, row.overlap_ms, row.limit_seconds
         ));
         lines.extend(
-            row.broken()
+            row.violations()
                 .into_iter()
                 .map(|violation| format!("    BROKEN: {violation}")),
         );

@@ -4,7 +4,7 @@ use bloodraven_types::Group;
 use bloodraven_types::cache::CacheSiteStatus;
 
 use super::columns::table;
-use super::words::or_nothing;
+use super::formatting::or_placeholder;
 
 /// Renders the cache table. Empty if the group has no cache.
 pub(super) fn caches(group: &Group) -> String {
@@ -38,10 +38,10 @@ fn row(site: &CacheSiteStatus) -> Vec<String> {
     vec![
         site.name.clone(),
         site.role.as_str().to_owned(),
-        or_nothing(engine.map(|(engine, version)| format!("{} {version}", engine.as_str()))),
-        or_nothing(link),
-        or_nothing(site.source_host.as_ref()),
-        or_nothing(site.message.clone().or(stale)),
+        or_placeholder(engine.map(|(engine, version)| format!("{} {version}", engine.as_str()))),
+        or_placeholder(link),
+        or_placeholder(site.source_host.as_ref()),
+        or_placeholder(site.message.clone().or(stale)),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! Table layout in the style of kubectl: left-aligned, three spaces between columns, no trailing spaces.
 
 /// Spaces between two columns.
-const GAP: usize = 3;
+const COLUMN_GAP: usize = 3;
 
 /// Prints rows so that each column is as wide as its widest cell.
 pub(crate) fn columns(rows: &[Vec<String>]) -> String {
@@ -13,7 +13,7 @@ pub(crate) fn columns(rows: &[Vec<String>]) -> String {
             .max()
     };
     let widths: Vec<usize> = (0..count)
-        .map(|column| width(column).unwrap_or_default() + GAP)
+        .map(|column| width(column).unwrap_or_default() + COLUMN_GAP)
         .collect();
     let mut text = String::new();
     for row in rows {

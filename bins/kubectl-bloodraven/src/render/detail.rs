@@ -7,14 +7,14 @@ use bloodraven_types::{Group, Timestamp};
 use super::caches::{cache_problem, caches};
 use super::columns::{fields, table};
 use super::emergency::emergency;
+use super::formatting::{PLACEHOLDER, ago, duration_between, list, or_placeholder};
 use super::recovery::recovery;
 use super::timeline::timeline;
-use super::words::{NOTHING, ago, length, list, or_nothing};
-use super::{Columns, Seen, held};
-use crate::ending::Ending;
+use super::{Columns, GroupSnapshot, hold_suffix};
+use crate::ending::RunResult;
 
 /// Renders the output of `status <group>`.
-pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
+pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> String {
     let group = &seen.group;
     let mut text = header(group, now);
     text.push('\n');
@@ -56,7 +56,7 @@ pub(crate) fn detail(seen: &Seen, columns: Columns, now: Timestamp) -> String {
 fn header(group: &Group, now: Timestamp) -> String {
     let last = group.status.last_failover.as_ref();
     let last = last.map(|record| format!("to {} at {} ({})", record.target, record.time, ago(record.time, now)));
-    let mark = held(group);
+    let mark = hold_suffix(group);
     let name = if mark.is_empty() {
         group.key.to_string()
     } else {
@@ -66,8 +66,8 @@ fn header(group: &Group, now: Timestamp) -> String {
         0,
         [
             ("Group", name),
-            ("Active site", or_nothing(group.status.active_site.as_ref())),
-            ("Last failover", or_nothing(last)),
+            ("Active site", or_placeholder(group.status.active_site.as_ref())),
+            ("Last failover", or_placeholder(last)),
             ("DNS", dns(group)),
         ],
     )
@@ -75,10 +75,10 @@ fn header(group: &Group, now: Timestamp) -> String {
 
 fn dns(group: &Group) -> String {
     let Some(dns) = &group.spec.dns else {
-        return NOTHING.to_owned();
+        return PLACEHOLDER.to_owned();
     };
     let active = group.status.active_site.as_ref().and_then(|name| group.site(name));
-    let address = or_nothing(active.and_then(|site| site.lb_ip.as_ref()));
+    let address = or_placeholder(active.and_then(|site| site.lb_ip.as_ref()));
     format!("{} ─► {address} (ttl {}s)", dns.hostname, dns.ttl)
 }
 
@@ -127,44 +127,44 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
         if replicates {
             running.to_owned()
         } else {
-            NOTHING.to_owned()
+            PLACEHOLDER.to_owned()
         },
-        or_nothing(status.seconds_behind_source.map(|seconds| format!("{seconds}s"))),
-        or_nothing(status.source_host.as_ref()),
-        or_nothing(status.last_seen.map(|seen| ago(seen, now))),
+        or_placeholder(status.seconds_behind_source.map(|seconds| format!("{seconds}s"))),
+        or_placeholder(status.source_host.as_ref()),
+        or_placeholder(status.last_seen.map(|seen| ago(seen, now))),
     ];
     if columns.wide {
         let convergence = match (status.source_convergence_state, status.source_convergence_reason) {
             (Some(state), Some(reason)) => format!("{state}:{reason}"),
             (Some(state), None) => state.to_string(),
-            (None, _) => NOTHING.to_owned(),
+            (None, _) => PLACEHOLDER.to_owned(),
         };
         cells.extend([
             convergence,
-            or_nothing(status.divergent_transaction_count),
-            or_nothing(status.server_uuid),
-            or_nothing(status.gtid_executed.as_ref().map(|set| set.replace(['\n', ' '], ""))),
-            or_nothing(status.message.as_ref()),
+            or_placeholder(status.divergent_transaction_count),
+            or_placeholder(status.server_uuid),
+            or_placeholder(status.gtid_executed.as_ref().map(|set| set.replace(['\n', ' '], ""))),
+            or_placeholder(status.message.as_ref()),
         ]);
     }
     cells
 }
 
 fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
-    let source = or_nothing(run.source_site.as_ref());
+    let source = or_placeholder(run.source_site.as_ref());
     let mut rows = vec![
         ("Run", format!("{} (revision {})", run.run_id, run.revision)),
         ("From, to", format!("{source} ─► {}", run.target_site)),
         ("Phase", run.phase.to_string()),
     ];
-    rows.extend(waiting(run, now));
-    let ending = Ending::of(group);
+    rows.extend(wait_rows(run, now));
+    let ending = RunResult::of(group);
     if let Some(ending) = ending.as_ref().filter(|ending| !ending.by_marker) {
         rows.push(("Outcome", ending.to_string()));
     }
     match &run.result {
-        Some(result) => rows.push(("Duration", length(run.start_time, result.completion_time))),
-        None if ending.is_none() => rows.push(("Running for", length(run.start_time, now.whole_seconds()))),
+        Some(result) => rows.push(("Duration", duration_between(run.start_time, result.completion_time))),
+        None if ending.is_none() => rows.push(("Running for", duration_between(run.start_time, now.whole_seconds()))),
         None => {}
     }
     if let Some(ending) = ending.as_ref().filter(|ending| !ending.warnings.is_empty()) {
@@ -187,7 +187,7 @@ fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
 }
 
 /// The rows that show why a run has not started.
-fn waiting(run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String)> {
+fn wait_rows(run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String)> {
     let admission = &run.admission;
     let mut rows = Vec::new();
     if run.claim_time.is_some() || run.phase.is_terminal() {
@@ -204,7 +204,7 @@ fn waiting(run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String)>
     if let Some(reason) = admission.defer_reason {
         let retry = admission
             .retry_time
-            .map(|time| format!(", next attempt in {}", length(now.whole_seconds(), time)));
+            .map(|time| format!(", next attempt in {}", duration_between(now.whole_seconds(), time)));
         rows.push(("Deferred", format!("{reason}{}", retry.unwrap_or_default())));
     }
     rows

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bloodraven_types::preflight::{DryRun, Finding};
 
 use super::columns::{fields, table};
-use super::words::{duration_text, or_nothing};
+use super::formatting::{duration_text, or_placeholder};
 
 /// Renders the output of `promote --dry-run`.
 pub(crate) fn dry_run(answer: &DryRun) -> String {
-    let source = or_nothing(answer.source_site.as_ref());
+    let source = or_placeholder(answer.source_site.as_ref());
     let lag = answer
         .target_lag_milliseconds
         .map(|milliseconds| format!("at most {milliseconds} ms"));
@@ -27,7 +27,7 @@ pub(crate) fn dry_run(answer: &DryRun) -> String {
         0,
         [
             ("From, to", format!("{source} ─► {}", answer.target_site)),
-            ("Target lag", or_nothing(lag)),
+            ("Target lag", or_placeholder(lag)),
             ("Checked at", answer.time.to_string()),
             ("Verdict", verdict),
         ],
@@ -46,10 +46,10 @@ fn row(finding: &Finding) -> Vec<String> {
     vec![
         finding.severity.to_string(),
         finding.check.to_string(),
-        or_nothing(finding.site.as_ref()),
-        or_nothing(finding.session),
-        or_nothing(finding.user.as_ref()),
-        or_nothing(
+        or_placeholder(finding.site.as_ref()),
+        or_placeholder(finding.session),
+        or_placeholder(finding.user.as_ref()),
+        or_placeholder(
             finding
                 .seconds
                 .map(|seconds| duration_text(Duration::from_secs(seconds))),
@@ -67,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(findings: Vec<Finding>) -> DryRun {
+    fn dry_run_result(findings: Vec<Finding>) -> DryRun {
         DryRun {
             request: "pdx:id=1".to_owned(),
             target_site: "pdx".into(),
@@ -91,7 +91,7 @@ mod tests {
                 .at(&"iad".into())
                 .of_session(9, "app", 4),
         ];
-        insta::assert_snapshot!("dry_run_blocked", dry_run(&answer(findings)));
-        insta::assert_snapshot!("dry_run_clear", dry_run(&answer(Vec::new())));
+        insta::assert_snapshot!("dry_run_blocked", dry_run(&dry_run_result(findings)));
+        insta::assert_snapshot!("dry_run_clear", dry_run(&dry_run_result(Vec::new())));
     }
 }

@@ -4,7 +4,7 @@ use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::{EmergencyFailover, Group, Timestamp};
 
 use super::columns::fields;
-use super::words::{ago, length, or_nothing};
+use super::formatting::{ago, duration_between, or_placeholder};
 
 /// Renders the emergency failover block. Empty if there has been none.
 pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
@@ -18,26 +18,26 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
             "From, to",
             format!(
                 "{} ─► {}",
-                or_nothing(run.source_site.as_ref()),
-                or_nothing(run.target_site.as_ref())
+                or_placeholder(run.source_site.as_ref()),
+                or_placeholder(run.target_site.as_ref())
             ),
         ),
         ("Phase", run.phase.to_string()),
     ];
-    rows.extend(waiting(run, now));
+    rows.extend(wait_row(run, now));
     match &run.result {
         Some(result) => {
             rows.push(("Outcome", result.outcome.to_string()));
-            rows.push(("Duration", length(run.start_time, result.completion_time)));
+            rows.push(("Duration", duration_between(run.start_time, result.completion_time)));
         }
-        None => rows.push(("Running for", length(run.start_time, now.whole_seconds()))),
+        None => rows.push(("Running for", duration_between(run.start_time, now.whole_seconds()))),
     }
     if let Some(left_behind) = &run.left_behind {
         rows.push(("Left behind", left_behind.clone()));
     }
     rows.extend(known_loss(run).map(|loss| ("Lost", loss)));
     if !run.phase.is_terminal() {
-        rows.extend(run.candidates.iter().filter_map(candidate));
+        rows.extend(run.candidates.iter().filter_map(candidate_row));
     }
     if !run.message.is_empty() {
         rows.push(("Message", run.message.clone()));
@@ -60,7 +60,7 @@ pub(super) fn known_loss(run: &EmergencyFailover) -> Option<String> {
     Some(format!("at least {count} transactions ({set})"))
 }
 
-fn waiting(run: &EmergencyFailover, now: Timestamp) -> Option<(&'static str, String)> {
+fn wait_row(run: &EmergencyFailover, now: Timestamp) -> Option<(&'static str, String)> {
     let reason = run.wait_reason?;
     let since = run.wait_time.map(|since| format!(", since {}", ago(since, now)));
     let detail = run.wait_detail.as_ref().map(|detail| format!(" ({detail})"));
@@ -69,7 +69,7 @@ fn waiting(run: &EmergencyFailover, now: Timestamp) -> Option<(&'static str, Str
 }
 
 /// The row that shows why a site was not promoted.
-fn candidate(site: &CandidateStatus) -> Option<(&'static str, String)> {
+fn candidate_row(site: &CandidateStatus) -> Option<(&'static str, String)> {
     let reason = site.reason?;
     let detail = site.detail.as_ref().map(|detail| format!(": {detail}"));
     Some((

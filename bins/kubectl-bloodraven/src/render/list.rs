@@ -4,12 +4,12 @@ use bloodraven_types::enums::SiteState;
 use bloodraven_types::{Group, Timestamp};
 
 use super::columns::table;
-use super::words::{NOTHING, age, ago, or_nothing};
-use super::{Columns, Seen, held};
-use crate::ending::Ending;
+use super::formatting::{PLACEHOLDER, age, ago, or_placeholder};
+use super::{Columns, GroupSnapshot, hold_suffix};
+use crate::ending::RunResult;
 
 /// Renders `NAME ACTIVE PHASE OUTCOME SITES AGE` for each group. `SITES` is reachable sites out of all sites.
-pub(crate) fn list(groups: &[Seen], columns: Columns, now: Timestamp) -> String {
+pub(crate) fn list(groups: &[GroupSnapshot], columns: Columns, now: Timestamp) -> String {
     let mut heading = vec!["NAME", "ACTIVE", "PHASE", "OUTCOME", "SITES", "AGE"];
     if columns.namespace {
         heading.insert(0, "NAMESPACE");
@@ -20,27 +20,27 @@ pub(crate) fn list(groups: &[Seen], columns: Columns, now: Timestamp) -> String 
     table(&heading, groups.iter().map(|seen| row(seen, columns, now)))
 }
 
-fn row(seen: &Seen, columns: Columns, now: Timestamp) -> Vec<String> {
+fn row(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> Vec<String> {
     let group = &seen.group;
     let mut cells = Vec::new();
     if columns.namespace {
         cells.push(group.key.namespace.clone());
     }
-    let outcome = Ending::of(group).map_or_else(|| NOTHING.to_owned(), |ending| ending.to_string());
+    let outcome = RunResult::of(group).map_or_else(|| PLACEHOLDER.to_owned(), |ending| ending.to_string());
     cells.extend([
         group.key.name.clone(),
-        or_nothing(group.status.active_site.as_ref()),
-        format!("{}{}", phase(group), held(group)),
+        or_placeholder(group.status.active_site.as_ref()),
+        format!("{}{}", phase(group), hold_suffix(group)),
         outcome,
         format!("{}/{}", count_reachable_sites(group), group.spec.sites.len()),
-        or_nothing(seen.created.map(|created| age(created, now))),
+        or_placeholder(seen.created.map(|created| age(created, now))),
     ]);
     if columns.wide {
         let last = group.status.last_failover.as_ref();
         cells.extend([
-            or_nothing(group.run().map(|run| &run.target_site)),
-            or_nothing(last.map(|record| ago(record.time, now))),
-            or_nothing(group.spec.dns.as_ref().map(|dns| &dns.hostname)),
+            or_placeholder(group.run().map(|run| &run.target_site)),
+            or_placeholder(last.map(|record| ago(record.time, now))),
+            or_placeholder(group.spec.dns.as_ref().map(|dns| &dns.hostname)),
         ]);
     }
     cells
@@ -51,7 +51,7 @@ fn phase(group: &Group) -> String {
     match (group.run(), &group.status.legacy_run) {
         (Some(run), _) => run.phase.to_string(),
         (None, Some(_)) => "unreadable".to_owned(),
-        (None, None) => NOTHING.to_owned(),
+        (None, None) => PLACEHOLDER.to_owned(),
     }
 }
 

@@ -7,14 +7,14 @@ mod dry_run;
 mod emergency;
 mod explain;
 mod findings;
+pub(crate) mod formatting;
 mod list;
 mod reasons;
 mod recovery;
+mod run_history;
 mod runbook;
-mod silence;
-mod story;
+mod staleness;
 mod timeline;
-pub(crate) mod words;
 
 use bloodraven_types::{Group, Timestamp};
 
@@ -24,13 +24,13 @@ pub(crate) use dry_run::dry_run;
 pub(crate) use explain::explain;
 pub(crate) use findings::findings;
 pub(crate) use list::list;
-pub(crate) use story::{runs, story};
+pub(crate) use run_history::{message_log, runs};
 
 use crate::hold::held_run;
 
 /// A group as returned by one API server response.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct GroupSnapshot {
     /// The group.
     pub(crate) group: Group,
     /// The object's creation time.
@@ -47,7 +47,7 @@ pub(crate) struct Columns {
 }
 
 /// The `+held` suffix if the group has an automation hold, or an empty string.
-fn held(group: &Group) -> &'static str {
+fn hold_suffix(group: &Group) -> &'static str {
     let condition = || {
         group
             .status

@@ -5,7 +5,7 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, Timestamp};
 
 use super::columns::fields;
-use super::words::{ago, or_nothing};
+use super::formatting::{ago, or_placeholder};
 
 /// The length of the GTID prefix in the suggested command: one server UUID.
 const GTID_PREFIX_LEN: usize = 36;
@@ -32,9 +32,9 @@ pub(crate) fn recovery(group: &Group, now: Timestamp) -> String {
         let began = format!("{} ({})", reclone.start_time, ago(reclone.start_time, now));
         let rows = [
             ("Phase", reclone.phase.to_string()),
-            ("Donor", or_nothing(reclone.donor.as_ref())),
+            ("Donor", or_placeholder(reclone.donor.as_ref())),
             ("Started", began),
-            ("Finished", or_nothing(reclone.completion_time)),
+            ("Finished", or_placeholder(reclone.completion_time)),
             ("Message", reclone.message.clone()),
         ];
         text.push_str(&fields(2, rows));

@@ -8,7 +8,7 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::runbook::Section;
 use bloodraven_types::{Group, SiteState, Timestamp};
 
-use crate::ending::Ending;
+use crate::ending::RunResult;
 
 /// Runbook links for alerts that have no corresponding Event.
 const SITE_UNREACHABLE: &str = "k8s/runbook.md#mysqlsiteunreachable";
@@ -19,7 +19,7 @@ const LAG_ALERT_SECONDS: u64 = 300;
 
 /// Facts that the rest of the explanation has already established.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seen {
+pub(super) struct KnownFacts {
     /// Whether a site accepts writes, or a failover or hold accounts for the outage.
     pub(super) has_writer: bool,
     /// Whether the controllers are updating the status.
@@ -27,7 +27,7 @@ pub(super) struct Seen {
 }
 
 /// Renders one line for each relevant section, most urgent first. Empty if none applies.
-pub(super) fn runbook(group: &Group, seen: Seen, now: Timestamp) -> String {
+pub(super) fn runbook(group: &Group, seen: KnownFacts, now: Timestamp) -> String {
     let links: Vec<String> = sections(group, seen, now)
         .into_iter()
         .map(|link| format!("Runbook: {link}\n"))
@@ -39,18 +39,18 @@ pub(super) fn runbook(group: &Group, seen: Seen, now: Timestamp) -> String {
     }
 }
 
-fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
+fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&'static str> {
     let sites = &group.status.sites;
     let writers = sites.iter().filter(|site| site.state == SiteState::Writable).count();
     let emergency = group.status.emergency.as_deref();
-    let needs_human = Ending::of(group).is_some_and(|ending| match ending.outcome {
+    let needs_human = RunResult::of(group).is_some_and(|ending| match ending.outcome {
         Outcome::SourceLeftFenced | Outcome::PromotedUnconfirmed | Outcome::ManualRecoveryRequired => true,
         Outcome::Succeeded | Outcome::NotStarted | Outcome::RolledBack => false,
     });
     // A deferred request is waiting by design, so it is not stuck.
     let is_under_way = group
         .run()
-        .is_some_and(|run| !run.phase.is_terminal() && run.phase != Phase::Deferred && Ending::of(group).is_none());
+        .is_some_and(|run| !run.phase.is_terminal() && run.phase != Phase::Deferred && RunResult::of(group).is_none());
     let lacks_controller = group.run().is_some_and(|run| {
         let waits_for = run.admission.wait_reason.filter(|_| is_under_way);
         matches!(waits_for, Some(WaitReason::ManagerAbsent | WaitReason::ExecutorAbsent))
@@ -68,7 +68,7 @@ fn sections(group: &Group, seen: Seen, now: Timestamp) -> Vec<&'static str> {
     [
         (writers > 1, Section::GroupWithTwoWriters.link()),
         (
-            automation_hold::standing(group).is_some(),
+            automation_hold::active_hold(group).is_some(),
             Section::AutomationHeld.link(),
         ),
         (needs_human, Section::FailoverNeedsHuman.link()),
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
     use crate::fixture::{Fixture, now};
 
-    const HEALTHY: Seen = Seen {
+    const HEALTHY: KnownFacts = KnownFacts {
         has_writer: true,
         is_status_fresh: true,
     };
@@ -123,7 +123,7 @@ mod tests {
         stored
     }
 
-    fn headings(stored: Value, seen: Seen) -> Vec<String> {
+    fn headings(stored: Value, seen: KnownFacts) -> Vec<String> {
         let links = sections(&bloodraven_crd::read(stored).unwrap(), seen, now());
         let heading = |link: &str| link.split_once('#').unwrap().1.to_owned();
         links.into_iter().map(heading).collect()
@@ -160,7 +160,7 @@ mod tests {
         let is_status_fresh = false;
         let alone = headings(
             healthy(Fixture::idle()),
-            Seen {
+            KnownFacts {
                 is_status_fresh,
                 ..HEALTHY
             },

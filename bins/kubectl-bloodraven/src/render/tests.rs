@@ -8,7 +8,7 @@ use bloodraven_types::run::RunRef;
 use bloodraven_types::{Revision, Timestamp};
 use serde_json::json;
 
-use super::{Columns, detail, list, runs, story};
+use super::{Columns, detail, list, message_log, runs};
 use crate::fixture::{Fixture, now};
 
 const NARROW: Columns = Columns {
@@ -20,14 +20,14 @@ const WIDE: Columns = Columns {
     namespace: false,
 };
 
-fn shown(fixture: &Fixture, columns: Columns) -> String {
-    detail(&fixture.seen(), columns, now())
+fn render_detail(fixture: &Fixture, columns: Columns) -> String {
+    detail(&fixture.snapshot(), columns, now())
 }
 
 /// A group without a run shows its primary and every site with its last-seen time. spec: PF-CLI-01
 #[test]
 fn a_group_without_a_run() {
-    insta::assert_snapshot!(shown(&Fixture::idle(), NARROW));
+    insta::assert_snapshot!(render_detail(&Fixture::idle(), NARROW));
 }
 
 /// Sidecar and semi-synchronous replication problems are shown without `-o wide`.
@@ -36,7 +36,7 @@ fn an_unready_site_is_named() {
     for field in ["sidecarProblem", "semiSyncProblem"] {
         let mut sites = Fixture::idle().value()["status"]["sites"].take();
         sites[1][field] = json!("no answer");
-        let text = shown(&Fixture::idle().status("sites", sites), NARROW);
+        let text = render_detail(&Fixture::idle().status("sites", sites), NARROW);
         assert!(text.contains("Site pdx: no answer"), "{text}");
     }
 }
@@ -44,13 +44,13 @@ fn an_unready_site_is_named() {
 /// The wide table adds server identities, convergence and error messages.
 #[test]
 fn a_group_in_wide_columns() {
-    insta::assert_snapshot!(shown(&Fixture::idle(), WIDE));
+    insta::assert_snapshot!(render_detail(&Fixture::idle(), WIDE));
 }
 
 /// A finished run shows its outcome, duration, warnings and timeline. spec: PF-CLI-01
 #[test]
 fn a_run_that_succeeded() {
-    insta::assert_snapshot!(shown(&Fixture::succeeded(), NARROW));
+    insta::assert_snapshot!(render_detail(&Fixture::succeeded(), NARROW));
 }
 
 /// A group with a cache shows its phase and each site's cache. spec: X-CCH-03
@@ -78,7 +78,7 @@ fn a_run_that_waits() {
     let waits = json!({ "admission": {
         "deadlineTime": "2026-04-20T14:42:00Z", "waitReason": "TargetNotReady", "waitDetail": "pdx follows ord",
     }});
-    insta::assert_snapshot!(shown(&Fixture::admitting("Admitting").run(waits), NARROW));
+    insta::assert_snapshot!(render_detail(&Fixture::admitting("Admitting").run(waits), NARROW));
 }
 
 /// A waiting emergency failover shows its cause, its wait reason and why each site was not promoted. spec: PF-CLI-01
@@ -94,14 +94,14 @@ fn a_group_in_an_emergency() {
         ],
         "message": "the old writer has stopped",
     });
-    insta::assert_snapshot!(shown(&Fixture::idle().status("emergency", emergency), NARROW));
+    insta::assert_snapshot!(render_detail(&Fixture::idle().status("emergency", emergency), NARROW));
 }
 
 /// A deferred run shows the reason and the retry time. spec: PF-CLI-01
 #[test]
 fn a_run_that_is_deferred() {
     let deferred = json!({ "admission": { "deferReason": "CooldownActive", "retryTime": "2026-04-20T14:41:30Z" }});
-    insta::assert_snapshot!(shown(&Fixture::admitting("Deferred").run(deferred), NARROW));
+    insta::assert_snapshot!(render_detail(&Fixture::admitting("Deferred").run(deferred), NARROW));
 }
 
 /// A rollback shows its reason and the target's warning. spec: PF-CLI-01
@@ -115,13 +115,13 @@ fn a_run_that_rolled_back() {
         },
         "message": "pdx did not apply the fenced set within 5m0s",
     });
-    insta::assert_snapshot!(shown(&Fixture::running("Failed").run(rolled_back), NARROW));
+    insta::assert_snapshot!(render_detail(&Fixture::running("Failed").run(rolled_back), NARROW));
 }
 
 /// A run that a terminal marker names is shown as finished, regardless of its phase. spec: PF-CLI-01
 #[test]
 fn a_run_that_a_marker_ended() {
-    insta::assert_snapshot!(shown(
+    insta::assert_snapshot!(render_detail(
         &Fixture::running("WaitingForLag").marker("SourceLeftFenced", "StatusStalled"),
         NARROW
     ));
@@ -130,24 +130,30 @@ fn a_run_that_a_marker_ended() {
 /// A hold is marked and explained, with the command that acknowledges it. spec: PF-CLI-01
 #[test]
 fn a_group_that_is_held() {
-    insta::assert_snapshot!(shown(&Fixture::running("Failed").held(), NARROW));
+    insta::assert_snapshot!(render_detail(
+        &Fixture::running("Failed").with_automation_hold(),
+        NARROW
+    ));
 }
 
 /// A list has a line for each group, with held ones marked and marker outcomes shown. spec: PF-CLI-01
 #[test]
 fn a_list_of_groups() {
     let groups = [
-        Fixture::idle().seen(),
-        Fixture::succeeded().named("default", "billing").seen(),
-        Fixture::running("Failed").held().named("default", "carts").seen(),
+        Fixture::idle().snapshot(),
+        Fixture::succeeded().with_name("default", "billing").snapshot(),
+        Fixture::running("Failed")
+            .with_automation_hold()
+            .with_name("default", "carts")
+            .snapshot(),
         Fixture::running("Promoting")
             .marker("PromotedUnconfirmed", "StatusStalled")
-            .named("shop", "stock")
-            .seen(),
+            .with_name("shop", "stock")
+            .snapshot(),
         Fixture::idle()
             .status("plannedFailover", json!({ "phase": "Resuming" }))
-            .named("shop", "old")
-            .seen(),
+            .with_name("shop", "old")
+            .snapshot(),
     ];
     insta::assert_snapshot!("list", list(&groups, NARROW, now()));
     insta::assert_snapshot!(
@@ -165,7 +171,7 @@ fn a_list_of_groups() {
 
 /// Bus messages are rendered as the history of one run and as a list of runs.
 #[test]
-fn the_story_of_a_run() {
+fn the_message_log_of_a_run() {
     let about = |revision: u64| RunRef {
         revision: Revision::new(revision),
         ..RunRef::of(&Fixture::succeeded().group()).unwrap()
@@ -187,7 +193,7 @@ fn the_story_of_a_run() {
         Message::fact("fencer", at(615), about(3), 1, fenced),
         Message::record("status-writer", at(960), &Fixture::succeeded().group(), 1).unwrap(),
     ];
-    insta::assert_snapshot!("story", story(&messages));
+    insta::assert_snapshot!("story", message_log(&messages));
     insta::assert_snapshot!("runs", runs(&messages));
-    insta::assert_snapshot!("no_story", story(&[]));
+    insta::assert_snapshot!("no_story", message_log(&[]));
 }

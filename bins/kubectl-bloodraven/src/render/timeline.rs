@@ -4,11 +4,11 @@ use bloodraven_types::enums::StepState;
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::time::Timestamp;
 
-use super::words::length;
+use super::formatting::duration_between;
 
 /// One entry of the timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub(crate) struct TimelineEntry {
     /// The time, in whole seconds as in the record.
     pub(crate) at: Timestamp,
     /// The description.
@@ -16,9 +16,9 @@ pub(crate) struct Moment {
 }
 
 /// The timeline entries of a run, in chronological order.
-pub(crate) fn moments(run: &PlannedFailover) -> Vec<Moment> {
+pub(crate) fn timeline_entries(run: &PlannedFailover) -> Vec<TimelineEntry> {
     let mut moments = Vec::new();
-    let mut add = |at: Option<Timestamp>, what: String| moments.extend(at.map(|at| Moment { at, what }));
+    let mut add = |at: Option<Timestamp>, what: String| moments.extend(at.map(|at| TimelineEntry { at, what }));
     let source = run.source_site.as_ref().map_or("the source", |site| site.as_str());
     let target = &run.target_site;
 
@@ -85,13 +85,13 @@ pub(crate) fn moments(run: &PlannedFailover) -> Vec<Moment> {
 
 /// Renders the timeline as indented lines: time of day, time since the request and description.
 pub(crate) fn timeline(run: &PlannedFailover) -> String {
-    let rows: Vec<Vec<String>> = moments(run)
+    let rows: Vec<Vec<String>> = timeline_entries(run)
         .into_iter()
         .map(|moment| {
             let clock = moment.at.inner().strftime("%H:%M:%SZ").to_string();
             vec![
                 format!("    {clock}"),
-                format!("+{}", length(run.start_time, moment.at)),
+                format!("+{}", duration_between(run.start_time, moment.at)),
                 moment.what,
             ]
         })

@@ -20,7 +20,7 @@ use self::members::{Member, Workload};
 use self::plan::{Step, next_step};
 use crate::api::Server;
 use crate::args::{Kind, Output, Promote, Rollout};
-use crate::exit::{self, refuse};
+use crate::exit::{self, report_error};
 use crate::promote::{self, print_progress};
 use crate::{claim, clock};
 
@@ -46,8 +46,11 @@ struct Proposal {
 
 /// Runs the rollout and returns the exit code.
 pub(crate) async fn run(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
-    if server.stored(&options.group).await?.is_none() {
-        return Ok(refuse(exit::USAGE, &server.absent(&options.group).await));
+    if server.get_raw_group(&options.group).await?.is_none() {
+        return Ok(report_error(
+            exit::USAGE,
+            &server.missing_group_message(&options.group).await,
+        ));
     }
     let first = Snapshot::read(server, &options.group).await?;
     if first.members.is_empty() {
@@ -56,7 +59,7 @@ pub(crate) async fn run(server: &Server, options: &Rollout) -> anyhow::Result<u8
             server.namespace(),
             options.group
         );
-        return Ok(refuse(exit::NOT_STARTED, &problem));
+        return Ok(report_error(exit::NOT_STARTED, &problem));
     }
     first.summary().iter().for_each(|line| println!("{line}"));
     if options.dry_run {
@@ -88,10 +91,15 @@ async fn take_steps(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
                 print_progress(start, &snapshot.step.to_string());
                 match promote::run(server, &promotion(options, source, target)).await? {
                     exit::SUCCESS => None,
-                    code => return Ok(refuse(code, &stopped_message(options, "the failover did not succeed"))),
+                    code => {
+                        return Ok(report_error(
+                            code,
+                            &stopped_message(options, "the failover did not succeed"),
+                        ));
+                    }
                 }
             }
-            Step::Refuse(reason) => return Ok(refuse(exit::NOT_STARTED, &stopped_message(options, reason))),
+            Step::Refuse(reason) => return Ok(report_error(exit::NOT_STARTED, &stopped_message(options, reason))),
             Step::Done => {
                 print_progress(start, &snapshot.step.to_string());
                 return Ok(exit::SUCCESS);
@@ -106,7 +114,7 @@ async fn take_steps(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
         };
         if step_start.elapsed() >= options.timeout {
             let problem = format!("no progress for {:?}: {reason}", options.timeout);
-            return Ok(refuse(exit::NOT_STARTED, &stopped_message(options, &problem)));
+            return Ok(report_error(exit::NOT_STARTED, &stopped_message(options, &problem)));
         }
         // Every step waits briefly for its confirmation, which is not worth a line.
         if reason != last_reason && (is_confirmed || matches!(snapshot.step, Step::Wait(_))) {
@@ -139,7 +147,7 @@ async fn restart(server: &Server, name: &str, member: &Member) -> anyhow::Result
     };
     // The decision is valid only while the claim is held.
     let result = tokio::time::timeout(CLAIM_TTL.get() / 2, deletion).await;
-    claim::give_back(server, name, Kind::Update, &claimant).await?;
+    claim::release_if_held(server, name, Kind::Update, &claimant).await?;
     result.unwrap_or_else(|_| Ok(Some("the API server responds too slowly".to_owned())))
 }
 
@@ -168,7 +176,7 @@ fn stopped_message(options: &Rollout, problem: &str) -> String {
 impl Snapshot {
     async fn read(server: &Server, name: &str) -> anyhow::Result<Self> {
         let mut group = server.group(name).await?;
-        group.holds = server.standing_holds(&group).await?;
+        group.holds = server.active_holds(&group).await?;
         let members = members::list(server, &group).await?;
         let step = next_step(&group, &members, clock::now());
         Ok(Self { group, members, step })

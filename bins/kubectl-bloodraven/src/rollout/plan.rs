@@ -92,7 +92,7 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
     if let Some((_, problem)) = broken.first() {
         let mut members = broken.iter().map(|(member, _)| *member);
         let member = members.find(|member| !accepts_writes(member) && (broken.len() == 1 || is_down(group, member)));
-        return match member.filter(|_| reclone::live(group).is_none()) {
+        return match member.filter(|_| reclone::active_reclone(group).is_none()) {
             Some(member) => restart(group, member),
             None => Step::Wait(problem.clone()),
         };
@@ -111,7 +111,7 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
 fn settled_primary(group: &Group) -> Result<&SiteName, Step> {
     let wait = |reason: &str| Step::Wait(reason.to_owned());
     match claim::holder(group) {
-        Claim::Held { run_id } => return Err(Step::Refuse(claim::described(run_id))),
+        Claim::Held { run_id } => return Err(Step::Refuse(claim::describe_hold(run_id))),
         Claim::Other {
             kind: ClaimKind::Emergency,
             ..

@@ -7,7 +7,7 @@ use bloodraven_prerequisites::Role;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use clap::{ArgGroup, Args, ValueEnum};
 
-use crate::args::{Output, duration, namespace};
+use crate::args::{Output, parse_duration, parse_namespace};
 
 /// `prepare`.
 #[derive(Debug, Args)]
@@ -23,14 +23,14 @@ pub(crate) struct Prepare {
     pub(crate) primary: Option<String>,
     /// How long to watch for statements that violate GTID consistency before enforcing it. Use a full day if you have
     /// nightly jobs.
-    #[arg(long, value_parser = duration, default_value = "30s", value_name = "DURATION")]
+    #[arg(long, value_parser = parse_duration, default_value = "30s", value_name = "DURATION")]
     pub(crate) watch: Duration,
     /// How to issue the certificates with which sidecars authenticate each other and the controllers.
     #[arg(long, value_enum, default_value = "secrets", value_name = "HOW")]
     pub(crate) certificates: Certificates,
     /// Secret with the CA that signs the certificates. Default: the CA that the running controllers trust; if none run
     /// yet, bloodraven-sidecar-authority is created in the group's namespace.
-    #[arg(long, value_name = "[NAMESPACE/]SECRET", value_parser = secret)]
+    #[arg(long, value_name = "[NAMESPACE/]SECRET", value_parser = parse_secret_name)]
     pub(crate) authority: Option<String>,
     #[command(flatten)]
     pub(crate) replication: Replication,
@@ -83,7 +83,7 @@ pub(crate) struct Access {
     pub(crate) secret: Option<String>,
     /// Connect to a site at this address. Repeat for each site. Default: the address in the spec or, if that is inside
     /// the cluster and unreachable from this machine, a port that is forwarded to the site's pod.
-    #[arg(long, value_name = "SITE=HOST:PORT", value_parser = pair)]
+    #[arg(long, value_name = "SITE=HOST:PORT", value_parser = parse_key_value)]
     pub(crate) address: Vec<(String, String)>,
     /// TLS mode, as in the mysql client.
     #[arg(long, value_enum, default_value = "required")]
@@ -155,7 +155,7 @@ impl Replication {
     }
 
     /// Returns an error message if a file is given that the TLS mode would not use.
-    pub(crate) fn problem(&self) -> Option<&'static str> {
+    pub(crate) fn usage_error(&self) -> Option<&'static str> {
         if self.ca_file.is_some() && !self.tls_mode().verifies() {
             return Some(
                 "--replication-ca-file is given, but this TLS mode does not verify certificates; use \
@@ -193,11 +193,11 @@ pub(crate) struct Accounts {
     pub(crate) names: Vec<(Role, String)>,
     /// Host part of an account, as in 'user'@'HOST', for one role or for all. Default: '%' (any host); for sidecars,
     /// the server's own host.
-    #[arg(long, value_name = "[ROLE=]HOST", value_parser = from)]
+    #[arg(long, value_name = "[ROLE=]HOST", value_parser = parse_account_host)]
     pub(crate) from: Vec<(Option<Role>, String)>,
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
+fn parse_key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() && !value.is_empty() => Ok((key.to_owned(), value.to_owned())),
         Some(_) | None => Err("expected NAME=VALUE".to_owned()),
@@ -205,7 +205,7 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 fn parse_role_value(text: &str) -> Result<(Role, String), String> {
-    let (key, value) = pair(text)?;
+    let (key, value) = parse_key_value(text)?;
     let role = Role::ALL.into_iter().find(|role| role.as_str() == key);
     let role = role.ok_or_else(|| format!("unknown role {key:?}; expected controllers, replication or sidecar"))?;
     Ok((role, value))
@@ -213,12 +213,12 @@ fn parse_role_value(text: &str) -> Result<(Role, String), String> {
 
 fn parse_role_secret(text: &str) -> Result<(Role, String), String> {
     let (role, name) = parse_role_value(text)?;
-    secret(&name).map(|name| (role, name))
+    parse_secret_name(&name).map(|name| (role, name))
 }
 
-fn secret(text: &str) -> Result<String, String> {
+fn parse_secret_name(text: &str) -> Result<String, String> {
     if let Some((place, _)) = text.split_once('/') {
-        namespace(place)?;
+        parse_namespace(place)?;
     }
     Ok(text.to_owned())
 }
@@ -231,7 +231,7 @@ fn parse_absolute_path(text: &str) -> Result<String, String> {
     }
 }
 
-fn from(text: &str) -> Result<(Option<Role>, String), String> {
+fn parse_account_host(text: &str) -> Result<(Option<Role>, String), String> {
     if text.contains('=') {
         parse_role_value(text).map(|(role, host)| (Some(role), host))
     } else if text.is_empty() {
@@ -312,7 +312,7 @@ mod tests {
         let full = replication(
             "--replication-tls-mode verify-identity --replication-ca-file /ca.pem --replication-cert-file /c.pem --replication-key-file /k.pem",
         );
-        assert_eq!(full.problem(), None);
+        assert_eq!(full.usage_error(), None);
         let shown = full.tls().unwrap().to_string();
         assert_eq!(shown, r#"verify-identity by "/ca.pem", with the certificate "/c.pem""#);
         let certificate = "--replication-cert-file /c.pem --replication-key-file /k.pem";
@@ -324,7 +324,7 @@ mod tests {
             ),
             (&format!("disabled {certificate}"), "--replication-cert-file is given"),
         ] {
-            let problem = replication(&format!("--replication-tls-mode {words}")).problem();
+            let problem = replication(&format!("--replication-tls-mode {words}")).usage_error();
             assert!(
                 problem.is_some_and(|problem| problem.contains(expected)),
                 "{words}: {problem:?}"

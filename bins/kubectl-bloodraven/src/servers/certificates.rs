@@ -17,22 +17,22 @@ use kube::core::GroupVersionKind;
 use serde_json::{Value, json};
 
 use super::args::{Certificates, Prepare};
-use super::authority::authority;
-use super::place::{Place, entry};
-use super::reach::Sites;
+use super::ca::find_signing_ca;
+use super::certificate_secrets::{SecretLocation, entry};
+use super::connections::Sites;
 use crate::api::Server;
 use crate::clock;
 
 /// The controllers' Secret, which the chart accepts as `certificates.existingSecret`.
-const CONTROLLERS: &str = "bloodraven-controllers";
+const CONTROLLERS_SECRET: &str = "bloodraven-controllers";
 /// The label on objects that this plugin created.
-const MANAGER: (&str, &str) = ("app.kubernetes.io/managed-by", "kubectl-bloodraven");
+const MANAGED_BY_LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "kubectl-bloodraven");
 /// The placeholder for a private key in printed objects.
 const REDACTED: &str = "(redacted)";
 
 /// The objects to write. They contain private keys, so this type does not implement `Debug`.
 #[derive(Default)]
-pub(crate) struct Planned {
+pub(crate) struct CertificatePlan {
     objects: Vec<Object>,
     /// Problems that need manual action.
     notes: Vec<String>,
@@ -49,25 +49,30 @@ struct Object {
 
 /// Plans the certificates that are missing or expire soon. An error becomes a note, so that it does not block the rest
 /// of `prepare`.
-pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, sites: &mut Sites) -> Planned {
+pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, sites: &mut Sites) -> CertificatePlan {
     if !group.spec.write_lease.enabled || options.certificates == Certificates::None {
-        return Planned::default();
+        return CertificatePlan::default();
     }
-    planned(server, group, options, sites)
+    try_plan(server, group, options, sites)
         .await
-        .unwrap_or_else(|error| Planned {
+        .unwrap_or_else(|error| CertificatePlan {
             notes: vec![format!("{error:#}")],
-            ..Planned::default()
+            ..CertificatePlan::default()
         })
 }
 
-async fn planned(server: &Server, group: &Group, options: &Prepare, sites: &mut Sites) -> anyhow::Result<Planned> {
-    let wanted = wanted(server, group, sites).await?;
+async fn try_plan(
+    server: &Server,
+    group: &Group,
+    options: &Prepare,
+    sites: &mut Sites,
+) -> anyhow::Result<CertificatePlan> {
+    let wanted = required_certificates(server, group, sites).await?;
     if wanted.is_empty() {
-        return Ok(Planned::default());
+        return Ok(CertificatePlan::default());
     }
-    let authority = authority(server, group, options.authority.as_deref()).await?;
-    let present = authority.stored.as_ref().and_then(certified);
+    let authority = find_signing_ca(server, group, options.authority.as_deref()).await?;
+    let present = authority.stored.as_ref().and_then(read_key_pair);
     if authority.stored.is_some() && present.is_none() {
         bail!(
             "Secret {} does not contain a CA (tls.crt and tls.key)",
@@ -78,7 +83,7 @@ async fn planned(server: &Server, group: &Group, options: &Prepare, sites: &mut 
     let mut all = wanted;
     if is_own {
         // The plugin manages the controllers' certificate only if it also manages the CA.
-        let place = Place::read(server, &authority.namespace, CONTROLLERS).await?;
+        let place = SecretLocation::read(server, &authority.namespace, CONTROLLERS_SECRET).await?;
         all.push((names::CONTROLLER_CERTIFICATE.to_owned(), place));
     }
     let mut asked: Vec<Wanted> = all
@@ -93,8 +98,8 @@ async fn planned(server: &Server, group: &Group, options: &Prepare, sites: &mut 
         is_own,
         wanted: asked,
     };
-    let mut issue = sites.client.certify(order).await?;
-    let mut planned = Planned::default();
+    let mut issue = sites.client.issue_certificates(order).await?;
+    let mut planned = CertificatePlan::default();
     if !is_own && let Some(Outcome::Left(ends)) = issue.certificates.pop() {
         planned.notes.push(format!(
             "Secret {} holds the signing CA: {ends}, and so does every certificate that it signed. Renew it at its \
@@ -113,7 +118,7 @@ async fn planned(server: &Server, group: &Group, options: &Prepare, sites: &mut 
 
 /// Builds the request for one certificate. An existing Secret is passed on even if it is incomplete, so that it is not
 /// mistaken for a missing one.
-fn certificate_request(name: &str, place: &Place) -> Wanted {
+fn certificate_request(name: &str, place: &SecretLocation) -> Wanted {
     let present = |stored: &Secret| {
         let text = |key: &str| entry(stored, key).unwrap_or_default();
         let certified = Certified {
@@ -132,8 +137,8 @@ fn certificate_request(name: &str, place: &Place) -> Wanted {
 async fn missing_cert_manager_objects(
     server: &Server,
     group: &Group,
-    authority: &Place,
-    all: &[(String, Place)],
+    authority: &SecretLocation,
+    all: &[(String, SecretLocation)],
 ) -> anyhow::Result<Vec<Object>> {
     if authority.namespace != group.key.namespace {
         bail!(
@@ -151,11 +156,15 @@ async fn missing_cert_manager_objects(
 }
 
 /// The certificate name and the Secret of each sidecar whose certificate the plugin manages.
-async fn wanted(server: &Server, group: &Group, sites: &Sites) -> anyhow::Result<Vec<(String, Place)>> {
+async fn required_certificates(
+    server: &Server,
+    group: &Group,
+    sites: &Sites,
+) -> anyhow::Result<Vec<(String, SecretLocation)>> {
     let (of, namespace) = (&group.key.name, &group.key.namespace);
     let mut wanted = Vec::new();
     for site in &group.spec.sites {
-        let place = Place::read(server, namespace, &format!("{of}-{}-sidecar", site.name)).await?;
+        let place = SecretLocation::read(server, namespace, &format!("{of}-{}-sidecar", site.name)).await?;
         let runs = sites.facts.get(&site.name).is_some_and(|facts| facts.has_sidecar);
         if !place.has_external_certificate(server, runs).await? {
             wanted.push((names::sidecar_certificate(&group.key, &site.name), place));
@@ -164,7 +173,7 @@ async fn wanted(server: &Server, group: &Group, sites: &Sites) -> anyhow::Result
     Ok(wanted)
 }
 
-impl Place {
+impl SecretLocation {
     /// Builds the Secret for a new certificate, with the trusted CA certificate if one is given.
     fn secret(&self, made: Made, trusted: Option<&str>) -> Object {
         let Certified { certificate, key } = made.certified;
@@ -179,7 +188,7 @@ impl Place {
                 "apiVersion": "v1",
                 "kind": "Secret",
                 "type": kind.unwrap_or_else(|| "kubernetes.io/tls".to_owned()),
-                "metadata": { "name": self.name, "namespace": self.namespace, "labels": { MANAGER.0: MANAGER.1 } },
+                "metadata": { "name": self.name, "namespace": self.namespace, "labels": { MANAGED_BY_LABEL.0: MANAGED_BY_LABEL.1 } },
                 "stringData": entries,
             }),
         }
@@ -189,11 +198,11 @@ impl Place {
 fn is_own(secret: &Secret) -> bool {
     let labels = secret.metadata.labels.as_ref();
     labels
-        .and_then(|labels| labels.get(MANAGER.0))
-        .is_some_and(|by| by == MANAGER.1)
+        .and_then(|labels| labels.get(MANAGED_BY_LABEL.0))
+        .is_some_and(|by| by == MANAGED_BY_LABEL.1)
 }
 
-fn certified(secret: &Secret) -> Option<Certified> {
+fn read_key_pair(secret: &Secret) -> Option<Certified> {
     Some(Certified {
         certificate: entry(secret, "tls.crt")?,
         key: entry(secret, "tls.key")?,
@@ -201,14 +210,14 @@ fn certified(secret: &Secret) -> Option<Certified> {
 }
 
 /// Builds the cert-manager Issuer for the CA, and a Certificate for each name.
-fn cert_manager_objects(namespace: &str, authority: &str, wanted: &[(String, Place)]) -> Vec<Object> {
+fn cert_manager_objects(namespace: &str, authority: &str, wanted: &[(String, SecretLocation)]) -> Vec<Object> {
     let object = |kind: &str, name: &str, spec: Value| Object {
         why: "does not exist".to_owned(),
         replaces_version: None,
         content: json!({
             "apiVersion": "cert-manager.io/v1",
             "kind": kind,
-            "metadata": { "name": name, "namespace": namespace, "labels": { MANAGER.0: MANAGER.1 } },
+            "metadata": { "name": name, "namespace": namespace, "labels": { MANAGED_BY_LABEL.0: MANAGED_BY_LABEL.1 } },
             "spec": spec,
         }),
     };
@@ -227,15 +236,15 @@ fn cert_manager_objects(namespace: &str, authority: &str, wanted: &[(String, Pla
     std::iter::once(issuer).chain(certificates).collect()
 }
 
-impl Planned {
+impl CertificatePlan {
     /// Records the client's outcome for each Secret, and returns the Secrets that cert-manager should fill.
     fn record_issue(
         &mut self,
         issue: Issue,
-        authority: &Place,
-        all: Vec<(String, Place)>,
+        authority: &SecretLocation,
+        all: Vec<(String, SecretLocation)>,
         by_manager: bool,
-    ) -> Vec<(String, Place)> {
+    ) -> Vec<(String, SecretLocation)> {
         self.objects
             .extend(issue.authority.map(|made| authority.secret(made, None)));
         let mut to_manager = Vec::new();
@@ -259,7 +268,7 @@ impl Planned {
     }
 
     /// Renders one line per object and, if `whole` is set, the objects without their private keys.
-    pub(crate) fn shown(&self, whole: bool) -> anyhow::Result<String> {
+    pub(crate) fn render(&self, whole: bool) -> anyhow::Result<String> {
         let mut text = String::new();
         if !self.is_empty() {
             text.push_str("\nsidecar certificate objects to write:\n");
@@ -338,12 +347,12 @@ impl Object {
 
     /// A patch that replaces the Secret's data, conditional on the version that was checked. Other fields are
     /// unchanged.
-    fn change(&self, replaces_version: &str) -> Value {
+    fn data_patch(&self, replaces_version: &str) -> Value {
         json!({ "metadata": { "resourceVersion": replaces_version }, "stringData": self.content.pointer("/stringData") })
     }
 
     async fn write(&self, server: &Server) -> anyhow::Result<()> {
-        let (api, manager) = (self.api(server), Some(MANAGER.1.to_owned()));
+        let (api, manager) = (self.api(server), Some(MANAGED_BY_LABEL.1.to_owned()));
         let written = match &self.replaces_version {
             None => {
                 let params = PostParams {
@@ -358,7 +367,7 @@ impl Object {
                     field_manager: manager,
                     ..PatchParams::default()
                 };
-                let change = Patch::Merge(self.change(replaces_version));
+                let change = Patch::Merge(self.data_patch(replaces_version));
                 api.patch(self.text("/metadata/name"), &params, &change).await
             }
         };
@@ -380,18 +389,18 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
     use super::*;
-    use crate::api_server::{api_server, refusal};
-    use crate::servers::authority::AUTHORITY;
+    use crate::api_server::{api_server, error_response};
+    use crate::servers::ca::CA_NAME;
 
-    fn place(stored: Option<Secret>) -> Place {
-        Place {
+    fn secret_location(stored: Option<Secret>) -> SecretLocation {
+        SecretLocation {
             namespace: "shop".to_owned(),
             name: "orders-iad-sidecar".to_owned(),
             stored,
         }
     }
 
-    fn made() -> Made {
+    fn issued_certificate() -> Made {
         Made {
             why: "does not exist".to_owned(),
             certified: Certified {
@@ -404,11 +413,11 @@ mod tests {
     /// The printed object has everything except the private key, which is sent only to the API server.
     #[test]
     fn keys_are_not_shown() {
-        let planned = Planned {
-            objects: vec![place(None).secret(made(), Some("an authority"))],
+        let planned = CertificatePlan {
+            objects: vec![secret_location(None).secret(issued_certificate(), Some("an authority"))],
             notes: Vec::new(),
         };
-        let shown = planned.shown(true).unwrap();
+        let shown = planned.render(true).unwrap();
         for words in [
             "orders-iad-sidecar",
             "a certificate",
@@ -420,7 +429,7 @@ mod tests {
         }
         assert!(!shown.contains("a secret key"), "{shown}");
         assert_eq!(planned.objects[0].text("/stringData/tls.key"), "a secret key");
-        assert!(!planned.shown(false).unwrap().contains("a certificate"));
+        assert!(!planned.render(false).unwrap().contains("a certificate"));
     }
 
     /// An existing Secret keeps its type and labels, and is updated only if it has not changed since it was checked.
@@ -434,9 +443,9 @@ mod tests {
             type_: Some("Opaque".to_owned()),
             ..Secret::default()
         };
-        let object = place(Some(stored)).secret(made(), Some("an authority"));
+        let object = secret_location(Some(stored)).secret(issued_certificate(), Some("an authority"));
         assert_eq!(object.replaces_version.as_deref(), Some("7"));
-        let change = object.change("7");
+        let change = object.data_patch("7");
         assert_eq!(change["metadata"], json!({ "resourceVersion": "7" }));
         assert_eq!(change["stringData"]["ca.crt"], "an authority");
         assert_eq!(object.text("/type"), "Opaque");
@@ -447,8 +456,8 @@ mod tests {
     #[test]
     fn what_is_not_ours_stays() {
         for (by_manager, expected) in [(false, (vec![], 1)), (true, (vec!["pdx"], 0))] {
-            let secret = |site: &str| (site.to_owned(), place(Some(Secret::default())));
-            let all: Vec<(String, Place)> = ["iad", "pdx"].map(secret).into();
+            let secret = |site: &str| (site.to_owned(), secret_location(Some(Secret::default())));
+            let all: Vec<(String, SecretLocation)> = ["iad", "pdx"].map(secret).into();
             assert!(
                 all.iter()
                     .all(|(name, place)| certificate_request(name, place).present.is_some())
@@ -456,10 +465,13 @@ mod tests {
             let issue = Issue {
                 authority: None,
                 trusted: String::new(),
-                certificates: vec![Outcome::Left("another has signed it".to_owned()), Outcome::Made(made())],
+                certificates: vec![
+                    Outcome::Left("another has signed it".to_owned()),
+                    Outcome::Made(issued_certificate()),
+                ],
             };
-            let mut planned = Planned::default();
-            let to_manager = planned.record_issue(issue, &place(None), all, by_manager);
+            let mut planned = CertificatePlan::default();
+            let to_manager = planned.record_issue(issue, &secret_location(None), all, by_manager);
             let to_manager = to_manager.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>();
             assert_eq!((to_manager, planned.objects.len()), expected);
             assert!(
@@ -473,12 +485,12 @@ mod tests {
     /// A forbidden Secret write is reported, but does not stop the servers from being prepared.
     #[tokio::test]
     async fn who_may_not_write_secrets_goes_on() {
-        let planned = Planned {
-            objects: vec![place(None).secret(made(), None)],
+        let planned = CertificatePlan {
+            objects: vec![secret_location(None).secret(issued_certificate(), None)],
             notes: Vec::new(),
         };
         let stored = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "orders-iad-sidecar" } });
-        for (answer, is_written) in [(refusal(403), false), (stored, true)] {
+        for (answer, is_written) in [(error_response(403), false), (stored, true)] {
             let server = api_server(vec![("POST /api/v1/namespaces/shop/secrets", answer)]).await;
             assert_eq!(planned.apply(&server).await, is_written);
         }
@@ -488,8 +500,8 @@ mod tests {
     /// reads.
     #[test]
     fn cert_manager_fills_the_same_secrets() {
-        let wanted = [("iad.orders.shop.sidecar.bloodraven".to_owned(), place(None))];
-        let objects = cert_manager_objects("shop", AUTHORITY, &wanted);
+        let wanted = [("iad.orders.shop.sidecar.bloodraven".to_owned(), secret_location(None))];
+        let objects = cert_manager_objects("shop", CA_NAME, &wanted);
         let titles: Vec<String> = objects.iter().map(Object::title).collect();
         assert_eq!(
             titles,
@@ -500,6 +512,6 @@ mod tests {
         );
         assert_eq!(objects[1].text("/spec/secretName"), "orders-iad-sidecar");
         assert_eq!(objects[1].text("/spec/dnsNames/0"), wanted[0].0);
-        assert_eq!(objects[1].text("/spec/issuerRef/name"), AUTHORITY);
+        assert_eq!(objects[1].text("/spec/issuerRef/name"), CA_NAME);
     }
 }

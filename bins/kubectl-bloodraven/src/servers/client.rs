@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_prerequisites::Table;
-use bloodraven_prerequisites::wire::{Issue, Order, PROTOCOL, Reply, Request, Target, Text};
+use bloodraven_prerequisites::wire::{Issue, Order, PROTOCOL_VERSION, Reply, Request, Target, Text};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 /// The name of the client binary.
-const PROGRAM: &str = "kubectl-bloodraven-mysql";
+const CLIENT_BINARY: &str = "kubectl-bloodraven-mysql";
 /// The longest pause on a waiting session. Load balancers in front of an API server commonly close a connection, and
 /// with it a forwarded port, after 60 idle seconds.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -48,7 +48,7 @@ impl std::fmt::Display for Refusal {
 impl Client {
     /// Starts the client from the plugin's own directory or from `PATH`.
     pub(crate) async fn start() -> anyhow::Result<Self> {
-        let started = Command::new(program())
+        let started = Command::new(client_path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -56,11 +56,11 @@ impl Client {
         let mut process = started.map_err(|error| {
             if error.kind() == std::io::ErrorKind::NotFound {
                 anyhow!(
-                    "{PROGRAM}, the plugin's MySQL client, is not installed; install it from the same source as the \
-                     plugin (cargo install --profile plugin --git URL {PROGRAM}) into a directory on PATH"
+                    "{CLIENT_BINARY}, the plugin's MySQL client, is not installed; install it from the same source as the \
+                     plugin (cargo install --profile plugin --git URL {CLIENT_BINARY}) into a directory on PATH"
                 )
             } else {
-                anyhow!(error).context(format!("starting {PROGRAM}"))
+                anyhow!(error).context(format!("starting {CLIENT_BINARY}"))
             }
         })?;
         let pipes = process.stdin.take().zip(process.stdout.take());
@@ -71,8 +71,8 @@ impl Client {
             sessions: BTreeSet::new(),
             _process: process,
         };
-        if client.line().await? != PROTOCOL.to_string() {
-            bail!("{PROGRAM} is from a different release than this plugin; install both from the same release");
+        if client.read_line().await? != PROTOCOL_VERSION.to_string() {
+            bail!("{CLIENT_BINARY} is from a different release than this plugin; install both from the same release");
         }
         Ok(client)
     }
@@ -101,13 +101,13 @@ impl Client {
             }
             for session in self.sessions.clone() {
                 // A lost session is reported by the next step that needs it.
-                drop(self.ask(&session, "DO 0").await?);
+                drop(self.query(&session, "DO 0").await?);
             }
         }
     }
 
     /// Executes statements and returns the result set of each.
-    pub(crate) async fn ask(&mut self, session: &str, text: &str) -> anyhow::Result<Result<Vec<Table>, Refusal>> {
+    pub(crate) async fn query(&mut self, session: &str, text: &str) -> anyhow::Result<Result<Vec<Table>, Refusal>> {
         let (session, text) = (session.to_owned(), Text(text.to_owned()));
         self.send(&Request::Ask { session, text }).await
     }
@@ -120,10 +120,12 @@ impl Client {
     }
 
     /// Asks the client to issue certificates.
-    pub(crate) async fn certify(&mut self, order: Order) -> anyhow::Result<Issue> {
+    pub(crate) async fn issue_certificates(&mut self, order: Order) -> anyhow::Result<Issue> {
         match self.exchange(&Request::Certify(order)).await? {
             Reply::Certified(issue) => Ok(issue?),
-            Reply::Done(_) | Reply::Refused { .. } | Reply::Silent(_) => bail!("unexpected response from {PROGRAM}"),
+            Reply::Done(_) | Reply::Refused { .. } | Reply::Silent(_) => {
+                bail!("unexpected response from {CLIENT_BINARY}")
+            }
         }
     }
 
@@ -135,7 +137,7 @@ impl Client {
                 detail,
             }),
             Reply::Silent(detail) => Err(Refusal { code: None, detail }),
-            Reply::Certified(_) => bail!("unexpected response from {PROGRAM}"),
+            Reply::Certified(_) => bail!("unexpected response from {CLIENT_BINARY}"),
         })
     }
 
@@ -146,23 +148,25 @@ impl Client {
             self.questions.write_all(&line).await?;
             self.questions.flush().await
         };
-        sent.await.with_context(|| format!("{PROGRAM} has exited"))?;
-        let answer = self.line().await?;
+        sent.await.with_context(|| format!("{CLIENT_BINARY} has exited"))?;
+        let answer = self.read_line().await?;
         // Drop the parse error, because it may quote the line, which may contain a private key.
-        serde_json::from_str(&answer).map_err(|_| anyhow!("cannot parse a response from {PROGRAM}"))
+        serde_json::from_str(&answer).map_err(|_| anyhow!("cannot parse a response from {CLIENT_BINARY}"))
     }
 
-    async fn line(&mut self) -> anyhow::Result<String> {
+    async fn read_line(&mut self) -> anyhow::Result<String> {
         self.answers
             .next_line()
             .await?
-            .with_context(|| format!("{PROGRAM} has exited"))
+            .with_context(|| format!("{CLIENT_BINARY} has exited"))
     }
 }
 
-fn program() -> PathBuf {
+fn client_path() -> PathBuf {
     let beside = std::env::current_exe()
         .ok()
-        .and_then(|own| Some(own.parent()?.join(PROGRAM)));
-    beside.filter(|path| path.is_file()).unwrap_or_else(|| PROGRAM.into())
+        .and_then(|own| Some(own.parent()?.join(CLIENT_BINARY)));
+    beside
+        .filter(|path| path.is_file())
+        .unwrap_or_else(|| CLIENT_BINARY.into())
 }

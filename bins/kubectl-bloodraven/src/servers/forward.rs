@@ -114,14 +114,14 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
     use super::*;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
 
     /// The listener is on loopback, and a denied request names the permission by the time the connection closes.
     #[tokio::test]
     async fn a_missing_permission_is_named() {
         let server = api_server(vec![(
             "GET /api/v1/namespaces/shop/pods/db-0/portforward",
-            refusal(403),
+            error_response(403),
         )])
         .await;
         let remote = PodPort {

@@ -216,7 +216,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
     use crate::fixture::Fixture;
 
     const PODS: &str = "GET /api/v1/namespaces/default/pods";
@@ -304,7 +304,7 @@ mod tests {
                 (SERVICE, service("None", &json!(1))),
                 (SERVICES, list(&[])),
                 (PODS, list(&[pod(1)])),
-                ("GET /api/v1/namespaces/com/services/example", refusal(403)),
+                ("GET /api/v1/namespaces/com/services/example", error_response(403)),
             ];
             assert_eq!(locate(host, responses).await.unwrap(), None, "{host}");
         }
@@ -339,7 +339,7 @@ mod tests {
                 vec![pod(1)],
                 "does not map port 3306",
             ),
-            (refusal(403), vec![], "reading Service default/db"),
+            (error_response(403), vec![], "reading Service default/db"),
         ] {
             let found = locate("db", vec![(SERVICE, service), (PODS, list(&pods))]).await;
             let error = found.unwrap_err().to_string();

@@ -5,14 +5,14 @@
 //! ```
 
 pub(crate) mod args;
-mod authority;
-pub(crate) mod carry_out;
+mod ca;
+mod certificate_secrets;
 pub(crate) mod certificates;
 mod client;
+pub(crate) mod connections;
+pub(crate) mod execute;
 mod forward;
 mod locate;
 pub(crate) mod passwords;
-mod place;
-pub(crate) mod reach;
 mod route;
 mod trust;

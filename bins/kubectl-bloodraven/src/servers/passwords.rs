@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use bloodraven_prerequisites::{Login, Role};
+use bloodraven_prerequisites::{AccountSpec, Role};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -27,15 +27,15 @@ pub(crate) struct Credentials {
 
 /// The accounts of a group, with the passwords that are known.
 #[derive(Clone, Debug)]
-pub(crate) struct Known {
+pub(crate) struct KnownAccounts {
     /// The user name and host of each account.
-    pub(crate) logins: Vec<Login>,
+    pub(crate) accounts: Vec<AccountSpec>,
     /// The passwords that were provided.
     pub(crate) passwords: BTreeMap<Role, SecretString>,
 }
 
 /// The administrator's credentials, or `None` if none were specified.
-pub(crate) async fn administrator(server: &Server, access: &Access) -> anyhow::Result<Option<Credentials>> {
+pub(crate) async fn administrator_credentials(server: &Server, access: &Access) -> anyhow::Result<Option<Credentials>> {
     if let Some(name) = &access.secret {
         let (user, password) = read_secret_credentials(server, server.namespace(), name, None).await?;
         let user = user
@@ -46,7 +46,7 @@ pub(crate) async fn administrator(server: &Server, access: &Access) -> anyhow::R
         return Ok(None);
     };
     let password = match &access.password_file {
-        Some(path) => file(path)?,
+        Some(path) => read_password_file(path)?,
         None => rpassword::prompt_password(format!("Password for {user}: "))
             .context("cannot prompt for the password without a terminal; use --password-file or --secret")?
             .into(),
@@ -55,9 +55,9 @@ pub(crate) async fn administrator(server: &Server, access: &Access) -> anyhow::R
 }
 
 /// Resolves the group's accounts from the arguments.
-pub(crate) async fn accounts(server: &Server, accounts: &Accounts) -> anyhow::Result<Known> {
-    let mut known = Known {
-        logins: Vec::new(),
+pub(crate) async fn resolve_accounts(server: &Server, accounts: &Accounts) -> anyhow::Result<KnownAccounts> {
+    let mut known = KnownAccounts {
+        accounts: Vec::new(),
         passwords: BTreeMap::new(),
     };
     for role in Role::ALL {
@@ -80,7 +80,7 @@ pub(crate) async fn accounts(server: &Server, accounts: &Accounts) -> anyhow::Re
                 user = user.or(named);
                 Some(password)
             }
-            (None, Some(path)) => Some(file(Path::new(&path))?),
+            (None, Some(path)) => Some(read_password_file(Path::new(&path))?),
             (None, None) => None,
         };
         let from = accounts
@@ -88,7 +88,7 @@ pub(crate) async fn accounts(server: &Server, accounts: &Accounts) -> anyhow::Re
             .iter()
             .rev()
             .find(|(of, _)| of.is_none_or(|of| of == role));
-        known.logins.push(Login {
+        known.accounts.push(AccountSpec {
             role,
             user: user.unwrap_or_else(|| role.default_user().to_owned()),
             from: from.map(|(_, host)| host.clone()),
@@ -112,12 +112,15 @@ async fn read_secret_credentials(
         .await
         .with_context(|| format!("reading Secret {namespace}/{name}"))?;
     let secret = secret.with_context(|| format!("Secret {name} not found in namespace {namespace}"))?;
-    login(&secret.data.unwrap_or_default(), role).with_context(|| format!("Secret {namespace}/{name}"))
+    account_credentials(&secret.data.unwrap_or_default(), role).with_context(|| format!("Secret {namespace}/{name}"))
 }
 
 /// Extracts one account's credentials. A Secret with several accounts, like the chart's, prefixes the keys with the
 /// role.
-fn login(data: &BTreeMap<String, ByteString>, role: Option<Role>) -> anyhow::Result<(Option<String>, SecretString)> {
+fn account_credentials(
+    data: &BTreeMap<String, ByteString>,
+    role: Option<Role>,
+) -> anyhow::Result<(Option<String>, SecretString)> {
     let own = role.map(|role| format!("{}-password", role.as_str()));
     let own = own.filter(|key| data.contains_key(key));
     if let (None, Some(role)) = (&own, role)
@@ -142,7 +145,7 @@ fn login(data: &BTreeMap<String, ByteString>, role: Option<Role>) -> anyhow::Res
     Ok((user, trim_password(text, &format!("key {password}"))?))
 }
 
-fn file(path: &Path) -> anyhow::Result<SecretString> {
+fn read_password_file(path: &Path) -> anyhow::Result<SecretString> {
     let bytes = std::fs::read(path).with_context(|| format!("reading the password from {}", path.display()))?;
     let place = path.display().to_string();
     trim_password(decode_utf8(&bytes, &place)?, &place)
@@ -187,7 +190,7 @@ mod tests {
         .map(|(key, value)| (key.to_owned(), ByteString(value.into())))
         .into();
         let of = |role| {
-            let (user, password) = login(&data, role).unwrap();
+            let (user, password) = account_credentials(&data, role).unwrap();
             (user, password.expose_secret().to_owned())
         };
         assert_eq!(of(Some(Role::Replication)), (None, "b".to_owned()));
@@ -196,18 +199,18 @@ mod tests {
             (Some("bloodraven".to_owned()), "a".to_owned())
         );
         assert_eq!(of(None), (Some("bloodraven".to_owned()), "a".to_owned()));
-        let error = login(&data, Some(Role::Sidecar)).unwrap_err();
+        let error = account_credentials(&data, Some(Role::Sidecar)).unwrap_err();
         assert!(error.to_string().contains("no key sidecar-password"), "{error}");
-        let error = login(&BTreeMap::new(), None).unwrap_err();
+        let error = account_credentials(&BTreeMap::new(), None).unwrap_err();
         assert!(error.to_string().contains("no key password"), "{error}");
     }
 
     /// A password in the wrong encoding is rejected with a fix, instead of being sent and denied by every server.
     #[test]
-    fn a_password_in_another_encoding_is_told() {
+    fn a_password_in_another_encoding_is_reported() {
         let path = std::env::temp_dir().join(format!("bloodraven-password-{}", std::process::id()));
         std::fs::write(&path, "secret\r\n").unwrap();
-        assert_eq!(file(&path).unwrap().expose_secret(), "secret");
+        assert_eq!(read_password_file(&path).unwrap().expose_secret(), "secret");
         for (bytes, flaw) in [
             (&b"\xef\xbb\xbfsecret"[..], "begins with a byte order mark"),
             (b"\xff\xfes\0e\0c\0", "is UTF-16 text"),
@@ -215,7 +218,7 @@ mod tests {
             (b"caf\xe9", "is not UTF-8 text"),
         ] {
             std::fs::write(&path, bytes).unwrap();
-            let message = file(&path).unwrap_err().to_string();
+            let message = read_password_file(&path).unwrap_err().to_string();
             assert!(message.contains(&format!("{flaw}; save it as UTF-8")), "{message}");
         }
         std::fs::remove_file(path).unwrap();

@@ -129,7 +129,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
     use crate::args::{Arguments, Verb};
     use crate::fixture::Fixture;
 
@@ -180,7 +180,7 @@ mod tests {
             ("127.0.0.1", None)
         );
 
-        let denied = forward_site(&api_server(vec![(SERVICE, refusal(403))]).await, &group, site).await;
+        let denied = forward_site(&api_server(vec![(SERVICE, error_response(403))]).await, &group, site).await;
         assert_eq!(denied.host, site.host);
         assert!(denied.forwarding_failure().is_some());
     }

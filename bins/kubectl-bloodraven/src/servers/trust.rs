@@ -4,35 +4,37 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::ListParams;
 
-use super::place::{Place, entry};
+use super::certificate_secrets::{SecretLocation, entry};
 use crate::api::Server;
 use crate::pods;
 
 /// The controller that talks to the sidecars, as named in its container name or command.
-const PROGRAM: &str = "topology-manager";
+const CONTROLLER_NAME: &str = "topology-manager";
 /// The suffix that the chart appends to the release name for the sidecar CA Secret.
 const CA_SECRET_SUFFIX: &str = "-sidecar-authority";
-const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const PEM_CERTIFICATE_HEADER: &str = "-----BEGIN CERTIFICATE-----";
 
 /// The CAs that the controllers in one namespace trust.
-pub(super) struct Trust {
+pub(super) struct TrustedCas {
     /// The Secrets that contain the trusted CA certificates.
     pub(super) secrets: Vec<String>,
     authorities: Vec<String>,
 }
 
-impl Trust {
+impl TrustedCas {
     /// Inspects the controllers in a namespace. `None` if no pod is found or its Secrets cannot be read.
     pub(super) async fn of_controllers(server: &Server, namespace: &str) -> Option<Self> {
         let pods = pods::list(server, namespace, &ListParams::default()).await.ok()?;
         // Skip terminating pods, which may belong to an installation that is being removed.
-        let pod = pods.iter().find(|pod| !pod.is_terminating() && pod.runs(PROGRAM))?;
+        let pod = pods
+            .iter()
+            .find(|pod| !pod.is_terminating() && pod.runs_binary(CONTROLLER_NAME))?;
         let mut trust = Self {
             secrets: Vec::new(),
             authorities: Vec::new(),
         };
         for name in pod.secrets() {
-            let stored = Place::read(server, namespace, name).await.ok()?.stored;
+            let stored = SecretLocation::read(server, namespace, name).await.ok()?.stored;
             // The Secret with the controllers' own certificate also holds the CA certificate.
             let text = |key: &str| stored.as_ref().and_then(|stored| entry(stored, key));
             if let (Some(authority), Some(_)) = (text("ca.crt"), text("tls.crt")) {
@@ -50,25 +52,25 @@ impl Trust {
     }
 
     /// Searches the Secrets that are named like the chart's CA for one that is trusted.
-    pub(super) async fn find_ca_secret(&self, server: &Server, namespace: &str) -> Option<Place> {
+    pub(super) async fn find_ca_secret(&self, server: &Server, namespace: &str) -> Option<SecretLocation> {
         let api: Api<Secret> = Api::namespaced(server.client(), namespace);
         let tls = ListParams::default().fields("type=kubernetes.io/tls");
         let found = api.list(&tls).await.ok()?.items.into_iter();
         let mut places = found.filter_map(|stored| {
-            Some(Place {
+            Some(SecretLocation {
                 namespace: namespace.to_owned(),
                 name: stored.metadata.name.clone()?,
                 stored: Some(stored),
             })
         });
-        let is_known = |place: &Place| place.stored.as_ref().is_some_and(|stored| self.is_trusted(stored));
+        let is_known = |place: &SecretLocation| place.stored.as_ref().is_some_and(|stored| self.is_trusted(stored));
         places.find(|place| place.name.ends_with(CA_SECRET_SUFFIX) && is_known(place))
     }
 }
 
 /// The certificates of a PEM text, without the white space that editors and templates change.
 fn certificates(text: &str) -> Vec<String> {
-    let blocks = text.split(BEGIN).skip(1);
+    let blocks = text.split(PEM_CERTIFICATE_HEADER).skip(1);
     blocks
         .map(|block| {
             block

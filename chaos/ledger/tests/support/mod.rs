@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use bloodraven_ledger::{
-    Acknowledged, Activity, History, MonotonicTime, Report, ServerUuid, SessionNumber, SurvivingRow, SurvivingTable,
-    Unconfirmed, UnconfirmedKind, WriteKey, WriterNumber, judge,
+    AcknowledgedWrite, Activity, History, MonotonicTime, Report, ServerUuid, SessionNumber, SurvivingRow,
+    SurvivingTable, UnconfirmedKind, UnconfirmedWrite, WriteKey, WriterNumber, evaluate,
 };
 
 /// When every synthetic run starts, so that tables show a time of day.
 pub(crate) const START: i64 = 1_767_261_600_000;
 
 /// A history under construction and the table that survives it.
-pub(crate) struct Story {
+pub(crate) struct HistoryBuilder {
     pub(crate) history: History,
     pub(crate) rows: Vec<SurvivingRow>,
     next_key: u64,
@@ -26,9 +26,9 @@ pub(crate) fn at(ms: i64) -> MonotonicTime {
     MonotonicTime::from_nanoseconds((START + ms) * 1_000_000)
 }
 
-impl Story {
+impl HistoryBuilder {
     /// A run of a 10 ms tick that lasts `ms` milliseconds.
-    pub(crate) fn lasting(ms: i64) -> Self {
+    pub(crate) fn with_duration(ms: i64) -> Self {
         let mut history = History::default();
         history.activities.push(Activity {
             run_id: "run".to_owned(),
@@ -48,9 +48,9 @@ impl Story {
     }
 
     /// An acknowledged write of `session` on `server`, in flight from `sent` to `acked`; not in the surviving history.
-    pub(crate) fn promise(&mut self, server: &str, session: u64, id: u64, sent: i64, acked: i64) -> WriteKey {
+    pub(crate) fn add_acknowledged(&mut self, server: &str, session: u64, id: u64, sent: i64, acked: i64) -> WriteKey {
         let key = self.key();
-        self.history.acknowledged.push(Acknowledged {
+        self.history.acknowledged.push(AcknowledgedWrite {
             writer: WriterNumber(u32::try_from(session % 4).unwrap()),
             session: SessionNumber(session),
             server: ServerUuid::from(server),
@@ -63,21 +63,21 @@ impl Story {
     }
 
     /// An acknowledged write that survives.
-    pub(crate) fn keep(&mut self, server: &str, session: u64, id: u64, sent: i64, acked: i64) {
-        let key = self.promise(server, session, id, sent, acked);
-        self.survive(id, key.as_str());
+    pub(crate) fn add_intact(&mut self, server: &str, session: u64, id: u64, sent: i64, acked: i64) {
+        let key = self.add_acknowledged(server, session, id, sent, acked);
+        self.add_surviving_row(id, key.as_str());
     }
 
     /// Acknowledged writes of one session that survive: one each 10 ms from `from` until `until`, 1 ms in flight.
-    pub(crate) fn serve(&mut self, server: &str, session: u64, from: i64, until: i64) {
+    pub(crate) fn add_intact_series(&mut self, server: &str, session: u64, from: i64, until: i64) {
         for sent in (from..until).step_by(10) {
             let id = u64::try_from(self.history.acknowledged.len()).unwrap() + 1;
-            self.keep(server, session, id, sent, sent + 1);
+            self.add_intact(server, session, id, sent, sent + 1);
         }
     }
 
     /// A write that was not acknowledged.
-    pub(crate) fn unconfirmed(
+    pub(crate) fn add_unconfirmed(
         &mut self,
         kind: UnconfirmedKind,
         server: &str,
@@ -86,7 +86,7 @@ impl Story {
         ended: i64,
     ) -> WriteKey {
         let key = self.key();
-        self.history.unconfirmed.push(Unconfirmed {
+        self.history.unconfirmed.push(UnconfirmedWrite {
             kind,
             writer: WriterNumber(0),
             server: ServerUuid::from(server),
@@ -100,7 +100,7 @@ impl Story {
     }
 
     /// A row of the surviving history.
-    pub(crate) fn survive(&mut self, id: u64, key: &str) {
+    pub(crate) fn add_surviving_row(&mut self, id: u64, key: &str) {
         self.rows.push(SurvivingRow {
             id,
             key: key.to_owned(),
@@ -108,8 +108,8 @@ impl Story {
     }
 
     /// The verdict, by one survivor.
-    pub(crate) fn judge(self) -> Report {
-        judge(
+    pub(crate) fn evaluate(self) -> Report {
+        evaluate(
             self.history,
             &[SurvivingTable {
                 name: "pdx".to_owned(),

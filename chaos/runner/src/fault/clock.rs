@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::breakage::Breakage;
+use super::breakage::InjectableFault;
 use crate::observer::now;
-use crate::playground::{Hardware, Pods, Project, checked, docker};
+use crate::playground::{Hardware, Pods, Project, checked_output, docker};
 use crate::scenario::object::TimeChaos;
 
 /// The timeout for a process to pick up its clock file.
 const CLOCK_CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 /// A component's health endpoint, inside its own network namespace.
-const HEALTH: &str = "http://127.0.0.1:8080/livez";
+const HEALTH_URL: &str = "http://127.0.0.1:8080/livez";
 /// The interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The allowed difference, in seconds, between a clock and its expected value.
 const TOLERANCE_SECONDS: i64 = 5;
 
 /// Processes with a skewed wall clock.
-struct Wrong<'a> {
+struct ClockSkew<'a> {
     project: &'a Project,
     hardware: &'a Hardware,
     services: Vec<String>,
@@ -31,7 +31,7 @@ pub(super) fn prepare<'a>(
     project: &'a Project,
     pods: &Pods,
     chaos: &TimeChaos,
-) -> anyhow::Result<Box<dyn Breakage + 'a>> {
+) -> anyhow::Result<Box<dyn InjectableFault + 'a>> {
     let mut services = Vec::new();
     for pod in pods.select(&chaos.selector, chaos.mode)? {
         let named = pod.containers.iter().enumerate().filter(|(index, (name, _))| {
@@ -46,34 +46,34 @@ pub(super) fn prepare<'a>(
     if services.is_empty() {
         bail!("containerNames: none of {:?} exists", chaos.container_names);
     }
-    Ok(Box::new(Wrong {
+    Ok(Box::new(ClockSkew {
         project,
         hardware: project.hardware()?,
         services,
-        ahead: seconds(&chaos.time_offset)?,
+        ahead: parse_offset_seconds(&chaos.time_offset)?,
     }))
 }
 
-impl Breakage for Wrong<'_> {
-    fn begin(&mut self) -> anyhow::Result<()> {
+impl InjectableFault for ClockSkew<'_> {
+    fn inject(&mut self) -> anyhow::Result<()> {
         let mut services = self.services.iter();
         services.try_for_each(|service| self.hardware.set_clock(service, self.ahead))
     }
 
-    fn prove(&mut self) -> anyhow::Result<()> {
+    fn verify(&mut self) -> anyhow::Result<()> {
         self.services
             .iter()
-            .try_for_each(|service| self.is_wrong(service).with_context(|| service.clone()))
+            .try_for_each(|service| self.verify_skew(service).with_context(|| service.clone()))
     }
 
-    fn heal(&mut self) -> anyhow::Result<()> {
+    fn remove(&mut self) -> anyhow::Result<()> {
         let mut services = self.services.iter();
         services.try_for_each(|service| self.hardware.set_clock(service, 0))
     }
 }
 
-impl Wrong<'_> {
-    fn is_wrong(&self, service: &str) -> anyhow::Result<()> {
+impl ClockSkew<'_> {
+    fn verify_skew(&self, service: &str) -> anyhow::Result<()> {
         let container = self.project.container(service)?;
         // An emergency failover starts by killing the server, so only the other processes' clocks can be checked.
         if docker(["inspect", "--format", "{{.State.Running}}", &container])?.trim() != "true" {
@@ -82,7 +82,7 @@ impl Wrong<'_> {
         let time = if service.starts_with("mysql-") {
             time_of_mysql
         } else {
-            time_of_program
+            time_of_component
         };
         let began = Instant::now();
         loop {
@@ -119,13 +119,13 @@ fn time_of_mysql(container: &str) -> anyhow::Result<i64> {
 }
 
 /// Returns a component's current time, from the `Date` header of its health check response.
-fn time_of_program(container: &str) -> anyhow::Result<i64> {
+fn time_of_component(container: &str) -> anyhow::Result<i64> {
     let pid = docker(["inspect", "--format", "{{.State.Pid}}", container])?;
     let mut command = Command::new("nsenter");
     command.arg(format!("--target={}", pid.trim())).args(["--net", "curl"]);
-    command.args(["--silent", "--show-error", "--max-time", "2", "--head", HEALTH]);
+    command.args(["--silent", "--show-error", "--max-time", "2", "--head", HEALTH_URL]);
     let output = command.output().context("this needs nsenter and curl")?;
-    let said = checked("curl", output)?;
+    let said = checked_output("curl", output)?;
     parse_date_header(&said).with_context(|| format!("the response has no Date header: {said:?}"))
 }
 
@@ -138,7 +138,7 @@ fn parse_date_header(head: &str) -> Option<i64> {
 }
 
 /// An offset like `10m` or `-1h`.
-fn seconds(text: &str) -> anyhow::Result<i64> {
+fn parse_offset_seconds(text: &str) -> anyhow::Result<i64> {
     let wrong = || format!("timeOffset {text:?} is not an offset such as 10m or -1h");
     let span: jiff::SignedDuration = text.parse().with_context(wrong)?;
     Ok(span.as_secs())
@@ -146,7 +146,7 @@ fn seconds(text: &str) -> anyhow::Result<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{parse_date_header, seconds};
+    use super::{parse_date_header, parse_offset_seconds};
 
     /// The `Date` header is matched case-insensitively, and a missing header is detected.
     #[test]
@@ -160,9 +160,9 @@ mod tests {
     /// Offsets are read as Chaos Mesh writes them, with their sign.
     #[test]
     fn offsets_have_a_sign() {
-        assert_eq!(seconds("10m").unwrap(), 600);
-        assert_eq!(seconds("-1h").unwrap(), -3600);
-        assert_eq!(seconds("1h30m").unwrap(), 5400);
-        assert!(format!("{:#}", seconds("soon").unwrap_err()).contains("soon"));
+        assert_eq!(parse_offset_seconds("10m").unwrap(), 600);
+        assert_eq!(parse_offset_seconds("-1h").unwrap(), -3600);
+        assert_eq!(parse_offset_seconds("1h30m").unwrap(), 5400);
+        assert!(format!("{:#}", parse_offset_seconds("soon").unwrap_err()).contains("soon"));
     }
 }

@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-use super::breakage::Breakage;
-use super::delay::Delayed;
-use super::link::{Line, Reach};
+use super::breakage::InjectableFault;
+use super::delay::DelayedContainer;
+use super::link::{LinkProbe, Reachability};
 use crate::playground::{Container, Pods, Project};
 use crate::scenario::Shape;
 use crate::scenario::object::{Direction, NetworkAction, NetworkChaos};
 
 /// The name prefix of every fault's nftables table.
-pub(crate) const TABLE: &str = "bloodraven_chaos";
+pub(crate) const TABLE_PREFIX: &str = "bloodraven_chaos";
 /// The API server's name in a cluster, and the corresponding Compose service.
 const API_SERVER: (&str, &str) = ("kubernetes.default.svc", "kube-apiserver");
 /// The number of datagrams sent to measure loss. It must fit in a socket's receive buffer.
 const DATAGRAMS: u32 = 200;
 /// The allowed error of the measured loss, in percentage points.
-const TOLERANCE: u32 = 12;
+const LOSS_TOLERANCE_PERCENT: u32 = 12;
 /// The number of bytes sent to measure bandwidth.
-const BULK: usize = 300_000;
+const BANDWIDTH_PROBE_BYTES: usize = 300_000;
 
 /// A network fault between containers.
-struct Cut {
+struct NetworkFault {
     chaos: NetworkChaos,
     shape: Shape,
     sources: Vec<Container>,
@@ -34,10 +34,10 @@ struct Cut {
     /// The containers with these addresses.
     receivers: Vec<Container>,
     /// Connections in each direction, established before the fault.
-    lines: Vec<(Line, Line)>,
+    lines: Vec<(LinkProbe, LinkProbe)>,
     /// The rules, each in a container's network.
     tables: Vec<(Container, String)>,
-    delayed: Vec<Delayed>,
+    delayed: Vec<DelayedContainer>,
 }
 
 /// The rules for traffic between two containers, from the first one's perspective.
@@ -51,7 +51,7 @@ pub(super) fn prepare(
     pods: &Pods,
     chaos: &NetworkChaos,
     shape: Shape,
-) -> anyhow::Result<Box<dyn Breakage>> {
+) -> anyhow::Result<Box<dyn InjectableFault>> {
     let sources = pods.select(&chaos.selector, chaos.mode)?;
     let sources = containers(project, sources.iter().map(|pod| pod.network.as_str()))?;
     let mut names: Vec<String> = Vec::new();
@@ -89,9 +89,9 @@ pub(super) fn prepare(
         .iter()
         .flat_map(|source| targets.iter().map(move |target| (source, target)));
     let lines: anyhow::Result<_> = pairs
-        .map(|(source, target)| Ok((Line::new(source, target)?, Line::new(target, source)?)))
+        .map(|(source, target)| Ok((LinkProbe::new(source, target)?, LinkProbe::new(target, source)?)))
         .collect();
-    Ok(Box::new(Cut {
+    Ok(Box::new(NetworkFault {
         chaos: chaos.clone(),
         shape,
         targets: targets.iter().map(|target| target.address).collect(),
@@ -113,14 +113,14 @@ fn containers<'a>(project: &Project, services: impl Iterator<Item = &'a str>) ->
         .collect()
 }
 
-impl Breakage for Cut {
-    fn begin(&mut self) -> anyhow::Result<()> {
+impl InjectableFault for NetworkFault {
+    fn inject(&mut self) -> anyhow::Result<()> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         if self.chaos.action == NetworkAction::Delay {
             let latency = latency(&self.chaos)?;
             let sources: Vec<Ipv4Addr> = self.sources.iter().map(|source| source.address).collect();
             for receiver in &self.receivers {
-                let delayed = Delayed::start(receiver, latency)?;
+                let delayed = DelayedContainer::start(receiver, latency)?;
                 self.delayed.push(delayed);
                 let delayed = self.delayed.last_mut().context("a link that was just slowed down")?;
                 delayed.delay(&sources)?;
@@ -129,28 +129,28 @@ impl Breakage for Cut {
         }
         let rules = rules(&self.chaos, self.shape)?;
         for source in &self.sources {
-            let table = format!("{TABLE}_{}", NUMBER.fetch_add(1, Ordering::Relaxed));
-            source.filter(&rules.table(&table, &self.targets))?;
+            let table = format!("{TABLE_PREFIX}_{}", NUMBER.fetch_add(1, Ordering::Relaxed));
+            source.load_nft_rules(&rules.table(&table, &self.targets))?;
             self.tables.push((source.clone(), table));
         }
         Ok(())
     }
 
-    fn prove(&mut self) -> anyhow::Result<()> {
-        prove(&self.chaos, self.shape, &mut self.lines)
+    fn verify(&mut self) -> anyhow::Result<()> {
+        verify_link(&self.chaos, self.shape, &mut self.lines)
     }
 
-    fn heal(&mut self) -> anyhow::Result<()> {
+    fn remove(&mut self) -> anyhow::Result<()> {
         // A missing table is an error too, because the partition did not last until the end. A table that could not be
         // deleted stays in the list for a retry.
         let mut healed = Vec::new();
         self.tables.retain(|(container, table)| {
-            let deleted = container.filter(&format!("delete table inet {table}\n"));
+            let deleted = container.load_nft_rules(&format!("delete table inet {table}\n"));
             let is_left = deleted.is_err();
             healed.push(deleted);
             is_left
         });
-        healed.extend(self.delayed.drain(..).map(Delayed::end));
+        healed.extend(self.delayed.drain(..).map(DelayedContainer::stop));
         healed.into_iter().collect()
     }
 }
@@ -183,7 +183,7 @@ fn rules(chaos: &NetworkChaos, shape: Shape) -> anyhow::Result<Rules> {
     };
     Ok(match chaos.action {
         NetworkAction::Partition => {
-            let verdict = if shape.resets() {
+            let verdict = if shape.is_reset() {
                 "tcp flags & rst == rst accept\nmeta l4proto tcp reject with tcp reset\ndrop"
             } else {
                 "drop"
@@ -204,9 +204,9 @@ fn rules(chaos: &NetworkChaos, shape: Shape) -> anyhow::Result<Rules> {
                 Direction::From => one_way("reply", "original"),
             }
         }
-        NetworkAction::Loss => both(format!("numgen random mod 100 < {} drop", lost(chaos)?)),
+        NetworkAction::Loss => both(format!("numgen random mod 100 < {} drop", configured_loss(chaos)?)),
         NetworkAction::Bandwidth => {
-            let bytes = bytes_a_second(chaos)?;
+            let bytes = bytes_per_second(chaos)?;
             let burst = chaos.bandwidth.as_ref().map_or(0, |bandwidth| bandwidth.buffer);
             both(format!("limit rate over {bytes} bytes/second burst {burst} bytes drop"))
         }
@@ -223,14 +223,18 @@ fn direction(chaos: &NetworkChaos, shape: Shape) -> Direction {
 }
 
 /// Verifies the fault from both ends.
-fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyhow::Result<()> {
+fn verify_link(chaos: &NetworkChaos, shape: Shape, lines: &mut [(LinkProbe, LinkProbe)]) -> anyhow::Result<()> {
     match chaos.action {
         NetworkAction::Partition => {
-            let closed = if shape.resets() { Reach::Refused } else { Reach::Silent };
+            let closed = if shape.is_reset() {
+                Reachability::Refused
+            } else {
+                Reachability::TimedOut
+            };
             let (there, back) = match direction(chaos, shape) {
                 Direction::Both => (closed, closed),
-                Direction::To => (closed, Reach::Open),
-                Direction::From => (Reach::Open, closed),
+                Direction::To => (closed, Reachability::Open),
+                Direction::From => (Reachability::Open, closed),
             };
             // Check in parallel, because each check waits for a timeout.
             std::thread::scope(|scope| {
@@ -245,37 +249,40 @@ fn prove(chaos: &NetworkChaos, shape: Shape, lines: &mut [(Line, Line)]) -> anyh
             })
         }
         NetworkAction::Loss => {
-            let wanted = lost(chaos)?;
+            let wanted = configured_loss(chaos)?;
             for line in lines.iter().flat_map(|(there, back)| [there, back]) {
-                let seen = line.lost()?;
-                if seen.abs_diff(wanted) > TOLERANCE || seen == 0 {
+                let seen = line.measure_loss()?;
+                if seen.abs_diff(wanted) > LOSS_TOLERANCE_PERCENT || seen == 0 {
                     bail!("{seen} of 100 datagrams were lost, expected {wanted}");
                 }
             }
             Ok(())
         }
         NetworkAction::Bandwidth => {
-            let bytes = bytes_a_second(chaos)?;
+            let bytes = bytes_per_second(chaos)?;
             for line in lines.iter_mut().flat_map(|(there, back)| [there, back]) {
-                let took = line.transfer(BULK).context("sending through a narrow link")?;
-                let least =
-                    Duration::from_secs_f64(0.5 * f64::from(u32::try_from(BULK)?) / f64::from(u32::try_from(bytes)?));
+                let took = line
+                    .transfer(BANDWIDTH_PROBE_BYTES)
+                    .context("sending through a narrow link")?;
+                let least = Duration::from_secs_f64(
+                    0.5 * f64::from(u32::try_from(BANDWIDTH_PROBE_BYTES)?) / f64::from(u32::try_from(bytes)?),
+                );
                 if took < least {
-                    bail!("{BULK} bytes arrived within {took:?}, expected {bytes} bytes per second");
+                    bail!("{BANDWIDTH_PROBE_BYTES} bytes arrived within {took:?}, expected {bytes} bytes per second");
                 }
             }
             Ok(())
         }
         NetworkAction::Delay => {
             let latency = latency(chaos)?;
-            lines.iter_mut().try_for_each(|(line, _)| prove_delay(line, latency))
+            lines.iter_mut().try_for_each(|(line, _)| verify_delay(line, latency))
         }
     }
 }
 
 /// Verifies that traffic is delayed in the outbound direction only.
-fn prove_delay(line: &mut Line, latency: Duration) -> anyhow::Result<()> {
-    line.allow(latency).context("setting a deadline")?;
+fn verify_delay(line: &mut LinkProbe, latency: Duration) -> anyhow::Result<()> {
+    line.extend_timeout(latency).context("setting a deadline")?;
     // A busy machine may delay the reply too, but not every time.
     for _ in 0..3 {
         let (there, back) = line.round_trip().context("sending through a slow link")?;
@@ -293,9 +300,9 @@ fn latency(chaos: &NetworkChaos) -> anyhow::Result<Duration> {
     Ok(chaos.delay.as_ref().context("spec.delay is missing")?.latency.get())
 }
 
-impl Line {
+impl LinkProbe {
     /// Measures the datagram loss in percent.
-    fn lost(&self) -> anyhow::Result<u32> {
+    fn measure_loss(&self) -> anyhow::Result<u32> {
         let receiver = self.send_datagrams(DATAGRAMS)?;
         receiver
             .set_read_timeout(Some(Duration::from_millis(200)))
@@ -308,14 +315,14 @@ impl Line {
     }
 }
 
-fn lost(chaos: &NetworkChaos) -> anyhow::Result<u32> {
+fn configured_loss(chaos: &NetworkChaos) -> anyhow::Result<u32> {
     let loss = &chaos.loss.as_ref().context("spec.loss is missing")?.loss;
     let share = loss.parse().ok().filter(|share| *share <= 100);
     share.with_context(|| format!("spec.loss.loss: {loss:?} must be a whole number from 0 to 100"))
 }
 
 /// `1mbps` is a million bytes a second, as `tc` reads it.
-fn bytes_a_second(chaos: &NetworkChaos) -> anyhow::Result<u64> {
+fn bytes_per_second(chaos: &NetworkChaos) -> anyhow::Result<u64> {
     let rate = &chaos.bandwidth.as_ref().context("spec.bandwidth is missing")?.rate;
     let units = [
         ("gbps", 1_000_000_000),
@@ -334,7 +341,7 @@ fn bytes_a_second(chaos: &NetworkChaos) -> anyhow::Result<u64> {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use super::{bytes_a_second, rules};
+    use super::{bytes_per_second, rules};
     use crate::scenario::Shape;
     use crate::scenario::object::NetworkChaos;
 
@@ -361,7 +368,7 @@ mod tests {
     fn rates_are_read() {
         let rate = |rate: &str| {
             let more = format!("action: bandwidth, bandwidth: {{ rate: {rate}, limit: 1, buffer: 1 }}");
-            bytes_a_second(&chaos(&more))
+            bytes_per_second(&chaos(&more))
         };
         assert_eq!(rate("1mbps").unwrap(), 1_000_000);
         assert_eq!(rate("64kbps").unwrap(), 64_000);

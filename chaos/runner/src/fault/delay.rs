@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use nfq::{Message, Queue, Verdict};
 
-use crate::playground::{Container, checked};
+use crate::playground::{Container, checked_output};
 
 /// The queue number. The network namespace has no other queue.
 const QUEUE: u16 = 7;
@@ -27,14 +27,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_QUEUE_LENGTH: u32 = 16_384;
 
 /// A container that receives packets from some addresses with a delay.
-pub(super) struct Delayed {
+pub(super) struct DelayedContainer {
     container: Container,
     rules: Vec<Vec<String>>,
     ended: Arc<AtomicBool>,
     thread: JoinHandle<std::io::Result<()>>,
 }
 
-impl Delayed {
+impl DelayedContainer {
     /// Prepares to delay the container's incoming packets.
     pub(super) fn start(container: &Container, latency: Duration) -> anyhow::Result<Self> {
         let queue = container.enter(|| {
@@ -50,7 +50,7 @@ impl Delayed {
             container: container.clone(),
             rules: Vec::new(),
             ended,
-            thread: std::thread::spawn(move || pass_on(queue, latency, &told)),
+            thread: std::thread::spawn(move || release_packets(queue, latency, &told)),
         })
     }
 
@@ -76,7 +76,7 @@ impl Delayed {
     }
 
     /// Stops delaying packets.
-    pub(super) fn end(self) -> anyhow::Result<()> {
+    pub(super) fn stop(self) -> anyhow::Result<()> {
         let deleted: Vec<_> = self
             .rules
             .iter()
@@ -93,7 +93,7 @@ impl Delayed {
 }
 
 /// Returns the queueing rules that remain in a container's network namespace.
-pub(super) fn left(container: &Container) -> anyhow::Result<Vec<String>> {
+pub(super) fn leftover_rules(container: &Container) -> anyhow::Result<Vec<String>> {
     let rules = iptables(container, "-S", &[])?;
     Ok(rules
         .lines()
@@ -103,13 +103,13 @@ pub(super) fn left(container: &Container) -> anyhow::Result<Vec<String>> {
 }
 
 fn iptables(container: &Container, action: &str, rule: &[String]) -> anyhow::Result<String> {
-    let mut command = container.within_network("iptables");
+    let mut command = container.command_in_namespace("iptables");
     let output = command.args(["-t", "mangle", action]).args(rule).output();
-    checked("iptables", output.context("a slow link needs iptables")?)
+    checked_output("iptables", output.context("a slow link needs iptables")?)
 }
 
 /// Releases each packet after the delay, and all remaining packets on shutdown.
-fn pass_on(mut queue: Queue, latency: Duration, ended: &AtomicBool) -> std::io::Result<()> {
+fn release_packets(mut queue: Queue, latency: Duration, ended: &AtomicBool) -> std::io::Result<()> {
     let mut waiting: VecDeque<(Instant, Message)> = VecDeque::new();
     loop {
         let is_ended = ended.load(Ordering::Relaxed);

@@ -14,32 +14,32 @@ use nix::errno::Errno;
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
-use super::breakage::Breakage;
-use crate::playground::{DATA, OWN_SITE, Pods, Project, checked};
+use super::breakage::InjectableFault;
+use crate::playground::{DATA_DIR, OWN_SITE, Pods, Project, checked_output};
 use crate::scenario::object::{IoAction, IoChaos, IoMethod};
 
 /// The minimum space that a file occupies.
-const BLOCK: i64 = 4096;
+const BLOCK_BYTES: i64 = 4096;
 /// The free space tolerated on a full disk while the server keeps writing.
 const MAX_FREE_BYTES: u64 = 1 << 20;
 /// How long writes proceed between two freezes.
 const THAW_DURATION: Duration = Duration::from_millis(10);
 /// The timeout for the probe to observe a delayed write.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &IoChaos) -> anyhow::Result<Box<dyn Breakage>> {
+pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &IoChaos) -> anyhow::Result<Box<dyn InjectableFault>> {
     let pods = pods.select(&chaos.selector, chaos.mode)?;
-    if chaos.volume_path != Path::new(DATA) || pods.iter().any(|pod| pod.network != OWN_SITE) {
-        bail!("only {DATA} of {OWN_SITE} is on a dedicated disk");
+    if chaos.volume_path != Path::new(DATA_DIR) || pods.iter().any(|pod| pod.network != OWN_SITE) {
+        bail!("only {DATA_DIR} of {OWN_SITE} is on a dedicated disk");
     }
     let folder = project.hardware()?.disk().to_path_buf();
     match (chaos.action, chaos.errno, chaos.delay, &chaos.methods[..]) {
         (IoAction::Fault, Some(errno), None, [IoMethod::Write]) if errno == Errno::ENOSPC as i32 => {
-            Ok(Box::new(Full {
+            Ok(Box::new(FullDisk {
                 file: folder.join("chaos-full"),
             }))
         }
-        (IoAction::Latency, None, Some(delay), [IoMethod::Write, IoMethod::Fsync]) => Ok(Box::new(Slow {
+        (IoAction::Latency, None, Some(delay), [IoMethod::Write, IoMethod::Fsync]) => Ok(Box::new(SlowDisk {
             folder,
             delay: delay.get(),
             ended: Arc::default(),
@@ -53,15 +53,15 @@ pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &IoChaos) -> anyhow
 }
 
 /// A file that fills the remaining space.
-struct Full {
+struct FullDisk {
     file: PathBuf,
 }
 
-impl Breakage for Full {
-    fn begin(&mut self) -> anyhow::Result<()> {
+impl InjectableFault for FullDisk {
+    fn inject(&mut self) -> anyhow::Result<()> {
         let file = File::create(&self.file).with_context(|| format!("making {}", self.file.display()))?;
-        let (mut begin, mut step) = (0, i64::try_from(free(&self.file)?)?);
-        while step >= BLOCK {
+        let (mut begin, mut step) = (0, i64::try_from(free_bytes(&self.file)?)?);
+        while step >= BLOCK_BYTES {
             match posix_fallocate(&file, begin, step) {
                 Ok(()) => begin += step,
                 Err(Errno::ENOSPC) => step /= 2,
@@ -71,15 +71,15 @@ impl Breakage for Full {
         Ok(())
     }
 
-    fn prove(&mut self) -> anyhow::Result<()> {
-        let free = free(&self.file)?;
+    fn verify(&mut self) -> anyhow::Result<()> {
+        let free = free_bytes(&self.file)?;
         if free > MAX_FREE_BYTES {
             bail!("{free} bytes are free");
         }
         Ok(())
     }
 
-    fn heal(&mut self) -> anyhow::Result<()> {
+    fn remove(&mut self) -> anyhow::Result<()> {
         match fs::remove_file(&self.file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 Err(error).with_context(|| format!("removing {}", self.file.display()))
@@ -89,21 +89,21 @@ impl Breakage for Full {
     }
 }
 
-fn free(path: &Path) -> anyhow::Result<u64> {
+fn free_bytes(path: &Path) -> anyhow::Result<u64> {
     let disk = statvfs(path).with_context(|| format!("reading the free space of {}", path.display()))?;
     Ok(disk.blocks_available() * disk.fragment_size())
 }
 
 /// A slow disk, simulated by repeatedly freezing the file system for the length of the delay.
-struct Slow {
+struct SlowDisk {
     folder: PathBuf,
     delay: Duration,
     ended: Arc<AtomicBool>,
     stops: Option<JoinHandle<anyhow::Result<()>>>,
 }
 
-impl Breakage for Slow {
-    fn begin(&mut self) -> anyhow::Result<()> {
+impl InjectableFault for SlowDisk {
+    fn inject(&mut self) -> anyhow::Result<()> {
         let (folder, delay, ended) = (self.folder.clone(), self.delay, Arc::clone(&self.ended));
         self.stops = Some(std::thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
@@ -117,11 +117,11 @@ impl Breakage for Slow {
         Ok(())
     }
 
-    fn prove(&mut self) -> anyhow::Result<()> {
+    fn verify(&mut self) -> anyhow::Result<()> {
         let path = self.folder.join("chaos-slow");
         let mut longest = Duration::ZERO;
         // Several consecutive writes may all fall before the first freeze, or between two freezes.
-        let deadline = Instant::now() + PROOF_TIMEOUT;
+        let deadline = Instant::now() + VERIFY_TIMEOUT;
         while longest < self.delay / 2 && Instant::now() < deadline {
             let began = Instant::now();
             let written = File::create(&path).and_then(|mut file| {
@@ -138,7 +138,7 @@ impl Breakage for Slow {
         Ok(())
     }
 
-    fn heal(&mut self) -> anyhow::Result<()> {
+    fn remove(&mut self) -> anyhow::Result<()> {
         self.ended.store(true, Ordering::Relaxed);
         let Some(stops) = self.stops.take() else { return Ok(()) };
         let ended = stops
@@ -153,15 +153,15 @@ impl Breakage for Slow {
     }
 }
 
-impl Drop for Slow {
+impl Drop for SlowDisk {
     fn drop(&mut self) {
         // A frozen disk would prevent Docker from stopping the server. An error here surfaces at that point.
-        let _ = self.heal();
+        let _ = self.remove();
     }
 }
 
 fn freeze(how: &str, folder: &Path) -> anyhow::Result<()> {
     let output = Command::new("fsfreeze").arg(how).arg(folder).output();
     let output = output.context("running fsfreeze (Debian: util-linux)")?;
-    checked("fsfreeze", output).map(drop)
+    checked_output("fsfreeze", output).map(drop)
 }

@@ -13,17 +13,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The result of probing a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum Reachability {
     /// The connection works.
     Open,
     /// The connection times out.
-    Silent,
+    TimedOut,
     /// The connection is refused or reset.
     Refused,
 }
 
 /// Connections that one container makes to another.
-pub(super) struct Line {
+pub(super) struct LinkProbe {
     from: Container,
     to: Container,
     /// Accepts connections and never reads.
@@ -33,7 +33,7 @@ pub(super) struct Line {
     held: (TcpStream, TcpStream),
 }
 
-impl Line {
+impl LinkProbe {
     /// Connects, which also proves that the link works before the fault.
     pub(super) fn new(from: &Container, to: &Container) -> anyhow::Result<Self> {
         let (listener, address) = to.enter(|| {
@@ -61,17 +61,19 @@ impl Line {
     }
 
     /// Verifies that a new connection, the established connection and a datagram all behave as `expected`.
-    pub(super) fn check(&mut self, expected: Reach) -> anyhow::Result<()> {
+    pub(super) fn check(&mut self, expected: Reachability) -> anyhow::Result<()> {
         let datagram = self.send_datagrams(1)?;
         let address = self.address;
         let new = self
             .from
             .enter(|| Ok(TcpStream::connect_timeout(&address, PROBE_TIMEOUT)))?;
-        let new = reach(new.map(drop));
-        let old = match reach(self.round_trip().map(drop)) {
+        let new = reachability(new.map(drop));
+        let old = match reachability(self.round_trip().map(drop)) {
             // Only the writing end received the error; the reading end times out.
-            Reach::Silent if self.held.0.take_error().context("reading an error")?.is_some() => Reach::Refused,
-            seen @ (Reach::Open | Reach::Silent | Reach::Refused) => seen,
+            Reachability::TimedOut if self.held.0.take_error().context("reading an error")?.is_some() => {
+                Reachability::Refused
+            }
+            seen @ (Reachability::Open | Reachability::TimedOut | Reachability::Refused) => seen,
         };
         if (new, old) != (expected, expected) {
             bail!(
@@ -82,7 +84,7 @@ impl Line {
         }
         // The datagram was sent before the packets of both connections, so there is no need to wait for it if those did
         // not arrive.
-        let is_open = expected == Reach::Open;
+        let is_open = expected == Reachability::Open;
         datagram
             .set_read_timeout(Some(PROBE_TIMEOUT))
             .context("setting a deadline")?;
@@ -111,7 +113,7 @@ impl Line {
     }
 
     /// Extends the established connection's read timeout by `latency`.
-    pub(super) fn allow(&self, latency: Duration) -> std::io::Result<()> {
+    pub(super) fn extend_timeout(&self, latency: Duration) -> std::io::Result<()> {
         let patience = Some(PROBE_TIMEOUT + latency);
         self.held.0.set_read_timeout(patience)?;
         self.held.1.set_read_timeout(patience)
@@ -145,10 +147,10 @@ impl Line {
     }
 }
 
-fn reach(result: std::io::Result<()>) -> Reach {
+fn reachability(result: std::io::Result<()>) -> Reachability {
     match result {
-        Ok(()) => Reach::Open,
-        Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => Reach::Silent,
-        Err(_) => Reach::Refused,
+        Ok(()) => Reachability::Open,
+        Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => Reachability::TimedOut,
+        Err(_) => Reachability::Refused,
     }
 }

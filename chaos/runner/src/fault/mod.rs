@@ -19,18 +19,18 @@ use anyhow::Context;
 use crate::playground::{Container, Pods, Project};
 use crate::scenario::Shape;
 use crate::scenario::object::{Fault, Object};
-pub(crate) use breakage::Breakage;
+pub(crate) use breakage::InjectableFault;
 
 /// Returns the fault rules that remain in a container's network namespace.
-pub(crate) fn left(container: &Container) -> anyhow::Result<Vec<String>> {
-    let mut left = container.filters(cut::TABLE)?;
-    left.extend(delay::left(container)?);
+pub(crate) fn leftover_rules(container: &Container) -> anyhow::Result<Vec<String>> {
+    let mut left = container.list_nft_tables(cut::TABLE_PREFIX)?;
+    left.extend(delay::leftover_rules(container)?);
     Ok(left)
 }
 
 /// Verifies that both containers can connect to each other.
-pub(crate) fn reach_each_other(one: &Container, other: &Container) -> anyhow::Result<()> {
-    let connect = || link::Line::new(one, other).and_then(|_| link::Line::new(other, one));
+pub(crate) fn verify_connectivity(one: &Container, other: &Container) -> anyhow::Result<()> {
+    let connect = || link::LinkProbe::new(one, other).and_then(|_| link::LinkProbe::new(other, one));
     // The kernel may need a second to resolve the MAC address of a container that has just started. A leftover fault
     // would persist beyond that.
     connect().or_else(|_| connect()).or_else(|_| connect()).map(drop)
@@ -42,8 +42,8 @@ pub(crate) fn prepare<'a>(
     pods: &Pods,
     object: &Object,
     shape: Shape,
-) -> anyhow::Result<Box<dyn Breakage + 'a>> {
-    let shape = object.fault.played_as(shape);
+) -> anyhow::Result<Box<dyn InjectableFault + 'a>> {
+    let shape = object.fault.effective_shape(shape);
     let prepared = match &object.fault {
         Fault::NetworkChaos(chaos) => cut::prepare(project, pods, chaos, shape),
         Fault::PodChaos(chaos) => process::prepare(project, pods, chaos, shape),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 
-use super::breakage::Breakage;
-use super::cut::TABLE;
+use super::breakage::InjectableFault;
+use super::cut::TABLE_PREFIX;
 use crate::playground::{Container, Pods, Project};
 use crate::scenario::object::{DnsAction, DnsChaos};
 
@@ -24,7 +24,7 @@ struct DnsFault {
     cut: usize,
 }
 
-pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &DnsChaos) -> anyhow::Result<Box<dyn Breakage>> {
+pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &DnsChaos) -> anyhow::Result<Box<dyn InjectableFault>> {
     let DnsAction::Error = chaos.action;
     let pods = pods.select(&chaos.selector, chaos.mode)?;
     let containers: anyhow::Result<Vec<_>> = pods.iter().map(|pod| Container::of(project, &pod.network)).collect();
@@ -37,12 +37,12 @@ pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &DnsChaos) -> anyho
     Ok(Box::new(DnsFault { containers, cut: 0 }))
 }
 
-impl Breakage for DnsFault {
-    fn begin(&mut self) -> anyhow::Result<()> {
+impl InjectableFault for DnsFault {
+    fn inject(&mut self) -> anyhow::Result<()> {
         for container in &self.containers {
             // The rule must run before Docker redirects the query to its own port.
-            container.filter(&format!(
-                "table inet {TABLE}_names {{\n  chain out {{\n    type filter hook output priority -150;\n    udp dport 53 reject\n    \
+            container.load_nft_rules(&format!(
+                "table inet {TABLE_PREFIX}_names {{\n  chain out {{\n    type filter hook output priority -150;\n    udp dport 53 reject\n    \
                  tcp dport 53 reject with tcp reset\n  }}\n}}\n"
             ))?;
             self.cut += 1;
@@ -50,7 +50,7 @@ impl Breakage for DnsFault {
         Ok(())
     }
 
-    fn prove(&mut self) -> anyhow::Result<()> {
+    fn verify(&mut self) -> anyhow::Result<()> {
         for container in &self.containers {
             if can_resolve_names(container)? {
                 bail!("DNS lookups in {} still succeed", container.service);
@@ -59,10 +59,10 @@ impl Breakage for DnsFault {
         Ok(())
     }
 
-    fn heal(&mut self) -> anyhow::Result<()> {
+    fn remove(&mut self) -> anyhow::Result<()> {
         // Track progress, so that a retry resumes at the container that failed.
         while let Some(container) = self.cut.checked_sub(1).and_then(|last| self.containers.get(last)) {
-            container.filter(&format!("delete table inet {TABLE}_names\n"))?;
+            container.load_nft_rules(&format!("delete table inet {TABLE_PREFIX}_names\n"))?;
             self.cut -= 1;
         }
         Ok(())

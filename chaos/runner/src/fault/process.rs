@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::breakage::Breakage;
+use super::breakage::InjectableFault;
 use crate::playground::{Pods, Project, docker};
 use crate::scenario::Shape;
 use crate::scenario::object::{PodAction, PodChaos};
@@ -18,12 +18,12 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A process fault on a set of containers.
-struct Away<'a> {
+struct ProcessFault<'a> {
     project: &'a Project,
     services: Vec<String>,
     /// The containers, resolved in advance because Docker's lookup takes longer than a short run.
     containers: Vec<String>,
-    how: How,
+    how: FaultMode,
     /// The containers' states before the fault.
     before: Vec<State>,
     /// Whether the containers must be restored.
@@ -33,10 +33,10 @@ struct Away<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum How {
+enum FaultMode {
     /// The containers are asked to stop, and are killed after this grace period. Docker restarts them, as the kubelet
     /// would.
-    Ended(Duration),
+    Terminated(Duration),
     /// The containers are asked to stop, are killed after their own grace periods, and stay down.
     ShutDown,
     /// The containers are killed and stay down.
@@ -58,7 +58,7 @@ pub(super) fn prepare<'a>(
     pods: &Pods,
     chaos: &PodChaos,
     shape: Shape,
-) -> anyhow::Result<Box<dyn Breakage + 'a>> {
+) -> anyhow::Result<Box<dyn InjectableFault + 'a>> {
     let mut services = Vec::new();
     for pod in pods.select(&chaos.selector, chaos.mode)? {
         let named = pod.containers.iter().filter(|(name, _)| match chaos.action {
@@ -71,14 +71,16 @@ pub(super) fn prepare<'a>(
         bail!("containerNames: none of {:?} exists", chaos.container_names);
     }
     let how = match (chaos.action, shape) {
-        (_, Shape::Frozen) => How::Frozen,
-        (_, Shape::Killed) => How::Ended(Duration::ZERO),
-        (_, Shape::Stopped) => How::Stopped,
-        (PodAction::PodFailure, _) => How::ShutDown,
-        (PodAction::PodKill | PodAction::ContainerKill, _) => How::Ended(Duration::from_secs(chaos.grace_period)),
+        (_, Shape::Frozen) => FaultMode::Frozen,
+        (_, Shape::Killed) => FaultMode::Terminated(Duration::ZERO),
+        (_, Shape::Stopped) => FaultMode::Stopped,
+        (PodAction::PodFailure, _) => FaultMode::ShutDown,
+        (PodAction::PodKill | PodAction::ContainerKill, _) => {
+            FaultMode::Terminated(Duration::from_secs(chaos.grace_period))
+        }
     };
     let containers = containers(project, &services)?;
-    Ok(Box::new(Away {
+    Ok(Box::new(ProcessFault {
         before: states(&containers)?,
         project,
         services,
@@ -89,7 +91,7 @@ pub(super) fn prepare<'a>(
     }))
 }
 
-impl Away<'_> {
+impl ProcessFault<'_> {
     /// Returns the services' current containers, which an upgrade replaces.
     fn containers(&self) -> anyhow::Result<Vec<String>> {
         containers(self.project, &self.services)
@@ -109,10 +111,10 @@ fn containers(project: &Project, services: &[String]) -> anyhow::Result<Vec<Stri
     services.iter().map(|service| project.container(service)).collect()
 }
 
-impl Breakage for Away<'_> {
-    fn begin(&mut self) -> anyhow::Result<()> {
+impl InjectableFault for ProcessFault<'_> {
+    fn inject(&mut self) -> anyhow::Result<()> {
         match self.how {
-            How::Ended(grace) => {
+            FaultMode::Terminated(grace) => {
                 let signal = if grace.is_zero() {
                     Signal::SIGKILL
                 } else {
@@ -125,35 +127,35 @@ impl Breakage for Away<'_> {
                 }
                 Ok(())
             }
-            How::ShutDown => {
+            FaultMode::ShutDown => {
                 self.is_away = true;
                 // `docker stop` returns only when the containers have exited, which must not delay the other faults.
                 let containers = self.containers.clone();
-                self.shutdown = Some(std::thread::spawn(move || all("stop", &containers)));
+                self.shutdown = Some(std::thread::spawn(move || run_docker_on_all("stop", &containers)));
                 Ok(())
             }
-            How::Stopped => {
+            FaultMode::Stopped => {
                 self.is_away = true;
-                all("kill", &self.containers)
+                run_docker_on_all("kill", &self.containers)
             }
-            How::Frozen => {
+            FaultMode::Frozen => {
                 self.is_away = true;
-                all("pause", &self.containers)
+                run_docker_on_all("pause", &self.containers)
             }
         }
     }
 
-    fn prove(&mut self) -> anyhow::Result<()> {
+    fn verify(&mut self) -> anyhow::Result<()> {
         self.await_shutdown()?;
         let is_so = |(before, now): (&State, &State)| match self.how {
-            How::Ended(_) => now.status == "running" && now.started != before.started,
-            How::ShutDown | How::Stopped => now.status == "exited",
-            How::Frozen => now.status == "paused",
+            FaultMode::Terminated(_) => now.status == "running" && now.started != before.started,
+            FaultMode::ShutDown | FaultMode::Stopped => now.status == "exited",
+            FaultMode::Frozen => now.status == "paused",
         };
         let began = Instant::now();
         let mut patience = match self.how {
-            How::Ended(grace) => Some(grace).filter(|grace| !grace.is_zero()),
-            How::ShutDown | How::Stopped | How::Frozen => None,
+            FaultMode::Terminated(grace) => Some(grace).filter(|grace| !grace.is_zero()),
+            FaultMode::ShutDown | FaultMode::Stopped | FaultMode::Frozen => None,
         };
         loop {
             let now = states(&self.containers()?)?;
@@ -173,15 +175,15 @@ impl Breakage for Away<'_> {
         }
     }
 
-    fn heal(&mut self) -> anyhow::Result<()> {
+    fn remove(&mut self) -> anyhow::Result<()> {
         if !self.is_away {
             return Ok(());
         }
         let shutdown = self.await_shutdown();
         match self.how {
-            How::Ended(_) => {}
-            How::ShutDown | How::Stopped => all("start", &self.containers()?)?,
-            How::Frozen => wake(&self.containers()?)?,
+            FaultMode::Terminated(_) => {}
+            FaultMode::ShutDown | FaultMode::Stopped => run_docker_on_all("start", &self.containers()?)?,
+            FaultMode::Frozen => resume(&self.containers()?)?,
         }
         self.is_away = false;
         shutdown
@@ -200,7 +202,7 @@ impl State {
 }
 
 /// Resumes the containers in parallel, so that a pod's sidecar does not stay frozen while Docker resumes the others.
-fn wake(containers: &[String]) -> anyhow::Result<()> {
+fn resume(containers: &[String]) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let woken: Vec<_> = containers
             .iter()
@@ -213,7 +215,7 @@ fn wake(containers: &[String]) -> anyhow::Result<()> {
     })
 }
 
-fn all(verb: &str, containers: &[String]) -> anyhow::Result<()> {
+fn run_docker_on_all(verb: &str, containers: &[String]) -> anyhow::Result<()> {
     docker([verb].into_iter().chain(containers.iter().map(String::as_str))).map(drop)
 }
 

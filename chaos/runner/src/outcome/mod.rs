@@ -8,13 +8,13 @@ use bloodraven_ledger::{ServerReport, WriterReport};
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::clients::Judged;
-use crate::measured::Measured;
-use crate::observer::Seen;
-use crate::playground::Parted;
+use crate::clients::VerifiedWrites;
+use crate::measured::Measurements;
+use crate::observer::Observations;
+use crate::playground::ErrantCounts;
 use crate::scenario::{Bounds, Scenario};
 use crate::scene::Window;
-use crate::writable::{self, Looks};
+use crate::writable::{self, Probes};
 
 /// The width of the buckets in which writes are counted for the chart.
 pub(crate) const SLOT_MS: i32 = 250;
@@ -46,7 +46,7 @@ pub(crate) struct Outcome {
     pub(crate) clients: Vec<WriterReport>,
     /// The data for the timeline chart.
     #[serde(skip)]
-    pub(crate) course: Option<Course>,
+    pub(crate) course: Option<ScenarioTimeline>,
     /// The ledger's report as text.
     #[serde(skip)]
     pub(crate) table: String,
@@ -100,7 +100,7 @@ pub(crate) struct Verdict {
 
 /// A scenario's timeline.
 #[derive(Clone, Debug)]
-pub(crate) struct Course {
+pub(crate) struct ScenarioTimeline {
     /// The start of the timeline.
     pub(crate) from: Timestamp,
     /// The end of the timeline.
@@ -112,13 +112,13 @@ pub(crate) struct Course {
     /// The intervals in which faults were active.
     pub(crate) faults: Vec<Window>,
     /// The observed state of the group.
-    pub(crate) seen: Seen,
+    pub(crate) seen: Observations,
 }
 
 impl Verdict {
     /// Checks the clients' measurements against the bounds. If data loss is allowed, a lost primary may lose only as
     /// many writes as it reports errant transactions.
-    pub(crate) fn new(bounds: &Bounds, excused: Option<&Parted>, seen: &Measured) -> Self {
+    pub(crate) fn new(bounds: &Bounds, excused: Option<&ErrantCounts>, seen: &Measurements) -> Self {
         let mut promises = Vec::new();
         let mut broken = Vec::new();
         let without_writer_s = seen.outage_s(100);
@@ -182,7 +182,7 @@ impl Verdict {
     }
 
     /// Records a violation if a site was promoted although the primary must not change.
-    pub(crate) fn compare_promotion(&mut self, bounds: &Bounds, was_promoted: bool) {
+    pub(crate) fn check_promotion(&mut self, bounds: &Bounds, was_promoted: bool) {
         if was_promoted && bounds.primary_stays {
             let message = "a site was promoted although the primary was healthy";
             self.broken_bounds.push(message.to_owned());
@@ -190,19 +190,19 @@ impl Verdict {
     }
 
     /// Checks how long two servers were writable at once against `limit`.
-    pub(crate) fn compare_open(&mut self, looks: &Looks, limit: Duration) {
+    pub(crate) fn check_writable_overlap(&mut self, looks: &Probes, limit: Duration) {
         // Every scenario starts with a responsive group. Without this check, a site that was never observed would count
         // as never writable.
         let unseen = looks.iter().filter(|(_, looks)| !writable::has_answered(looks));
         self.broken_promises.extend(unseen.map(|(site, _)| {
             format!("the server of {site} was never seen, so it is unknown which sites were writable")
         }));
-        let longest = writable::at_once(looks)
+        let longest = writable::find_overlaps(looks)
             .into_iter()
-            .max_by_key(writable::AtOnce::lasted);
+            .max_by_key(writable::WritableOverlap::min_duration);
         if let Some(longest) = longest {
             let [one, other] = longest.sites;
-            self.open_at_once_s = longest.lasted().as_secs_f64();
+            self.open_at_once_s = longest.min_duration().as_secs_f64();
             let what = format!("the servers of {one} and {other} were writable at once");
             self.broken_promises
                 .extend(check_duration(&what, self.open_at_once_s, limit));
@@ -222,21 +222,25 @@ impl Outcome {
         verdict: Verdict,
         nothing_shown: Option<anyhow::Error>,
         faults: Vec<Window>,
-        seen: Seen,
-        judged: &Judged,
+        seen: Observations,
+        judged: &VerifiedWrites,
     ) -> Self {
         Self {
-            course: Course::new(faults, seen, judged),
+            course: ScenarioTimeline::new(faults, seen, judged),
             table: judged.report.to_string(),
             servers: judged.report.per_server.clone(),
             clients: judged.report.per_writer.clone(),
-            ..Self::judged(scenario, verdict, nothing_shown)
+            ..Self::from_measurements(scenario, verdict, nothing_shown)
         }
     }
 
     /// Like `new`, without a timeline. If the fault did not have its declared effect, that may explain an exceeded time
     /// limit. Two writers, data loss and a group that does not recover are still failures.
-    pub(crate) fn judged(scenario: &Scenario, verdict: Verdict, nothing_shown: Option<anyhow::Error>) -> Self {
+    pub(crate) fn from_measurements(
+        scenario: &Scenario,
+        verdict: Verdict,
+        nothing_shown: Option<anyhow::Error>,
+    ) -> Self {
         let broken = verdict.broken_promises.iter().chain(&verdict.broken_bounds).cloned();
         let broken: Vec<String> = broken.collect();
         let result = match nothing_shown {
@@ -307,8 +311,8 @@ impl Outcome {
     }
 }
 
-impl Course {
-    fn new(faults: Vec<Window>, seen: Seen, judged: &Judged) -> Option<Self> {
+impl ScenarioTimeline {
+    fn new(faults: Vec<Window>, seen: Observations, judged: &VerifiedWrites) -> Option<Self> {
         let mut writes: BTreeMap<String, BTreeMap<Timestamp, u32>> = BTreeMap::new();
         for (site, write) in judged.writes() {
             let slot = i64::from(SLOT_MS);
@@ -337,10 +341,10 @@ impl Course {
     }
 }
 
-impl Course {
+impl ScenarioTimeline {
     /// Returns the intervals in which a site's server was writable.
-    pub(crate) fn was_open(&self, site: &str) -> impl Iterator<Item = (Timestamp, Timestamp)> {
-        let looks = self.seen.looks.get(site);
+    pub(crate) fn writable_intervals(&self, site: &str) -> impl Iterator<Item = (Timestamp, Timestamp)> {
+        let looks = self.seen.probes.get(site);
         looks.into_iter().flat_map(|looks| writable::open(looks))
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 
 use super::{Outcome, Result, Verdict};
-use crate::measured::Measured;
-use crate::playground::Parted;
+use crate::measured::Measurements;
+use crate::playground::ErrantCounts;
 use crate::scenario::{Bounds, Scenario};
 
 const BOUNDS: Bounds = Bounds {
@@ -33,13 +33,13 @@ metadata:
 spec: { action: pod-kill, gracePeriod: 5, mode: one, selector: { labelSelectors: { a: b } } }
 ";
 
-fn healthy() -> Measured {
-    Measured {
+fn healthy() -> Measurements {
+    Measurements {
         acknowledged: 500,
         outages_s: vec![0.2, 0.3, 9.5],
         ended: true,
         agrees: true,
-        ..Measured::default()
+        ..Measurements::default()
     }
 }
 
@@ -58,13 +58,13 @@ fn a_fence_that_did_not_come_is_named() {
 /// spec: SB-06; report: B70
 #[test]
 fn broken_bounds_are_named() {
-    let parted = |count| Parted::from([("iad".to_owned(), count)]);
-    let broken = |excused: Option<Parted>, seen: &Measured| {
+    let parted = |count| ErrantCounts::from([("iad".to_owned(), count)]);
+    let broken = |excused: Option<ErrantCounts>, seen: &Measurements| {
         let verdict = Verdict::new(&BOUNDS, excused.as_ref(), seen);
         [verdict.broken_promises, verdict.broken_bounds].concat().join("; ")
     };
     assert_eq!(broken(None, &healthy()), "");
-    let lost = Measured {
+    let lost = Measurements {
         gone: 3,
         stolen: 2,
         lost: parted(5),
@@ -75,35 +75,35 @@ fn broken_bounds_are_named() {
     assert!(broken(None, &lost).contains("3 acknowledged writes are gone"));
     let cases = [
         (
-            Measured {
+            Measurements {
                 overlap_s: 0.1,
                 ..healthy()
             },
             "two sites took writes at once for 0.100 s",
         ),
         (
-            Measured {
+            Measurements {
                 outages_s: vec![20.5],
                 ..healthy()
             },
             "no client could write for 20.500 s",
         ),
         (
-            Measured {
+            Measurements {
                 ended: false,
                 ..healthy()
             },
             "can no longer write",
         ),
         (
-            Measured {
+            Measurements {
                 agrees: false,
                 ..healthy()
             },
             "different rows",
         ),
         (
-            Measured {
+            Measurements {
                 acknowledged: 0,
                 ..healthy()
             },
@@ -111,7 +111,7 @@ fn broken_bounds_are_named() {
         ),
     ];
     for (seen, named) in cases {
-        assert!(broken(Some(Parted::new()), &seen).contains(named), "{named}");
+        assert!(broken(Some(ErrantCounts::new()), &seen).contains(named), "{named}");
     }
 }
 
@@ -120,11 +120,11 @@ fn broken_bounds_are_named() {
 #[test]
 fn a_wrong_fault_excuses_no_loss() {
     let scenarios = Scenario::read("kill", KILL).unwrap();
-    let judged = |seen: &Measured| {
+    let judged = |seen: &Measurements| {
         let verdict = Verdict::new(&BOUNDS, None, seen);
-        Outcome::judged(&scenarios[0], verdict, Some(anyhow!("the pod runs"))).result
+        Outcome::from_measurements(&scenarios[0], verdict, Some(anyhow!("the pod runs"))).result
     };
-    let slow = Measured {
+    let slow = Measurements {
         outages_s: vec![30.0],
         ..healthy()
     };
@@ -135,9 +135,9 @@ fn a_wrong_fault_excuses_no_loss() {
         said.contains("the pod runs") && said.contains("no client could write"),
         "{said}"
     );
-    let lost = Measured { gone: 1, ..slow };
+    let lost = Measurements { gone: 1, ..slow };
     assert!(matches!(judged(&lost), Result::Failed(why) if why.len() == 3));
-    let apart = Measured {
+    let apart = Measurements {
         agrees: false,
         ..healthy()
     };
@@ -149,6 +149,6 @@ fn a_wrong_fault_excuses_no_loss() {
 fn outages_are_ranked() {
     let verdict = Verdict::new(&BOUNDS, None, &healthy());
     assert_eq!((verdict.outage_p50_s, verdict.outage_p99_s), (0.3, 9.5));
-    let none = Verdict::new(&BOUNDS, None, &Measured::default());
+    let none = Verdict::new(&BOUNDS, None, &Measurements::default());
     assert_eq!((none.outage_p50_s, none.without_writer_s), (0.0, 0.0));
 }

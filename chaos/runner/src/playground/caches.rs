@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use redis::{Client, Connection, RedisError, cmd};
 
-use super::group::{BUDGET, ComposeGroup, INTERVAL};
+use super::group::{ComposeGroup, POLL_INTERVAL, WAIT_TIMEOUT};
 use super::pods::SITES;
 
 const PORT: u16 = 6379;
@@ -21,10 +21,10 @@ impl ComposeGroup<'_> {
             let result = self.try_reconnect_caches(began).await;
             // The promoter disconnects every client of a former master, including this one.
             let disconnected = |error: &anyhow::Error| error.downcast_ref().is_some_and(RedisError::is_io_error);
-            if !result.as_ref().is_err_and(disconnected) || began.elapsed() >= BUDGET {
+            if !result.as_ref().is_err_and(disconnected) || began.elapsed() >= WAIT_TIMEOUT {
                 return result;
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -48,10 +48,10 @@ impl ComposeGroup<'_> {
                 .contains("master_link_status:down")
             {
                 ensure!(
-                    began.elapsed() < BUDGET,
-                    "the cache of {site} is not replicating after {BUDGET:?}"
+                    began.elapsed() < WAIT_TIMEOUT,
+                    "the cache of {site} is not replicating after {WAIT_TIMEOUT:?}"
                 );
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())

@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, anyhow};
 use nix::sched::{CloneFlags, setns};
 
-use super::project::{Project, checked, docker};
+use super::project::{Project, checked_output, docker};
 
 /// The network by which containers of different sites reach each other.
 const NETWORK: &str = "sites";
 /// The prerequisites for entering a network namespace.
-const NEEDS: &str = "this needs root, nsenter and nft (Debian: util-linux, nftables)";
+const PREREQUISITES: &str = "this needs root, nsenter and nft (Debian: util-linux, nftables)";
 
 /// A running container.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub struct Container {
 impl Container {
     /// Looks up a service's running container.
     pub fn of(project: &Project, service: &str) -> anyhow::Result<Self> {
-        let network = project.scoped(NETWORK);
+        let network = project.scoped_name(NETWORK);
         let template = format!("{{{{(index .NetworkSettings.Networks {network:?}).IPAddress}}}} {{{{.State.Pid}}}}");
         let said = docker(["inspect", "--format", &template, &project.container(service)?])?;
         let (address, pid) = said
@@ -45,32 +45,32 @@ impl Container {
     }
 
     /// Loads nftables rules into the container's network namespace.
-    pub fn filter(&self, rules: &str) -> anyhow::Result<()> {
-        let mut command = self.within_network("nft");
+    pub fn load_nft_rules(&self, rules: &str) -> anyhow::Result<()> {
+        let mut command = self.command_in_namespace("nft");
         command.args(["--file", "-"]).stdin(Stdio::piped());
-        let mut child = command.spawn().context(NEEDS)?;
+        let mut child = command.spawn().context(PREREQUISITES)?;
         let mut input = child.stdin.take().context("giving nft its rules")?;
         input.write_all(rules.as_bytes()).context("giving nft its rules")?;
         drop(input);
         let output = child.wait_with_output().context("waiting for nft")?;
-        checked("nft", output).with_context(|| format!("{}: {NEEDS}", self.service))?;
+        checked_output("nft", output).with_context(|| format!("{}: {PREREQUISITES}", self.service))?;
         Ok(())
     }
 
     /// Lists the container's nftables tables whose names start with `prefix`.
-    pub fn filters(&self, prefix: &str) -> anyhow::Result<Vec<String>> {
+    pub fn list_nft_tables(&self, prefix: &str) -> anyhow::Result<Vec<String>> {
         let output = self
-            .within_network("nft")
+            .command_in_namespace("nft")
             .args(["list", "tables"])
             .output()
-            .context(NEEDS)?;
-        let tables = checked("nft list tables", output)?;
+            .context(PREREQUISITES)?;
+        let tables = checked_output("nft list tables", output)?;
         let names = tables.split_whitespace().filter(|word| word.starts_with(prefix));
         Ok(names.map(str::to_owned).collect())
     }
 
     /// Builds a command that runs in the container's network namespace with the host's file system.
-    pub fn within_network(&self, program: &str) -> Command {
+    pub fn command_in_namespace(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.pid)).arg("--net").arg(program);
         command
@@ -85,7 +85,7 @@ impl Container {
         let path = PathBuf::from(format!("/proc/{}/ns/net", self.pid));
         let enter = || -> anyhow::Result<T> {
             let namespace = std::fs::File::open(&path).with_context(|| format!("opening {}", path.display()))?;
-            setns(namespace, CloneFlags::CLONE_NEWNET).context(NEEDS)?;
+            setns(namespace, CloneFlags::CLONE_NEWNET).context(PREREQUISITES)?;
             Ok(work()?)
         };
         // Use a dedicated thread, because it stays in the namespace until it exits.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use bloodraven_lab::{LocalServer, kubectl};
 use bloodraven_ledger::Report;
-use bloodraven_stack::{Asked, GroupObject};
+use bloodraven_stack::{FailoverRequest, GroupObject};
 use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
 use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
 use bloodraven_types::group::{READY_CONDITION, SiteStatus};
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 
 use super::lease::WriteLease;
 use super::pods::{Pods, nats_leader};
-use super::project::{Project, checked, docker};
+use super::project::{Project, checked_output, docker};
 
 /// The group of the compose file.
 const GROUP: &str = "orders";
@@ -36,20 +36,20 @@ pub const APPLICATION: &str = "app";
 /// Client port of the MySQL servers.
 const MYSQL_PORT: u16 = 3306;
 /// The timeout for the group to reach an expected state.
-pub(super) const BUDGET: Duration = Duration::from_secs(300);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The number of writes after which a site counts as accepting writes.
-const WRITES: u64 = 20;
+const MIN_WRITES: u64 = 20;
 /// The interval between polls.
-pub(super) const INTERVAL: Duration = Duration::from_millis(300);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The time without a renewal after which the write lease counts as abandoned: several renewal intervals.
 const LEASE_ABANDON_TIMEOUT: Duration = Duration::from_secs(8);
 /// The timeout for NATS to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// The length of the GTID set prefix that identifies the set.
-const PREFIX: usize = 36;
+const GTID_PREFIX_LEN: usize = 36;
 
 /// The number of errant transactions that each site reports.
-pub type Parted = BTreeMap<String, u64>;
+pub type ErrantCounts = BTreeMap<String, u64>;
 
 /// Events by name, each with its latest change.
 pub type Events = BTreeSet<(String, String)>;
@@ -72,20 +72,20 @@ pub struct ComposeGroup<'a> {
     /// The applications' password.
     password: SecretString,
     /// The number of errant transactions that each site had when it was recloned.
-    parted: Mutex<Parted>,
+    parted: Mutex<ErrantCounts>,
 }
 
 impl<'a> ComposeGroup<'a> {
     /// Opens the group of a running project.
     pub async fn open(project: &'a Project) -> anyhow::Result<Self> {
-        let kubeconfig = project.folder().join("kubeconfig");
+        let kubeconfig = project.dir().join("kubeconfig");
         // Docker chose the port after the file was written.
         let text = std::fs::read_to_string(&kubeconfig).with_context(|| format!("reading {}", kubeconfig.display()))?;
         let mut content: Value = serde_json::from_str(&text).context("reading the kubeconfig")?;
         let server = content
             .pointer_mut("/clusters/0/cluster/server")
             .context("the kubeconfig names no server")?;
-        *server = format!("https://{}", project.published("kube-apiserver", "6443")?).into();
+        *server = format!("https://{}", project.published_address("kube-apiserver", "6443")?).into();
         bloodraven_lab::write_private(&kubeconfig, content.to_string().as_bytes())?;
         let client = bloodraven_lab::kube_client(&kubeconfig).await?;
         let password = project.volume("client")?.join("mysql-password");
@@ -110,7 +110,7 @@ impl<'a> ComposeGroup<'a> {
                 None if began.elapsed() > ELECTION_TIMEOUT => {
                     bail!("the failover stream has no NATS leader after {ELECTION_TIMEOUT:?}")
                 }
-                None => tokio::time::sleep(INTERVAL).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         };
         Pods::list(&self.client, NAMESPACE, &leader).await
@@ -123,11 +123,11 @@ impl<'a> ComposeGroup<'a> {
 
     /// Returns the address of a site's server on the network that only the site's local clients use.
     pub fn own_address(&self, site: &str) -> anyhow::Result<SocketAddr> {
-        let network = self.project.scoped(site);
+        let network = self.project.scoped_name(site);
         let template = format!("{{{{(index .NetworkSettings.Networks {network:?}).IPAddress}}}}");
         let said = self
             .project
-            .ask_once(&["inspect", "--format", &template, &self.project.container(site)?])?;
+            .query_cached(&["inspect", "--format", &template, &self.project.container(site)?])?;
         let address = said
             .trim()
             .parse()
@@ -136,7 +136,7 @@ impl<'a> ComposeGroup<'a> {
     }
 
     /// Returns the connection options of a site's local clients.
-    pub fn login(&self, site: &str) -> anyhow::Result<Opts> {
+    pub fn client_opts(&self, site: &str) -> anyhow::Result<Opts> {
         let address = self.own_address(site)?;
         let options = OptsBuilder::default()
             .ip_or_hostname(address.ip().to_string())
@@ -149,7 +149,7 @@ impl<'a> ComposeGroup<'a> {
 
     /// Opens a session as the application user.
     pub async fn application(&self, site: &str) -> Result<Conn, mysql_async::Error> {
-        let login = self.login(site);
+        let login = self.client_opts(site);
         Conn::new(login.map_err(|error| mysql_async::Error::Other(error.into()))?).await
     }
 
@@ -200,7 +200,7 @@ impl<'a> ComposeGroup<'a> {
 
     /// Watches the group until the condition holds.
     pub async fn wait_until(&self, what: &str, holds: impl FnMut(&Group) -> bool) -> anyhow::Result<Group> {
-        Ok(self.object.wait_until(what, BUDGET, holds).await?)
+        Ok(self.object.wait_until(what, WAIT_TIMEOUT, holds).await?)
     }
 
     /// The group's write lease.
@@ -209,7 +209,7 @@ impl<'a> ComposeGroup<'a> {
     }
 
     /// Waits until no sidecar renews the write lease any more.
-    pub async fn lease_is_left(&self) -> anyhow::Result<()> {
+    pub async fn wait_until_lease_abandoned(&self) -> anyhow::Result<()> {
         let lease = self.write_lease();
         let began = Instant::now();
         let mut seen = (None, Instant::now());
@@ -218,31 +218,31 @@ impl<'a> ComposeGroup<'a> {
             if term != seen.0 {
                 seen = (term, Instant::now());
             }
-            if began.elapsed() > BUDGET {
-                bail!("the write lease is still renewed after {BUDGET:?}");
+            if began.elapsed() > WAIT_TIMEOUT {
+                bail!("the write lease is still renewed after {WAIT_TIMEOUT:?}");
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Waits until one site accepts writes and all others replicate from it and have caught up. Reclones any site that
     /// has errant transactions.
-    pub async fn all_follow(&self, sites: &[&str]) -> anyhow::Result<()> {
+    pub async fn wait_for_all_replicas(&self, sites: &[&str]) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
-            let Err(error) = self.follow_now(sites).await else {
+            let Err(error) = self.wait_for_replicas(sites).await else {
                 return Ok(());
             };
             // Retry, because a server may be starting or the primary may have moved.
-            if began.elapsed() > BUDGET {
+            if began.elapsed() > WAIT_TIMEOUT {
                 return Err(error);
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn follow_now(&self, sites: &[&str]) -> anyhow::Result<()> {
+    async fn wait_for_replicas(&self, sites: &[&str]) -> anyhow::Result<()> {
         let has_primary = |group: &Group| group.status.active_site.is_some();
         let group = self.wait_until("a primary", has_primary).await?;
         let primary = group.status.active_site.context("no site is the primary")?;
@@ -259,53 +259,59 @@ impl<'a> ComposeGroup<'a> {
         };
         // Handle sites that are never promoted first: a site cannot be recloned while another still replicates from it.
         for site in others.iter().rev() {
-            self.bring_back(site, has_moved).await?;
+            self.wait_for_rejoin_unless(site, has_moved).await?;
         }
-        let has_parted = |group: &Group| others.iter().any(|site| divergent(group, site).is_some());
+        let has_parted = |group: &Group| others.iter().any(|site| errant_gtids(group, site).is_some());
         let found = |group: &Group| is_ready(group) || has_moved(group) || has_parted(group);
-        let group = self.object.wait_until("the group being ready", BUDGET, found).await?;
+        let group = self
+            .object
+            .wait_until("the group being ready", WAIT_TIMEOUT, found)
+            .await?;
         if has_moved(&group) || has_parted(&group) {
             bail!("the status was stale: {primary} is no longer the primary");
         }
-        self.followers_hold_all(primary, &others).await
+        self.wait_for_catch_up(primary, &others).await
     }
 
     /// Waits until one site accepts writes and every replica that a failover may need replicates from it.
-    pub async fn ready(&self) -> anyhow::Result<()> {
+    pub async fn wait_until_ready(&self) -> anyhow::Result<()> {
         self.object
-            .wait_until("the group being ready", BUDGET, is_ready)
+            .wait_until("the group being ready", WAIT_TIMEOUT, is_ready)
             .await?;
         Ok(())
     }
 
     /// Requests a planned failover by annotation, and returns the completed run.
     pub async fn planned_failover(&self, to: &str) -> anyhow::Result<PlannedFailover> {
-        let asked = self.ask(to).await?;
-        self.end_of(&asked).await
+        let asked = self.request_failover(to).await?;
+        self.wait_for_run(&asked).await
     }
 
     /// Requests a planned failover without waiting for it.
-    pub async fn ask(&self, to: &str) -> anyhow::Result<Asked> {
+    pub async fn request_failover(&self, to: &str) -> anyhow::Result<FailoverRequest> {
         let before = self.object.read().await?.run().map(|run| run.run_id);
         self.annotate(&format!("{PLANNED_FAILOVER}={to}"))?;
-        Ok(Asked { before })
+        Ok(FailoverRequest { before })
     }
 
     /// Waits for a requested run to complete, and returns it.
-    pub async fn end_of(&self, asked: &Asked) -> anyhow::Result<PlannedFailover> {
+    pub async fn wait_for_run(&self, asked: &FailoverRequest) -> anyhow::Result<PlannedFailover> {
         let has_ended = |group: &Group| asked.has_ended(group);
-        let group = self.object.wait_until("the end of the run", BUDGET, has_ended).await?;
+        let group = self
+            .object
+            .wait_until("the end of the run", WAIT_TIMEOUT, has_ended)
+            .await?;
         asked.run(&group).cloned().context("the group shows no run")
     }
 
     /// Returns the ID of the latest emergency failover.
-    pub async fn emergency(&self) -> anyhow::Result<Option<RunId>> {
+    pub async fn latest_emergency_id(&self) -> anyhow::Result<Option<RunId>> {
         Ok(self.object.read().await?.status.emergency.map(|run| run.run_id))
     }
 
     /// Waits until an emergency failover later than `before` has promoted `site`, and the site accepts the client's
     /// writes.
-    pub async fn promoted(&self, before: Option<RunId>, site: &str) -> anyhow::Result<()> {
+    pub async fn wait_for_promotion(&self, before: Option<RunId>, site: &str) -> anyhow::Result<()> {
         let has_promoted = |group: &Group| {
             let run = group
                 .status
@@ -319,32 +325,33 @@ impl<'a> ComposeGroup<'a> {
             })
         };
         let what = format!("an emergency failover to {site}");
-        self.object.wait_until(&what, BUDGET, has_promoted).await?;
+        self.object.wait_until(&what, WAIT_TIMEOUT, has_promoted).await?;
         self.await_writes(site).await
     }
 
     /// Waits until a lost site replicates from the primary again. Requests a reclone if the site has errant
     /// transactions.
-    pub async fn brought_back(&self, site: &str) -> anyhow::Result<()> {
-        self.bring_back(site, |_| false).await?;
-        self.ready().await
+    pub async fn wait_for_rejoin(&self, site: &str) -> anyhow::Result<()> {
+        self.wait_for_rejoin_unless(site, |_| false).await?;
+        self.wait_until_ready().await
     }
 
-    /// Like `brought_back`, but gives up once `in_vain` holds.
-    async fn bring_back(&self, site: &str, in_vain: impl Fn(&Group) -> bool) -> anyhow::Result<()> {
-        let found = |group: &Group| follows(group, site) || divergent(group, site).is_some() || in_vain(group);
+    /// Like `wait_for_rejoin`, but gives up once `in_vain` holds.
+    async fn wait_for_rejoin_unless(&self, site: &str, in_vain: impl Fn(&Group) -> bool) -> anyhow::Result<()> {
+        let found =
+            |group: &Group| is_replicating(group, site) || errant_gtids(group, site).is_some() || in_vain(group);
         let group = self.wait_until(&format!("{site} being back"), found).await?;
-        if let Some(request) = copy_request(&group, site) {
+        if let Some(request) = reclone_request(&group, site) {
             self.annotate(&request)?;
-            self.note_parted(site, parted(&group).remove(site).unwrap_or_default());
-            let found = |group: &Group| follows(group, site) || in_vain(group);
+            self.record_errant_count(site, errant_counts(&group).remove(site).unwrap_or_default());
+            let found = |group: &Group| is_replicating(group, site) || in_vain(group);
             self.wait_until(&format!("{site} replicating after its reclone"), found)
                 .await?;
         }
         Ok(())
     }
 
-    fn note_parted(&self, site: &str, alone: u64) {
+    fn record_errant_count(&self, site: &str, alone: u64) {
         let mut parted = self.parted.lock().unwrap_or_else(PoisonError::into_inner);
         let known = parted.entry(site.to_owned()).or_default();
         // The same errant transactions are reported repeatedly until the clone starts.
@@ -352,7 +359,7 @@ impl<'a> ComposeGroup<'a> {
     }
 
     /// Returns and resets the errant transaction counts of the sites that were recloned.
-    pub fn take_parted(&self) -> Parted {
+    pub fn take_errant_counts(&self) -> ErrantCounts {
         std::mem::take(&mut *self.parted.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -374,20 +381,20 @@ impl<'a> ComposeGroup<'a> {
         let mut first = None;
         loop {
             // The client creates its table at startup.
-            if let Ok(count) = self.rows(site).await
-                && count >= *first.get_or_insert(count) + WRITES
+            if let Ok(count) = self.count_rows(site).await
+                && count >= *first.get_or_insert(count) + MIN_WRITES
             {
                 return Ok(());
             }
-            if started.elapsed() > BUDGET {
-                bail!("{site} did not accept {WRITES} writes within {BUDGET:?}");
+            if started.elapsed() > WAIT_TIMEOUT {
+                bail!("{site} did not accept {MIN_WRITES} writes within {WAIT_TIMEOUT:?}");
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Waits until the replicas have applied all of the primary's transactions.
-    pub async fn followers_hold_all(&self, primary: &str, followers: &[&str]) -> anyhow::Result<()> {
+    pub async fn wait_for_catch_up(&self, primary: &str, followers: &[&str]) -> anyhow::Result<()> {
         let set = self
             .query(primary, "SELECT REPLACE(@@GLOBAL.gtid_executed, '\\n', '')")
             .await?;
@@ -395,8 +402,8 @@ impl<'a> ComposeGroup<'a> {
         let began = Instant::now();
         for site in followers {
             while self.query(site, &wait).await? != "0" {
-                if began.elapsed() > BUDGET {
-                    bail!("{site} has not caught up with {primary} after {BUDGET:?}");
+                if began.elapsed() > WAIT_TIMEOUT {
+                    bail!("{site} has not caught up with {primary} after {WAIT_TIMEOUT:?}");
                 }
             }
         }
@@ -404,13 +411,13 @@ impl<'a> ComposeGroup<'a> {
     }
 
     /// Compares the acknowledged writes with the servers' data. The clients must have stopped.
-    pub fn judge(&self) -> anyhow::Result<Report> {
-        let name = self.project.scoped("judge");
+    pub fn verify_writes(&self) -> anyhow::Result<Report> {
+        let name = self.project.scoped_name("judge");
         // Exit status 1 means that the ledger is not clean, which the report also states.
         let judged = self
             .project
             .compose(["run", "-T", "--no-deps", "--name", &name, "judge"]);
-        let report = self.project.folder().join("report.json");
+        let report = self.project.dir().join("report.json");
         let from = format!("{name}:/ledger/report.json");
         let copied = docker(["cp".as_ref(), from.as_ref(), report.as_os_str()]);
         docker(["rm", "--force", &name])?;
@@ -422,7 +429,7 @@ impl<'a> ComposeGroup<'a> {
         serde_json::from_str(&text).context("reading the ledger's report")
     }
 
-    async fn rows(&self, site: &str) -> anyhow::Result<u64> {
+    async fn count_rows(&self, site: &str) -> anyhow::Result<u64> {
         let said = self.query(site, "SELECT COUNT(*) FROM app.ledger").await?;
         said.parse()
             .with_context(|| format!("unexpected response from {site}: {said}"))
@@ -445,7 +452,7 @@ impl<'a> ComposeGroup<'a> {
     fn kubectl(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let mut command = Command::new(kubectl().context("kubectl is not installed: cargo xtask lab install kube")?);
         command.arg("--kubeconfig").arg(&self.kubeconfig).args(arguments);
-        checked("kubectl", command.output().context("running kubectl")?).map(drop)
+        checked_output("kubectl", command.output().context("running kubectl")?).map(drop)
     }
 }
 
@@ -460,12 +467,14 @@ pub fn is_ready(group: &Group) -> bool {
                 .sites
                 .iter()
                 .partition(|site| site.state == SiteState::Writable);
-            primary.len() == 1 && !followers.is_empty() && followers.iter().all(|site| follows(group, &site.name))
+            primary.len() == 1
+                && !followers.is_empty()
+                && followers.iter().all(|site| is_replicating(group, &site.name))
         }
     }
 }
 
-fn follows(group: &Group, name: &str) -> bool {
+fn is_replicating(group: &Group, name: &str) -> bool {
     status(group, name).is_some_and(|site| {
         site.state == SiteState::ReadOnly
             && site.replicating
@@ -474,15 +483,15 @@ fn follows(group: &Group, name: &str) -> bool {
 }
 
 /// Returns the annotation that requests a reclone of a site, if the site has errant transactions.
-pub fn copy_request(group: &Group, site: &str) -> Option<String> {
-    let set = divergent(group, site)?;
+pub fn reclone_request(group: &Group, site: &str) -> Option<String> {
+    let set = errant_gtids(group, site)?;
     println!("{site} has errant transactions {set}; requesting a reclone");
-    let prefix = set.get(..PREFIX).unwrap_or(&set);
+    let prefix = set.get(..GTID_PREFIX_LEN).unwrap_or(&set);
     Some(format!("{RECLONE_SITE}={site}:gtidPrefix={prefix}"))
 }
 
 /// Returns the number of errant transactions that each site reports.
-pub fn parted(group: &Group) -> Parted {
+pub fn errant_counts(group: &Group) -> ErrantCounts {
     let counted = |site: &SiteStatus| {
         let count = site.divergent_transaction_count.filter(|count| *count > 0)?;
         Some((site.name.clone(), count))
@@ -491,7 +500,7 @@ pub fn parted(group: &Group) -> Parted {
 }
 
 /// Returns a site's errant GTID set.
-fn divergent(group: &Group, name: &str) -> Option<String> {
+fn errant_gtids(group: &Group, name: &str) -> Option<String> {
     let site = status(group, name)?;
     site.divergent_gtid.clone().filter(|set| !set.is_empty())
 }

@@ -16,16 +16,16 @@ use bloodraven_types::names::CONTROLLERS;
 use serde_json::{Map, Value, json};
 
 use super::pods::SITES;
-use super::project::checked;
+use super::project::checked_output;
 
 /// The only site with its own disk and clocks. A server with its own clock uses three times the CPU.
 pub const OWN_SITE: &str = SITES[0];
 /// Where the data is in the MySQL image.
-pub const DATA: &str = "/var/lib/mysql";
+pub const DATA_DIR: &str = "/var/lib/mysql";
 /// Several times the size of the data. The file is sparse.
 const DISK_SIZE: u64 = 4 << 30;
 /// The prerequisites for creating the disk.
-const NEEDS: &str = "this needs root, losetup and mkfs.ext4 (Debian: mount, e2fsprogs)";
+const PREREQUISITES: &str = "this needs root, losetup and mkfs.ext4 (Debian: mount, e2fsprogs)";
 /// The paths of the library and the clock files inside a container.
 const LIBRARY: &str = "/clock/libfaketime.so";
 const CLOCKS: &str = "/clock/now";
@@ -42,7 +42,7 @@ pub struct Hardware {
 
 impl Hardware {
     /// Creates the disk and the clocks, with their files in `folder`.
-    pub fn make(folder: &Path) -> anyhow::Result<Self> {
+    pub fn create(folder: &Path) -> anyhow::Result<Self> {
         let library = bloodraven_lab::faketime_library().context("wall clocks: cargo xtask lab install faketime")?;
         let clocks = folder.join("clocks");
         fs::create_dir(&clocks).with_context(|| format!("making {}", clocks.display()))?;
@@ -113,7 +113,7 @@ impl Hardware {
     }
 
     /// Empties the disk. Removing a volume does not erase its device.
-    pub fn empty(&self) -> anyhow::Result<()> {
+    pub fn erase_disk(&self) -> anyhow::Result<()> {
         let emptying = || format!("emptying {}", self.disk.display());
         for entry in fs::read_dir(&self.disk).with_context(emptying)? {
             let path = entry.with_context(emptying)?.path();
@@ -145,6 +145,6 @@ fn command(program: &str, arguments: &[&str], path: &Path) -> anyhow::Result<Str
         .args(arguments)
         .arg(path)
         .output()
-        .context(NEEDS)?;
-    checked(program, output).context(NEEDS)
+        .context(PREREQUISITES)?;
+    checked_output(program, output).context(PREREQUISITES)
 }

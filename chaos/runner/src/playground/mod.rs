@@ -9,9 +9,11 @@ mod pods;
 mod project;
 
 pub use container::Container;
-pub use group::{APPLICATION, ComposeGroup, Events, Parted, copy_request, has_durability, is_ready, parted};
-pub use hardware::{DATA, Hardware, OWN_SITE};
+pub use group::{
+    APPLICATION, ComposeGroup, ErrantCounts, Events, errant_counts, has_durability, is_ready, reclone_request,
+};
+pub use hardware::{DATA_DIR, Hardware, OWN_SITE};
 pub use lease::{LeaseTerm, WriteLease};
 pub use pods::{Pod, Pods, SITES};
 pub(crate) use project::tools_image;
-pub use project::{Extras, Project, checked, docker, with_project};
+pub use project::{Project, ProjectOptions, checked_output, docker, with_project};

@@ -23,7 +23,7 @@ pub const SITES: [&str; 3] = ["iad", "pdx", "ord"];
 const CONTROL_PLANE_PODS: [&str; 2] = ["kube-apiserver", "etcd"];
 
 /// A NATS server's stream monitoring endpoint, inside its own network namespace.
-const STREAMS: &str = "http://127.0.0.1:8222/jsz?accounts=true&streams=true";
+const STREAMS_URL: &str = "http://127.0.0.1:8222/jsz?accounts=true&streams=true";
 
 /// A pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,8 +117,11 @@ fn nats(leader: &str) -> [Pod; 3] {
 
 /// Returns the NATS server that leads the failover stream, if any server reports one.
 pub(super) fn nats_leader(project: &Project) -> Option<String> {
-    let mut command = Container::of(project, "nats-1").ok()?.within_network("curl");
-    let said = command.args(["--silent", "--max-time", "2", STREAMS]).output().ok()?;
+    let mut command = Container::of(project, "nats-1").ok()?.command_in_namespace("curl");
+    let said = command
+        .args(["--silent", "--max-time", "2", STREAMS_URL])
+        .output()
+        .ok()?;
     leader_in(&serde_json::from_slice(&said.stdout).ok()?)
 }
 

@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::hardware::Hardware;
 
 /// The compose file.
-const FILE: &str = "compose/compose.yaml";
+const COMPOSE_FILE: &str = "compose/compose.yaml";
 /// The Compose file's variable for the Bloodraven image.
 const IMAGE_VARIABLE: &str = "BLOODRAVEN_IMAGE";
 /// The Compose file's variable for the image with the helper services and the ledger.
@@ -34,7 +34,7 @@ const LOG_LINES: &str = "5";
 
 /// Options that extend the Compose file.
 #[derive(Clone, Debug, Default)]
-pub struct Extras {
+pub struct ProjectOptions {
     /// Overrides the Compose file's Bloodraven image.
     pub image: Option<String>,
     /// The image with which a Bloodraven component restarts after its pod is killed, as in an upgrade.
@@ -69,10 +69,10 @@ pub struct Project {
 
 impl Project {
     /// The project that the README's own commands start.
-    pub fn of_user(workspace: &Workspace) -> anyhow::Result<Self> {
+    pub fn for_user(workspace: &Workspace) -> anyhow::Result<Self> {
         Ok(Self {
-            tool: tool()?,
-            file: workspace.path(FILE),
+            tool: compose_command()?,
+            file: workspace.path(COMPOSE_FILE),
             name: None,
             settings: Vec::new(),
             folder: workspace.path("compose"),
@@ -84,8 +84,8 @@ impl Project {
     }
 
     /// Creates a separate project with its own name, ports and directory.
-    pub fn for_test(workspace: &Workspace, extras: &Extras) -> anyhow::Result<Self> {
-        let tool = tool()?;
+    pub fn for_test(workspace: &Workspace, extras: &ProjectOptions) -> anyhow::Result<Self> {
+        let tool = compose_command()?;
         let tools_image = extras.image.as_deref().map(find_tools_image).transpose()?;
         let number = MADE.fetch_add(1, Ordering::Relaxed);
         let name = format!("bloodraven-test-{}-{number}", std::process::id());
@@ -95,11 +95,11 @@ impl Project {
         settings.push(("BLOODRAVEN_FOLDER", folder.display().to_string()));
         settings.extend(extras.image.clone().map(|image| (IMAGE_VARIABLE, image)));
         settings.extend(tools_image.map(|image| (TOOLS_IMAGE_VARIABLE, image)));
-        let hardware = extras.hardware.then(|| Hardware::make(&folder)).transpose();
+        let hardware = extras.hardware.then(|| Hardware::create(&folder)).transpose();
         let hardware = hardware.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
         let unchecked = extras
             .without_health_checks
-            .then(|| without_health_checks(&workspace.path(FILE)))
+            .then(|| without_health_checks(&workspace.path(COMPOSE_FILE)))
             .transpose()?;
         let mut overrides = Vec::new();
         for content in hardware.iter().map(Hardware::compose_file).chain(unchecked) {
@@ -110,7 +110,7 @@ impl Project {
         }
         Ok(Self {
             tool,
-            file: workspace.path(FILE),
+            file: workspace.path(COMPOSE_FILE),
             name: Some(name),
             settings,
             folder,
@@ -129,12 +129,12 @@ impl Project {
     }
 
     /// The name of a network or volume of this project.
-    pub fn scoped(&self, name: &str) -> String {
+    pub fn scoped_name(&self, name: &str) -> String {
         format!("{}_{name}", self.name.as_deref().unwrap_or("bloodraven"))
     }
 
     /// Returns the directory to which the project writes its access files.
-    pub fn folder(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.folder
     }
 
@@ -169,7 +169,7 @@ impl Project {
         }
         let mut command = self.command(["up", "--detach", "--no-deps", "--force-recreate", service]);
         let output = command.env(IMAGE_VARIABLE, image).output();
-        checked("docker compose up", output.context("running docker compose")?)?;
+        checked_output("docker compose up", output.context("running docker compose")?)?;
         Ok(true)
     }
 
@@ -182,8 +182,8 @@ impl Project {
             .command(profiles.chain(arguments))
             .output()
             .context("running docker compose")?;
-        checked("docker compose down", output)?;
-        self.hardware.as_ref().map_or(Ok(()), Hardware::empty)
+        checked_output("docker compose down", output)?;
+        self.hardware.as_ref().map_or(Ok(()), Hardware::erase_disk)
     }
 
     /// Removes the project permanently.
@@ -218,7 +218,7 @@ impl Project {
     pub fn compose<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> anyhow::Result<String> {
         let mut command = self.command(arguments);
         let shown = format!("{command:?}");
-        checked(&shown, command.output().context("running docker compose")?)
+        checked_output(&shown, command.output().context("running docker compose")?)
     }
 
     /// Returns the ID of a service's container, running or not.
@@ -226,7 +226,7 @@ impl Project {
         let name = self.name.as_deref().unwrap_or("bloodraven");
         let project = format!("label={PROJECT_LABEL}={name}");
         let service_label = format!("label=com.docker.compose.service={service}");
-        let ids = self.ask_once(&[
+        let ids = self.query_cached(&[
             "ps",
             "--all",
             "--quiet",
@@ -245,40 +245,46 @@ impl Project {
 
     /// Returns a volume's path on the host, which only root can read.
     pub fn volume(&self, name: &str) -> anyhow::Result<PathBuf> {
-        let said = self.ask_once(&["volume", "inspect", "--format", "{{.Mountpoint}}", &self.scoped(name)])?;
+        let said = self.query_cached(&[
+            "volume",
+            "inspect",
+            "--format",
+            "{{.Mountpoint}}",
+            &self.scoped_name(name),
+        ])?;
         Ok(PathBuf::from(said.trim()))
     }
 
     /// Returns the host address of a service's published port.
-    pub fn published(&self, service: &str, port: &str) -> anyhow::Result<String> {
-        let said = self.ask_once(&["port", &self.container(service)?, port])?;
+    pub fn published_address(&self, service: &str, port: &str) -> anyhow::Result<String> {
+        let said = self.query_cached(&["port", &self.container(service)?, port])?;
         Ok(said.trim().to_owned())
     }
 
     /// Runs a Docker query and caches the result for the lifetime of the containers.
-    pub(super) fn ask_once(&self, arguments: &[&str]) -> anyhow::Result<String> {
+    pub(super) fn query_cached(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let question = arguments.join(" ");
-        if let Some(answer) = self.known().get(&question) {
+        if let Some(answer) = self.query_cache().get(&question) {
             return Ok(answer.clone());
         }
         let answer = docker(arguments)?;
-        self.known().insert(question, answer.clone());
+        self.query_cache().insert(question, answer.clone());
         Ok(answer)
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+    fn query_cache(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Prints the containers' states, and the last log lines of the unhealthy ones.
-    pub fn tell_logs(&self) {
+    pub fn print_logs(&self) {
         let _ = self.command(["ps", "--all"]).status();
         let _ = self.command(["logs", "--tail", LOG_LINES, "--no-color"]).status();
     }
 
     fn command<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Command {
         // Any Docker Compose command may recreate containers.
-        self.known().clear();
+        self.query_cache().clear();
         let mut command = command_from(&self.tool);
         command.arg("--file").arg(&self.file);
         for file in &self.overrides {
@@ -328,7 +334,7 @@ fn free_ports(variables: &[&'static str]) -> anyhow::Result<Vec<(&'static str, S
 /// Runs `work` in a new project and removes the project afterwards, even on Ctrl-C or SIGTERM.
 pub fn with_project<T>(
     workspace: &Workspace,
-    extras: &Extras,
+    extras: &ProjectOptions,
     work: impl AsyncFnOnce(&Project) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let project = Project::for_test(workspace, extras)?;
@@ -343,7 +349,7 @@ pub fn with_project<T>(
         }
     });
     if done.is_err() {
-        project.tell_logs();
+        project.print_logs();
     }
     let ended = project.remove().and_then(|()| project.check_gone());
     let done = done?;
@@ -356,11 +362,11 @@ pub fn docker<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> anyhow
     let mut command = Command::new("docker");
     command.args(arguments);
     let shown = format!("{command:?}");
-    checked(&shown, command.output().context("running docker")?)
+    checked_output(&shown, command.output().context("running docker")?)
 }
 
 /// Returns a command's standard output, or an error with its error output.
-pub fn checked(command: &str, output: Output) -> anyhow::Result<String> {
+pub fn checked_output(command: &str, output: Output) -> anyhow::Result<String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
@@ -404,7 +410,7 @@ fn command_from(words: &[OsString]) -> Command {
 }
 
 /// Returns the Compose command that the environment selects, or else the installed one.
-fn tool() -> anyhow::Result<Vec<OsString>> {
+fn compose_command() -> anyhow::Result<Vec<OsString>> {
     let responds = |words: &[OsString]| {
         let output = command_from(words).arg("version").output();
         output.is_ok_and(|output| output.status.success())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::escaped;
+use super::escape;
 use crate::outcome::{Outcome, Result};
 
 /// The whole file.
@@ -24,14 +24,14 @@ fn case(outcome: &Outcome) -> String {
         Result::Passed => String::new(),
         Result::Failed(why) => format!(
             "<failure message=\"{}\">index.html#{}</failure>",
-            escaped(&why.join("; ")),
-            escaped(&outcome.name)
+            escape(&why.join("; ")),
+            escape(&outcome.name)
         ),
-        Result::Inconclusive(why) => format!("<skipped message=\"{}\"/>", escaped(why)),
+        Result::Inconclusive(why) => format!("<skipped message=\"{}\"/>", escape(why)),
     };
     format!(
         "<testcase classname=\"chaos\" name=\"{}\" time=\"{:.3}\">{end}</testcase>\n",
-        escaped(&outcome.name),
+        escape(&outcome.name),
         outcome.took_s
     )
 }

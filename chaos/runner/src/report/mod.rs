@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::outcome::Outcome;
 
 /// The file name of the HTML report.
-const PAGE: &str = "index.html";
+const PAGE_FILE: &str = "index.html";
 
 /// Writes `report.json`, `junit.xml` and `index.html` to a directory, and returns the path of `index.html`. `took` is
 /// the duration of the whole suite.
@@ -24,19 +24,19 @@ pub(crate) fn write(folder: &Path, outcomes: &[Outcome], took: Duration) -> anyh
     let files = [
         ("report.json", json + "\n"),
         ("junit.xml", junit::write(outcomes, took)),
-        (PAGE, page::write(outcomes, took)),
+        (PAGE_FILE, page::write(outcomes, took)),
     ];
     for (name, text) in files {
         let file = folder.join(name);
         std::fs::write(&file, text).with_context(|| format!("writing {}", file.display()))?;
     }
-    let page = folder.join(PAGE);
+    let page = folder.join(PAGE_FILE);
     page.canonicalize()
         .with_context(|| format!("finding {}", page.display()))
 }
 
 /// Escapes text for XML and HTML.
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     text.chars()
         .map(|sign| match sign {
             '&' => "&amp;".to_owned(),

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::{escaped, picture};
+use super::{escape, picture};
 use crate::outcome::{Outcome, Result, Verdict};
 
 /// The whole page.
@@ -54,7 +54,7 @@ fn summary(outcomes: &[Outcome], took: Duration) -> String {
 }
 
 fn row(outcome: &Outcome) -> String {
-    let name = escaped(&outcome.name);
+    let name = escape(&outcome.name);
     let mut row = format!(
         "<tr><td><a href=\"#{name}\">{name}</a><td{}<td class=\"number\">{:.0} s",
         result(&outcome.result),
@@ -88,28 +88,28 @@ const fn result(result: &Result) -> &'static str {
 }
 
 fn article(outcome: &Outcome) -> String {
-    let name = escaped(&outcome.name);
+    let name = escape(&outcome.name);
     let mut why = match &outcome.result {
         Result::Passed => String::new(),
-        Result::Failed(why) => format!("<p class=\"failed\">{}</p>", escaped(&why.join("; "))),
-        Result::Inconclusive(why) => format!("<p>Inconclusive: {}</p>", escaped(why)),
+        Result::Failed(why) => format!("<p class=\"failed\">{}</p>", escape(&why.join("; "))),
+        Result::Inconclusive(why) => format!("<p>Inconclusive: {}</p>", escape(why)),
     };
     for reason in &outcome.earlier_tries {
-        let _ = write!(why, "<p>An earlier attempt was inconclusive: {}</p>", escaped(reason));
+        let _ = write!(why, "<p>An earlier attempt was inconclusive: {}</p>", escape(reason));
     }
     let runs = outcome.verdict.iter().flat_map(|verdict| &verdict.runs);
-    let runs: String = runs.map(|run| format!(" Planned failover {}.", escaped(run))).collect();
+    let runs: String = runs.map(|run| format!(" Planned failover {}.", escape(run))).collect();
     let picture = outcome.course.as_ref().map(picture::draw).unwrap_or_default();
     let table = if outcome.table.is_empty() {
         String::new()
     } else {
-        let table = escaped(&outcome.table);
+        let table = escape(&outcome.table);
         format!("<details><summary>Each server and client</summary><pre>{table}</pre></details>")
     };
     format!(
         "<article id=\"{name}\"><h2>{name}</h2><p>Faults: {}. Meanwhile: {}.{runs}</p>{why}<div class=\"picture\">{picture}</div>{table}\
          </article>\n",
-        escaped(&outcome.breaks),
-        escaped(&outcome.while_it)
+        escape(&outcome.breaks),
+        escape(&outcome.while_it)
     )
 }

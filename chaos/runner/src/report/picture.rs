@@ -4,20 +4,20 @@ use std::fmt::Write;
 
 use jiff::Timestamp;
 
-use super::escaped;
-use crate::outcome::{Course, SLOT_MS};
+use super::escape;
+use crate::outcome::{SLOT_MS, ScenarioTimeline};
 use crate::playground::SITES;
 
 /// Sizes in SVG units; the page scales the chart.
 const WIDTH: f64 = 1_000.0;
 const LEFT: f64 = 60.0;
-const LANE: f64 = 26.0;
+const LANE_HEIGHT: f64 = 26.0;
 const TOP: f64 = 26.0;
-const LINE: f64 = 15.0;
+const LINE_HEIGHT: f64 = 15.0;
 /// The height of the write lease bar.
-const LEASE: f64 = 3.0;
+const LEASE_BAR_HEIGHT: f64 = 3.0;
 /// The number of writes per bucket that fills a bar.
-const FULL: f64 = 12.0;
+const FULL_BAR_WRITES: f64 = 12.0;
 
 struct Scale {
     from: Timestamp,
@@ -36,13 +36,13 @@ impl Scale {
 }
 
 /// Renders the chart as SVG.
-pub(super) fn draw(course: &Course) -> String {
+pub(super) fn draw(course: &ScenarioTimeline) -> String {
     let scale = Scale {
         from: course.from,
         seconds: course.to.duration_since(course.from).as_secs_f64().max(1.0),
     };
-    let lanes = TOP + LANE * count(SITES.len());
-    let height = lanes + LINE * (count(course.seen.changes.len()) + 1.0);
+    let lanes = TOP + LANE_HEIGHT * count(SITES.len());
+    let height = lanes + LINE_HEIGHT * (count(course.seen.changes.len()) + 1.0);
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\">");
     for fault in &course.faults {
         let (from, to) = (scale.x(fault.from), scale.x(fault.to));
@@ -59,16 +59,16 @@ pub(super) fn draw(course: &Course) -> String {
         );
     }
     for (number, site) in SITES.into_iter().enumerate() {
-        let bottom = TOP + LANE * (count(number) + 1.0);
+        let bottom = TOP + LANE_HEIGHT * (count(number) + 1.0);
         for held in course.seen.leases.iter().filter(|held| held.site == site) {
             let (from, to) = (scale.x(held.from), scale.x(held.to));
-            let (y, wide) = (bottom - LANE + 2.0, to - from);
+            let (y, wide) = (bottom - LANE_HEIGHT + 2.0, to - from);
             let _ = write!(
                 svg,
-                "<rect class=\"lease\" x=\"{from:.1}\" y=\"{y}\" width=\"{wide:.1}\" height=\"{LEASE}\"><title>write lease</title></rect>"
+                "<rect class=\"lease\" x=\"{from:.1}\" y=\"{y}\" width=\"{wide:.1}\" height=\"{LEASE_BAR_HEIGHT}\"><title>write lease</title></rect>"
             );
         }
-        for (from, to) in course.was_open(site) {
+        for (from, to) in course.writable_intervals(site) {
             let (from, to) = (scale.x(from), scale.x(to));
             let _ = write!(
                 svg,
@@ -82,7 +82,7 @@ pub(super) fn draw(course: &Course) -> String {
         );
         let slot = f64::from(SLOT_MS) / 1_000.0 / scale.seconds * (WIDTH - LEFT);
         for (at, writes) in course.writes.get(site).into_iter().flatten() {
-            let tall = (f64::from(*writes) / FULL).min(1.0) * (LANE - LEASE - 4.0);
+            let tall = (f64::from(*writes) / FULL_BAR_WRITES).min(1.0) * (LANE_HEIGHT - LEASE_BAR_HEIGHT - 4.0);
             let (x, y) = (scale.x(*at), bottom - tall);
             let _ = write!(
                 svg,
@@ -91,7 +91,7 @@ pub(super) fn draw(course: &Course) -> String {
         }
     }
     for (number, change) in course.seen.changes.iter().enumerate() {
-        let (x, y) = (scale.x(change.at), lanes + LINE * (count(number) + 1.0));
+        let (x, y) = (scale.x(change.at), lanes + LINE_HEIGHT * (count(number) + 1.0));
         let _ = write!(
             svg,
             "<line class=\"change\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{TOP}\" y2=\"{y:.1}\"/>"
@@ -99,13 +99,13 @@ pub(super) fn draw(course: &Course) -> String {
         // Near the right edge, the label fits only to the left of its line.
         let class = if x > WIDTH * 0.7 { " class=\"left\"" } else { "" };
         let said = format!("{:.1} s {}", scale.second(change.at), change.what);
-        let _ = write!(svg, "<text{class} x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escaped(&said));
+        let _ = write!(svg, "<text{class} x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escape(&said));
     }
     svg + "</svg>"
 }
 
 fn band(svg: &mut String, class: &str, from: f64, to: f64, bottom: f64, what: &str) {
-    let (wide, tall, what) = ((to - from).max(2.0), bottom - TOP, escaped(what));
+    let (wide, tall, what) = ((to - from).max(2.0), bottom - TOP, escape(what));
     let _ = write!(
         svg,
         "<rect class=\"{class}\" x=\"{from:.1}\" y=\"{TOP}\" width=\"{wide:.1}\" height=\"{tall:.1}\"><title>{what}</title></rect>"
@@ -113,7 +113,7 @@ fn band(svg: &mut String, class: &str, from: f64, to: f64, bottom: f64, what: &s
 }
 
 fn text(svg: &mut String, x: f64, y: f64, text: &str) {
-    let _ = write!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escaped(text));
+    let _ = write!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\">{}</text>", escape(text));
 }
 
 fn count(number: usize) -> f64 {

@@ -17,7 +17,7 @@ const MIN_GRACE_PERIOD: u64 = 2;
 /// Checks a file's objects against its list of shapes.
 pub(super) fn check(objects: &[Object], shapes: &[Shape]) -> anyhow::Result<()> {
     for object in objects.iter().filter(|object| object.is_for_chaos_mesh()) {
-        let mut injected = shapes.iter().map(|shape| object.fault.played_as(*shape));
+        let mut injected = shapes.iter().map(|shape| object.fault.effective_shape(*shape));
         let is_injected_as_written = shapes.is_empty() || injected.any(|shape| shape == Shape::AsWritten);
         let unused = "shapes lacks as-written, the only shape that Chaos Mesh injects; add it";
         if let Some(difference) = find_difference(object).or((!is_injected_as_written).then_some(unused)) {

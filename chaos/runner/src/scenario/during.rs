@@ -6,11 +6,11 @@ use std::str::FromStr;
 use anyhow::Context;
 use bloodraven_types::enums::{EmergencyPhase, Phase};
 
-use super::words::RunKind;
+use super::enums::RunKind;
 
 /// The group's activity when the fault starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum During {
+pub enum Activity {
     /// The group is idle.
     #[default]
     Rest,
@@ -37,50 +37,56 @@ pub enum During {
 }
 
 /// `Deferred` and `Detected` are omitted: in those phases a run holds nothing and no controller acts on it, as at rest.
-const WORDS: [(&str, During); 25] = [
-    ("rest", During::Rest),
-    ("before-planned-failover", During::BeforePlannedFailover),
-    ("failover-afterwards", During::FailoverAfterwards),
-    ("planned-failover", During::PlannedFailover),
-    ("admitting", During::PlannedPhase(Phase::Admitting)),
-    ("before-fence", During::BeforeFence),
-    ("fencing", During::PlannedPhase(Phase::Fencing)),
-    ("draining", During::PlannedPhase(Phase::Draining)),
-    ("waiting-for-lag", During::PlannedPhase(Phase::WaitingForLag)),
+const NAMES: [(&str, Activity); 25] = [
+    ("rest", Activity::Rest),
+    ("before-planned-failover", Activity::BeforePlannedFailover),
+    ("failover-afterwards", Activity::FailoverAfterwards),
+    ("planned-failover", Activity::PlannedFailover),
+    ("admitting", Activity::PlannedPhase(Phase::Admitting)),
+    ("before-fence", Activity::BeforeFence),
+    ("fencing", Activity::PlannedPhase(Phase::Fencing)),
+    ("draining", Activity::PlannedPhase(Phase::Draining)),
+    ("waiting-for-lag", Activity::PlannedPhase(Phase::WaitingForLag)),
     (
         "waiting-for-dragonfly-sync",
-        During::PlannedPhase(Phase::WaitingForDragonflySync),
+        Activity::PlannedPhase(Phase::WaitingForDragonflySync),
     ),
-    ("promoting-dragonfly", During::PlannedPhase(Phase::PromotingDragonfly)),
-    ("promoting", During::PlannedPhase(Phase::Promoting)),
-    ("publishing", During::PlannedPhase(Phase::Publishing)),
-    ("rolling-back", During::PlannedPhase(Phase::RollingBack)),
-    ("emergency", During::Emergency),
-    ("emergency-revoking", During::EmergencyPhase(EmergencyPhase::Revoking)),
+    ("promoting-dragonfly", Activity::PlannedPhase(Phase::PromotingDragonfly)),
+    ("promoting", Activity::PlannedPhase(Phase::Promoting)),
+    ("publishing", Activity::PlannedPhase(Phase::Publishing)),
+    ("rolling-back", Activity::PlannedPhase(Phase::RollingBack)),
+    ("emergency", Activity::Emergency),
+    ("emergency-revoking", Activity::EmergencyPhase(EmergencyPhase::Revoking)),
     (
         "emergency-waiting-for-lease",
-        During::EmergencyPhase(EmergencyPhase::WaitingForLease),
+        Activity::EmergencyPhase(EmergencyPhase::WaitingForLease),
     ),
-    ("emergency-surveying", During::EmergencyPhase(EmergencyPhase::Surveying)),
+    (
+        "emergency-surveying",
+        Activity::EmergencyPhase(EmergencyPhase::Surveying),
+    ),
     (
         "emergency-draining-relay",
-        During::EmergencyPhase(EmergencyPhase::DrainingRelay),
+        Activity::EmergencyPhase(EmergencyPhase::DrainingRelay),
     ),
-    ("emergency-promoting", During::EmergencyPhase(EmergencyPhase::Promoting)),
+    (
+        "emergency-promoting",
+        Activity::EmergencyPhase(EmergencyPhase::Promoting),
+    ),
     (
         "emergency-publishing",
-        During::EmergencyPhase(EmergencyPhase::Publishing),
+        Activity::EmergencyPhase(EmergencyPhase::Publishing),
     ),
-    ("6-failovers", During::Failovers(6)),
-    ("24-failovers", During::Failovers(24)),
-    ("two-requests", During::TwoRequests),
-    ("two-at-once", During::TwoAtOnce),
+    ("6-failovers", Activity::Failovers(6)),
+    ("24-failovers", Activity::Failovers(24)),
+    ("two-requests", Activity::TwoRequests),
+    ("two-at-once", Activity::TwoAtOnce),
 ];
 
-impl During {
+impl Activity {
     /// Returns every phase of this kind of run.
     pub(super) fn phases(kind: RunKind) -> impl Iterator<Item = Self> {
-        let all = WORDS.into_iter().map(|(_, during)| during);
+        let all = NAMES.into_iter().map(|(_, during)| during);
         all.filter(move |during| match kind {
             RunKind::Planned => matches!(during, Self::PlannedPhase(_)),
             RunKind::Emergency => matches!(during, Self::EmergencyPhase(_)),
@@ -98,24 +104,24 @@ impl During {
     }
 }
 
-impl fmt::Display for During {
+impl fmt::Display for Activity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match WORDS.iter().find(|(_, during)| during == self) {
+        match NAMES.iter().find(|(_, during)| during == self) {
             Some((word, _)) => formatter.write_str(word),
             None => write!(formatter, "{self:?}"),
         }
     }
 }
 
-impl FromStr for During {
+impl FromStr for Activity {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let found = WORDS.iter().find(|(word, _)| *word == text).map(|(_, during)| *during);
+        let found = NAMES.iter().find(|(word, _)| *word == text).map(|(_, during)| *during);
         found.with_context(|| {
             format!(
                 "{text:?} is unknown; expected one of: {}",
-                WORDS.map(|(word, _)| word).join(", ")
+                NAMES.map(|(word, _)| word).join(", ")
             )
         })
     }

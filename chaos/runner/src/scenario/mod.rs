@@ -6,10 +6,10 @@
 
 mod chaos_mesh;
 mod during;
+mod enums;
 pub mod object;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -21,14 +21,14 @@ use bloodraven_types::ConfigDuration;
 use bloodraven_types::enums::{Durability, EmergencyPhase, Outcome as FailoverOutcome};
 use bloodraven_types::group::SidecarSpec;
 
-pub use during::During;
+pub use during::Activity;
+pub use enums::{Load, RunKind, Shape};
 use object::{Fault, Object};
-pub use words::{Load, RunKind, Shape};
 
 /// The scenario directory.
-pub(crate) const SCENARIOS: &str = "chaos/scenarios";
+pub(crate) const SCENARIO_DIR: &str = "chaos/scenarios";
 /// The prefix of all scenario annotations.
-const PREFIX: &str = "chaos.bloodraven.shipstream.io/";
+const ANNOTATION_PREFIX: &str = "chaos.bloodraven.shipstream.io/";
 /// Annotations of each object.
 const OBJECT_ANNOTATIONS: [&str; 3] = ["breaks", "after", "away"];
 /// Annotations of a file's first object, which apply to the whole file.
@@ -75,7 +75,7 @@ pub struct Scenario {
     /// Additional load on the primary.
     pub load: Load,
     /// The group's activity when the fault is injected.
-    pub during: During,
+    pub during: Activity,
     /// The variant of the fault.
     pub shape: Shape,
     /// The group's durability mode.
@@ -107,7 +107,7 @@ pub struct Bounds {
 
 impl Scenario {
     /// Reads every file in a directory, in name order.
-    pub fn read_folder(folder: &Path) -> anyhow::Result<Vec<Self>> {
+    pub fn read_directory(folder: &Path) -> anyhow::Result<Vec<Self>> {
         Self::read_files(folder, Set::Catalogue)
     }
 
@@ -148,23 +148,23 @@ impl Scenario {
         let first = objects.first().context("the file contains no object")?;
         let annotated = |key: &str| annotation(first, key);
         let bounds = Bounds::of(first)?;
-        let loads = words::list(annotated("loads"))?;
-        let moments = words::list(annotated("during"))?;
-        let shapes = words::list(annotated("shapes"))?;
-        let kinds = words::list(annotated("matrix"))?;
+        let loads = enums::parse_list(annotated("loads"))?;
+        let moments = enums::parse_list(annotated("during"))?;
+        let shapes = enums::parse_list(annotated("shapes"))?;
+        let kinds = enums::parse_list(annotated("matrix"))?;
         let durability = annotated("durability").map_or(Ok(Durability::SemiSync), parse_durability)?;
         if let Some(shape) = shapes
             .iter()
-            .find(|shape| !objects.iter().any(|object| object.fault.has(**shape)))
+            .find(|shape| !objects.iter().any(|object| object.fault.supports_shape(**shape)))
         {
-            bail!("{PREFIX}shapes: no fault in the file supports the shape {shape}");
+            bail!("{ANNOTATION_PREFIX}shapes: no fault in the file supports the shape {shape}");
         }
         chaos_mesh::check(&objects, &shapes)?;
         let subsets = annotated("subsets").map_or(Ok(false), parse_bool)?;
-        let at_rest = annotated("without-a-writer-at-rest").map(duration).transpose()?;
+        let at_rest = annotated("without-a-writer-at-rest").map(parse_duration).transpose()?;
         let harmless = harmless_subsets(annotated("harmless"), &objects)?;
         if !subsets && !harmless.is_empty() {
-            bail!("{PREFIX}harmless requires {PREFIX}subsets");
+            bail!("{ANNOTATION_PREFIX}harmless requires {ANNOTATION_PREFIX}subsets");
         }
         let as_written = Self {
             name: name.to_owned(),
@@ -181,11 +181,14 @@ impl Scenario {
             Set::Matrix => as_written.matrix(&kinds, &shapes),
         };
         if let Some(bound) = at_rest {
-            if !moments.is_empty() && !moments.contains(&During::Rest) {
-                bail!("{PREFIX}without-a-writer-at-rest: no scenario in the file runs at rest");
+            if !moments.is_empty() && !moments.contains(&Activity::Rest) {
+                bail!("{ANNOTATION_PREFIX}without-a-writer-at-rest: no scenario in the file runs at rest");
             }
             // If clients should barely notice the fault, the primary is healthy and must not be replaced.
-            for scenario in scenarios.iter_mut().filter(|scenario| scenario.during == During::Rest) {
+            for scenario in scenarios
+                .iter_mut()
+                .filter(|scenario| scenario.during == Activity::Rest)
+            {
                 scenario.bounds.without_writer = bound;
                 scenario.bounds.primary_stays = true;
             }
@@ -208,13 +211,13 @@ impl Scenario {
 
     /// Each shape at rest and in each phase of these kinds of run.
     fn matrix(&self, kinds: &[RunKind], shapes: &[Shape]) -> Vec<Self> {
-        let rest = kinds.first().map(|_| During::Rest);
-        let phases = kinds.iter().flat_map(|kind| During::phases(*kind));
+        let rest = kinds.first().map(|_| Activity::Rest);
+        let phases = kinds.iter().flat_map(|kind| Activity::phases(*kind));
         let mut scenarios = Vec::new();
         for during in rest.into_iter().chain(phases) {
-            let there = self.at(during);
+            let there = self.with_activity(during);
             scenarios.push(there.clone());
-            scenarios.extend(shapes.iter().skip(1).map(|shape| there.shaped(*shape)));
+            scenarios.extend(shapes.iter().skip(1).map(|shape| there.with_shape(*shape)));
         }
         scenarios
     }
@@ -223,27 +226,27 @@ impl Scenario {
     fn matrix_of_subsets(&self, loads: &[Load], shapes: &[Shape]) -> Vec<Self> {
         let mut scenarios = Vec::new();
         for subset in self.proper_subsets() {
-            scenarios.extend(loads.iter().skip(1).map(|load| subset.loaded(*load)));
-            scenarios.extend(shapes.iter().skip(1).map(|shape| subset.shaped(*shape)));
+            scenarios.extend(loads.iter().skip(1).map(|load| subset.with_load(*load)));
+            scenarios.extend(shapes.iter().skip(1).map(|shape| subset.with_shape(*shape)));
         }
         scenarios
     }
 
     /// The scenario as written, plus one for each additional parameter value and, if requested, each subset of objects.
-    fn all(&self, loads: &[Load], moments: &[During], shapes: &[Shape], subsets: bool) -> Vec<Self> {
+    fn all(&self, loads: &[Load], moments: &[Activity], shapes: &[Shape], subsets: bool) -> Vec<Self> {
         let mut scenarios = vec![self.clone()];
-        scenarios.extend(loads.iter().skip(1).map(|load| self.loaded(*load)));
+        scenarios.extend(loads.iter().skip(1).map(|load| self.with_load(*load)));
         for &during in moments.iter().skip(1) {
-            scenarios.push(self.at(during));
+            scenarios.push(self.with_activity(during));
         }
         let other_shapes = shapes.get(1..).unwrap_or_default();
         // A cluster runs only the shape `as-written` at rest, so prefer that moment for it.
-        let can_rest = self.during != During::Rest && moments.contains(&During::Rest);
+        let can_rest = self.during != Activity::Rest && moments.contains(&Activity::Rest);
         scenarios.extend(other_shapes.iter().map(|&shape| {
             if shape == Shape::AsWritten && can_rest {
-                self.at(During::Rest).shaped(shape)
+                self.with_activity(Activity::Rest).with_shape(shape)
             } else {
-                self.shaped(shape)
+                self.with_shape(shape)
             }
         }));
         if subsets {
@@ -253,17 +256,22 @@ impl Scenario {
                 // subsets additionally run only as a reset.
                 let is_all_but_one = subset.objects.len() + 1 == self.objects.len();
                 let is_played = |shape: &&Shape| {
-                    let can_be = subset.objects.iter().any(|object| object.fault.has(**shape));
+                    let can_be = subset.objects.iter().any(|object| object.fault.supports_shape(**shape));
                     can_be && (is_all_but_one || **shape == Shape::Reset)
                 };
-                scenarios.extend(other_shapes.iter().filter(is_played).map(|shape| subset.shaped(*shape)));
+                scenarios.extend(
+                    other_shapes
+                        .iter()
+                        .filter(is_played)
+                        .map(|shape| subset.with_shape(*shape)),
+                );
             }
         }
         scenarios
     }
 
     /// Whether an emergency failover may lose acknowledged writes.
-    pub fn may_lose(&self) -> bool {
+    pub fn may_lose_writes(&self) -> bool {
         match self.durability {
             Durability::Async => true,
             Durability::SemiSync => false,
@@ -276,25 +284,25 @@ impl Scenario {
     }
 
     /// Whether the scenario saturates the machine, so that no other scenario can run in parallel.
-    pub fn takes_the_machine(&self) -> bool {
+    pub fn is_exclusive(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
         faults.any(|fault| matches!(fault, Fault::StressChaos(_)))
     }
 
     /// Whether the scenario takes five minutes or more, which is too long for the smoke set.
     pub(crate) fn is_long(&self) -> bool {
-        self.during == During::Failovers(24) || self.longest_fault() >= Duration::from_secs(300)
+        self.during == Activity::Failovers(24) || self.longest_fault() >= Duration::from_secs(300)
     }
 
     /// The duration of the longest fault.
     pub(crate) fn longest_fault(&self) -> Duration {
-        let durations = self.objects.iter().flat_map(|object| object.lasts_for(self.shape));
+        let durations = self.objects.iter().flat_map(|object| object.fault_duration(self.shape));
         durations.max().unwrap_or_default()
     }
 
     /// Whether a server is frozen and resumed. Such a server stays writable until its sidecar, which resumes with it,
     /// fences it.
-    pub fn wakes_a_server(&self) -> bool {
+    pub fn resumes_frozen_server(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
         self.shape == Shape::Frozen
             && faults.any(|fault| matches!(fault, Fault::PodChaos(chaos) if chaos.is_of_servers()))
@@ -315,11 +323,11 @@ impl Scenario {
     }
 
     /// Returns a copy that injects the fault during another activity.
-    fn at(&self, during: During) -> Self {
+    fn with_activity(&self, during: Activity) -> Self {
         self.with(&during, |scenario| {
             scenario.during = during;
             // With `SemiSync`, an emergency failover never waits for the lease.
-            if during == During::EmergencyPhase(EmergencyPhase::WaitingForLease) {
+            if during == Activity::EmergencyPhase(EmergencyPhase::WaitingForLease) {
                 scenario.durability = Durability::Async;
                 scenario.bounds.without_writer += SidecarSpec::default().lease_timeout.get();
             }
@@ -327,7 +335,7 @@ impl Scenario {
     }
 
     /// Returns a copy with another load.
-    fn loaded(&self, load: Load) -> Self {
+    fn with_load(&self, load: Load) -> Self {
         self.with(&load, |scenario| {
             scenario.load = load;
             // A partitioned primary whose commits wait for other sites acknowledges no writes, fenced or not.
@@ -337,12 +345,12 @@ impl Scenario {
     }
 
     /// Returns a copy with another fault shape.
-    fn shaped(&self, shape: Shape) -> Self {
+    fn with_shape(&self, shape: Shape) -> Self {
         self.with(&shape, |scenario| {
             scenario.shape = shape;
             // A partition tests the fence, as a load does. For a host that dies or resumes, only `SemiSync` gives a
             // stronger guarantee.
-            if shape.resets() || matches!(shape, Shape::OneWayTo | Shape::OneWayFrom) {
+            if shape.is_reset() || matches!(shape, Shape::OneWayTo | Shape::OneWayFrom) {
                 scenario.durability = Durability::Async;
             }
         })
@@ -373,15 +381,17 @@ impl Bounds {
     /// Reads the bounds from a file's first object.
     fn of(first: &Object) -> anyhow::Result<Self> {
         let annotated = |key: &str| annotation(first, key);
-        let needed =
-            |key: &str| annotated(key).with_context(|| format!("{}: no annotation {PREFIX}{key}", first.metadata.name));
+        let needed = |key: &str| {
+            annotated(key).with_context(|| format!("{}: no annotation {ANNOTATION_PREFIX}{key}", first.metadata.name))
+        };
         Ok(Self {
-            overlap: duration(needed("overlap")?)?,
-            gone: number(needed("gone")?)?,
-            stolen: number(needed("stolen")?)?,
-            without_writer: duration(needed("without-a-writer")?)?,
-            without_writer_at_least: annotated("without-a-writer-at-least").map_or(Ok(Duration::ZERO), duration)?,
-            whole_again: duration(annotated("whole-again").unwrap_or("3m"))?,
+            overlap: parse_duration(needed("overlap")?)?,
+            gone: parse_number(needed("gone")?)?,
+            stolen: parse_number(needed("stolen")?)?,
+            without_writer: parse_duration(needed("without-a-writer")?)?,
+            without_writer_at_least: annotated("without-a-writer-at-least")
+                .map_or(Ok(Duration::ZERO), parse_duration)?,
+            whole_again: parse_duration(annotated("whole-again").unwrap_or("3m"))?,
             runs_end: annotated("runs-end").map(parse_outcome).transpose()?,
             primary_stays: annotated("primary-stays").map_or(Ok(false), parse_bool)?,
         })
@@ -390,17 +400,17 @@ impl Bounds {
 
 impl Object {
     /// How long the fault lasts in this shape.
-    pub(crate) fn lasts_for(&self, shape: Shape) -> anyhow::Result<Duration> {
-        match (self.fault.played_as(shape), self.duration()) {
+    pub(crate) fn fault_duration(&self, shape: Shape) -> anyhow::Result<Duration> {
+        match (self.fault.effective_shape(shape), self.duration()) {
             (Shape::Killed, _) => Ok(INSTANT_FAULT_DURATION),
-            (Shape::Stopped | Shape::Frozen, None) => duration(annotation(self, "away").unwrap_or("5s")),
+            (Shape::Stopped | Shape::Frozen, None) => parse_duration(annotation(self, "away").unwrap_or("5s")),
             (_, written) => Ok(written.unwrap_or(INSTANT_FAULT_DURATION)),
         }
     }
 
     /// The delay between the scenario's first fault and this one.
-    pub fn after(&self) -> anyhow::Result<Duration> {
-        annotation(self, "after").map_or(Ok(Duration::ZERO), duration)
+    pub fn start_delay(&self) -> anyhow::Result<Duration> {
+        annotation(self, "after").map_or(Ok(Duration::ZERO), parse_duration)
     }
 }
 
@@ -408,7 +418,7 @@ fn annotation<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
     object
         .metadata
         .annotations
-        .get(&format!("{PREFIX}{key}"))
+        .get(&format!("{ANNOTATION_PREFIX}{key}"))
         .map(String::as_str)
 }
 
@@ -421,31 +431,33 @@ fn check_annotations(objects: &[Object]) -> anyhow::Result<()> {
             bail!("{name}: two objects have this name; names must be unique");
         }
         for whole in object.metadata.annotations.keys() {
-            let Some(key) = whole.strip_prefix(PREFIX) else {
+            let Some(key) = whole.strip_prefix(ANNOTATION_PREFIX) else {
                 let key = whole.rsplit('/').next().unwrap_or_default();
                 if OBJECT_ANNOTATIONS.contains(&key) || FILE_ANNOTATIONS.contains(&key) {
-                    bail!("{name}: {whole} is unknown; did you mean {PREFIX}{key}?");
+                    bail!("{name}: {whole} is unknown; did you mean {ANNOTATION_PREFIX}{key}?");
                 }
                 continue;
             };
             let known = OBJECT_ANNOTATIONS.contains(&key) || index == 0 && FILE_ANNOTATIONS.contains(&key);
             if !known && FILE_ANNOTATIONS.contains(&key) {
-                bail!("{name}: {PREFIX}{key} applies to the whole file and must be on its first object");
+                bail!("{name}: {ANNOTATION_PREFIX}{key} applies to the whole file and must be on its first object");
             }
             if !known {
                 bail!(
-                    "{name}: {PREFIX}{key} is unknown; expected one of: {}",
+                    "{name}: {ANNOTATION_PREFIX}{key} is unknown; expected one of: {}",
                     [&OBJECT_ANNOTATIONS[..], &FILE_ANNOTATIONS].concat().join(", ")
                 );
             }
         }
         if annotation(object, "breaks").is_none() {
-            bail!("{name}: {PREFIX}breaks is required; describe the fault");
+            bail!("{name}: {ANNOTATION_PREFIX}breaks is required; describe the fault");
         }
-        object.after().with_context(|| format!("{name}: {PREFIX}after"))?;
-        let away = annotation(object, "away").map(duration).transpose();
-        away.with_context(|| format!("{name}: {PREFIX}away"))?;
-        if object.lasts() && object.duration().is_none() {
+        object
+            .start_delay()
+            .with_context(|| format!("{name}: {ANNOTATION_PREFIX}after"))?;
+        let away = annotation(object, "away").map(parse_duration).transpose();
+        away.with_context(|| format!("{name}: {ANNOTATION_PREFIX}away"))?;
+        if object.is_persistent() && object.duration().is_none() {
             bail!("{name}: the fault never ends without spec.duration");
         }
     }
@@ -457,7 +469,10 @@ fn harmless_subsets(text: Option<&str>, objects: &[Object]) -> anyhow::Result<Ve
     let known = |name: &str| {
         let name = name.trim();
         let is_known = objects.iter().any(|object| object.metadata.name == name);
-        anyhow::ensure!(is_known, "{PREFIX}harmless: no object of the file is called {name:?}");
+        anyhow::ensure!(
+            is_known,
+            "{ANNOTATION_PREFIX}harmless: no object of the file is called {name:?}"
+        );
         Ok(name.to_owned())
     };
     let subsets = text.into_iter().flat_map(|text| text.split(';'));
@@ -490,13 +505,13 @@ fn parse_outcome(text: &str) -> anyhow::Result<FailoverOutcome> {
     })
 }
 
-fn duration(text: &str) -> anyhow::Result<Duration> {
+fn parse_duration(text: &str) -> anyhow::Result<Duration> {
     let duration: ConfigDuration = text
         .parse()
         .with_context(|| format!("{text:?} is not a duration such as 30s"))?;
     Ok(duration.get())
 }
 
-fn number(text: &str) -> anyhow::Result<u64> {
+fn parse_number(text: &str) -> anyhow::Result<u64> {
     text.parse().with_context(|| format!("{text:?} is not a number"))
 }

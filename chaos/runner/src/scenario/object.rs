@@ -66,7 +66,7 @@ pub enum Fault {
 
 impl Fault {
     /// Whether the fault supports this shape.
-    pub(crate) fn has(&self, shape: Shape) -> bool {
+    pub(crate) fn supports_shape(&self, shape: Shape) -> bool {
         match shape {
             Shape::AsWritten => true,
             Shape::Reset | Shape::OneWayTo | Shape::OneWayFrom | Shape::ResetTo | Shape::ResetFrom => {
@@ -78,8 +78,12 @@ impl Fault {
     }
 
     /// Returns the shape to inject. A fault that does not support `shape` is injected as written.
-    pub(crate) fn played_as(&self, shape: Shape) -> Shape {
-        if self.has(shape) { shape } else { Shape::AsWritten }
+    pub(crate) fn effective_shape(&self, shape: Shape) -> Shape {
+        if self.supports_shape(shape) {
+            shape
+        } else {
+            Shape::AsWritten
+        }
     }
 }
 
@@ -384,7 +388,7 @@ impl Object {
     }
 
     /// Whether the fault persists until it is removed.
-    pub(crate) fn lasts(&self) -> bool {
+    pub(crate) fn is_persistent(&self) -> bool {
         match &self.fault {
             Fault::PodChaos(chaos) => chaos.action == PodAction::PodFailure,
             Fault::NetworkChaos(_)

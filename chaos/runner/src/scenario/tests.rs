@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::{During, Load, RunKind, Scenario, Shape};
+use super::{Activity, Load, RunKind, Scenario, Shape};
 
 const CUTS: &str = "
 apiVersion: chaos-mesh.org/v1alpha1
@@ -46,7 +46,7 @@ fn a_file_is_several_scenarios() {
     assert_eq!(names, expected);
     assert_eq!(scenarios[0].load, Load::None);
     assert_eq!(scenarios[1].load, Load::BackupLock);
-    assert_eq!(scenarios[2].during, During::PlannedFailover);
+    assert_eq!(scenarios[2].during, Activity::PlannedFailover);
     assert_eq!(scenarios[3].shape, Shape::Reset);
     assert_eq!(scenarios[6].breaks(), "a pod");
 }
@@ -62,7 +62,7 @@ fn the_shape_of_chaos_mesh_runs_at_rest() {
         .iter()
         .find(|scenario| scenario.name == "cuts+rest+as-written")
         .unwrap();
-    assert_eq!((found.during, found.shape), (During::Rest, Shape::AsWritten));
+    assert_eq!((found.during, found.shape), (Activity::Rest, Shape::AsWritten));
 }
 
 /// A subset that is declared harmless must not block clients or cause a promotion, in any shape.
@@ -90,7 +90,7 @@ fn at_rest_less_is_allowed() {
         "chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s\n    chaos.bloodraven.shipstream.io/loads:";
     let text = CUTS.replacen("chaos.bloodraven.shipstream.io/loads:", at_rest, 1);
     for scenario in Scenario::read("cuts", &text).unwrap() {
-        let is_at_rest = scenario.during == During::Rest;
+        let is_at_rest = scenario.during == Activity::Rest;
         let bound = if is_at_rest { 5 } else { 25 };
         assert_eq!(scenario.bounds.without_writer.as_secs(), bound, "{}", scenario.name);
         assert_eq!(scenario.bounds.primary_stays, is_at_rest, "{}", scenario.name);
@@ -140,7 +140,7 @@ fn both_endings_are_read() {
     for name in ["a.yaml", "b.yml", "c.YAML", "d.md"] {
         std::fs::write(folder.path().join(name), CUTS).unwrap();
     }
-    let mut scenarios = Scenario::read_folder(folder.path()).unwrap();
+    let mut scenarios = Scenario::read_directory(folder.path()).unwrap();
     scenarios.retain(|scenario| scenario.name.len() == 1);
     let names: Vec<String> = scenarios.into_iter().map(|scenario| scenario.name).collect();
     assert_eq!(names, ["a", "b", "c"]);
@@ -150,7 +150,7 @@ fn both_endings_are_read() {
 #[test]
 fn the_catalogue_is_read() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let scenarios = Scenario::read_folder(&folder).unwrap();
+    let scenarios = Scenario::read_directory(&folder).unwrap();
     let names: BTreeSet<&str> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     assert_eq!(names.len(), scenarios.len());
     assert!(names.len() >= 60, "{}", names.len());
@@ -161,14 +161,14 @@ fn the_catalogue_is_read() {
 fn every_phase_meets_a_fault() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let (catalogue, matrix) = (
-        Scenario::read_folder(&folder).unwrap(),
+        Scenario::read_directory(&folder).unwrap(),
         Scenario::read_matrix(&folder).unwrap(),
     );
     let phases = [RunKind::Planned, RunKind::Emergency]
         .into_iter()
-        .flat_map(During::phases);
-    let programs = bloodraven_stack::Program::ALL.map(|program| program.name().trim_start_matches("bloodraven-"));
-    for during in phases.chain([During::Rest]) {
+        .flat_map(Activity::phases);
+    let programs = bloodraven_stack::Component::ALL.map(|program| program.name().trim_start_matches("bloodraven-"));
+    for during in phases.chain([Activity::Rest]) {
         assert!(catalogue.iter().any(|scenario| scenario.during == during), "{during}");
         for part in programs
             .into_iter()

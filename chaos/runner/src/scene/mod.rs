@@ -6,18 +6,18 @@ mod moment;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_stack::Asked;
+use bloodraven_stack::FailoverRequest;
 use bloodraven_types::enums::{EmergencyOutcome, Outcome, Phase};
 use bloodraven_types::{Group, PlannedFailover, RunId};
 use jiff::Timestamp;
 
 use crate::clients::{CANDIDATES, Clients};
-use crate::fault::{self, Breakage};
-use crate::load::Running;
+use crate::fault::{self, InjectableFault};
+use crate::load::RunningLoad;
 use crate::observer::{Observer, now};
 use crate::playground::{ComposeGroup, Events, Pods, SITES};
 use crate::scenario::object::Object;
-use crate::scenario::{During, Scenario};
+use crate::scenario::{Activity, Scenario};
 use crate::stepper::Stepper;
 
 /// The primary site at the start of a scenario.
@@ -33,24 +33,24 @@ const DOES_NOT_END: &str = "the planned failover did not complete";
 /// The interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The reason of the Event that rejects a request while another is in progress.
-const REJECTED: &str = "PlannedFailoverRejected";
+const REJECTED_REASON: &str = "PlannedFailoverRejected";
 
 /// A running scenario.
-pub(crate) struct Scene<'a> {
+pub(crate) struct ScenarioRun<'a> {
     group: &'a ComposeGroup<'a>,
     scenario: &'a Scenario,
     clients: &'a Clients,
     observer: &'a Observer,
-    broken: Vec<Broken<'a>>,
+    broken: Vec<ActiveFault<'a>>,
     /// A concurrent second request, and the rejection Events that existed before it.
-    second: Option<(Asked, Events)>,
+    second: Option<(FailoverRequest, Events)>,
     /// The last emergency failover before the one that the fault targets.
     known: Option<RunId>,
     /// Holds the run in its phase until the faults have started. The session holds a lock that keeps the phase from
     /// being skipped.
     held: Option<(Stepper, Option<mysql_async::Conn>)>,
     /// When the last fault ended.
-    pub(crate) healed: Instant,
+    pub(crate) faults_ended_at: Instant,
     /// The intervals in which faults were active.
     pub(crate) windows: Vec<Window>,
     /// How planned failovers ended.
@@ -60,9 +60,9 @@ pub(crate) struct Scene<'a> {
 }
 
 /// A fault that is active or prepared.
-struct Broken<'a> {
+struct ActiveFault<'a> {
     name: String,
-    what: Box<dyn Breakage + 'a>,
+    what: Box<dyn InjectableFault + 'a>,
     lasts: Duration,
     until: Instant,
 }
@@ -75,7 +75,7 @@ pub(crate) struct Window {
     pub(crate) to: Timestamp,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> ScenarioRun<'a> {
     pub(crate) fn new(
         group: &'a ComposeGroup<'a>,
         scenario: &'a Scenario,
@@ -91,7 +91,7 @@ impl<'a> Scene<'a> {
             second: None,
             known: None,
             held: None,
-            healed: Instant::now(),
+            faults_ended_at: Instant::now(),
             windows: Vec::new(),
             runs: Vec::new(),
             failures: Vec::new(),
@@ -99,75 +99,76 @@ impl<'a> Scene<'a> {
     }
 
     /// Runs until the last fault has expired. An error makes the scenario inconclusive.
-    pub(crate) async fn play(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn run(&mut self) -> anyhow::Result<()> {
         // Resolve the selectors now: the primary role and its label may have moved by the time a fault starts.
         let pods = self.group.pods().await?;
         let mut objects = Vec::new();
         for object in &self.scenario.objects {
-            objects.push((object.after()?, object));
+            objects.push((object.start_delay()?, object));
         }
         objects.sort_by_key(|(after, _)| *after);
         let first = objects.partition_point(|(after, _)| after.is_zero());
         let later = objects.split_off(first);
         let first = self.prepare(&pods, objects.iter().map(|(_, object)| *object))?;
-        let load = Running::start(self.group, FIRST, self.scenario.load).await;
+        let load = RunningLoad::start(self.group, FIRST, self.scenario.load).await;
         let mut load = load.with_context(|| format!("the load {}", self.scenario.load))?;
-        let Some(mut asked) = self.moment().await? else {
+        let Some(mut asked) = self.reach_injection_point().await? else {
             // The group failed before any fault was injected.
             return Ok(());
         };
         let broken = Instant::now();
         let held = self.held.take();
-        self.begin(first)?;
-        if self.scenario.during == During::BeforeFence {
+        self.inject_faults(first)?;
+        if self.scenario.during == Activity::BeforeFence {
             // The status writer has stored the phase, and is usually paused before it notifies the fencer.
-            let written = tokio::time::timeout(SHORT_TIMEOUT, self.clients.at_work()).await;
+            let written = tokio::time::timeout(SHORT_TIMEOUT, self.clients.wait_for_writes()).await;
             written.context("the source was fenced before the fault started")??;
         }
         match held {
             Some(held) => drop(held),
-            None => self.check_moment(&asked).await?,
+            None => self.check_injection_point(&asked).await?,
         }
         if load.is_over() {
             bail!("the load {} ended before the fault started", self.scenario.load);
         }
-        self.prove()?;
+        self.verify_faults()?;
         asked.extend(self.fail_over_under_faults().await?);
-        self.last(&pods, broken, later).await?;
-        load.end().await?;
-        if self.scenario.during == During::FailoverAfterwards {
-            self.group.all_follow(&SITES).await?;
-            asked.push(self.ask(SECOND).await?);
+        self.run_fault_schedule(&pods, broken, later).await?;
+        load.finish().await?;
+        if self.scenario.during == Activity::FailoverAfterwards {
+            self.group.wait_for_all_replicas(&SITES).await?;
+            asked.push(self.request_failover(SECOND).await?);
         }
         for asked in &asked {
-            match self.group.end_of(asked).await {
-                Ok(run) => self.note(&run, self.wanted_end()),
+            match self.group.wait_for_run(asked).await {
+                Ok(run) => self.record_outcome(&run, self.expected_outcome()),
                 Err(error) => self.failures.push(format!("{DOES_NOT_END}: {error:#}")),
             }
         }
         if let Some((second, before)) = self.second.take() {
-            self.answer(&second, &before).await?;
+            self.wait_for_second_request(&second, &before).await?;
         }
         let first = self.windows.first().map(|window| window.from).unwrap_or_default();
-        if self.scenario.during == During::Emergency && self.observer.was_over(self.known, first) {
+        if self.scenario.during == Activity::Emergency && self.observer.had_emergency_completed(self.known, first) {
             bail!("the emergency failover completed before any fault started");
         }
         Ok(())
     }
 
     /// Waits until the second of two requests is rejected, or completes after the first.
-    async fn answer(&mut self, second: &Asked, before: &Events) -> anyhow::Result<()> {
+    async fn wait_for_second_request(&mut self, second: &FailoverRequest, before: &Events) -> anyhow::Result<()> {
         let began = Instant::now();
-        while self.group.events(REJECTED).await? == *before {
+        while self.group.events(REJECTED_REASON).await? == *before {
             if second.run(&self.group.object.read().await?).is_some() {
-                match self.group.end_of(second).await {
-                    Ok(run) => self.note(&run, None),
+                match self.group.wait_for_run(second).await {
+                    Ok(run) => self.record_outcome(&run, None),
                     Err(error) => self.failures.push(format!("{DOES_NOT_END}: {error:#}")),
                 }
                 return Ok(());
             }
             if began.elapsed() > PHASE_TIMEOUT {
-                let message = format!("the second request was neither executed nor rejected with a {REJECTED} Event");
+                let message =
+                    format!("the second request was neither executed nor rejected with a {REJECTED_REASON} Event");
                 self.failures.push(message);
                 return Ok(());
             }
@@ -178,11 +179,12 @@ impl<'a> Scene<'a> {
     }
 
     /// Removes all remaining faults, continuing after errors.
-    pub(crate) fn heal_all(&mut self) -> anyhow::Result<()> {
-        let heal = |mut broken: Broken<'_>| broken.what.heal().with_context(|| format!("healing {}", broken.name));
+    pub(crate) fn remove_all_faults(&mut self) -> anyhow::Result<()> {
+        let heal =
+            |mut broken: ActiveFault<'_>| broken.what.remove().with_context(|| format!("healing {}", broken.name));
         let healed: Vec<_> = self.broken.drain(..).map(heal).collect();
         if !healed.is_empty() {
-            self.healed = Instant::now();
+            self.faults_ended_at = Instant::now();
         }
         let unended = self.windows.iter_mut().filter(|window| window.to == window.from);
         unended.for_each(|window| window.to = now());
@@ -191,14 +193,14 @@ impl<'a> Scene<'a> {
 
     /// Returns the required outcome of the run that the fault hits. A run that is already rolling back must complete
     /// the rollback instead.
-    fn wanted_end(&self) -> Option<Outcome> {
-        let rolls_back = self.scenario.during == During::PlannedPhase(Phase::RollingBack);
+    fn expected_outcome(&self) -> Option<Outcome> {
+        let rolls_back = self.scenario.during == Activity::PlannedPhase(Phase::RollingBack);
         let wanted = self.scenario.bounds.runs_end?;
         Some(if rolls_back { Outcome::RolledBack } else { wanted })
     }
 
     /// Records a run's outcome and checks it against `wanted`.
-    fn note(&mut self, run: &PlannedFailover, wanted: Option<Outcome>) {
+    fn record_outcome(&mut self, run: &PlannedFailover, wanted: Option<Outcome>) {
         let outcome = run.result.as_ref().map(|result| result.outcome);
         if let Some(wanted) = wanted.filter(|wanted| outcome != Some(*wanted)) {
             let message = format!(
@@ -239,10 +241,14 @@ impl<'a> Scene<'a> {
     }
 
     /// Prepares the faults of these objects.
-    fn prepare<'o>(&self, pods: &Pods, objects: impl Iterator<Item = &'o Object>) -> anyhow::Result<Vec<Broken<'a>>> {
+    fn prepare<'o>(
+        &self,
+        pods: &Pods,
+        objects: impl Iterator<Item = &'o Object>,
+    ) -> anyhow::Result<Vec<ActiveFault<'a>>> {
         let prepare = |object: &Object| {
-            let lasts = object.lasts_for(self.scenario.shape)?;
-            Ok(Broken {
+            let lasts = object.fault_duration(self.scenario.shape)?;
+            Ok(ActiveFault {
                 name: object.metadata.name.clone(),
                 what: fault::prepare(self.group.project, pods, object, self.scenario.shape)?,
                 lasts,
@@ -253,10 +259,13 @@ impl<'a> Scene<'a> {
     }
 
     /// Injects the faults in quick succession.
-    fn begin(&mut self, prepared: Vec<Broken<'a>>) -> anyhow::Result<()> {
+    fn inject_faults(&mut self, prepared: Vec<ActiveFault<'a>>) -> anyhow::Result<()> {
         for mut broken in prepared {
             let from = now();
-            let begun = broken.what.begin().with_context(|| format!("breaking {}", broken.name));
+            let begun = broken
+                .what
+                .inject()
+                .with_context(|| format!("breaking {}", broken.name));
             broken.until = Instant::now() + broken.lasts;
             self.observer.add(format!("broken: {}", broken.name));
             self.windows.push(Window {
@@ -271,12 +280,12 @@ impl<'a> Scene<'a> {
     }
 
     /// Verifies every active fault. The checks run in parallel because each waits for a timeout.
-    fn prove(&mut self) -> anyhow::Result<()> {
+    fn verify_faults(&mut self) -> anyhow::Result<()> {
         std::thread::scope(|scope| {
             let looks: Vec<_> = self
                 .broken
                 .iter_mut()
-                .map(|Broken { name, what, .. }| scope.spawn(|| what.prove().with_context(|| name.clone())))
+                .map(|ActiveFault { name, what, .. }| scope.spawn(|| what.verify().with_context(|| name.clone())))
                 .collect();
             let mut ends = looks.into_iter().map(std::thread::ScopedJoinHandle::join);
             ends.try_for_each(|look| look.unwrap_or_else(|_| bail!("a fault verification panicked")))
@@ -284,7 +293,12 @@ impl<'a> Scene<'a> {
     }
 
     /// Injects the delayed faults when they are due, and removes each fault when it expires.
-    async fn last(&mut self, pods: &Pods, began: Instant, mut later: Vec<(Duration, &Object)>) -> anyhow::Result<()> {
+    async fn run_fault_schedule(
+        &mut self,
+        pods: &Pods,
+        began: Instant,
+        mut later: Vec<(Duration, &Object)>,
+    ) -> anyhow::Result<()> {
         let mut restarted = false;
         while !later.is_empty() || !self.broken.is_empty() {
             let due: Vec<_> = later.extract_if(.., |(after, _)| *after <= began.elapsed()).collect();
@@ -292,11 +306,11 @@ impl<'a> Scene<'a> {
                 if self.group.project.is_upgraded() {
                     // Wait as the manual advises: a site that is still starting may be the one whose acknowledgement is
                     // needed.
-                    self.group.ready().await?;
+                    self.group.wait_until_ready().await?;
                 }
                 let prepared = self.prepare(pods, due.iter().map(|(_, object)| *object))?;
-                self.begin(prepared)?;
-                self.prove()?;
+                self.inject_faults(prepared)?;
+                self.verify_faults()?;
             }
             // Simulate a deployment whose new pod connects to the new primary while other pods still use the old one.
             let ends = self.broken.iter().map(|broken| broken.until).max();
@@ -306,20 +320,23 @@ impl<'a> Scene<'a> {
                 self.observer.add("restarted: a client");
                 self.clients.restart_one();
             }
-            self.heal_due()?;
+            self.remove_expired_faults()?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    fn heal_due(&mut self) -> anyhow::Result<()> {
+    fn remove_expired_faults(&mut self) -> anyhow::Result<()> {
         while let Some(index) = self.broken.iter().position(|broken| broken.until <= Instant::now()) {
             if let Some(broken) = self.broken.get_mut(index) {
-                broken.what.heal().with_context(|| format!("healing {}", broken.name))?;
+                broken
+                    .what
+                    .remove()
+                    .with_context(|| format!("healing {}", broken.name))?;
             }
             // A fault that could not be removed stays in the list and is retried at the end.
             let healed = self.broken.remove(index);
-            self.healed = Instant::now();
+            self.faults_ended_at = Instant::now();
             self.observer.add(format!("healed: {}", healed.name));
             let window = self.windows.iter_mut().find(|window| window.what == healed.name);
             window.into_iter().for_each(|window| window.to = now());

@@ -66,7 +66,7 @@ pub(super) fn suggests_async(text: &str) -> bool {
 }
 
 /// Whether `text` has the site's name as a word of its own.
-pub(super) fn names_site(text: &str, site: &str) -> bool {
+pub(super) fn mentions_site(text: &str, site: &str) -> bool {
     text.split(|letter: char| !letter.is_alphanumeric())
         .any(|word| word == site)
 }
@@ -75,7 +75,7 @@ pub(super) fn names_site(text: &str, site: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn found(text: &str) -> Vec<String> {
+    fn commands_in(text: &str) -> Vec<String> {
         let names = Names {
             group: "orders",
             sites: &["iad".to_owned(), "pdx".to_owned()],
@@ -94,14 +94,14 @@ mod tests {
             "resume orders pdx",
             "choose orders pdx --accept-loss",
         ];
-        assert_eq!(found(text), expected);
+        assert_eq!(commands_in(text), expected);
     }
 
     /// The placeholder for a site is filled in.
     #[test]
     fn placeholders_are_replaced() {
         assert_eq!(
-            found("next: kubectl bloodraven choose orders <site>"),
+            commands_in("next: kubectl bloodraven choose orders <site>"),
             ["choose orders pdx"]
         );
     }
@@ -109,13 +109,15 @@ mod tests {
     /// Read-only commands, and mentions of a command without its arguments, are not advice.
     #[test]
     fn hints_are_not_commands() {
-        assert!(found("see kubectl bloodraven explain orders; kubectl bloodraven cancel withdraws it").is_empty());
+        assert!(
+            commands_in("see kubectl bloodraven explain orders; kubectl bloodraven cancel withdraws it").is_empty()
+        );
     }
 
     /// A site's name inside another word does not name the site.
     #[test]
     fn sites_are_whole_words() {
-        assert!(names_site("\"ord\" is unreachable", "ord"));
-        assert!(!names_site("the record of orders", "ord"));
+        assert!(mentions_site("\"ord\" is unreachable", "ord"));
+        assert!(!mentions_site("the record of orders", "ord"));
     }
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bloodraven_stack::lab::{HttpFault, HttpRule, LinkHandle, MysqlAccount, ProcessName, ProcessState, RuleHandle};
-use bloodraven_stack::{PasswordFile, Program};
+use bloodraven_stack::{Component, PasswordFile};
 use kube::api::{DeleteParams, ObjectMeta, PostParams};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::step::{Action, Role};
-use super::testbed::{Testbed, limited};
+use super::testbed::{Testbed, with_timeout};
 use super::workload::TABLES;
 
 const IDLE_SESSIONS: usize = 100;
@@ -33,8 +33,8 @@ pub(super) enum Undo {
     ThawServer,
     StartSidecar,
     ThawSidecar,
-    StartController(Program),
-    ThawController(Program),
+    StartController(Component),
+    ThawController(Component),
 }
 
 /// Executes an action at a site.
@@ -69,14 +69,14 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
         Action::ExtraChannel => add_channel(bed, site).await?,
         Action::NamedChannel => rename_channel(bed, site).await?,
         Action::DumpLocks => {
-            let mut dump = limited(Conn::new(lab.mysql_opts(site, MysqlAccount::App)?)).await?;
+            let mut dump = with_timeout(Conn::new(lab.mysql_opts(site, MysqlAccount::App)?)).await?;
             let locks = TABLES.map(|table| format!("{table} READ LOCAL")).join(", ");
-            limited(dump.query_drop(format!("LOCK TABLES {locks}"))).await?;
+            with_timeout(dump.query_drop(format!("LOCK TABLES {locks}"))).await?;
             Undo::Sessions(vec![dump])
         }
         Action::GlobalReadLock => {
-            let mut backup = limited(lab.mysql(site)).await?;
-            limited(backup.query_drop("FLUSH TABLES WITH READ LOCK")).await?;
+            let mut backup = with_timeout(lab.mysql(site)).await?;
+            with_timeout(backup.query_drop("FLUSH TABLES WITH READ LOCK")).await?;
             Undo::Sessions(vec![backup])
         }
         Action::Ddl => {
@@ -115,11 +115,11 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
             bed.execute(site, &[format!("STOP REPLICA {thread}")]).await?;
             Undo::StartThreads
         }
-        Action::IdleRootSession => Undo::Sessions(vec![limited(lab.mysql(site)).await?]),
+        Action::IdleRootSession => Undo::Sessions(vec![with_timeout(lab.mysql(site)).await?]),
         Action::IdleSessions => {
             let mut sessions = Vec::new();
             for _ in 0..IDLE_SESSIONS {
-                sessions.push(limited(Conn::new(lab.mysql_opts(site, MysqlAccount::App)?)).await?);
+                sessions.push(with_timeout(Conn::new(lab.mysql_opts(site, MysqlAccount::App)?)).await?);
             }
             Undo::Sessions(sessions)
         }
@@ -130,7 +130,7 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
         Action::ReapplyGroup => reapply_group(bed).await?,
         Action::DeleteLease => {
             let lease = format!("mysql-{}-writer", bed.group_name());
-            limited(stack.kubectl(["delete", "lease", &lease, "--wait=false"])).await?;
+            with_timeout(stack.kubectl(["delete", "lease", &lease, "--wait=false"])).await?;
             Undo::Nothing
         }
         Action::KillServer => lab.kill(&ProcessName::mysql(site)).await.map(|()| Undo::StartServer)?,
@@ -162,7 +162,7 @@ impl Undo {
         match self {
             Self::Nothing => {}
             Self::Links(handle) => drop(handle),
-            Self::ApiRule(handle) => handle.lift(),
+            Self::ApiRule(handle) => handle.remove(),
             Self::Sessions(sessions) => drop(sessions),
             Self::Sql(statements) => bed.execute(site, &statements).await?,
             Self::ReconfigureReplicas(thread, statement) => {
@@ -286,7 +286,7 @@ async fn lock_replication_account(bed: &Testbed, site: &str) -> anyhow::Result<U
 /// Does what a GitOps prune does: the new object has the same spec, and no status or annotations.
 async fn reapply_group(bed: &Testbed) -> anyhow::Result<Undo> {
     let (groups, name) = (bed.groups(), bed.group_name());
-    let mut group = limited(groups.get(name)).await?;
+    let mut group = with_timeout(groups.get(name)).await?;
     group.metadata = ObjectMeta {
         name: Some(name.to_owned()),
         ..ObjectMeta::default()
@@ -294,7 +294,7 @@ async fn reapply_group(bed: &Testbed) -> anyhow::Result<Undo> {
     if let Some(fields) = group.data.as_object_mut() {
         fields.remove("status");
     }
-    limited(groups.delete(name, &DeleteParams::default())).await?;
-    limited(groups.create(&PostParams::default(), &group)).await?;
+    with_timeout(groups.delete(name, &DeleteParams::default())).await?;
+    with_timeout(groups.create(&PostParams::default(), &group)).await?;
     Ok(Undo::Nothing)
 }

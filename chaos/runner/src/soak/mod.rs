@@ -43,14 +43,14 @@ pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
     }
     let mut command = format!("cargo xtask chaos soak --seed {seed}");
     let mut product = Product {
-        programs: workspace.programs(),
+        binary_dir: workspace.programs(),
         checkout: workspace.root().to_owned(),
     };
     if let Some(dir) = &options.programs {
-        product.programs = dir
+        product.binary_dir = dir
             .canonicalize()
             .with_context(|| format!("--programs {}", dir.display()))?;
-        command = format!("{command} --programs {}", product.programs.display());
+        command = format!("{command} --programs {}", product.binary_dir.display());
     }
     let default_dir = || workspace.programs().with_file_name("soak").join(format!("seed-{seed}"));
     let mut report = Report::new(seed, options.report.clone().unwrap_or_else(default_dir), command)?;

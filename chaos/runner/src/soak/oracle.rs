@@ -29,7 +29,7 @@ pub(super) struct Violation {
 }
 
 impl Oracle {
-    pub(super) const fn violated(self, evidence: String) -> Violation {
+    pub(super) const fn violation(self, evidence: String) -> Violation {
         Violation { oracle: self, evidence }
     }
 }
@@ -44,7 +44,7 @@ impl fmt::Display for Violation {
 ///
 /// A client disconnects at its first error. So its site was writable from the reply to a session's first commit until its last
 /// commit was sent. Both ends are chosen so that a late reply is not mistaken for a second writer.
-pub(super) fn one_writer(commits: &[Commit]) -> Result<(), Violation> {
+pub(super) fn check_one_writer(commits: &[Commit]) -> Result<(), Violation> {
     let mut sessions: BTreeMap<u64, (&Commit, &Commit)> = BTreeMap::new();
     for commit in commits {
         sessions.entry(commit.session).or_insert((commit, commit)).1 = commit;
@@ -55,7 +55,7 @@ pub(super) fn one_writer(commits: &[Commit]) -> Result<(), Violation> {
         };
         let mut concurrent = commits.iter().filter(is_concurrent);
         if let Some(other) = concurrent.next() {
-            return Err(Oracle::OneWriter.violated(format!(
+            return Err(Oracle::OneWriter.violation(format!(
                 "{} acknowledged {} writes while {} accepted writes too, for {:.1?}",
                 other.site,
                 1 + concurrent.count(),
@@ -88,7 +88,7 @@ pub(super) fn lost_commits(commits: &[Commit], stored: &HashMap<(&'static str, u
 }
 
 /// Checks that the loss of these commits was permitted. The caller checks that it was reported.
-pub(super) fn loss_is_permitted(
+pub(super) fn check_loss_permitted(
     commits: &[Commit],
     lost: &[Commit],
     permitted: PermittedLoss,
@@ -100,7 +100,7 @@ pub(super) fn loss_is_permitted(
         }
         PermittedLoss::Nothing | PermittedLoss::Tail | PermittedLoss::Anything => return Ok(()),
     };
-    Err(Oracle::RowsSurvive.violated(format!("{}; {problem}", describe_loss(lost))))
+    Err(Oracle::RowsSurvive.violation(format!("{}; {problem}", describe_loss(lost))))
 }
 
 fn has_gap(commits: &[Commit], lost: &[Commit]) -> bool {
@@ -145,12 +145,12 @@ impl Availability {
     }
 
     /// Checks that `Ready` has not stayed `True` for longer than `allowance` without a commit.
-    pub(super) fn ready_means_writable(&self, allowance: Duration) -> Result<(), Violation> {
+    pub(super) fn check_ready_means_writable(&self, allowance: Duration) -> Result<(), Violation> {
         let stalled = self.ready_since.map(|since| self.now - since.max(self.last_commit));
         match stalled.filter(|stalled| *stalled > allowance) {
             None => Ok(()),
             Some(stalled) => Err(Oracle::ReadyMeansWritable
-                .violated(format!("Ready was True for {stalled:.0?} in which no commit succeeded"))),
+                .violation(format!("Ready was True for {stalled:.0?} in which no commit succeeded"))),
         }
     }
 }
@@ -186,21 +186,21 @@ mod tests {
     #[test]
     fn interleaved_commits_are_two_writers() {
         let commits = [commit("iad", 1, 0, 1), commit("pdx", 2, 2, 3), commit("iad", 1, 4, 5)];
-        assert_eq!(one_writer(&commits).unwrap_err().oracle, Oracle::OneWriter);
+        assert_eq!(check_one_writer(&commits).unwrap_err().oracle, Oracle::OneWriter);
     }
 
     /// A failover and a failback are not two writers.
     #[test]
     fn a_failback_is_one_writer() {
         let commits = [commit("iad", 1, 0, 1), commit("pdx", 2, 2, 3), commit("iad", 3, 4, 5)];
-        assert_eq!(one_writer(&commits), Ok(()));
+        assert_eq!(check_one_writer(&commits), Ok(()));
     }
 
     /// A reply of the old primary that arrives after the promotion is not a second writer.
     #[test]
     fn a_late_reply_is_one_writer() {
         let commits = [commit("iad", 1, 0, 1), commit("pdx", 2, 4, 5), commit("iad", 1, 2, 9)];
-        assert_eq!(one_writer(&commits), Ok(()));
+        assert_eq!(check_one_writer(&commits), Ok(()));
     }
 
     /// A row counts as lost if it is absent, and also if its content differs.
@@ -216,17 +216,17 @@ mod tests {
     #[test]
     fn a_lost_tail_needs_permission() {
         let commits = session_of_three();
-        assert!(loss_is_permitted(&commits, &[], PermittedLoss::Nothing).is_ok());
-        assert!(loss_is_permitted(&commits, &commits[1..], PermittedLoss::Nothing).is_err());
-        assert!(loss_is_permitted(&commits, &commits[1..], PermittedLoss::Tail).is_ok());
+        assert!(check_loss_permitted(&commits, &[], PermittedLoss::Nothing).is_ok());
+        assert!(check_loss_permitted(&commits, &commits[1..], PermittedLoss::Nothing).is_err());
+        assert!(check_loss_permitted(&commits, &commits[1..], PermittedLoss::Tail).is_ok());
     }
 
     /// Asynchronous replication does not excuse a row that is missing between two others.
     #[test]
     fn a_gap_needs_explicit_consent() {
         let commits = session_of_three();
-        assert!(loss_is_permitted(&commits, &commits[1..2], PermittedLoss::Tail).is_err());
-        assert!(loss_is_permitted(&commits, &commits[1..2], PermittedLoss::Anything).is_ok());
+        assert!(check_loss_permitted(&commits, &commits[1..2], PermittedLoss::Tail).is_err());
+        assert!(check_loss_permitted(&commits, &commits[1..2], PermittedLoss::Anything).is_ok());
     }
 
     fn at_60(last_commit: u64, last_disturbance: u64, ready_since: Option<u64>) -> Availability {
@@ -251,9 +251,9 @@ mod tests {
     #[test]
     fn ready_needs_commits() {
         let allowance = Duration::from_secs(30);
-        assert!(at_60(10, 0, Some(0)).ready_means_writable(allowance).is_err());
-        assert!(at_60(40, 0, Some(0)).ready_means_writable(allowance).is_ok());
-        assert!(at_60(10, 0, Some(40)).ready_means_writable(allowance).is_ok());
-        assert!(at_60(10, 0, None).ready_means_writable(allowance).is_ok());
+        assert!(at_60(10, 0, Some(0)).check_ready_means_writable(allowance).is_err());
+        assert!(at_60(40, 0, Some(0)).check_ready_means_writable(allowance).is_ok());
+        assert!(at_60(10, 0, Some(40)).check_ready_means_writable(allowance).is_ok());
+        assert!(at_60(10, 0, None).check_ready_means_writable(allowance).is_ok());
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use bloodraven_stack::Program;
+use bloodraven_stack::Component;
 use bloodraven_types::enums::Durability;
 
 use super::random::Random;
@@ -128,13 +128,13 @@ fn are_exclusive(one: Step, other: Step) -> bool {
 /// Something that happens just before a failover.
 fn complication(random: &mut Random, after_reset: bool) -> Step {
     let controller = random.pick([
-        Program::TopologyManager,
-        Program::TopologyManager,
-        Program::StatusWriter,
-        Program::Fencer,
-        Program::LagWatcher,
-        Program::Promoter,
-        Program::Publisher,
+        Component::TopologyManager,
+        Component::TopologyManager,
+        Component::StatusWriter,
+        Component::Fencer,
+        Component::LagWatcher,
+        Component::Promoter,
+        Component::Publisher,
     ]);
     // The group object is the only record of a reset, so no product could protect the rows if it were deleted then.
     let deletion = if after_reset {
@@ -143,12 +143,12 @@ fn complication(random: &mut Random, after_reset: bool) -> Step {
         Action::ReapplyGroup
     };
     let choices = [
-        Action::KillController(controller).at(Primary).lasting(4),
-        Action::FreezeController(controller).at(Primary).lasting(6),
+        Action::KillController(controller).at(Primary).with_duration(4),
+        Action::FreezeController(controller).at(Primary).with_duration(6),
         deletion.at(Primary),
         Action::DeleteLease.at(Primary),
-        Action::KillSidecar.at(Candidate).lasting(4),
-        Action::GlobalReadLock.at(Primary).lasting(3),
+        Action::KillSidecar.at(Candidate).with_duration(4),
+        Action::GlobalReadLock.at(Primary).with_duration(3),
     ];
     random.pick(choices)
 }
@@ -160,12 +160,12 @@ fn trigger(random: &mut Random) -> Vec<Step> {
     match random.below(16) {
         0..=5 => vec![Action::PlannedFailover.at(Candidate)],
         6 | 7 => vec![primary(Action::KillServer)],
-        8 => vec![primary(Action::KillServer).lasting(5)],
+        8 => vec![primary(Action::KillServer).with_duration(5)],
         9 => [Action::Isolate, Action::KillSidecar, Action::KillServer]
             .map(primary)
             .into(),
-        10 => vec![primary(Action::FreezeServer).lasting(random.pick([2, 15]))],
-        11 => vec![primary(Action::Isolate).lasting(8)],
+        10 => vec![primary(Action::FreezeServer).with_duration(random.pick([2, 15]))],
+        11 => vec![primary(Action::Isolate).with_duration(8)],
         12 => vec![primary(Action::Isolate)],
         13 => vec![primary(Action::KillSidecar), primary(Action::Isolate)],
         14 => vec![primary(random.pick([Action::KillSidecar, Action::FreezeSidecar]))],

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use bloodraven_stack::Program;
+use bloodraven_stack::Component;
 
 /// A site, by its job at the moment when a step begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,8 +47,8 @@ pub(super) enum Action {
     FreezeServer,
     KillSidecar,
     FreezeSidecar,
-    KillController(Program),
-    FreezeController(Program),
+    KillController(Component),
+    FreezeController(Component),
     Isolate,
     CutReplicas,
     /// Milliseconds in each direction.
@@ -120,7 +120,7 @@ impl Action {
 }
 
 impl Step {
-    pub(super) const fn lasting(mut self, seconds: u64) -> Self {
+    pub(super) const fn with_duration(mut self, seconds: u64) -> Self {
         self.duration = Some(Duration::from_secs(seconds));
         self
     }

@@ -23,7 +23,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where the product under test is.
 pub(super) struct Product {
-    pub(super) programs: PathBuf,
+    pub(super) binary_dir: PathBuf,
     pub(super) checkout: PathBuf,
 }
 
@@ -56,13 +56,13 @@ impl Testbed {
             .with_own_users()
             .with_spec("durability", json!(durability))
             .with_spec("plannedFailover", limits);
-        options.program_dir = Some(product.programs.clone());
+        options.binary_dir = Some(product.binary_dir.clone());
         options.checkout = Some(product.checkout.clone());
         options.lab.single_nats = true;
         // Room for the idle sessions, and for commits that hang after their clients have given up.
         options.lab.mysqld_config.push("max_connections=400".to_owned());
         let stack = Box::pin(Stack::up(options)).await?;
-        let primary = stack.settled().await?;
+        let primary = stack.wait_until_settled().await?;
         execute(&stack, &primary, &workload::schema(&stack.lab().credentials().app.user)).await?;
 
         let client = stack.lab().kube_client("admin").await?;
@@ -112,13 +112,13 @@ impl Testbed {
     /// Changes `spec.durability`, and waits until it is in effect and the group is healthy.
     pub(super) async fn set_durability(&self, durability: Durability) -> anyhow::Result<()> {
         self.patch_durability(durability).await?;
-        self.stack.settled().await?;
+        self.stack.wait_until_settled().await?;
         Ok(())
     }
 
     pub(super) async fn patch_durability(&self, durability: Durability) -> anyhow::Result<()> {
         let patch = Patch::Merge(json!({ "spec": { "durability": durability } }));
-        limited(self.groups().patch(self.group_name(), &PatchParams::default(), &patch)).await?;
+        with_timeout(self.groups().patch(self.group_name(), &PatchParams::default(), &patch)).await?;
         Ok(())
     }
 
@@ -128,8 +128,8 @@ impl Testbed {
     }
 
     pub(super) async fn query<T: FromRow + Send + 'static>(&self, site: &str, query: &str) -> anyhow::Result<Vec<T>> {
-        let mut root = limited(self.stack.lab().mysql(site)).await?;
-        limited(root.query(query))
+        let mut root = with_timeout(self.stack.lab().mysql(site)).await?;
+        with_timeout(root.query(query))
             .await
             .with_context(|| format!("{query} on {site}"))
     }
@@ -147,7 +147,9 @@ impl Testbed {
     pub(super) async fn plugin(&self, arguments: &[impl AsRef<str>]) -> anyhow::Result<PluginOutput> {
         let mut command = self.stack.kubectl_command()?;
         command.arg("bloodraven").args(arguments.iter().map(AsRef::as_ref));
-        let output = limited(command.output()).await.context("running kubectl bloodraven")?;
+        let output = with_timeout(command.output())
+            .await
+            .context("running kubectl bloodraven")?;
         Ok(PluginOutput {
             succeeded: output.status.success(),
             text: String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
@@ -160,7 +162,10 @@ impl Testbed {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("", "v1", "Event"));
         let events: Api<DynamicObject> =
             Api::namespaced_with(self.client.clone(), &self.stack.key().namespace, &resource);
-        Ok(limited(events.list(parameters)).await.context("listing Events")?.items)
+        Ok(with_timeout(events.list(parameters))
+            .await
+            .context("listing Events")?
+            .items)
     }
 
     /// The resource versions of all `DataLossDetected` Events. An Event that is repeated gets a new version.
@@ -183,7 +188,9 @@ impl Testbed {
 }
 
 /// Gives up on a call that takes too long.
-pub(super) async fn limited<T, E: Into<anyhow::Error>>(call: impl Future<Output = Result<T, E>>) -> anyhow::Result<T> {
+pub(super) async fn with_timeout<T, E: Into<anyhow::Error>>(
+    call: impl Future<Output = Result<T, E>>,
+) -> anyhow::Result<T> {
     let result = tokio::time::timeout(CALL_TIMEOUT, Box::pin(call)).await;
     result
         .with_context(|| format!("no response within {CALL_TIMEOUT:?}"))?
@@ -191,11 +198,11 @@ pub(super) async fn limited<T, E: Into<anyhow::Error>>(call: impl Future<Output 
 }
 
 async fn execute(stack: &Stack, site: &str, statements: &[impl AsRef<str>]) -> anyhow::Result<()> {
-    let mut root = limited(stack.lab().mysql(site)).await?;
+    let mut root = with_timeout(stack.lab().mysql(site)).await?;
     for statement in statements.iter().map(AsRef::as_ref) {
         // The rest of a statement may contain a password.
         let start = || statement.split(' ').take(3).collect::<Vec<_>>().join(" ");
-        limited(root.query_drop(statement))
+        with_timeout(root.query_drop(statement))
             .await
             .with_context(|| format!("{} on {site}", start()))?;
     }

@@ -11,11 +11,11 @@ use crate::connection::Connection;
 use crate::error::{Error, Result};
 use crate::stream::{STREAM, ensure_stream};
 
-/// How long a message may go without a progress acknowledgement before redelivery. Those are sent every [`PROGRESS`],
+/// How long a message may go without a progress acknowledgement before redelivery. Those are sent every [`PROGRESS_ACK_INTERVAL`],
 /// so this limits how long a dead process delays a message, not how long a step may take.
 pub(crate) const ACK_WAIT: Duration = Duration::from_secs(5);
 /// Less than a third of [`ACK_WAIT`], so that two progress acknowledgements can be lost (report B50).
-pub(crate) const PROGRESS: Duration = Duration::from_millis(1500);
+pub(crate) const PROGRESS_ACK_INTERVAL: Duration = Duration::from_millis(1500);
 /// How many messages may be unacknowledged at once; matches the inbox's capacity. At this limit the consumer stops
 /// delivering for all groups.
 const MAX_ACK_PENDING: i64 = 4096;

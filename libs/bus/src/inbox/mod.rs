@@ -148,7 +148,7 @@ impl Delivery {
     }
 
     /// Whether it was delivered before, to this process or another one.
-    pub const fn redelivered(&self) -> bool {
+    pub const fn is_redelivered(&self) -> bool {
         self.redelivered
     }
 
@@ -160,14 +160,14 @@ impl Delivery {
     }
 
     /// Marks the message as handled.
-    pub fn done(mut self) {
+    pub fn ack(mut self) {
         self.settle(Control::Done);
     }
 
     /// Redelivers the message after `delay`. Other messages of its group may overtake it, and it is dropped if a newer
     /// one with the same name is deferred.
-    pub fn later(mut self, delay: Duration) {
-        self.settle(|id| Control::Later(id, delay));
+    pub fn defer(mut self, delay: Duration) {
+        self.settle(|id| Control::Defer(id, delay));
     }
 
     fn settle(&mut self, control: impl FnOnce(MessageId) -> Control) {

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a request. The server responds immediately, whether or not it has messages.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Messages per request. They arrive together, and each may be 1 MiB.
-const BATCH: u32 = 32;
+const BATCH_SIZE: u32 = 32;
 /// How many requests may go unanswered before the stream and consumer are checked.
 const MAX_UNANSWERED: u32 = 2;
 /// The delay after a transient rejection, such as a leader change.
@@ -83,14 +83,14 @@ impl Pull {
     }
 
     /// Resends an open request, which was lost with the old connection.
-    pub(super) const fn reconnected(&mut self, now: Instant) {
+    pub(super) const fn on_reconnect(&mut self, now: Instant) {
         if matches!(self.state, State::Open { .. }) {
             self.state = State::Due(now);
         }
     }
 
     /// When to call [`wake`](Self::wake) next.
-    pub(super) fn wakes_at(&self) -> Option<Instant> {
+    pub(super) fn next_wakeup(&self) -> Option<Instant> {
         match self.state {
             State::Stopped => None,
             State::Due(at) => Some(at),
@@ -119,9 +119,9 @@ impl Pull {
         self.number += 1;
         self.state = State::Open {
             since: now,
-            left: BATCH,
+            left: BATCH_SIZE,
         };
-        let request = json!({ "batch": BATCH, "no_wait": true });
+        let request = json!({ "batch": BATCH_SIZE, "no_wait": true });
         Some(Request {
             subject: format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{durable}"),
             reply: format!("{}.{}", self.inbox, self.number),
@@ -130,7 +130,7 @@ impl Pull {
     }
 
     /// Records a received message. After the last one of a batch, the next request is due.
-    pub(super) fn message(&mut self, now: Instant) {
+    pub(super) fn on_message(&mut self, now: Instant) {
         self.unanswered = 0;
         if let State::Open { since, left } = &mut self.state {
             // Measure the timeout from the last message, so that a slow reader is not mistaken for an unresponsive
@@ -144,7 +144,7 @@ impl Pull {
     }
 
     /// Handles a status response.
-    pub(super) fn status(&mut self, status: StatusCode, message: &Message, now: Instant) -> PullOutcome {
+    pub(super) fn on_status(&mut self, status: StatusCode, message: &Message, now: Instant) -> PullOutcome {
         let number = message
             .subject
             .rsplit('.')
@@ -171,7 +171,10 @@ impl Pull {
             }
             StatusCode::REQUEST_TERMINATED => PullOutcome::Gone,
             StatusCode::IDLE_HEARTBEAT => {
-                self.state = State::Open { since, left: BATCH };
+                self.state = State::Open {
+                    since,
+                    left: BATCH_SIZE,
+                };
                 PullOutcome::Nothing
             }
             _ => {
@@ -187,7 +190,7 @@ mod tests {
     use super::*;
 
     /// Answers the latest request with "no messages".
-    fn no_more(pull: &mut Pull, now: Instant) -> PullOutcome {
+    fn respond_no_messages(pull: &mut Pull, now: Instant) -> PullOutcome {
         let message = Message {
             subject: format!("inbox.{}", pull.number).into(),
             reply: None,
@@ -197,10 +200,10 @@ mod tests {
             description: None,
             length: 0,
         };
-        pull.status(StatusCode::NOT_FOUND, &message, now)
+        pull.on_status(StatusCode::NOT_FOUND, &message, now)
     }
 
-    fn asked(now: Instant) -> Pull {
+    fn pull_with_open_request(now: Instant) -> Pull {
         let mut pull = Pull::new("inbox".to_owned());
         pull.start(now);
         assert!(pull.request("fencer", now).is_some());
@@ -211,17 +214,17 @@ mod tests {
     #[test]
     fn an_empty_stream_is_asked_once_in_a_while() {
         let mut now = Instant::now();
-        let mut pull = asked(now);
-        for _ in 0..BATCH {
-            assert_eq!(pull.wakes_at(), Some(now + RESPONSE_TIMEOUT));
+        let mut pull = pull_with_open_request(now);
+        for _ in 0..BATCH_SIZE {
+            assert_eq!(pull.next_wakeup(), Some(now + RESPONSE_TIMEOUT));
             now += POLL_INTERVAL;
             assert!(pull.request("fencer", now).is_none(), "one request at a time");
-            pull.message(now);
+            pull.on_message(now);
         }
         assert!(pull.request("fencer", now).is_some());
-        assert_eq!(no_more(&mut pull, now), PullOutcome::Nothing);
+        assert_eq!(respond_no_messages(&mut pull, now), PullOutcome::Nothing);
         assert!(pull.request("fencer", now).is_none());
-        assert_eq!(pull.wakes_at(), Some(now + POLL_INTERVAL));
+        assert_eq!(pull.next_wakeup(), Some(now + POLL_INTERVAL));
         assert!(pull.request("fencer", now + POLL_INTERVAL).is_some());
     }
 
@@ -229,9 +232,9 @@ mod tests {
     #[test]
     fn silence_is_noticed() {
         let now = Instant::now();
-        let mut pull = asked(now);
+        let mut pull = pull_with_open_request(now);
         let late = now + RESPONSE_TIMEOUT;
-        assert_eq!(pull.wakes_at(), Some(late));
+        assert_eq!(pull.next_wakeup(), Some(late));
         assert_eq!(pull.wake(late), PullOutcome::Nothing);
         assert!(pull.request("fencer", late).is_some());
         assert_eq!(pull.wake(late + RESPONSE_TIMEOUT), PullOutcome::Gone);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until, 
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::consumer::{PROGRESS, ensure_consumer};
+use super::consumer::{PROGRESS_ACK_INTERVAL, ensure_consumer};
 use super::pull::{Pull, PullOutcome};
 use super::tracker::{DeliveryTracker, Verdict};
 use super::{Delivery, InboxOptions, MAX_IN_FLIGHT};
@@ -39,7 +39,7 @@ pub(crate) enum Control {
     /// The message was handled.
     Done(MessageId),
     /// Redeliver the message after the delay.
-    Later(MessageId, Duration),
+    Defer(MessageId, Duration),
     /// The message was dropped without an outcome.
     Abandoned(MessageId),
 }
@@ -90,7 +90,7 @@ impl InboxTask {
         let answers = subscribe(&connection.client, subject).await?;
         // Handlers answer at most once for each message in flight, so the number of messages bounds the channel.
         let (control, controls) = mpsc::unbounded_channel();
-        let mut progress = interval(PROGRESS);
+        let mut progress = interval(PROGRESS_ACK_INTERVAL);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut task = Self {
             pull: Pull::new(inbox),
@@ -110,7 +110,7 @@ impl InboxTask {
             records,
             stop,
         };
-        task.ensure(Duration::ZERO);
+        task.schedule_setup(Duration::ZERO);
         Ok(task)
     }
 
@@ -118,26 +118,26 @@ impl InboxTask {
         let stop = self.stop.clone();
         let mut disruptions = self.connection.disruptions.clone();
         while !stop.is_cancelled() {
-            let wakes_at = self.pull.wakes_at();
-            let redeliver_at = self.tracker.wakes_at();
+            let wakes_at = self.pull.next_wakeup();
+            let redeliver_at = self.tracker.next_wakeup();
             tokio::select! {
                 () = stop.cancelled() => {}
-                Some(control) = self.controls.recv() => self.take(control).await,
+                Some(control) = self.controls.recv() => self.handle_control(control).await,
                 Some(message) = self.subjects.next() => self.on_subject_message(&message),
                 Some(message) = self.announced.next() => self.on_subject_message(&message),
                 Some(message) = self.answers.next() => self.on_pull_response(message).await,
-                ensured = pending_or(&mut self.ensuring) => self.ensured(ensured),
+                ensured = pending_or(&mut self.ensuring) => self.on_setup_result(ensured),
                 _ = self.progress.tick() => self.send_progress_acks().await,
                 () = sleep_until(wakes_at.unwrap_or_else(Instant::now)), if wakes_at.is_some() => self.wake().await,
-                () = sleep_until(redeliver_at.unwrap_or_else(Instant::now)), if redeliver_at.is_some() => self.deliver_again(),
-                Ok(()) = disruptions.changed() => self.pull.reconnected(Instant::now()),
+                () = sleep_until(redeliver_at.unwrap_or_else(Instant::now)), if redeliver_at.is_some() => self.redeliver_due(),
+                Ok(()) = disruptions.changed() => self.pull.on_reconnect(Instant::now()),
             }
         }
         self.close().await;
     }
 
     /// Schedules setup of the stream and consumer after `pause`.
-    fn ensure(&mut self, pause: Duration) {
+    fn schedule_setup(&mut self, pause: Duration) {
         self.pull.stop();
         let ensured = ensure_consumer(self.connection.clone(), self.options.clone(), self.had_consumer);
         self.ensuring = Some(Box::pin(async move {
@@ -146,7 +146,7 @@ impl InboxTask {
         }));
     }
 
-    fn ensured(&mut self, ensured: Result<()>) {
+    fn on_setup_result(&mut self, ensured: Result<()>) {
         match ensured {
             Ok(()) => {
                 self.had_consumer = true;
@@ -158,7 +158,7 @@ impl InboxTask {
                     .map(ToString::to_string)
                     .unwrap_or_default();
                 warn!(%error, source, "cannot set up the consumer; missed messages will arrive when the stream is available again");
-                self.ensure(self.ensure_pause);
+                self.schedule_setup(self.ensure_pause);
                 self.ensure_pause = self.ensure_pause.saturating_mul(2).min(MAX_SETUP_DELAY);
             }
         }
@@ -171,7 +171,7 @@ impl InboxTask {
         }
         let now = Instant::now();
         if self.pull.wake(now) == PullOutcome::Gone {
-            self.ensure(Duration::ZERO);
+            self.schedule_setup(Duration::ZERO);
             return;
         }
         if let Some(request) = self.pull.request(&self.options.durable, now) {
@@ -197,18 +197,18 @@ impl InboxTask {
         if self.options.record_feed && message.payload.kind() == Kind::Record {
             self.records.put(message.clone());
         }
-        if !self.wants(&message) {
+        if !self.is_subscribed_to(&message) {
             return;
         }
         let message = Arc::new(message);
         // If the inbox is full, the stream delivers the message later.
-        let has_room = self.tracker.held() < MAX_IN_FLIGHT;
-        if has_room && self.tracker.copy(&message, size, None, Instant::now()) == Verdict::Deliver {
+        let has_room = self.tracker.in_flight_count() < MAX_IN_FLIGHT;
+        if has_room && self.tracker.record_copy(&message, size, None, Instant::now()) == Verdict::Deliver {
             self.deliver(message, false, first_copy);
         }
     }
 
-    fn wants(&self, message: &Message) -> bool {
+    fn is_subscribed_to(&self, message: &Message) -> bool {
         let (kind, name) = (message.payload.kind(), message.payload.name());
         self.options
             .filters
@@ -220,12 +220,12 @@ impl InboxTask {
     async fn on_pull_response(&mut self, message: async_nats::Message) {
         let now = Instant::now();
         if let Some(status) = message.status {
-            if self.pull.status(status, &message, now) == PullOutcome::Gone {
-                self.ensure(Duration::ZERO);
+            if self.pull.on_status(status, &message, now) == PullOutcome::Gone {
+                self.schedule_setup(Duration::ZERO);
             }
             return;
         }
-        self.pull.message(now);
+        self.pull.on_message(now);
         if let Some(copy) = self.read(message).await {
             self.handle(copy).await;
         }
@@ -265,17 +265,17 @@ impl InboxTask {
     async fn handle(&mut self, copy: StreamCopy) {
         match self
             .tracker
-            .copy(&copy.message, copy.size, Some(copy.reply.clone()), Instant::now())
+            .record_copy(&copy.message, copy.size, Some(copy.reply.clone()), Instant::now())
         {
             Verdict::Deliver => self.deliver(copy.message, copy.redelivered, false),
-            Verdict::Held => {}
-            Verdict::Over => send_ack(&self.connection.client, copy.reply, AckKind::Ack).await,
+            Verdict::InFlight => {}
+            Verdict::Discard => send_ack(&self.connection.client, copy.reply, AckKind::Ack).await,
         }
     }
 
     /// Redelivers the deferred messages that are due.
-    fn deliver_again(&mut self) {
-        while let Some(message) = self.tracker.due(Instant::now()) {
+    fn redeliver_due(&mut self) {
+        while let Some(message) = self.tracker.pop_due(Instant::now()) {
             self.deliver(message, true, false);
         }
     }
@@ -295,12 +295,12 @@ impl InboxTask {
         }
     }
 
-    async fn take(&mut self, control: Control) {
+    async fn handle_control(&mut self, control: Control) {
         let now = Instant::now();
         let over = match control {
-            Control::Done(id) => self.tracker.done(&id),
-            Control::Later(id, delay) => self.tracker.later(&id, delay, now),
-            Control::Abandoned(id) => self.tracker.later(&id, ABANDONED_RETRY_DELAY, now),
+            Control::Done(id) => self.tracker.mark_done(&id),
+            Control::Defer(id, delay) => self.tracker.defer(&id, delay, now),
+            Control::Abandoned(id) => self.tracker.defer(&id, ABANDONED_RETRY_DELAY, now),
         };
         for reply in over {
             send_ack(&self.connection.client, reply, AckKind::Ack).await;
@@ -308,14 +308,14 @@ impl InboxTask {
     }
 
     async fn send_progress_acks(&mut self) {
-        for reply in self.tracker.replies() {
+        for reply in self.tracker.reply_subjects() {
             send_ack(&self.connection.client, reply, AckKind::Progress).await;
         }
     }
 
     async fn close(&mut self) {
         while let Ok(control) = self.controls.try_recv() {
-            self.take(control).await;
+            self.handle_control(control).await;
         }
         for reply in self.tracker.release_all() {
             send_ack(&self.connection.client, reply, AckKind::Nak(None)).await;

@@ -12,14 +12,14 @@ use bloodraven_messages::latest::{Message, MessageId};
 use bloodraven_types::GroupKey;
 use tokio::time::Instant;
 
-use crate::backlog::SMALL;
+use crate::backlog::MAX_SMALL_MESSAGE_BYTES;
 
 /// How many handled ids are remembered. The stream forgets an id after minutes, and a run has about 50.
 const MAX_HANDLED_IDS: usize = 8192;
 /// How many messages of one group can be in flight, which is more than a run needs. Excess messages are dropped and
 /// resent by the component that awaits a response.
 pub(super) const MAX_PER_GROUP: usize = 64;
-/// The byte budget for in-flight messages larger than [`SMALL`]. Excess messages are also dropped and resent.
+/// The byte budget for in-flight messages larger than [`MAX_SMALL_MESSAGE_BYTES`]. Excess messages are also dropped and resent.
 const MAX_LARGE_BYTES: usize = 16 << 20;
 /// How long a message can be deferred in total. By then the status writer has resent whatever the record still needs.
 const DEFER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,14 +30,14 @@ pub(super) enum Verdict {
     /// This is the first copy: deliver it.
     Deliver,
     /// The message is being handled or is deferred.
-    Held,
+    InFlight,
     /// The message was already handled or exceeds a quota: only acknowledge the stream's copy.
-    Over,
+    Discard,
 }
 
 /// A message without an outcome.
 #[derive(Debug)]
-struct Held {
+struct InFlightMessage {
     message: Arc<Message>,
     /// The bytes counted against [`MAX_LARGE_BYTES`].
     bytes: usize,
@@ -53,7 +53,7 @@ struct Held {
 /// The delivery state of one inbox. It reads no clock and does no I/O.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryTracker {
-    held: HashMap<MessageId, Held>,
+    held: HashMap<MessageId, InFlightMessage>,
     per_group: HashMap<GroupKey, usize>,
     /// Deferred messages, ordered by due time.
     deferred: BTreeSet<(Instant, MessageId)>,
@@ -66,17 +66,17 @@ pub(super) struct DeliveryTracker {
 
 impl DeliveryTracker {
     /// How many messages are without an outcome.
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn in_flight_count(&self) -> usize {
         self.held.len()
     }
 
     /// The reply subjects for progress acknowledgements.
-    pub(super) fn replies(&self) -> Vec<Subject> {
+    pub(super) fn reply_subjects(&self) -> Vec<Subject> {
         self.held.values().flat_map(|held| &held.replies).cloned().collect()
     }
 
     /// Records a received copy of `size` bytes. `reply` is set if the copy came from the stream.
-    pub(super) fn copy(
+    pub(super) fn record_copy(
         &mut self,
         message: &Arc<Message>,
         size: usize,
@@ -85,26 +85,26 @@ impl DeliveryTracker {
     ) -> Verdict {
         let id = message.id();
         if self.handled.contains(&id) {
-            return Verdict::Over;
+            return Verdict::Discard;
         }
         if let Some(known) = self.held.get_mut(&id) {
             // The stream can hold a message twice if it was recreated or the retry came late. Each copy needs an
             // acknowledgement.
             known.replies.extend(reply);
-            return Verdict::Held;
+            return Verdict::InFlight;
         }
-        let bytes = if size > SMALL { size } else { 0 };
+        let bytes = if size > MAX_SMALL_MESSAGE_BYTES { size } else { 0 };
         if self.bytes + bytes > MAX_LARGE_BYTES {
-            return Verdict::Over;
+            return Verdict::Discard;
         }
         let per_group = self.per_group.entry(message.about.group.clone()).or_default();
         if *per_group >= MAX_PER_GROUP {
-            return Verdict::Over;
+            return Verdict::Discard;
         }
         *per_group += 1;
         self.bytes += bytes;
         self.arrivals += 1;
-        let held = Held {
+        let held = InFlightMessage {
             message: Arc::clone(message),
             bytes,
             replies: reply.into_iter().collect(),
@@ -117,7 +117,7 @@ impl DeliveryTracker {
     }
 
     /// Marks the message as handled and returns the subjects to acknowledge.
-    pub(super) fn done(&mut self, id: &MessageId) -> Vec<Subject> {
+    pub(super) fn mark_done(&mut self, id: &MessageId) -> Vec<Subject> {
         let Some(held) = self.held.remove(id) else {
             return Vec::new();
         };
@@ -145,7 +145,7 @@ impl DeliveryTracker {
 
     /// Defers the message by `delay`. Only the latest deferred message per group and name is kept, and only for a
     /// limited time. Returns the subjects to acknowledge for the messages that are dropped.
-    pub(super) fn later(&mut self, id: &MessageId, delay: Duration, now: Instant) -> Vec<Subject> {
+    pub(super) fn defer(&mut self, id: &MessageId, delay: Duration, now: Instant) -> Vec<Subject> {
         let Some(held) = self.held.get_mut(id) else {
             return Vec::new();
         };
@@ -157,7 +157,7 @@ impl DeliveryTracker {
         );
         self.deferred.insert((until, id.clone()));
         if given_up {
-            return self.done(id);
+            return self.mark_done(id);
         }
         let mut alike: Vec<(u64, MessageId)> = self
             .held
@@ -167,17 +167,17 @@ impl DeliveryTracker {
             .collect();
         alike.sort_by_key(|(number, _)| *number);
         alike.pop();
-        alike.iter().flat_map(|(_, older)| self.done(older)).collect()
+        alike.iter().flat_map(|(_, older)| self.mark_done(older)).collect()
     }
 
     /// When the next deferred message is due.
-    pub(super) fn wakes_at(&self) -> Option<Instant> {
+    pub(super) fn next_wakeup(&self) -> Option<Instant> {
         self.deferred.first().map(|(until, _)| *until)
     }
 
     /// Takes the next deferred message that is due.
-    pub(super) fn due(&mut self, now: Instant) -> Option<Arc<Message>> {
-        self.wakes_at().filter(|until| *until <= now)?;
+    pub(super) fn pop_due(&mut self, now: Instant) -> Option<Arc<Message>> {
+        self.next_wakeup().filter(|until| *until <= now)?;
         let (_, id) = self.deferred.pop_first()?;
         let held = self.held.get_mut(&id)?;
         held.until = None;
@@ -224,13 +224,16 @@ mod tests {
     fn the_first_copy_wins() {
         let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         let (first, second) = (message("orders", 1), message("orders", 2));
-        assert_eq!(tracker.copy(&first, 500, None, now), Verdict::Deliver);
-        assert_eq!(tracker.copy(&first, 500, None, now), Verdict::Held);
-        assert_eq!(tracker.copy(&first, 500, reply("ack"), now), Verdict::Held);
-        assert_eq!(tracker.copy(&first, 500, reply("other ack"), now), Verdict::Held);
-        assert_eq!(tracker.done(&first.id()), ["ack", "other ack"].map(Subject::from));
-        assert_eq!(tracker.copy(&first, 500, reply("again"), now), Verdict::Over);
-        assert_eq!(tracker.copy(&second, 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.record_copy(&first, 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.record_copy(&first, 500, None, now), Verdict::InFlight);
+        assert_eq!(tracker.record_copy(&first, 500, reply("ack"), now), Verdict::InFlight);
+        assert_eq!(
+            tracker.record_copy(&first, 500, reply("other ack"), now),
+            Verdict::InFlight
+        );
+        assert_eq!(tracker.mark_done(&first.id()), ["ack", "other ack"].map(Subject::from));
+        assert_eq!(tracker.record_copy(&first, 500, reply("again"), now), Verdict::Discard);
+        assert_eq!(tracker.record_copy(&second, 500, None, now), Verdict::Deliver);
     }
 
     /// A deferred message is redelivered when due, regardless of copies that arrive earlier, and is eventually given
@@ -239,26 +242,26 @@ mod tests {
     fn what_is_put_off_comes_back() {
         let (mut tracker, mut now) = (DeliveryTracker::default(), Instant::now());
         let (delay, message) = (Duration::from_secs(2), message("orders", 1));
-        assert_eq!(tracker.copy(&message, 500, None, now), Verdict::Deliver);
+        assert_eq!(tracker.record_copy(&message, 500, None, now), Verdict::Deliver);
         let mut times = 0;
-        while tracker.held() > 0 {
-            let answers = tracker.later(&message.id(), delay, now);
+        while tracker.in_flight_count() > 0 {
+            let answers = tracker.defer(&message.id(), delay, now);
             assert_eq!(
-                tracker.copy(&message, 500, None, now),
+                tracker.record_copy(&message, 500, None, now),
                 if answers.is_empty() {
-                    Verdict::Held
+                    Verdict::InFlight
                 } else {
-                    Verdict::Over
+                    Verdict::Discard
                 }
             );
             if times == 0 {
-                assert_eq!(tracker.copy(&message, 500, reply("ack"), now), Verdict::Held);
+                assert_eq!(tracker.record_copy(&message, 500, reply("ack"), now), Verdict::InFlight);
             }
-            assert!(tracker.due(now).is_none());
+            assert!(tracker.pop_due(now).is_none());
             now += delay;
             times += 1;
-            let again = tracker.due(now).map(|message| message.id());
-            assert_eq!(again, (tracker.held() > 0).then(|| message.id()));
+            let again = tracker.pop_due(now).map(|message| message.id());
+            assert_eq!(again, (tracker.in_flight_count() > 0).then(|| message.id()));
         }
         assert_eq!(times, 31, "60 s");
     }
@@ -272,20 +275,23 @@ mod tests {
         let mut answered = 0;
         for attempt in 0..1000 {
             let message = message("broken", attempt);
-            assert_eq!(tracker.copy(&message, 500, reply("ack"), now), Verdict::Deliver);
-            answered += tracker.later(&message.id(), Duration::from_secs(1), now).len();
+            assert_eq!(tracker.record_copy(&message, 500, reply("ack"), now), Verdict::Deliver);
+            answered += tracker.defer(&message.id(), Duration::from_secs(1), now).len();
         }
-        assert_eq!((tracker.held(), answered), (1, 999));
-        assert_eq!(tracker.due(now + Duration::from_secs(1)).unwrap().attempt, 999);
+        assert_eq!((tracker.in_flight_count(), answered), (1, 999));
+        assert_eq!(tracker.pop_due(now + Duration::from_secs(1)).unwrap().attempt, 999);
         let flood: Vec<_> = (1000..2000).map(|attempt| message("flooded", attempt)).collect();
         let taken = flood
             .iter()
-            .filter(|message| tracker.copy(message, 500, None, now) == Verdict::Deliver)
+            .filter(|message| tracker.record_copy(message, 500, None, now) == Verdict::Deliver)
             .count();
         assert_eq!(taken, MAX_PER_GROUP);
-        assert_eq!(tracker.copy(&message("orders", 2000), 500, None, now), Verdict::Deliver);
-        tracker.done(&flood[0].id());
-        assert_eq!(tracker.copy(&flood[999], 500, None, now), Verdict::Deliver);
+        assert_eq!(
+            tracker.record_copy(&message("orders", 2000), 500, None, now),
+            Verdict::Deliver
+        );
+        tracker.mark_done(&flood[0].id());
+        assert_eq!(tracker.record_copy(&flood[999], 500, None, now), Verdict::Deliver);
     }
 
     /// The set of handled ids is bounded.
@@ -294,12 +300,18 @@ mod tests {
         let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         for attempt in 0..=u64::try_from(MAX_HANDLED_IDS).unwrap() {
             let message = message("orders", attempt);
-            tracker.copy(&message, 500, None, now);
-            tracker.done(&message.id());
+            tracker.record_copy(&message, 500, None, now);
+            tracker.mark_done(&message.id());
         }
         assert_eq!(tracker.handled.len(), MAX_HANDLED_IDS);
-        assert_eq!(tracker.copy(&message("orders", 0), 500, None, now), Verdict::Deliver);
-        assert_eq!(tracker.copy(&message("orders", 1), 500, None, now), Verdict::Over);
+        assert_eq!(
+            tracker.record_copy(&message("orders", 0), 500, None, now),
+            Verdict::Deliver
+        );
+        assert_eq!(
+            tracker.record_copy(&message("orders", 1), 500, None, now),
+            Verdict::Discard
+        );
     }
 
     /// Large messages share a byte budget that is freed when they are handled. Small messages do not count against it.
@@ -307,10 +319,22 @@ mod tests {
     fn large_messages_take_no_room_of_small_ones() {
         let (mut tracker, now) = (DeliveryTracker::default(), Instant::now());
         let [first, second, small] = [1, 2, 3].map(|attempt| message("orders", attempt));
-        assert_eq!(tracker.copy(&first, MAX_LARGE_BYTES, None, now), Verdict::Deliver);
-        assert_eq!(tracker.copy(&second, SMALL + 1, None, now), Verdict::Over);
-        assert_eq!(tracker.copy(&small, SMALL, None, now), Verdict::Deliver);
-        tracker.done(&first.id());
-        assert_eq!(tracker.copy(&second, MAX_LARGE_BYTES, None, now), Verdict::Deliver);
+        assert_eq!(
+            tracker.record_copy(&first, MAX_LARGE_BYTES, None, now),
+            Verdict::Deliver
+        );
+        assert_eq!(
+            tracker.record_copy(&second, MAX_SMALL_MESSAGE_BYTES + 1, None, now),
+            Verdict::Discard
+        );
+        assert_eq!(
+            tracker.record_copy(&small, MAX_SMALL_MESSAGE_BYTES, None, now),
+            Verdict::Deliver
+        );
+        tracker.mark_done(&first.id());
+        assert_eq!(
+            tracker.record_copy(&second, MAX_LARGE_BYTES, None, now),
+            Verdict::Deliver
+        );
     }
 }

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// How long a condition may take to become true on a loaded machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A clock that starts at a fixed moment, so that no test depends on the day.
 #[derive(Clone, Copy, Debug)]
@@ -79,14 +79,14 @@ pub(crate) async fn connect_to(urls: Vec<String>, name: &str) -> Connection {
         name: name.to_owned(),
     };
     let connection = connect(options).await.expect("the options are good");
-    until("connected", || connection.is_connected()).await;
+    wait_until("connected", || connection.is_connected()).await;
     connection
 }
 
 /// Creates the stream and returns a publisher for it.
-pub(crate) async fn speaker(lab: &Lab) -> (Connection, NatsBus<TestClock>) {
+pub(crate) async fn publisher(lab: &Lab) -> (Connection, NatsBus<TestClock>) {
     let connection = connection(lab, "status-writer").await;
-    until_ok("the stream is made", || ensure_stream(&connection)).await;
+    retry_until_ok("the stream is made", || ensure_stream(&connection)).await;
     let bus = NatsBus::new(&connection, TestClock::new())
         .await
         .expect("the client takes subscriptions");
@@ -204,7 +204,7 @@ impl Journal {
             group: message.about.group.name.clone(),
             attempt: message.attempt,
             ended,
-            redelivered: delivery.redelivered(),
+            redelivered: delivery.is_redelivered(),
         });
     }
 
@@ -213,7 +213,7 @@ impl Journal {
     }
 
     /// The attempts for a group whose handling has started, in order.
-    pub(crate) fn begun(&self, group: &str) -> Vec<u64> {
+    pub(crate) fn started_attempts(&self, group: &str) -> Vec<u64> {
         let entries = self.entries();
         entries
             .iter()
@@ -222,7 +222,7 @@ impl Journal {
             .collect()
     }
 
-    pub(crate) fn ended(&self) -> usize {
+    pub(crate) fn finished_count(&self) -> usize {
         self.entries().iter().filter(|entry| entry.ended).count()
     }
 }
@@ -240,7 +240,7 @@ impl Writer {
         self.journal.write(self.replica, &delivery, false);
         tokio::time::sleep(self.takes).await;
         self.journal.write(self.replica, &delivery, true);
-        delivery.done();
+        delivery.ack();
     }
 }
 
@@ -300,24 +300,27 @@ impl Drop for Replica {
 }
 
 /// Waits for a condition.
-pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+pub(crate) async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {WAIT_TIMEOUT:?}: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Retries a call until it succeeds.
-pub(crate) async fn until_ok<T, E: std::error::Error, F: Future<Output = Result<T, E>>>(
+pub(crate) async fn retry_until_ok<T, E: std::error::Error, F: Future<Output = Result<T, E>>>(
     what: &str,
     mut call: impl FnMut() -> F,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         match call().await {
             Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}: {error:?}"),
+            Err(error) => assert!(
+                Instant::now() < deadline,
+                "not within {WAIT_TIMEOUT:?}: {what}: {error:?}"
+            ),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -325,8 +328,8 @@ pub(crate) async fn until_ok<T, E: std::error::Error, F: Future<Output = Result<
 
 /// Waits until the consumer exists on every server. Deleting it while its creation is still replicating can leave
 /// JetStream unable to respond to any request about it.
-pub(crate) async fn until_consumer(connection: &Connection, durable: &str) {
-    until_ok("the consumer is made", || async {
+pub(crate) async fn wait_for_consumer(connection: &Connection, durable: &str) {
+    retry_until_ok("the consumer is made", || async {
         let stream = connection
             .jetstream()
             .get_stream_no_info(bloodraven_bus::STREAM)

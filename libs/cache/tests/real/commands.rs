@@ -1,13 +1,13 @@
 //! The adapter's commands other than takeovers, on each engine.
 
 use bloodraven_cache::{CacheOptions, RedisCache};
-use bloodraven_lab::CacheProgram::{self, Valkey};
+use bloodraven_lab::CacheImplementation::{self, Valkey};
 use bloodraven_ports::Cache;
 
-use crate::fixture::{Caches, TestResult, ask, passwords};
+use crate::fixture::{Caches, TestResult, passwords, query};
 
-fn engines() -> [CacheProgram; 2] {
-    [Valkey, CacheProgram::any_dragonfly()]
+fn engines() -> [CacheImplementation; 2] {
+    [Valkey, CacheImplementation::any_dragonfly()]
 }
 
 /// Ordinary clients of a master and of a replica are disconnected, and replication continues. report: B67
@@ -17,13 +17,15 @@ async fn clients_are_disconnected() -> TestResult {
         let caches = Caches::up("clients", program).await?;
         for site in ["iad", "pdx"] {
             let mut client = caches.client(site).await?;
-            assert_eq!(caches.cache.cut_stalled_clients(&caches.address(site)).await?, 0);
-            ask::<()>(&mut client, &["PING"]).await?;
-            assert!(caches.cache.cut_clients(&caches.address(site)).await? >= 1);
-            ask::<()>(&mut client, &["PING"]).await.unwrap_err();
+            assert_eq!(caches.cache.disconnect_stalled_clients(&caches.address(site)).await?, 0);
+            query::<()>(&mut client, &["PING"]).await?;
+            assert!(caches.cache.disconnect_clients(&caches.address(site)).await? >= 1);
+            query::<()>(&mut client, &["PING"]).await.unwrap_err();
         }
         caches.write_keys("iad", 3).await?;
-        caches.sees("pdx", "all keys", |seen| seen.keys == Some(3)).await?;
+        caches
+            .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(3))
+            .await?;
     }
     Ok(())
 }
@@ -35,13 +37,15 @@ async fn two_caches_are_compared_by_their_keys() -> TestResult {
         let caches = Caches::up("sample", program).await?;
         let (iad, pdx) = (caches.address("iad"), caches.address("pdx"));
         caches.write_keys("iad", 50).await?;
-        caches.sees("pdx", "all keys", |seen| seen.keys == Some(50)).await?;
-        caches.cache.lead(&pdx).await?;
+        caches
+            .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(50))
+            .await?;
+        caches.cache.promote(&pdx).await?;
         let mut other = caches.client("pdx").await?;
-        ask::<()>(&mut other, &["SET", "ending", "1", "PX", "3000"]).await?;
+        query::<()>(&mut other, &["SET", "ending", "1", "PX", "3000"]).await?;
         assert!(caches.cache.has_keys_of(&iad, &pdx).await?);
-        ask::<()>(&mut other, &["SELECT", "3"]).await?;
-        ask::<()>(&mut other, &["SET", "newer", "1", "EX", "3600"]).await?;
+        query::<()>(&mut other, &["SELECT", "3"]).await?;
+        query::<()>(&mut other, &["SET", "newer", "1", "EX", "3600"]).await?;
         caches.write_keys("iad", 52).await?;
         assert!(!caches.cache.has_keys_of(&iad, &pdx).await?);
     }
@@ -56,7 +60,7 @@ async fn sentinel_is_noticed() -> TestResult {
         let look = async || caches.cache.observe(&caches.address("iad")).await;
         assert_eq!(look().await?.manager, None);
         let mut sentinel = caches.client("iad").await?;
-        ask::<()>(&mut sentinel, &["SUBSCRIBE", "__sentinel__:hello"]).await?;
+        query::<()>(&mut sentinel, &["SUBSCRIBE", "__sentinel__:hello"]).await?;
         assert_eq!(look().await?.manager.as_deref(), Some("Sentinel"));
     }
     Ok(())
@@ -70,8 +74,10 @@ async fn a_reconnected_replica_takes_over() -> TestResult {
         let (iad, pdx) = (caches.address("iad"), caches.address("pdx"));
         caches.cache.reconnect(&pdx, &iad).await?;
         caches.write_keys("iad", 3).await?;
-        caches.sees("pdx", "all keys", |seen| seen.keys == Some(3)).await?;
-        caches.follows("pdx", "iad").await?;
+        caches
+            .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(3))
+            .await?;
+        caches.wait_until_replica_of("pdx", "iad").await?;
         assert!(caches.cache.is_online(&pdx, &iad).await?);
         caches.cache.take_over(&caches.takeover(5)).await?;
     }
@@ -84,19 +90,21 @@ async fn a_replication_account_is_not_overwritten() -> TestResult {
     let caches = Caches::up("acl", Valkey).await?;
     for site in ["iad", "pdx", "ord"] {
         caches
-            .ask::<()>(
+            .query::<()>(
                 site,
                 &["ACL", "SETUSER", "ops", "on", ">ops-secret", "~*", "&*", "+@all"],
             )
             .await?;
     }
-    caches.ask::<()>("ord", &["CONFIG", "SET", "masterauth", ""]).await?;
+    caches.query::<()>("ord", &["CONFIG", "SET", "masterauth", ""]).await?;
     let cache = RedisCache::new(CacheOptions::default(), passwords(Some("ops"), "ops-secret"));
     let own = caches.lab.credentials().valkey.password.as_str();
     for (site, expected) in [("pdx", ["", own]), ("ord", ["ops", "ops-secret"])] {
-        cache.follow(&caches.address(site), &caches.address("iad")).await?;
+        cache
+            .replicate_from(&caches.address(site), &caches.address("iad"))
+            .await?;
         for (setting, expected) in ["masteruser", "masterauth"].into_iter().zip(expected) {
-            let (_, value): (String, String) = caches.ask(site, &["CONFIG", "GET", setting]).await?;
+            let (_, value): (String, String) = caches.query(site, &["CONFIG", "GET", setting]).await?;
             assert!(value == expected, "{setting} of {site}");
         }
     }

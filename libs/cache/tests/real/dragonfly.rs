@@ -3,18 +3,18 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::CacheProgram::{self, StandIn};
+use bloodraven_lab::CacheImplementation::{self, StandIn};
 use bloodraven_ports::{Cache, CacheError, TakeoverError};
 use bloodraven_types::cache::CacheEngine;
 use bloodraven_types::record::TakeoverMethod;
 
-use crate::fixture::{Caches, TestResult, ask};
+use crate::fixture::{Caches, TestResult, query};
 
 /// How long a slow takeover takes.
-const DELAY: Duration = Duration::from_millis(1500);
+const SLOW_TAKEOVER_DELAY: Duration = Duration::from_millis(1500);
 
-async fn set(caches: &Caches, site: &str, key: &str, value: &str) -> TestResult {
-    caches.ask::<()>(site, &["CONFIG", "SET", key, value]).await
+async fn set_config(caches: &Caches, site: &str, key: &str, value: &str) -> TestResult {
+    caches.query::<()>(site, &["CONFIG", "SET", key, value]).await
 }
 
 /// The replica takes over with all data, and the old master exits on its own.
@@ -24,14 +24,14 @@ async fn the_replica_takes_over() -> TestResult {
     takes_over(StandIn).await
 }
 
-pub(crate) async fn takes_over(program: CacheProgram) -> TestResult {
+pub(crate) async fn takes_over(program: CacheImplementation) -> TestResult {
     let caches = Caches::up("df-move", program).await?;
     caches.write_keys("iad", 50).await?;
     let master = caches.cache.observe(&caches.address("iad")).await?;
     assert_eq!(master.engine, CacheEngine::Dragonfly);
     assert!(master.offset >= Some(50), "{master:?}");
     let replica = caches
-        .sees("pdx", "the offset", |seen| seen.offset >= master.offset)
+        .wait_for_observation("pdx", "the offset", |seen| seen.offset >= master.offset)
         .await?;
     assert_eq!(replica.replication_id, master.replication_id);
     let taken = caches.cache.take_over(&caches.takeover(5)).await?;
@@ -42,9 +42,9 @@ pub(crate) async fn takes_over(program: CacheProgram) -> TestResult {
     assert_eq!(seen.keys, Some(50));
     assert_ne!(seen.replication_id, master.replication_id);
     assert_eq!(seen.replication_id, taken.replication_id);
-    caches.ends("iad").await?;
+    caches.wait_for_exit("iad").await?;
     let error = caches.cache.observe(&caches.address("iad")).await.unwrap_err();
-    assert!(matches!(error, CacheError::Gone { .. }), "{error}");
+    assert!(matches!(error, CacheError::Exited { .. }), "{error}");
     Ok(())
 }
 
@@ -55,11 +55,11 @@ async fn a_master_is_not_asked() -> TestResult {
     asks_no_master(StandIn).await
 }
 
-pub(crate) async fn asks_no_master(program: CacheProgram) -> TestResult {
+pub(crate) async fn asks_no_master(program: CacheImplementation) -> TestResult {
     let caches = Caches::up("df-master", program).await?;
-    let said: String = caches.ask("iad", &["REPLTAKEOVER", "5"]).await?;
+    let said: String = caches.query("iad", &["REPLTAKEOVER", "5"]).await?;
     assert_eq!(said, "OK");
-    caches.cache.lead(&caches.address("pdx")).await?;
+    caches.cache.promote(&caches.address("pdx")).await?;
     let error = caches.cache.take_over(&caches.takeover(5)).await.unwrap_err();
     assert!(matches!(error, TakeoverError::NotSent { .. }), "{error}");
     Ok(())
@@ -71,7 +71,7 @@ async fn an_answer_that_was_not_heard_is_no_success() -> TestResult {
     for (manner, leads) in [("unheard", true), ("never", false), ("late:6000", true)] {
         let caches = Caches::up("df-unheard", StandIn).await?;
         caches.write_keys("iad", 3).await?;
-        set(&caches, "pdx", "stand-in-takeover-reply", manner).await?;
+        set_config(&caches, "pdx", "stand-in-takeover-reply", manner).await?;
         let mut takeover = caches.takeover(1);
         takeover.reply_grace = Duration::from_secs(1);
         let began = Instant::now();
@@ -84,7 +84,7 @@ async fn an_answer_that_was_not_heard_is_no_success() -> TestResult {
         );
         if leads {
             // The takeover did succeed, so the old master exits regardless of the reply.
-            caches.ends("iad").await?;
+            caches.wait_for_exit("iad").await?;
         } else {
             assert!(caches.cache.observe(&caches.address("iad")).await?.is_master());
         }
@@ -96,8 +96,8 @@ async fn an_answer_that_was_not_heard_is_no_success() -> TestResult {
 #[tokio::test]
 async fn a_slow_takeover_is_waited_for() -> TestResult {
     let caches = Caches::up("df-slow", StandIn).await?;
-    let delay = DELAY.as_millis().to_string();
-    set(&caches, "iad", "stand-in-takeover-delay-ms", &delay).await?;
+    let delay = SLOW_TAKEOVER_DELAY.as_millis().to_string();
+    set_config(&caches, "iad", "stand-in-takeover-delay-ms", &delay).await?;
     let took = {
         let began = Instant::now();
         let takeover = caches.takeover(5);
@@ -110,13 +110,16 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
                 if matches!(seen, Err(CacheError::Loading { .. })) {
                     break;
                 }
-                assert!(began.elapsed() < DELAY, "the master is not locked: {seen:?}");
+                assert!(
+                    began.elapsed() < SLOW_TAKEOVER_DELAY,
+                    "the master is not locked: {seen:?}"
+                );
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             // The replica does not report its role until the takeover completes (report B65).
             let error = caches.cache.observe(&caches.address("pdx")).await;
             assert!(
-                error.is_ok() || matches!(error, Err(CacheError::Silent { .. })),
+                error.is_ok() || matches!(error, Err(CacheError::Unresponsive { .. })),
                 "{error:?}"
             );
         };
@@ -124,22 +127,22 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
         taken?;
         began.elapsed()
     };
-    assert!(took >= DELAY, "{took:?}");
-    caches.ends("iad").await
+    assert!(took >= SLOW_TAKEOVER_DELAY, "{took:?}");
+    caches.wait_for_exit("iad").await
 }
 
 /// A client that does not read its replies makes the takeover time out, and the old master resumes serving.
 #[tokio::test]
 async fn a_client_that_does_not_read_makes_it_fail() -> TestResult {
     let caches = Caches::up("df-stuck", StandIn).await?;
-    set(&caches, "iad", "stand-in-stuck-client", "true").await?;
+    set_config(&caches, "iad", "stand-in-stuck-client", "true").await?;
     let error = caches.cache.take_over(&caches.takeover(1)).await.unwrap_err();
     assert!(
         matches!(&error, TakeoverError::Unconfirmed { reason } if reason.contains("Bad message")),
         "{error}"
     );
     assert!(caches.cache.observe(&caches.address("iad")).await?.is_master());
-    caches.follows("pdx", "iad").await
+    caches.wait_until_replica_of("pdx", "iad").await
 }
 
 /// Danger A: a frozen master executes the takeover when it resumes, after the replica gave up, which leaves no master.
@@ -148,21 +151,23 @@ async fn a_frozen_master_obeys_when_it_thaws() -> TestResult {
     obeys_when_it_thaws(StandIn).await
 }
 
-pub(crate) async fn obeys_when_it_thaws(program: CacheProgram) -> TestResult {
+pub(crate) async fn obeys_when_it_thaws(program: CacheImplementation) -> TestResult {
     let caches = Caches::up("df-a", program).await?;
     caches.write_keys("iad", 7).await?;
-    caches.sees("pdx", "all keys", |seen| seen.keys == Some(7)).await?;
+    caches
+        .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(7))
+        .await?;
     let mut replica = caches.client("pdx").await?;
     caches.lab.pause(&Caches::process("iad")).await?;
-    let answer = ask::<String>(&mut replica, &["REPLTAKEOVER", "1"]).await.unwrap_err();
+    let answer = query::<String>(&mut replica, &["REPLTAKEOVER", "1"]).await.unwrap_err();
     assert!(answer.to_string().contains("Operation canceled"), "{answer}");
     caches.lab.resume(&Caches::process("iad")).await?;
-    caches.ends("iad").await?;
+    caches.wait_for_exit("iad").await?;
     let left = caches
-        .sees("pdx", "a broken link", |seen| seen.link().is_some_and(|link| !link.up))
+        .wait_for_observation("pdx", "a broken link", |seen| seen.link().is_some_and(|link| !link.up))
         .await?;
     assert!(!left.is_master() && left.offset >= Some(7), "{left:?}");
-    caches.cache.lead(&caches.address("pdx")).await?;
+    caches.cache.promote(&caches.address("pdx")).await?;
     assert!(caches.cache.observe(&caches.address("pdx")).await?.is_master());
     Ok(())
 }
@@ -174,32 +179,32 @@ async fn a_replica_set_free_meanwhile_leaves_two_masters() -> TestResult {
     leaves_two_masters(StandIn).await
 }
 
-pub(crate) async fn leaves_two_masters(program: CacheProgram) -> TestResult {
+pub(crate) async fn leaves_two_masters(program: CacheImplementation) -> TestResult {
     let caches = Caches::up("df-b", program.clone()).await?;
     caches.lab.pause(&Caches::process("iad")).await?;
     let mut replica = caches.client("pdx").await?;
     let asked = tokio::spawn(async move {
-        ask::<String>(&mut replica, &["REPLTAKEOVER", "1"])
+        query::<String>(&mut replica, &["REPLTAKEOVER", "1"])
             .await
             .map_err(|e| e.to_string())
     });
     if program == StandIn {
-        caches.is_asked_to_take_over("pdx").await?;
+        caches.wait_for_takeover_request("pdx").await?;
     } else {
         // A real server does not signal the start of the takeover. If this pause were too short, the next check would
         // fail.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     // The command queues behind the takeover and still runs, long after this client timed out.
-    let error = caches.cache.lead(&caches.address("pdx")).await.unwrap_err();
-    assert!(matches!(error, CacheError::Silent { .. }), "{error}");
+    let error = caches.cache.promote(&caches.address("pdx")).await.unwrap_err();
+    assert!(matches!(error, CacheError::Unresponsive { .. }), "{error}");
     assert!(asked.await?.unwrap_err().contains("Operation canceled"));
     caches
-        .sees("pdx", "leading", bloodraven_ports::CacheObservation::is_master)
+        .wait_for_observation("pdx", "leading", bloodraven_ports::CacheObservation::is_master)
         .await?;
     caches.lab.resume(&Caches::process("iad")).await?;
     let old = caches
-        .sees("iad", "serving", bloodraven_ports::CacheObservation::is_master)
+        .wait_for_observation("iad", "serving", bloodraven_ports::CacheObservation::is_master)
         .await?;
     assert!(old.is_master(), "two masters");
     Ok(())
@@ -211,22 +216,22 @@ async fn an_old_master_comes_back_with_old_data() -> TestResult {
     comes_back_with_old_data(StandIn).await
 }
 
-pub(crate) async fn comes_back_with_old_data(program: CacheProgram) -> TestResult {
+pub(crate) async fn comes_back_with_old_data(program: CacheImplementation) -> TestResult {
     let caches = Caches::up("df-c", program).await?;
     caches.write_keys("iad", 1).await?;
-    caches.ask::<()>("iad", &["SAVE"]).await?;
+    caches.query::<()>("iad", &["SAVE"]).await?;
     caches.write_keys("iad", 3).await?;
     caches.cache.take_over(&caches.takeover(5)).await?;
-    caches.ends("iad").await?;
+    caches.wait_for_exit("iad").await?;
     caches.lab.start(&Caches::process("iad")).await?;
     let stale = caches.cache.observe(&caches.address("iad")).await?;
     assert!(stale.is_master());
     assert_eq!(stale.keys, Some(1));
     caches
         .cache
-        .follow(&caches.address("iad"), &caches.address("pdx"))
+        .replicate_from(&caches.address("iad"), &caches.address("pdx"))
         .await?;
-    caches.follows("iad", "pdx").await?;
+    caches.wait_until_replica_of("iad", "pdx").await?;
     assert_eq!(caches.cache.observe(&caches.address("iad")).await?.keys, Some(3));
     Ok(())
 }
@@ -237,10 +242,12 @@ async fn an_empty_master_does_not_wipe_its_replica() -> TestResult {
     keeps_its_data(StandIn).await
 }
 
-pub(crate) async fn keeps_its_data(program: CacheProgram) -> TestResult {
+pub(crate) async fn keeps_its_data(program: CacheImplementation) -> TestResult {
     let caches = Caches::up("df-empty", program).await?;
     caches.write_keys("iad", 9).await?;
-    caches.sees("pdx", "all keys", |seen| seen.keys == Some(9)).await?;
+    caches
+        .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(9))
+        .await?;
     caches.lab.kill(&Caches::process("iad")).await?;
     caches.lab.start(&Caches::process("iad")).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -1,14 +1,15 @@
 //! The same takeovers on a real Dragonfly. `cargo xtask test` runs them if `BLOODRAVEN_DRAGONFLY` names a server, and
 //! otherwise lists them as skipped.
 
-use bloodraven_lab::{CacheProgram, DRAGONFLY_VARIABLE};
+use bloodraven_lab::{CacheImplementation, DRAGONFLY_VARIABLE};
 
 use crate::fixture::TestResult;
 use crate::{dragonfly, transcript};
 
 /// The server to test on.
-fn server() -> TestResult<CacheProgram> {
-    CacheProgram::real_dragonfly().ok_or_else(|| format!("{DRAGONFLY_VARIABLE} names no Dragonfly server").into())
+fn server() -> TestResult<CacheImplementation> {
+    CacheImplementation::real_dragonfly()
+        .ok_or_else(|| format!("{DRAGONFLY_VARIABLE} names no Dragonfly server").into())
 }
 
 /// The replica takes over with all data, and the old master exits. spec: PF-DFY-03

@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use bloodraven_cache::{CacheLogin, CacheOptions, CachePasswords, RedisCache};
-use bloodraven_lab::{CacheProgram, Lab, LabOptions, ProcessName, ProcessState};
+use bloodraven_cache::{CacheCredentials, CacheOptions, CachePasswords, RedisCache};
+use bloodraven_lab::{CacheImplementation, Lab, LabOptions, ProcessName, ProcessState};
 use bloodraven_ports::{Cache, CacheAddress, CacheObservation, CacheTakeover};
 use bloodraven_types::GroupKey;
 use redis::aio::MultiplexedConnection;
@@ -15,7 +15,7 @@ use secrecy::SecretString;
 pub(crate) type TestResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Timeout for an automatic change to become visible.
-const SOON: Duration = Duration::from_secs(15);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Cache servers, and the adapter.
 pub(crate) struct Caches {
@@ -25,7 +25,7 @@ pub(crate) struct Caches {
 
 impl Caches {
     /// Starts one server for each site. The first is the master and the others are its replicas.
-    pub(crate) async fn up(hint: &str, program: CacheProgram) -> TestResult<Self> {
+    pub(crate) async fn up(hint: &str, program: CacheImplementation) -> TestResult<Self> {
         let lab = Lab::up(LabOptions::for_test(hint).with_cache(program)).await?;
         let passwords = passwords(None, &lab.credentials().valkey.password);
         let caches = Self {
@@ -33,10 +33,10 @@ impl Caches {
             lab,
         };
         for site in ["pdx", "ord"] {
-            caches.follows(site, "iad").await?;
+            caches.wait_until_replica_of(site, "iad").await?;
         }
         caches
-            .sees("iad", "both replicas online", |seen| {
+            .wait_for_observation("iad", "both replicas online", |seen| {
                 matches!(&seen.role, bloodraven_types::cache::CacheRole::Master { replicas }
                     if replicas.iter().filter(|one| one.online).count() == 2)
             })
@@ -70,7 +70,7 @@ impl Caches {
     }
 
     /// Polls a site until `holds` is true of the observation.
-    pub(crate) async fn sees(
+    pub(crate) async fn wait_for_observation(
         &self,
         site: &str,
         what: &str,
@@ -83,17 +83,17 @@ impl Caches {
                 Ok(seen) => format!("{seen:?}"),
                 Err(error) => error.to_string(),
             };
-            if started.elapsed() > SOON {
-                return Err(format!("{site}: {what} did not come about within {SOON:?}: {last}").into());
+            if started.elapsed() > WAIT_TIMEOUT {
+                return Err(format!("{site}: {what} did not come about within {WAIT_TIMEOUT:?}: {last}").into());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Waits until a site is a complete replica of another.
-    pub(crate) async fn follows(&self, site: &str, master: &str) -> TestResult {
+    pub(crate) async fn wait_until_replica_of(&self, site: &str, master: &str) -> TestResult {
         let port = self.address(master).port;
-        self.sees(site, "following", |seen| {
+        self.wait_for_observation(site, "following", |seen| {
             seen.is_complete_replica() && seen.link().is_some_and(|link| link.up && link.port == port)
         })
         .await
@@ -101,10 +101,10 @@ impl Caches {
     }
 
     /// Waits until a server has exited, as a Dragonfly master does after a takeover.
-    pub(crate) async fn ends(&self, site: &str) -> TestResult {
+    pub(crate) async fn wait_for_exit(&self, site: &str) -> TestResult {
         let started = Instant::now();
         while self.lab.process_state(&Self::process(site))? != ProcessState::Stopped {
-            if started.elapsed() > SOON {
+            if started.elapsed() > WAIT_TIMEOUT {
                 return Err(format!("the cache of {site} lives on").into());
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -113,12 +113,12 @@ impl Caches {
     }
 
     /// Waits until a stand-in has logged a takeover request.
-    pub(crate) async fn is_asked_to_take_over(&self, site: &str) -> TestResult {
+    pub(crate) async fn wait_for_takeover_request(&self, site: &str) -> TestResult {
         let mut nodes = self.lab.valkey_nodes().iter();
         let node = nodes.find(|node| node.site == site).ok_or("no such cache")?;
         let started = Instant::now();
         while !std::fs::read_to_string(&node.log)?.contains("REPLTAKEOVER") {
-            if started.elapsed() > SOON {
+            if started.elapsed() > WAIT_TIMEOUT {
                 return Err(format!("the cache of {site} was not asked to take over").into());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -142,9 +142,9 @@ impl Caches {
     }
 
     /// Runs one command on a new connection.
-    pub(crate) async fn ask<T: FromRedisValue>(&self, site: &str, words: &[&str]) -> TestResult<T> {
+    pub(crate) async fn query<T: FromRedisValue>(&self, site: &str, words: &[&str]) -> TestResult<T> {
         let mut connection = self.client(site).await?;
-        ask(&mut connection, words).await
+        query(&mut connection, words).await
     }
 
     /// Writes `count` numbered keys.
@@ -152,14 +152,14 @@ impl Caches {
         let mut connection = self.client(site).await?;
         for number in 0..count {
             let key = format!("session:{number}");
-            ask::<()>(&mut connection, &["SET", &key, "signed-in"]).await?;
+            query::<()>(&mut connection, &["SET", &key, "signed-in"]).await?;
         }
         Ok(())
     }
 }
 
 /// Runs one command.
-pub(crate) async fn ask<T: FromRedisValue>(connection: &mut MultiplexedConnection, words: &[&str]) -> TestResult<T> {
+pub(crate) async fn query<T: FromRedisValue>(connection: &mut MultiplexedConnection, words: &[&str]) -> TestResult<T> {
     let mut words = words.iter();
     let mut command = cmd(words.next().ok_or("no command")?);
     for argument in words {
@@ -170,7 +170,7 @@ pub(crate) async fn ask<T: FromRedisValue>(connection: &mut MultiplexedConnectio
 
 /// The credentials of the tests' group.
 pub(crate) fn passwords(username: Option<&str>, password: &str) -> CachePasswords {
-    let login = CacheLogin {
+    let login = CacheCredentials {
         username: username.map(str::to_owned),
         password: SecretString::from(password),
     };

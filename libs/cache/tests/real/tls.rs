@@ -48,7 +48,7 @@ async fn only_a_trusted_server_is_talked_to() -> TestResult {
     )?;
     let lab = Lab::up(LabOptions::for_test("vk-tls").with_valkey()).await?;
     let plain = lab.valkey_nodes().first().ok_or("no server")?.address();
-    let relay = relay(folder.path(), plain).await?;
+    let relay = start_tls_proxy(folder.path(), plain).await?;
     let passwords = passwords(None, &lab.credentials().valkey.password);
     let address = CacheAddress {
         group: group(),
@@ -74,13 +74,13 @@ async fn only_a_trusted_server_is_talked_to() -> TestResult {
     assert!(with("good.pem", Some(&identity)).observe(&address).await?.is_master());
     for cache in [with("other.pem", Some(&identity)), with("good.pem", None)] {
         let error = cache.observe(&address).await.unwrap_err();
-        assert!(matches!(error, CacheError::Silent { .. }), "{error}");
+        assert!(matches!(error, CacheError::Unresponsive { .. }), "{error}");
     }
     Ok(())
 }
 
 /// Starts a proxy that terminates TLS in front of a plaintext server, as a sidecar or load balancer does.
-async fn relay(folder: &std::path::Path, to: std::net::SocketAddr) -> TestResult<u16> {
+async fn start_tls_proxy(folder: &std::path::Path, to: std::net::SocketAddr) -> TestResult<u16> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     let chain = vec![CertificateDer::from_pem_file(folder.join("cache.pem"))?];

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::CacheProgram;
+use bloodraven_lab::CacheImplementation;
 use redis::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -58,11 +58,11 @@ const VARIABLE_FIELDS: [&str; 5] = [
 /// The stand-in gives every reply that was recorded from the real server.
 #[tokio::test]
 async fn the_stand_in_replies_like_dragonfly() -> TestResult {
-    first_difference(&replay(CacheProgram::StandIn).await?).map_or(Ok(()), |difference| Err(difference.into()))
+    first_difference(&replay(CacheImplementation::StandIn).await?).map_or(Ok(()), |difference| Err(difference.into()))
 }
 
 /// Fails if this real server's replies differ from the recording, and then saves them.
-pub(crate) async fn verify_recording(program: CacheProgram) -> TestResult {
+pub(crate) async fn verify_recording(program: CacheImplementation) -> TestResult {
     let actual = replay(program).await?;
     let Some(difference) = first_difference(&actual) else {
         return Ok(());
@@ -82,7 +82,7 @@ fn first_difference(actual: &str) -> Option<String> {
 }
 
 /// The transcript with this server's replies.
-async fn replay(program: CacheProgram) -> TestResult<String> {
+async fn replay(program: CacheImplementation) -> TestResult<String> {
     let mut session = Session {
         caches: Caches::up("df-transcript", program).await?,
         connections: BTreeMap::new(),
@@ -117,7 +117,7 @@ impl Session {
             "kill" => lab.kill(&process).await?,
             "stop" => lab.stop(&process).await?,
             "start" => lab.start(&process).await?,
-            "exits" => self.caches.ends(site).await?,
+            "exits" => self.caches.wait_for_exit(site).await?,
             _ => return Err(format!("unknown action {verb}").into()),
         }
         self.connections.retain(|name, _| !name.starts_with(site));

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::CacheProgram::Valkey;
+use bloodraven_lab::CacheImplementation::Valkey;
 use bloodraven_ports::{Cache, CacheError, CacheTakeover, TakeoverError};
 use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheRole};
 use bloodraven_types::record::TakeoverMethod;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::fixture::{Caches, TestResult, ask};
+use crate::fixture::{Caches, TestResult, query};
 
 /// An observation has a Valkey's engine, role and offset, and a master and its replica share a replication id.
 /// spec: X-VK-01
@@ -20,7 +20,7 @@ async fn a_valkey_is_looked_at() -> TestResult {
     assert_eq!((master.engine, master.keys), (CacheEngine::Valkey, Some(20)));
     assert!(master.is_master());
     let replica = caches
-        .sees("pdx", "the master's offset", |seen| seen.offset >= master.offset)
+        .wait_for_observation("pdx", "the master's offset", |seen| seen.offset >= master.offset)
         .await?;
     assert_eq!(replica.replication_id, master.replication_id);
     Ok(())
@@ -33,10 +33,12 @@ async fn keys_of_every_database_are_seen() -> TestResult {
     let caches = Caches::up("vk-databases", Valkey).await?;
     assert_eq!(caches.cache.observe(&caches.address("iad")).await?.keys, Some(0));
     let mut client = caches.client("iad").await?;
-    ask::<()>(&mut client, &["SELECT", "1"]).await?;
-    ask::<()>(&mut client, &["SET", "session:1", "signed-in"]).await?;
+    query::<()>(&mut client, &["SELECT", "1"]).await?;
+    query::<()>(&mut client, &["SET", "session:1", "signed-in"]).await?;
     assert_eq!(caches.cache.observe(&caches.address("iad")).await?.keys, Some(1));
-    caches.sees("pdx", "the session", |seen| seen.keys == Some(1)).await?;
+    caches
+        .wait_for_observation("pdx", "the session", |seen| seen.keys == Some(1))
+        .await?;
     Ok(())
 }
 
@@ -49,14 +51,14 @@ async fn a_handover_loses_nothing() -> TestResult {
     let writes = tokio::spawn(async move {
         let mut acknowledged = 0_i64;
         loop {
-            match ask::<i64>(&mut writer, &["INCR", "count"]).await {
+            match query::<i64>(&mut writer, &["INCR", "count"]).await {
                 Ok(count) => acknowledged = count,
                 Err(error) => return (acknowledged, error.to_string()),
             }
         }
     });
     caches
-        .sees("pdx", "the writer's key", |seen| seen.keys == Some(1))
+        .wait_for_observation("pdx", "the writer's key", |seen| seen.keys == Some(1))
         .await?;
     let began = Instant::now();
     let taken = caches.cache.take_over(&caches.takeover(5)).await?;
@@ -67,10 +69,10 @@ async fn a_handover_loses_nothing() -> TestResult {
     let (acknowledged, error) = writes.await?;
     assert!(error.contains("read only") || error.contains("UNBLOCKED"), "{error}");
     assert!(acknowledged > 0);
-    let kept: i64 = caches.ask("pdx", &["GET", "count"]).await?;
+    let kept: i64 = caches.query("pdx", &["GET", "count"]).await?;
     assert_eq!(kept, acknowledged);
     assert!(taken.target_offset.is_some());
-    caches.follows("iad", "pdx").await
+    caches.wait_until_replica_of("iad", "pdx").await
 }
 
 /// The median handover takes under 150 ms because the adapter requests the replica's acknowledgement. Otherwise writes
@@ -82,7 +84,7 @@ async fn a_handover_does_not_wait_for_the_replicas_second() -> TestResult {
     let mut times = Vec::new();
     let (mut source, mut target) = ("iad", "pdx");
     for _ in 0..5 {
-        caches.follows(target, source).await?;
+        caches.wait_until_replica_of(target, source).await?;
         // The replica has not acknowledged this yet.
         caches.write_keys(source, 1).await?;
         let takeover = CacheTakeover {
@@ -107,9 +109,9 @@ async fn a_handover_does_not_wait_for_the_replicas_second() -> TestResult {
 #[tokio::test]
 async fn a_primary_learns_the_password_before_it_hands_over() -> TestResult {
     let caches = Caches::up("vk-auth", Valkey).await?;
-    caches.ask::<()>("iad", &["CONFIG", "SET", "masterauth", ""]).await?;
+    caches.query::<()>("iad", &["CONFIG", "SET", "masterauth", ""]).await?;
     caches.cache.take_over(&caches.takeover(5)).await?;
-    caches.follows("iad", "pdx").await
+    caches.wait_until_replica_of("iad", "pdx").await
 }
 
 /// A handover to a frozen target fails, and the source is master again. spec: PF-DFY-04
@@ -120,7 +122,7 @@ async fn a_frozen_target_is_given_up() -> TestResult {
     // Keep the target busy with a script, so that it responds to probes but reads nothing from its master.
     let busy = tokio::spawn(async move {
         let script = "local t = redis.call('TIME')[1] + 6 while redis.call('TIME')[1] + 0 < t do end return 1";
-        let _: TestResult<i64> = ask(&mut target, &["EVAL_RO", script, "0"]).await;
+        let _: TestResult<i64> = query(&mut target, &["EVAL_RO", script, "0"]).await;
     });
     let mut takeover = caches.takeover(1);
     takeover.reply_grace = Duration::from_secs(1);
@@ -129,10 +131,10 @@ async fn a_frozen_target_is_given_up() -> TestResult {
     println!("{error} after {:?}", began.elapsed());
     busy.await?;
     caches
-        .sees("iad", "leading", bloodraven_ports::CacheObservation::is_master)
+        .wait_for_observation("iad", "leading", bloodraven_ports::CacheObservation::is_master)
         .await?;
-    caches.follows("pdx", "iad").await?;
-    let written: String = caches.ask("iad", &["SET", "after", "1"]).await?;
+    caches.wait_until_replica_of("pdx", "iad").await?;
+    let written: String = caches.query("iad", &["SET", "after", "1"]).await?;
     assert_eq!(written, "OK");
     Ok(())
 }
@@ -143,16 +145,18 @@ async fn a_frozen_target_is_given_up() -> TestResult {
 #[tokio::test]
 async fn a_target_that_loses_its_connection_is_given_up() -> TestResult {
     let caches = Caches::up("vk-dropped", Valkey).await?;
-    caches.ask::<()>("pdx", &["CLIENT", "PAUSE", "600000", "WRITE"]).await?;
+    caches
+        .query::<()>("pdx", &["CLIENT", "PAUSE", "600000", "WRITE"])
+        .await?;
     caches.write_keys("iad", 1).await?;
     let cut = async {
         let mut source = caches.client("iad").await?;
-        while !ask::<String>(&mut source, &["INFO"])
+        while !query::<String>(&mut source, &["INFO"])
             .await?
             .contains("waiting-for-sync")
         {}
-        ask::<()>(&mut source, &["CLIENT", "KILL", "TYPE", "replica"]).await?;
-        caches.ask::<()>("pdx", &["CLIENT", "UNPAUSE"]).await
+        query::<()>(&mut source, &["CLIENT", "KILL", "TYPE", "replica"]).await?;
+        caches.query::<()>("pdx", &["CLIENT", "UNPAUSE"]).await
     };
     let takeover = caches.takeover(600);
     let both = async { tokio::join!(caches.cache.take_over(&takeover), cut) };
@@ -165,7 +169,9 @@ async fn a_target_that_loses_its_connection_is_given_up() -> TestResult {
     );
     assert!(caches.cache.observe(&caches.address("iad")).await?.is_master());
     caches.write_keys("iad", 2).await?;
-    caches.sees("pdx", "both keys", |seen| seen.keys == Some(2)).await?;
+    caches
+        .wait_for_observation("pdx", "both keys", |seen| seen.keys == Some(2))
+        .await?;
     Ok(())
 }
 
@@ -177,7 +183,7 @@ async fn other_roles_are_not_taken_over() -> TestResult {
     std::mem::swap(&mut reversed.source, &mut reversed.target);
     let error = caches.cache.take_over(&reversed).await.unwrap_err();
     assert!(matches!(error, TakeoverError::NotSent { .. }), "{error}");
-    caches.cache.lead(&caches.address("pdx")).await?;
+    caches.cache.promote(&caches.address("pdx")).await?;
     let error = caches.cache.take_over(&caches.takeover(2)).await.unwrap_err();
     assert!(
         matches!(&error, TakeoverError::NotSent { reason } if reason.contains("already a master")),
@@ -191,12 +197,12 @@ async fn other_roles_are_not_taken_over() -> TestResult {
 async fn clients_are_cut() -> TestResult {
     let caches = Caches::up("vk-cut", Valkey).await?;
     let mut client = caches.client("iad").await?;
-    ask::<String>(&mut client, &["PING"]).await?;
-    let cut = caches.cache.cut_clients(&caches.address("iad")).await?;
+    query::<String>(&mut client, &["PING"]).await?;
+    let cut = caches.cache.disconnect_clients(&caches.address("iad")).await?;
     assert!(cut >= 1, "{cut}");
-    assert!(ask::<String>(&mut client, &["PING"]).await.is_err());
+    assert!(query::<String>(&mut client, &["PING"]).await.is_err());
     caches.cache.observe(&caches.address("iad")).await?;
-    caches.follows("pdx", "iad").await
+    caches.wait_until_replica_of("pdx", "iad").await
 }
 
 /// A dead server is `Gone`, a frozen one is only `Silent`, and a missing password is `Refused`.
@@ -206,7 +212,7 @@ async fn silence_is_not_absence() -> TestResult {
     let (iad, ord) = (caches.address("iad"), caches.address("ord"));
     caches.lab.pause(&Caches::process("iad")).await?;
     let error = caches.cache.observe(&iad).await.unwrap_err();
-    assert!(matches!(error, CacheError::Silent { .. }), "{error}");
+    assert!(matches!(error, CacheError::Unresponsive { .. }), "{error}");
     caches.lab.resume(&Caches::process("iad")).await?;
     caches.lab.kill(&Caches::process("ord")).await?;
     // A connection that breaks when the server dies does not prove that it is gone. The next one is refused, which
@@ -214,7 +220,7 @@ async fn silence_is_not_absence() -> TestResult {
     let deadline = Instant::now() + Duration::from_secs(2);
     loop {
         let error = caches.cache.observe(&ord).await.unwrap_err();
-        if matches!(error, CacheError::Gone { .. }) {
+        if matches!(error, CacheError::Exited { .. }) {
             break;
         }
         assert!(Instant::now() < deadline, "{error}");
@@ -233,16 +239,18 @@ async fn silence_is_not_absence() -> TestResult {
 async fn a_server_is_attached_and_set_free() -> TestResult {
     let caches = Caches::up("vk-attach", Valkey).await?;
     caches.write_keys("iad", 5).await?;
-    caches.sees("ord", "all keys", |seen| seen.keys == Some(5)).await?;
-    caches.cache.lead(&caches.address("ord")).await?;
+    caches
+        .wait_for_observation("ord", "all keys", |seen| seen.keys == Some(5))
+        .await?;
+    caches.cache.promote(&caches.address("ord")).await?;
     let seen = caches.cache.observe(&caches.address("ord")).await?;
     assert!(seen.is_master());
     assert_eq!(seen.keys, Some(5));
     caches
         .cache
-        .follow(&caches.address("ord"), &caches.address("iad"))
+        .replicate_from(&caches.address("ord"), &caches.address("iad"))
         .await?;
-    caches.follows("ord", "iad").await
+    caches.wait_until_replica_of("ord", "iad").await
 }
 
 /// A target that is addressed through a Service takes over, although its master lists it by its own address and has
@@ -261,10 +269,14 @@ async fn a_replica_behind_a_service_takes_over() -> TestResult {
         "replica-announce-port",
         &port,
     ];
-    caches.ask::<()>("ord", &announce).await?;
-    caches.ask::<u64>("ord", &["CLIENT", "KILL", "TYPE", "MASTER"]).await?;
+    caches.query::<()>("ord", &announce).await?;
+    caches
+        .query::<u64>("ord", &["CLIENT", "KILL", "TYPE", "MASTER"])
+        .await?;
     let is_announced = |seen: &CacheObservation| matches!(&seen.role, CacheRole::Master { replicas } if replicas.iter().any(|replica| replica.host == "127.0.0.9"));
-    caches.sees("iad", "the announced address", is_announced).await?;
+    caches
+        .wait_for_observation("iad", "the announced address", is_announced)
+        .await?;
 
     let service = TcpListener::bind(("127.0.0.8", pod.port)).await?;
     let mut takeover = caches.takeover(5);
@@ -277,7 +289,7 @@ async fn a_replica_behind_a_service_takes_over() -> TestResult {
     });
     assert!(caches.cache.is_online(&takeover.target, &takeover.source).await?);
     caches.cache.take_over(&takeover).await?;
-    caches.follows("iad", "pdx").await
+    caches.wait_until_replica_of("iad", "pdx").await
 }
 
 /// Attaching a replica whose connection attempt hangs starts a new attempt, which `REPLICAOF` alone does not.
@@ -285,7 +297,9 @@ async fn a_replica_behind_a_service_takes_over() -> TestResult {
 async fn a_hanging_connection_attempt_is_restarted() -> TestResult {
     let caches = Caches::up("vk-syn", Valkey).await?;
     caches.write_keys("iad", 5).await?;
-    caches.sees("pdx", "all keys", |seen| seen.keys == Some(5)).await?;
+    caches
+        .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(5))
+        .await?;
     // With its accept queue full, a listener ignores further connection attempts.
     let socket = TcpSocket::new_v4()?;
     socket.bind(([127, 0, 0, 1], 0).into())?;
@@ -302,7 +316,7 @@ async fn a_hanging_connection_attempt_is_restarted() -> TestResult {
         .ok_or("no cache")?
         .log;
     for attempts in 1..=2 {
-        caches.cache.follow(&caches.address("pdx"), &master).await?;
+        caches.cache.replicate_from(&caches.address("pdx"), &master).await?;
         let logged = std::fs::read_to_string(log)?;
         let is_attempt = |line: &&str| line.contains("Connecting to") && line.ends_with(&format!(":{}", master.port));
         assert_eq!(logged.lines().filter(is_attempt).count(), attempts, "{logged}");

@@ -26,7 +26,7 @@ pub struct Holds<H, S, C> {
 
 /// Why a hold ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HoldEnd {
+enum HoldEndReason {
     Expired,
     Revoked,
 }
@@ -62,29 +62,30 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
                 gone.map(|hold| hold.group).collect()
             }
         };
-        self.watch.keep(self.active.keys());
+        self.watch.retain(self.active.keys());
         for hold in self.active.values() {
             // The expiry timer starts when a version is first seen.
-            self.watch.left(hold, self.clock.monotonic(), self.clock.now());
+            self.watch
+                .remaining_time(hold, self.clock.monotonic(), self.clock.now());
         }
         lifted
     }
 
     /// Deletes expired and revoked holds, and returns their groups.
-    pub(super) async fn end_expired(&mut self, groups: &BTreeMap<GroupKey, Group>) -> Vec<GroupKey> {
+    pub(super) async fn delete_expired(&mut self, groups: &BTreeMap<GroupKey, Group>) -> Vec<GroupKey> {
         let (monotonic, now) = (self.clock.monotonic(), self.clock.now());
         let mut finished = Vec::new();
         for hold in self.active.values() {
             let group = groups.get(&hold.group);
             if group.is_some_and(|group| hold::is_revoked(hold, group)) {
-                finished.push((hold.clone(), HoldEnd::Revoked));
-            } else if self.watch.left(hold, monotonic, now).is_zero() {
-                finished.push((hold.clone(), HoldEnd::Expired));
+                finished.push((hold.clone(), HoldEndReason::Revoked));
+            } else if self.watch.remaining_time(hold, monotonic, now).is_zero() {
+                finished.push((hold.clone(), HoldEndReason::Expired));
             }
         }
         let mut lifted = Vec::new();
         for (hold, why) in finished {
-            match self.holds.end_hold(&hold).await {
+            match self.holds.delete_hold(&hold).await {
                 Ok(true) => {
                     self.report_ended(&hold, why, groups.get(&hold.group)).await;
                     lifted.push(hold.group);
@@ -99,17 +100,17 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
         lifted
     }
 
-    async fn report_ended(&mut self, hold: &DeploymentHold, why: HoldEnd, group: Option<&Group>) {
+    async fn report_ended(&mut self, hold: &DeploymentHold, why: HoldEndReason, group: Option<&Group>) {
         self.active.remove(&hold.uid);
         tracing::info!(group = %hold.group, hold = hold.name, operation = hold.operation, instance = hold.instance, holder = hold.holder, ?why, "deployment hold ended");
-        if let (HoldEnd::Revoked, Some(group)) = (why, group) {
+        if let (HoldEndReason::Revoked, Some(group)) = (why, group) {
             let message = format!(
                 "deployment hold of operation \"{}\" on instance \"{}\", held by {}, revoked: the primary has changed since \
                  the hold was taken (topology generation {}, now {})",
                 hold.operation, hold.instance, hold.holder, hold.topology_generation, group.status.topology_generation
             );
             self.store
-                .emit(group, EventReason::DeploymentLeaseRevoked, &message)
+                .emit_event(group, EventReason::DeploymentLeaseRevoked, &message)
                 .await;
         }
     }
@@ -117,7 +118,7 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
 
 #[cfg(test)]
 mod tests {
-    use bloodraven_sim::Setting;
+    use bloodraven_sim::WorldBuilder;
     use bloodraven_sim::processes::SimHolds;
     use bloodraven_types::{ConfigDuration, ResourceVersion};
 
@@ -128,7 +129,7 @@ mod tests {
     /// spec: PF-TOP-07
     #[test]
     fn a_hold_ends_with_its_time_or_with_the_primary() {
-        let world = Setting::new(1).build();
+        let world = WorldBuilder::new(1).build();
         let mut group = world.group();
         let hold = DeploymentHold {
             name: "hold.deploy.web.orders".to_owned(),
@@ -151,11 +152,11 @@ mod tests {
             holds.apply_event(HoldEvent::Applied(Box::new(hold.clone())));
             let scenario = async {
                 assert!(
-                    wait == 0 || holds.end_expired(&groups).await.is_empty(),
+                    wait == 0 || holds.delete_expired(&groups).await.is_empty(),
                     "the hold is still active"
                 );
                 world.time.sleep(Duration::from_secs(wait)).await;
-                assert_eq!(holds.end_expired(&groups).await, [group.key.clone()]);
+                assert_eq!(holds.delete_expired(&groups).await, [group.key.clone()]);
                 assert!(world.state().api.holds.is_empty());
             };
             world.run(scenario).unwrap();

@@ -29,7 +29,7 @@ pub enum AdmissionInput {
     /// A group was created or changed.
     Group(Box<Group>),
     /// A group was deleted.
-    Gone(GroupKey),
+    Deleted(GroupKey),
     /// A change to the deployment holds.
     Hold(HoldEvent),
     /// All MySQL pods that are terminating.
@@ -52,7 +52,7 @@ pub struct Requests<B> {
 
 /// Sends requests and deletes expired holds until `inputs` ends. Calls `alive` every two seconds, or as soon as the
 /// loop can.
-pub async fn admit<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
+pub async fn run_admission<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
     mut requests: Requests<B>,
     mut holds: Holds<H, S, C>,
     mut triggers: Triggers<S, C>,
@@ -72,7 +72,7 @@ pub async fn admit<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
         if now >= poll_at {
             poll_at = now + holds::POLL_INTERVAL;
             triggers.write_due(requests.groups()).await;
-            let lifted = holds.end_expired(requests.groups()).await;
+            let lifted = holds.delete_expired(requests.groups()).await;
             requests.resend_for(lifted).await;
         }
         let pause = resend_at.min(poll_at).saturating_sub(clock.monotonic());
@@ -80,7 +80,7 @@ pub async fn admit<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
             None => {}
             Some(None) => break,
             Some(Some(AdmissionInput::Group(group))) => requests.update_group(*group).await,
-            Some(Some(AdmissionInput::Gone(key))) => requests.remove_group(&key),
+            Some(Some(AdmissionInput::Deleted(key))) => requests.remove_group(&key),
             Some(Some(AdmissionInput::Terminating(pods))) => {
                 triggers.set_terminating(pods);
                 triggers.write_due(requests.groups()).await;
@@ -185,7 +185,11 @@ impl<B: Bus> Requests<B> {
             );
         }
         let Some(sent) = self.sent.get(&group.key) else { return };
-        if let Err(error) = self.bus.tell(&sent.about, Fact::Requested(Requested { value })).await {
+        if let Err(error) = self
+            .bus
+            .report_fact(&sent.about, Fact::Requested(Requested { value }))
+            .await
+        {
             tracing::warn!(group = %group.key, %error, "cannot send the request to the status writer; retrying");
         }
     }
@@ -196,7 +200,7 @@ impl<B: Bus> Requests<B> {
         let (true, Some(about)) = (deferred, RunRef::of(group)) else {
             return;
         };
-        if let Err(error) = self.bus.tell(&about, Fact::Cancelled(Cancelled {})).await {
+        if let Err(error) = self.bus.report_fact(&about, Fact::Cancelled(Cancelled {})).await {
             tracing::warn!(group = %group.key, %error, "cannot send the cancellation to the status writer; retrying");
         }
     }

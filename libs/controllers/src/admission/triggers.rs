@@ -67,7 +67,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
                 if let Some(message) = &trigger.rejection {
                     tracing::warn!(group = %group.key, detail = message, "dropped a scheduled failover");
                     self.store
-                        .emit(group, EventReason::PlannedFailoverRejected, message)
+                        .emit_event(group, EventReason::PlannedFailoverRejected, message)
                         .await;
                 }
                 let Some(request) = trigger.request() else { return };
@@ -105,7 +105,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
 
 #[cfg(test)]
 mod tests {
-    use bloodraven_sim::Setting;
+    use bloodraven_sim::WorldBuilder;
     use bloodraven_types::annotation::{PLANNED_FAILOVER, TERMINATING_PRIMARY};
     use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
 
@@ -134,7 +134,7 @@ mod tests {
     /// A decision on an outdated group writes nothing, and does not delay the decision on the current one.
     #[test]
     fn a_stale_group_is_not_written() {
-        let world = Setting::new(1).build();
+        let world = WorldBuilder::new(1).build();
         let (store, stale) = (world.store(), world.group());
         let mut triggers = Triggers::new(world.store(), world.clock());
         triggers.set_terminating(vec![primary_pod(&stale)]);
@@ -152,7 +152,7 @@ mod tests {
     /// A refused request is repeated only after the retry interval.
     #[test]
     fn a_refused_request_is_repeated_after_the_interval() {
-        let world = Setting::new(1).build();
+        let world = WorldBuilder::new(1).build();
         let store = world.store();
         let mut triggers = Triggers::new(world.store(), world.clock());
         triggers.set_terminating(vec![primary_pod(&world.group())]);
@@ -173,7 +173,7 @@ mod tests {
     /// A restarted controller keeps the annotation until it has listed the pods, and ignores other namespaces.
     #[test]
     fn the_annotation_is_kept_until_the_pods_are_listed() {
-        let world = Setting::new(1).build();
+        let world = WorldBuilder::new(1).build();
         let (store, group) = (world.store(), world.group());
         let primary = group.status.active_site.as_ref().map(SiteName::as_str);
         let mut triggers = Triggers::new(world.store(), world.clock());

@@ -15,11 +15,11 @@ const MAX_RUNS: usize = 256;
 
 /// The admission state of each run, by run id.
 #[derive(Clone, Debug, Default)]
-pub struct Admissions(Arc<Mutex<BTreeMap<RunId, Seen>>>);
+pub struct Admissions(Arc<Mutex<BTreeMap<RunId, AdmissionState>>>);
 
 /// The admission state of one run.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct AdmissionState {
     /// The wait for blockers on the source.
     pub source_wait: BlockerWait,
     /// The wait for blockers on the target.
@@ -29,15 +29,15 @@ pub struct Seen {
     /// Monotonic time at which the run started waiting for its cache.
     pub cache_wait: Option<Duration>,
     /// The wait that this process reported last.
-    pub reported: Option<AdmissionWait>,
+    pub last_reported: Option<AdmissionWait>,
     /// Held during a probe, so that a command waits for the previous command's probe. Concurrent probes would make slow
     /// servers slower.
-    pub turn: Arc<futures::lock::Mutex<()>>,
+    pub probe_lock: Arc<futures::lock::Mutex<()>>,
 }
 
 impl Admissions {
     /// Calls `work` with the state of a run, which starts empty.
-    pub fn with<T>(&self, run: RunId, work: impl FnOnce(&mut Seen) -> T) -> T {
+    pub fn with_state<T>(&self, run: RunId, work: impl FnOnce(&mut AdmissionState) -> T) -> T {
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = work(runs.entry(run).or_default());
         // Run ids sort by creation time, so this evicts the oldest.

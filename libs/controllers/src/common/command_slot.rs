@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bloodraven_failover::ownership::claim;
 use bloodraven_types::{Command, Fact, Group, RunId, RunRef};
 
-use crate::common::step_context::{CancelFlag, GivenCommand};
+use crate::common::step_context::{CancelFlag, ReceivedCommand};
 
 /// How many superseded runs are remembered. Their messages are redelivered for a minute at most.
 const MAX_PAST_RUNS: usize = 16;
@@ -18,12 +18,12 @@ const MAX_PAST_RUNS: usize = 16;
 #[derive(Debug)]
 pub enum Decision {
     /// Execute the command.
-    Start(Box<GivenCommand<Command>>, CancelFlag),
+    Start(Box<ReceivedCommand<Command>>, CancelFlag),
     /// The command is already running; this message is a duplicate.
-    Copy,
+    Duplicate,
     /// The command already ran; report this result again. Running it again could produce a different result while the
     /// first is still on its way to the record.
-    Told(Box<Fact>),
+    Completed(Box<Fact>),
     /// The record has moved on.
     Stale,
 }
@@ -51,10 +51,10 @@ pub struct CommandSlot {
 
 impl CommandSlot {
     /// Handles an announced record, and cancels the running command if the record supersedes it.
-    pub fn record(&mut self, about: &RunRef, is_live: bool) {
+    pub fn handle_record(&mut self, about: &RunRef, is_live: bool) {
         // Ignore an ended run that is not the latest: it has no command here. Its final record may be redelivered after
         // the next run has started, even to a process that has never seen it.
-        let of_another = self.latest.as_ref().is_some_and(|latest| !same_run(latest, about));
+        let of_another = self.latest.as_ref().is_some_and(|latest| !is_same_run(latest, about));
         if self.past.contains(&about.run_id) || (of_another && !is_live) {
             self.watched.remove(&about.run_id);
             return;
@@ -73,12 +73,12 @@ impl CommandSlot {
 
     /// Decides what to do with a command. `repeated` means that an earlier process may have received it, because it is
     /// a resend or a redelivery.
-    pub fn command(&mut self, about: &RunRef, command: Command, repeated: bool) -> Decision {
+    pub fn handle_command(&mut self, about: &RunRef, command: Command, repeated: bool) -> Decision {
         let is_superseded = self
             .latest
             .as_ref()
-            .is_some_and(|latest| same_run(latest, about) && about.revision < latest.revision);
-        if is_superseded || self.past.contains(&about.run_id) || self.is_of_an_earlier_run(about) {
+            .is_some_and(|latest| is_same_run(latest, about) && about.revision < latest.revision);
+        if is_superseded || self.past.contains(&about.run_id) || self.is_from_earlier_run(about) {
             return Decision::Stale;
         }
         let name = command.name();
@@ -87,14 +87,14 @@ impl CommandSlot {
             .as_ref()
             .is_some_and(|(current, held, _)| current == about && *held == name)
         {
-            return Decision::Copy;
+            return Decision::Duplicate;
         }
         if let Some((_, _, fact)) = self
             .result
             .as_ref()
             .filter(|(of, result, _)| of == about && *result == name)
         {
-            return Decision::Told(Box::new(fact.clone()));
+            return Decision::Completed(Box::new(fact.clone()));
         }
         self.advance(about);
         self.stop();
@@ -102,7 +102,7 @@ impl CommandSlot {
         self.current = Some((about.clone(), name, cancel.clone()));
         let taken_before = self.taken.replace((about.clone(), name)) == Some((about.clone(), name));
         let first_hand = !repeated && !taken_before && self.watched.contains(&about.run_id);
-        let given = GivenCommand {
+        let given = ReceivedCommand {
             about: about.clone(),
             command,
             first_hand,
@@ -112,7 +112,7 @@ impl CommandSlot {
 
     /// Records a finished command and its result, which is `None` if it was refused. Only the results of role changes
     /// are kept; a duplicate of any other command runs again.
-    pub fn finished(&mut self, about: &RunRef, name: &'static str, fact: Option<Fact>) {
+    pub fn record_result(&mut self, about: &RunRef, name: &'static str, fact: Option<Fact>) {
         if self
             .current
             .as_ref()
@@ -142,13 +142,13 @@ impl CommandSlot {
     /// Whether a command belongs to a run before the live one. Runs are sequential, so such a command is late, even if
     /// this process has never seen its run. Each acquisition of the claim starts an epoch; within an epoch, run ids
     /// sort by creation time.
-    fn is_of_an_earlier_run(&self, about: &RunRef) -> bool {
+    fn is_from_earlier_run(&self, about: &RunRef) -> bool {
         let latest = self
             .latest
             .as_ref()
             .filter(|latest| !self.is_over && latest.uid == about.uid);
         latest.is_some_and(|latest| {
-            (about.epoch, about.run_id) < (latest.epoch, latest.run_id) && !same_run(latest, about)
+            (about.epoch, about.run_id) < (latest.epoch, latest.run_id) && !is_same_run(latest, about)
         })
     }
 
@@ -167,15 +167,15 @@ impl CommandSlot {
         let newer = self
             .latest
             .as_ref()
-            .is_none_or(|latest| !same_run(latest, about) || about.revision > latest.revision);
+            .is_none_or(|latest| !is_same_run(latest, about) || about.revision > latest.revision);
         if newer && let Some(before) = self.latest.replace(about.clone()) {
-            self.is_over &= same_run(&before, about);
+            self.is_over &= is_same_run(&before, about);
             self.remember_past_run(&before, about);
         }
         let is_superseded = self
             .current
             .as_ref()
-            .is_some_and(|(current, _, _)| !same_run(current, about) || current.revision < about.revision);
+            .is_some_and(|(current, _, _)| !is_same_run(current, about) || current.revision < about.revision);
         if is_superseded {
             self.stop();
         }
@@ -226,6 +226,6 @@ const fn is_role_change_result(fact: &Fact) -> bool {
     }
 }
 
-fn same_run(a: &RunRef, b: &RunRef) -> bool {
+fn is_same_run(a: &RunRef, b: &RunRef) -> bool {
     a.run_id == b.run_id && a.uid == b.uid
 }

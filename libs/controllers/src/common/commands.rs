@@ -18,47 +18,47 @@ use tracing::Instrument as _;
 
 use super::command_slot::{CommandSlot, Decision};
 use super::mailboxes::Mailbox;
-use super::step_context::{CancelFlag, GivenCommand, Refused};
+use super::step_context::{CancelFlag, ReceivedCommand, Refused};
 use super::time::timeout;
 
 /// A group's loop exits after this long without a message. The next message starts a new loop.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The command handlers of a controller.
-pub trait Work: Send + Sync + 'static {
+pub trait CommandHandler: Send + Sync + 'static {
     /// The names of the commands that this controller executes.
     const COMMANDS: &'static [&'static str];
 
     /// Executes a command. Once cancelled, it stops at its next cancellation check.
-    fn carry_out(
+    fn execute(
         &self,
-        given: GivenCommand<Command>,
+        given: ReceivedCommand<Command>,
         cancel: CancelFlag,
     ) -> impl Future<Output = Result<Fact, Refused>> + Send;
 
     /// Follow-up work after the fact was reported. Does not delay other commands.
-    fn afterwards(&self, _about: &RunRef, _fact: &Fact) -> impl Future<Output = ()> + Send {
+    fn follow_up(&self, _about: &RunRef, _fact: &Fact) -> impl Future<Output = ()> + Send {
         async {}
     }
 
     /// Watches for late consequences of a completed command. Shutdown does not wait for it.
-    fn watch(&self, _about: RunRef, _fact: Fact) -> impl Future<Output = ()> + Send {
+    fn watch_after_completion(&self, _about: RunRef, _fact: Fact) -> impl Future<Output = ()> + Send {
         async {}
     }
 
     /// Opens the connections that a live run's commands will need, so that no handshake adds to the write outage.
-    fn warm(&self, group: &GroupKey) -> impl Future<Output = ()> + Send;
+    fn warm_connections(&self, group: &GroupKey) -> impl Future<Output = ()> + Send;
 }
 
 /// The acknowledgement of a message. A message that is not acknowledged is redelivered.
 pub trait Receipt: Send + 'static {
     /// Acknowledges the message.
-    fn done(self);
+    fn ack(self);
 }
 
 /// A record that was announced.
 #[derive(Clone, Debug)]
-pub struct RecordSeen {
+pub struct AnnouncedRecord {
     about: RunRef,
     is_live: bool,
     /// The write outage has not started, so there is time to open sessions.
@@ -68,7 +68,7 @@ pub struct RecordSeen {
 /// An input to one group's command loop.
 pub enum CommandInput<R> {
     /// A record was committed.
-    Record(RecordSeen),
+    Record(AnnouncedRecord),
     /// A command was issued.
     Command {
         /// The run and revision that the command belongs to.
@@ -91,7 +91,7 @@ pub struct Route {
     /// The group.
     pub group: GroupKey,
     /// Whether this is the loop for emergency failovers.
-    pub of_emergency: bool,
+    pub is_emergency: bool,
 }
 
 /// The outcome of a command message, for the metrics.
@@ -109,10 +109,10 @@ pub enum CommandResult {
 pub type CommandCounter<'a> = &'a (dyn Fn(&'static str, CommandResult) + Send + Sync);
 
 /// A command being executed, or a result being reported again. A future that only opens sessions yields `None`.
-type Running<'a> = BoxFuture<'a, Option<(RunRef, &'static str, Option<Fact>)>>;
+type RunningCommand<'a> = BoxFuture<'a, Option<(RunRef, &'static str, Option<Fact>)>>;
 
 /// The command loop's dependencies.
-struct Commands<'a, W, B> {
+struct CommandLoop<'a, W, B> {
     work: &'a W,
     bus: &'a B,
     count: CommandCounter<'a>,
@@ -121,7 +121,7 @@ struct Commands<'a, W, B> {
 impl<R> CommandInput<R> {
     /// The record of a planned failover was committed.
     pub fn planned(about: RunRef, run: &PlannedFailover) -> (Route, Self) {
-        let record = RecordSeen {
+        let record = AnnouncedRecord {
             about,
             is_live: !run.phase.is_terminal(),
             before_the_outage: !run.phase.needs_claim() && run.result.is_none(),
@@ -131,7 +131,7 @@ impl<R> CommandInput<R> {
 
     /// The record of an emergency failover was committed.
     pub fn emergency(about: RunRef, run: &EmergencyFailover) -> (Route, Self) {
-        let record = RecordSeen {
+        let record = AnnouncedRecord {
             about,
             is_live: run.is_live(),
             before_the_outage: run.phase == EmergencyPhase::WaitingForLease,
@@ -157,13 +157,13 @@ impl Route {
     fn of(about: &RunRef, of_emergency: bool) -> Self {
         Self {
             group: about.group.clone(),
-            of_emergency,
+            is_emergency: of_emergency,
         }
     }
 }
 
 /// The mailbox's messages, plus [`CommandInput::Idle`] after each long period without one.
-pub fn with_idle<R: Receipt, C: Clock>(
+pub fn with_idle_timeout<R: Receipt, C: Clock>(
     mailbox: Mailbox<CommandInput<R>>,
     clock: C,
 ) -> impl Stream<Item = CommandInput<R>> + Send {
@@ -175,23 +175,23 @@ pub fn with_idle<R: Receipt, C: Clock>(
 
 /// Executes the commands of one group's planned or emergency failovers until `input` ends. Then cancels the running
 /// command and waits for it to stop.
-pub async fn serve<W: Work, B: Bus, R: Receipt>(
+pub async fn serve<W: CommandHandler, B: Bus, R: Receipt>(
     work: &W,
     bus: &B,
     input: impl Stream<Item = CommandInput<R>> + Send,
     count: CommandCounter<'_>,
 ) {
-    let commands = Commands { work, bus, count };
+    let commands = CommandLoop { work, bus, count };
     let mut slot = CommandSlot::default();
-    let mut running = FuturesUnordered::<Running<'_>>::new();
+    let mut running = FuturesUnordered::<RunningCommand<'_>>::new();
     let mut watching = FuturesUnordered::new();
     let mut input = std::pin::pin!(input.fuse());
     loop {
         let next = select_biased! {
             ended = running.select_next_some() => {
                 if let Some((about, name, fact)) = ended {
-                    watching.extend(fact.clone().map(|fact| work.watch(about.clone(), fact).boxed()));
-                    slot.finished(&about, name, fact);
+                    watching.extend(fact.clone().map(|fact| work.watch_after_completion(about.clone(), fact).boxed()));
+                    slot.record_result(&about, name, fact);
                 }
                 continue;
             }
@@ -203,12 +203,12 @@ pub async fn serve<W: Work, B: Bus, R: Receipt>(
             Some(CommandInput::Idle) if running.is_empty() => break,
             Some(CommandInput::Idle) => {}
             Some(CommandInput::Record(record)) => {
-                slot.record(&record.about, record.is_live);
+                slot.handle_record(&record.about, record.is_live);
                 if record.is_live && record.before_the_outage {
                     // Runs concurrently, so that an unresponsive site does not delay the commands.
                     running.push(
                         async move {
-                            work.warm(&record.about.group).await;
+                            work.warm_connections(&record.about.group).await;
                             None
                         }
                         .boxed(),
@@ -227,7 +227,7 @@ pub async fn serve<W: Work, B: Bus, R: Receipt>(
     while running.next().await.is_some() {}
 }
 
-impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
+impl<'a, W: CommandHandler, B: Bus> CommandLoop<'a, W, B> {
     /// The future to run for a command, if any.
     fn decide<R: Receipt>(
         &self,
@@ -236,20 +236,20 @@ impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
         command: Command,
         repeated: bool,
         receipt: R,
-    ) -> Option<Running<'a>> {
+    ) -> Option<RunningCommand<'a>> {
         let name = command.name();
-        match slot.command(&about, command, repeated) {
-            Decision::Copy => {
+        match slot.handle_command(&about, command, repeated) {
+            Decision::Duplicate => {
                 (self.count)(name, CommandResult::Duplicate);
-                receipt.done();
+                receipt.ack();
                 None
             }
-            Decision::Told(fact) => {
+            Decision::Completed(fact) => {
                 (self.count)(name, CommandResult::Duplicate);
                 let bus = self.bus;
                 let again = async move {
-                    tell(bus, &about, fact.as_ref().clone()).await;
-                    receipt.done();
+                    report_fact(bus, &about, fact.as_ref().clone()).await;
+                    receipt.ack();
                     Some((about, name, Some(*fact)))
                 };
                 Some(again.boxed())
@@ -257,15 +257,15 @@ impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
             Decision::Stale => {
                 tracing::debug!(run = %about.run_id, revision = %about.revision, command = name, "refused a stale command");
                 (self.count)(name, CommandResult::Refused);
-                receipt.done();
+                receipt.ack();
                 None
             }
             Decision::Start(given, cancel) => {
                 let (work, bus, count) = (self.work, self.bus, self.count);
                 let task = tracing::info_span!("task", task = format!("{name} {}", about.group));
                 let run = async move {
-                    let fact = carry_out(work, bus, *given, cancel, count).await;
-                    receipt.done();
+                    let fact = execute(work, bus, *given, cancel, count).await;
+                    receipt.ack();
                     Some((about, name, fact))
                 };
                 Some(run.instrument(task).boxed())
@@ -274,10 +274,10 @@ impl<'a, W: Work, B: Bus> Commands<'a, W, B> {
     }
 }
 
-async fn carry_out<W: Work, B: Bus>(
+async fn execute<W: CommandHandler, B: Bus>(
     work: &W,
     bus: &B,
-    given: GivenCommand<Command>,
+    given: ReceivedCommand<Command>,
     cancel: CancelFlag,
     count: CommandCounter<'_>,
 ) -> Option<Fact> {
@@ -287,12 +287,12 @@ async fn carry_out<W: Work, B: Bus>(
         tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, "planned failover: confirming recorded side effect");
     }
     tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, firstHand = given.first_hand, "executing command");
-    match work.carry_out(given, cancel).await {
+    match work.execute(given, cancel).await {
         Ok(fact) => {
             count(name, CommandResult::Handled);
             tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, command = name, fact = fact.name(), "command completed");
-            tell(bus, &about, fact.clone()).await;
-            work.afterwards(&about, &fact).await;
+            report_fact(bus, &about, fact.clone()).await;
+            work.follow_up(&about, &fact).await;
             Some(fact)
         }
         Err(refused) => {
@@ -303,8 +303,8 @@ async fn carry_out<W: Work, B: Bus>(
     }
 }
 
-async fn tell<B: Bus>(bus: &B, about: &RunRef, fact: Fact) {
-    if let Err(error) = bus.tell(about, fact).await {
+async fn report_fact<B: Bus>(bus: &B, about: &RunRef, fact: Fact) {
+    if let Err(error) = bus.report_fact(about, fact).await {
         tracing::warn!(run = %about.run_id, %error, "cannot report the command's result; the command will be resent");
     }
 }

@@ -16,7 +16,7 @@ pub struct ErrantProofs(Arc<Mutex<BTreeMap<ServerUuid, (GtidSet, bool)>>>);
 
 impl ErrantProofs {
     /// Whether the server's binary log proves that these transactions change no data.
-    pub(crate) async fn change_no_data(
+    pub(crate) async fn has_no_data_changes(
         &self,
         session: &mut impl DatabaseSession,
         server: ServerUuid,
@@ -30,7 +30,7 @@ impl ErrantProofs {
         if errant.count() > MAX_TRANSACTIONS {
             return Ok(false);
         }
-        let is_proven = match session.changes_no_data(errant).await {
+        let is_proven = match session.has_no_data_changes(errant).await {
             // Without a binary log, or the privilege to read it, there is no proof.
             Err(DatabaseError::Refused { .. }) => false,
             answer => answer?,

@@ -15,7 +15,7 @@ pub struct ErrorLog(Arc<Mutex<BTreeMap<String, VecDeque<String>>>>);
 
 impl ErrorLog {
     /// Logs a warning, unless the same error was already logged since `what` last succeeded.
-    pub fn failed(&self, what: &str, error: impl Display) {
+    pub fn log_failure(&self, what: &str, error: impl Display) {
         let error = error.to_string();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let logged = all.entry(what.to_owned()).or_default();
@@ -30,7 +30,7 @@ impl ErrorLog {
     }
 
     /// Logs that `what` has recovered, if an error was logged for it.
-    pub fn works(&self, what: &str) {
+    pub fn log_recovery(&self, what: &str) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.remove(what).is_some() {
             tracing::info!("resolved: {what}");
@@ -85,17 +85,17 @@ mod tests {
     /// Each distinct error is logged once however often it recurs, and so is the recovery. An error after the recovery
     /// is logged again.
     #[test]
-    fn each_error_is_told_once_and_its_end_too() {
+    fn each_error_and_its_recovery_are_logged_once() {
         let (log, error_log) = (Log::default(), ErrorLog::default());
         tracing::subscriber::with_default(log.clone(), || {
-            error_log.works("no news");
+            error_log.log_recovery("no news");
             for error in ["403", "timeout", "403", "timeout", "403"] {
-                error_log.failed("no news", error);
+                error_log.log_failure("no news", error);
             }
-            error_log.failed("no promise", "403");
-            error_log.works("no news");
-            error_log.works("no news");
-            error_log.failed("no news", "403");
+            error_log.log_failure("no promise", "403");
+            error_log.log_recovery("no news");
+            error_log.log_recovery("no news");
+            error_log.log_failure("no news", "403");
         });
         let levels: Vec<Level> = log.0.lock().unwrap().iter().map(|(level, _)| *level).collect();
         let expected = [Level::WARN, Level::WARN, Level::WARN, Level::INFO, Level::WARN];

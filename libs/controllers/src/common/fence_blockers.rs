@@ -29,7 +29,7 @@ impl ClearedBlockers {
     }
 
     /// The sessions that were killed.
-    pub(crate) fn ended(&self) -> &[NamedSession] {
+    pub(crate) fn killed_sessions(&self) -> &[NamedSession] {
         &self.ended
     }
 
@@ -90,7 +90,7 @@ impl ClearedBlockers {
                 remember(&mut self.ended, blocker);
                 Ok(())
             }
-            Err(error) if error.is_denied_kill() => {
+            Err(error) if error.is_kill_denied() => {
                 remember(&mut self.protected, blocker);
                 Ok(())
             }
@@ -111,7 +111,7 @@ impl ClearedBlockers {
         for blocker in waiting {
             match session.kill(blocker.id).await {
                 Ok(()) => remember(&mut self.ended, blocker),
-                Err(error) if error.is_denied_kill() => {
+                Err(error) if error.is_kill_denied() => {
                     remember(&mut self.protected, blocker);
                     return Err(refused);
                 }
@@ -119,7 +119,7 @@ impl ClearedBlockers {
             }
             tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, "killed a session that blocked the fence while its commit waited for a semi-sync acknowledgement; the commit was not confirmed to the client");
         }
-        let fenced = session.fence_unacknowledged().await;
+        let fenced = session.fence_with_unacknowledged_commits().await;
         let restored = session.set_semi_sync_source(true).await;
         fenced.and(restored)
     }

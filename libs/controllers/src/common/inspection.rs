@@ -28,14 +28,14 @@ pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
     let settings = if hangs {
         None
     } else {
-        Some(settings(&mut session, group).await?)
+        Some(read_settings(&mut session, group).await?)
     };
     ctx.sessions.put(session);
     Ok(Inspection { commits, settings })
 }
 
 /// The settings of these sites, read in parallel. A site whose settings cannot be read within `limit` is left out.
-pub(crate) async fn settings_of<'a, D: Database, S: GroupStore, C: Clock>(
+pub(crate) async fn read_sites_settings<'a, D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     sites: impl Iterator<Item = &'a SiteSpec>,
@@ -50,10 +50,10 @@ pub(crate) async fn settings_of<'a, D: Database, S: GroupStore, C: Clock>(
     futures::future::join_all(reads).await.into_iter().flatten().collect()
 }
 
-async fn settings(session: &mut impl DatabaseSession, group: &Group) -> Result<ServerSettings, DatabaseError> {
+async fn read_settings(session: &mut impl DatabaseSession, group: &Group) -> Result<ServerSettings, DatabaseError> {
     let mut settings = session.settings().await?;
     if group.spec.write_lease.enabled {
-        settings.guard = Some(session.guard().await?);
+        settings.guard = Some(session.read_guard_state().await?);
     }
     Ok(settings)
 }

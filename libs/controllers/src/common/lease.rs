@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::lease::{OPEN_WITHIN, change};
+use bloodraven_failover::lease::{MAKE_WRITABLE_WINDOW, change};
 use bloodraven_ports::{
     Clock, Database, DatabaseError, DatabaseSession, GroupStore, LeaseError, ServerAddress, Sidecars,
 };
@@ -19,7 +19,7 @@ const SLOW_WRITE_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Reads the current lease while other evidence is gathered. The result may be stale, which is safe because writes are
 /// conditional. `None` for a group without a lease.
-pub(crate) async fn known<S: GroupStore>(store: &S, group: &Group) -> Result<Option<WriteLease>, LeaseError> {
+pub(crate) async fn read_current<S: GroupStore>(store: &S, group: &Group) -> Result<Option<WriteLease>, LeaseError> {
     if group.spec.write_lease.enabled {
         store.read_lease(&group.key).await
     } else {
@@ -43,12 +43,12 @@ pub(crate) enum GrantError {
 
 /// The period after a grant in which the server may be made writable.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OpeningWindow {
+pub(crate) struct MakeWritableWindow {
     /// Monotonic; absent in a group without a lease.
     ends: Option<Duration>,
 }
 
-impl OpeningWindow {
+impl MakeWritableWindow {
     pub(crate) const UNLIMITED: Self = Self { ends: None };
 
     /// Must be called right before the statement that makes the server writable.
@@ -63,28 +63,28 @@ impl OpeningWindow {
 /// Writes the grant, conditional on `known`. If the response leaves too little time to make the server writable, the
 /// grant is repeated with a longer duration. An emergency failover waits for the longer duration, while the server's
 /// sidecar still fences after the configured one.
-pub(crate) async fn grant<S: GroupStore, C: Clock>(
+pub(crate) async fn write_grant<S: GroupStore, C: Clock>(
     store: &S,
     clock: &C,
     group: &Group,
     known: Option<&WriteLease>,
     to: &HolderIdentity,
-) -> Result<OpeningWindow, LeaseError> {
+) -> Result<MakeWritableWindow, LeaseError> {
     let configured = LeaseDuration::from_duration(group.spec.sidecar.lease_timeout.get());
     let base = known.map_or(configured, |lease| lease.duration.max(configured)).get();
     let (mut known, mut extension) = (known.cloned(), Duration::ZERO);
     loop {
         let duration = LeaseDuration::from_duration(base + extension);
         let content = match &known {
-            Some(lease) => change::granted(lease, to, duration),
-            None => change::first(to, duration, LeaseEpoch::default()),
+            Some(lease) => change::grant_lease(lease, to, duration),
+            None => change::initial_lease(to, duration, LeaseEpoch::default()),
         };
         let sent = clock.monotonic();
         known = Some(store.write_lease(&group.key, known.as_ref(), &content).await?);
         let latency = clock.monotonic().saturating_sub(sent);
-        if latency < OPEN_WITHIN / 2 + extension || extension == change::MAX_EXTENSION {
-            return Ok(OpeningWindow {
-                ends: Some(sent + OPEN_WITHIN + extension),
+        if latency < MAKE_WRITABLE_WINDOW / 2 + extension || extension == change::MAX_EXTENSION {
+            return Ok(MakeWritableWindow {
+                ends: Some(sent + MAKE_WRITABLE_WINDOW + extension),
             });
         }
         extension = change::extension_for(latency);
@@ -96,19 +96,19 @@ pub(crate) async fn grant<S: GroupStore, C: Clock>(
 ///
 /// # Errors
 /// The reason why the server must not be made writable now.
-pub(crate) async fn give<S: GroupStore, C: Clock>(
+pub(crate) async fn grant_to_server<S: GroupStore, C: Clock>(
     store: &S,
     clock: &C,
     group: &Group,
     known: Result<Option<WriteLease>, LeaseError>,
     to: &HolderIdentity,
-) -> Result<OpeningWindow, GrantError> {
+) -> Result<MakeWritableWindow, GrantError> {
     if !group.spec.write_lease.enabled {
-        return Ok(OpeningWindow::UNLIMITED);
+        return Ok(MakeWritableWindow::UNLIMITED);
     }
     let mut known = known?;
     for _ in 0..MAX_GRANT_ATTEMPTS {
-        match grant(store, clock, group, known.as_ref(), to).await {
+        match write_grant(store, clock, group, known.as_ref(), to).await {
             Ok(window) => return Ok(window),
             Err(LeaseError::Conflict { .. }) => {
                 let was_free = known.is_some_and(|lease| lease.state == LeaseState::Released);
@@ -124,7 +124,9 @@ pub(crate) async fn give<S: GroupStore, C: Clock>(
                     });
                 }
             }
-            Err(error @ (LeaseError::Refused { .. } | LeaseError::NoAnswer { .. } | LeaseError::Malformed { .. })) => {
+            Err(
+                error @ (LeaseError::Refused { .. } | LeaseError::NoResponse { .. } | LeaseError::Malformed { .. }),
+            ) => {
                 return Err(error.into());
             }
         }
@@ -134,11 +136,19 @@ pub(crate) async fn give<S: GroupStore, C: Clock>(
 
 /// A message if the API server is too slow to fence the source: there are about ten writes between the fence and the
 /// promotion.
-pub(crate) async fn slow_api_server<S: GroupStore, C: Clock>(store: &S, clock: &C, group: &Group) -> Option<String> {
-    let lease = known(store, group).await.ok().flatten()?;
+pub(crate) async fn check_api_server_latency<S: GroupStore, C: Clock>(
+    store: &S,
+    clock: &C,
+    group: &Group,
+) -> Option<String> {
+    let lease = read_current(store, group).await.ok().flatten()?;
     let began = clock.monotonic();
     // A conflict with the holder's renewal takes as long as a write.
-    drop(store.rehearse_lease(&group.key, Some(&lease), &lease.content()).await);
+    drop(
+        store
+            .dry_run_lease_write(&group.key, Some(&lease), &lease.content())
+            .await,
+    );
     (clock.monotonic().saturating_sub(began) >= SLOW_WRITE_THRESHOLD).then(|| {
         format!("a write to the API server takes {SLOW_WRITE_THRESHOLD:?} or more, and the write outage would last about ten times that; check its latency, etcd and admission webhooks")
 })
@@ -146,7 +156,7 @@ pub(crate) async fn slow_api_server<S: GroupStore, C: Clock>(store: &S, clock: &
 
 /// The reason why a site could not hold the lease as primary (X-LEASE-03). `None` if it could, or if the group has no
 /// lease.
-pub(crate) async fn not_ready<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
+pub(crate) async fn check_lease_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     ctx: &StepContext<D, S, C>,
     sidecars: &P,
     group: &Group,
@@ -156,7 +166,7 @@ pub(crate) async fn not_ready<D: Database, S: GroupStore, C: Clock, P: Sidecars>
         return None;
     }
     let target = &site.name;
-    let (guard, status) = futures::join!(guard(ctx, site), sidecars.status(&group.key, site));
+    let (guard, status) = futures::join!(read_guard_problem(ctx, site), sidecars.status(&group.key, site));
     match guard {
         Err(error) => return Some(format!("cannot read the guard of target \"{target}\": {error}")),
         Ok(Some(problem)) => return Some(format!("target \"{target}\": {problem}")),
@@ -172,7 +182,7 @@ pub(crate) async fn not_ready<D: Database, S: GroupStore, C: Clock, P: Sidecars>
 }
 
 /// The reason why a writable site's guard is not working. `None` if it works, or if the group has no lease.
-pub async fn unguarded<D: Database, S: GroupStore, C: Clock>(
+pub async fn describe_guard_problem<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteSpec,
@@ -181,19 +191,19 @@ pub async fn unguarded<D: Database, S: GroupStore, C: Clock>(
         return None;
     }
     // A server that cannot be queried now is checked again later.
-    guard(ctx, site).await.ok().flatten().map(str::to_owned)
+    read_guard_problem(ctx, site).await.ok().flatten().map(str::to_owned)
 }
 
-async fn guard<D: Database, S: GroupStore, C: Clock>(
+async fn read_guard_problem<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
 ) -> Result<Option<&'static str>, DatabaseError> {
     let address = ServerAddress::administrative(site);
-    let mut session = ctx.sessions.checked(&address).await?;
-    let observed = session.guard().await?;
+    let mut session = ctx.sessions.take_verified(&address).await?;
+    let observed = session.read_guard_state().await?;
     ctx.sessions.put(session);
     Ok(observed.problem())
 }
 
 /// The statement follows the grant immediately, so a second is far more than it needs.
-const _: () = assert!(OPEN_WITHIN.as_millis() >= 2 * Duration::from_millis(250).as_millis());
+const _: () = assert!(MAKE_WRITABLE_WINDOW.as_millis() >= 2 * Duration::from_millis(250).as_millis());

@@ -2,10 +2,8 @@
 //! leader election.
 
 pub mod admissions;
-pub mod authority;
 pub mod command_slot;
 pub mod commands;
-pub mod copies;
 pub mod errant;
 pub mod error_log;
 pub(crate) mod fence_blockers;
@@ -13,11 +11,13 @@ pub(crate) mod inspection;
 pub mod leading;
 pub mod lease;
 pub mod mailboxes;
+pub mod missing_data;
 pub(crate) mod partial_transaction;
 pub(crate) mod prepared;
 pub mod probe;
 pub mod restarts;
 pub(crate) mod role;
+pub mod role_lock;
 pub mod sessions;
 pub mod step_context;
 pub(crate) mod stop_receiver;

@@ -31,9 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
 /// The effect of [`drop_partial_transaction`] on the channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Forgotten {
+pub(crate) enum ChannelChange {
     /// The channel's source is unchanged.
-    Nothing,
+    Unchanged,
     /// The channel points at another source.
     SourceChanged,
 }
@@ -47,27 +47,27 @@ pub(crate) async fn drop_partial_transaction<S: DatabaseSession>(
     session: &mut S,
     clock: &impl Clock,
     others: impl Future<Output = Vec<ReplicationSource>>,
-) -> Result<Forgotten, DatabaseError> {
+) -> Result<ChannelChange, DatabaseError> {
     session.stop_receiver().await?;
     if !is_still_waiting_after(session, clock, MAX_POSITION_AGE).await? {
-        return Ok(Forgotten::Nothing);
+        return Ok(ChannelChange::Unchanged);
     }
-    let mut forgotten = Forgotten::Nothing;
+    let mut forgotten = ChannelChange::Unchanged;
     for other in others.await {
         // If the applier has stopped in the meantime, changing the source would discard its relay log.
-        if !session.waits_for_rest().await? {
+        if !session.has_unapplied_relay_log().await? {
             return Ok(forgotten);
         }
         tracing::info!(site = %session.address().site, host = other.host, port = other.port, "the applier may be waiting on a partial transaction from a lost source; connecting to another server to discard it");
-        session.receive_from(&other).await?;
-        forgotten = Forgotten::SourceChanged;
+        session.repoint_receiver(&other).await?;
+        forgotten = ChannelChange::SourceChanged;
         if is_receiver_connected(session, clock).await? {
             return Ok(forgotten);
         }
         session.stop_receiver().await?;
     }
     // A group of two sites has no other server to connect to.
-    if let Err(refused @ DatabaseError::Refused { .. }) = session.end_waiting_appliers().await {
+    if let Err(refused @ DatabaseError::Refused { .. }) = session.kill_waiting_appliers().await {
         tracing::warn!(site = %session.address().site, %refused, "STOP REPLICA may block for up to a minute: the applier is waiting for the rest of a transaction, and killing it requires SYSTEM_USER");
         return Ok(forgotten);
     }
@@ -82,7 +82,7 @@ async fn is_still_waiting_after<S: DatabaseSession>(
     limit: Duration,
 ) -> Result<bool, DatabaseError> {
     let end = clock.monotonic().saturating_add(limit);
-    while session.waits_for_rest().await? {
+    while session.has_unapplied_relay_log().await? {
         if clock.monotonic() >= end {
             return Ok(true);
         }
@@ -132,7 +132,7 @@ pub(crate) async fn sources_without_new_transactions<D: Database, S: GroupStore,
     let Some(own_set) = executed_or_received(own) else {
         return Vec::new();
     };
-    let answers = probe::sites_within(ctx, group, &[], PEER_PROBE_TIMEOUT).await;
+    let answers = probe::probe_sites_within(ctx, group, &[], PEER_PROBE_TIMEOUT).await;
     let others = answers.iter().filter_map(|(name, answer)| {
         let answer = answer
             .as_ref()
@@ -141,7 +141,7 @@ pub(crate) async fn sources_without_new_transactions<D: Database, S: GroupStore,
         let adds_nothing = executed_or_received(answer).is_some_and(|set| own_set.contains(&set));
         adds_nothing.then(|| group.site(name)).flatten()
     });
-    let mut others: Vec<ReplicationSource> = others.map(source).collect();
+    let mut others: Vec<ReplicationSource> = others.map(replication_source).collect();
     // Try the old source last: after a restart it may lack transactions that it had sent, and then refuses the
     // connection.
     others.sort_by_key(|other| {
@@ -152,7 +152,7 @@ pub(crate) async fn sources_without_new_transactions<D: Database, S: GroupStore,
 }
 
 /// The address at which other sites replicate from this site.
-pub(crate) fn source(site: &SiteSpec) -> ReplicationSource {
+pub(crate) fn replication_source(site: &SiteSpec) -> ReplicationSource {
     let ServerAddress { host, port, .. } = ServerAddress::client(site);
     ReplicationSource { host, port }
 }

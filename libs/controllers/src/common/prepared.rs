@@ -13,14 +13,18 @@ use crate::common::time::timeout;
 
 /// The ids of the XA transactions prepared on a site. Empty if the site does not respond within `limit`, or the account
 /// may not list them.
-pub(crate) async fn at<D: Database, S: GroupStore, C: Clock>(
+pub(crate) async fn list_on_site<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
     limit: Duration,
 ) -> Vec<String> {
     let query = async {
-        let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await.ok()?;
-        let prepared = session.prepared().await.ok()?;
+        let mut session = ctx
+            .sessions
+            .take_verified(&ServerAddress::administrative(site))
+            .await
+            .ok()?;
+        let prepared = session.list_prepared_xa().await.ok()?;
         ctx.sessions.put(session);
         prepared
     };
@@ -28,7 +32,7 @@ pub(crate) async fn at<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Logs and emits an Event for the prepared XA transactions that a failover leaves behind.
-pub(crate) async fn tell<D: Database, S: GroupStore, C: Clock>(
+pub(crate) async fn report_left_behind<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
@@ -40,8 +44,10 @@ pub(crate) async fn tell<D: Database, S: GroupStore, C: Clock>(
     let message = format!(
         "XA transactions are prepared on the former primary \"{site}\", and a fence cannot block their XA COMMIT there: {}; have their coordinator resolve \
          them on the writable site, because a commit on a fenced site reaches no other site",
-        preflight::listed(ids)
+        preflight::format_name_list(ids)
     );
     tracing::warn!(group = %group.key, %site, prepared = ids.len(), "failover left prepared XA transactions on the former primary");
-    ctx.store.emit(group, EventReason::DataLossDetected, &message).await;
+    ctx.store
+        .emit_event(group, EventReason::DataLossDetected, &message)
+        .await;
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::{Answer, Answers, ProbeError};
-use bloodraven_failover::health::detection::Look;
+use bloodraven_failover::checks::judge::{ProbeError, ProbeResult, ProbeResults};
+use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, SiteState};
 
-use crate::common::sessions::Sessions;
+use crate::common::sessions::SessionPool;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
@@ -21,32 +21,35 @@ const MAX_PROBE_AGE: Duration = Duration::from_secs(3);
 /// How long a site may take to respond to the refresh, which reuses the session of the first probe.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 /// `ER_CON_COUNT_ERROR` and `ER_TOO_MANY_USER_CONNECTIONS`.
-const TOO_MANY_SESSIONS: [u16; 2] = [1040, 1203];
+const TOO_MANY_CONNECTIONS_ERRORS: [u16; 2] = [1040, 1203];
 
 /// Probes every site of the group except those in `except`, in parallel.
-pub async fn sites<D: Database, S: GroupStore, C: Clock>(
+pub async fn probe_sites<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     except: &[&SiteName],
-) -> Answers {
-    sites_within(ctx, group, except, PROBE_TIMEOUT).await
+) -> ProbeResults {
+    probe_sites_within(ctx, group, except, PROBE_TIMEOUT).await
 }
 
 /// Like [`sites`], with a custom time limit. A site that takes longer counts as unresponsive.
-pub async fn sites_within<D: Database, S: GroupStore, C: Clock>(
+pub async fn probe_sites_within<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     except: &[&SiteName],
     limit: Duration,
-) -> Answers {
+) -> ProbeResults {
     let asked = group.spec.sites.iter().filter(|site| !except.contains(&&site.name));
-    let answers = asked.map(|site| async move { (site.name.clone(), one_within(ctx, site, limit).await) });
+    let answers = asked.map(|site| async move { (site.name.clone(), probe_site_within(ctx, site, limit).await) });
     futures::future::join_all(answers).await.into_iter().collect()
 }
 
 /// Probes one site.
-pub async fn one<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, site: &SiteSpec) -> Answer {
-    one_within(ctx, site, PROBE_TIMEOUT).await
+pub async fn probe_site<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    site: &SiteSpec,
+) -> ProbeResult {
+    probe_site_within(ctx, site, PROBE_TIMEOUT).await
 }
 
 /// Probes again if the results requested at `began` are too old to make a server writable. A slow API server would age
@@ -57,15 +60,15 @@ pub(crate) async fn refresh_if_stale<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     except: &[&SiteName],
     began: Duration,
-) -> Option<Answers> {
+) -> Option<ProbeResults> {
     if ctx.clock.monotonic().saturating_sub(began) <= MAX_PROBE_AGE {
         return None;
     }
-    Some(sites_within(ctx, group, except, REFRESH_TIMEOUT).await)
+    Some(probe_sites_within(ctx, group, except, REFRESH_TIMEOUT).await)
 }
 
 /// The site state that a probe result corresponds to in the status.
-pub fn state(answer: Option<&Answer>) -> SiteState {
+pub fn site_state(answer: Option<&ProbeResult>) -> SiteState {
     match answer {
         Some(Ok(server)) if server.is_writable() => SiteState::Writable,
         Some(Ok(_)) => SiteState::ReadOnly,
@@ -74,11 +77,11 @@ pub fn state(answer: Option<&Answer>) -> SiteState {
     }
 }
 
-async fn one_within<D: Database, S: GroupStore, C: Clock>(
+async fn probe_site_within<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
     limit: Duration,
-) -> Answer {
+) -> ProbeResult {
     match observe_within(ctx, site, limit).await {
         Some(answer) => answer.map_err(|error| ProbeError::Failed(error.to_string())),
         None => Err(ProbeError::TimedOut {
@@ -89,32 +92,32 @@ async fn one_within<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// The current state of one site's server, on behalf of a controller that has no database connections.
-pub async fn state_now<D: Database, S: GroupStore, C: Clock>(
+pub async fn probe_site_state<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
 ) -> SiteState {
     match group.site(site) {
-        Some(site) => state(Some(&one(ctx, site).await)),
+        Some(site) => site_state(Some(&probe_site(ctx, site).await)),
         None => SiteState::Unknown,
     }
 }
 
 /// Probes one site for its failure detector, within the probe's own deadline (reports B36, B38). A server that refuses
 /// the session with "too many connections", or whose version is unsupported, has responded and is therefore alive.
-pub async fn detect<D: Database, S: GroupStore, C: Clock>(
+pub async fn probe_for_detector<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     site: &SiteSpec,
     deadline: Duration,
-) -> Look {
+) -> ProbeOutcome {
     match observe_within(ctx, site, deadline).await {
-        Some(Ok(observation)) => Look::Answered(Box::new(observation)),
-        Some(Err(error @ DatabaseError::Refused { code, .. })) if TOO_MANY_SESSIONS.contains(&code) => {
-            Look::Saturated(error.to_string())
+        Some(Ok(observation)) => ProbeOutcome::Responded(Box::new(observation)),
+        Some(Err(error @ DatabaseError::Refused { code, .. })) if TOO_MANY_CONNECTIONS_ERRORS.contains(&code) => {
+            ProbeOutcome::TooManyConnections(error.to_string())
         }
-        Some(Err(error @ DatabaseError::Unsupported { .. })) => Look::Saturated(error.to_string()),
-        Some(Err(error)) => Look::Silent(error.to_string()),
-        None => Look::Silent(format!("{} did not respond within {deadline:?}", site.name)),
+        Some(Err(error @ DatabaseError::Unsupported { .. })) => ProbeOutcome::TooManyConnections(error.to_string()),
+        Some(Err(error)) => ProbeOutcome::Unresponsive(error.to_string()),
+        None => ProbeOutcome::Unresponsive(format!("{} did not respond within {deadline:?}", site.name)),
     }
 }
 
@@ -127,7 +130,7 @@ async fn observe_within<D: Database, S: GroupStore, C: Clock>(
     let answer = timeout(&ctx.clock, deadline, observe_server(&ctx.sessions, &address)).await;
     if answer.is_none() {
         // The other idle sessions to this server are hung too.
-        ctx.sessions.forget(&address);
+        ctx.sessions.drop_idle(&address);
     }
     answer
 }
@@ -135,7 +138,7 @@ async fn observe_within<D: Database, S: GroupStore, C: Clock>(
 /// Reads the server's state. A session that was dropped while idle says nothing about the server, so the read is
 /// retried on another.
 async fn observe_server<D: Database>(
-    sessions: &Sessions<D>,
+    sessions: &SessionPool<D>,
     address: &ServerAddress,
 ) -> Result<ServerObservation, DatabaseError> {
     let mut session = sessions.take(address).await?;
@@ -144,8 +147,8 @@ async fn observe_server<D: Database>(
             sessions.put(session);
             Ok(observation)
         }
-        Err(error) if error.is_no_answer() => {
-            let mut session = sessions.checked(address).await?;
+        Err(error) if error.is_unresponsive() => {
+            let mut session = sessions.take_verified(address).await?;
             let observation = session.observe().await?;
             sessions.put(session);
             Ok(observation)

@@ -16,7 +16,7 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The restarts made by this process.
 #[derive(Clone, Debug, Default)]
-pub struct Restarts(Arc<Mutex<BTreeMap<(GroupKey, SiteName), Restart>>>);
+pub struct RestartBackoff(Arc<Mutex<BTreeMap<(GroupKey, SiteName), Restart>>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Restart {
@@ -24,14 +24,20 @@ struct Restart {
     pause: Duration,
 }
 
-impl Restarts {
+impl RestartBackoff {
     /// Whether a replica's threads may be restarted at the monotonic time `now`. If so, records the restart.
-    pub fn begin(&self, group: &GroupKey, site: &SiteName, now: Duration) -> bool {
-        self.begin_within(MAX_BACKOFF, group, site, now)
+    pub fn try_restart(&self, group: &GroupKey, site: &SiteName, now: Duration) -> bool {
+        self.try_restart_with_max_backoff(MAX_BACKOFF, group, site, now)
     }
 
     /// Like `begin`, with a delay of at most `longest`.
-    pub(crate) fn begin_within(&self, longest: Duration, group: &GroupKey, site: &SiteName, now: Duration) -> bool {
+    pub(crate) fn try_restart_with_max_backoff(
+        &self,
+        longest: Duration,
+        group: &GroupKey,
+        site: &SiteName,
+        now: Duration,
+    ) -> bool {
         let mut restarts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (group.clone(), site.clone());
         let since = |last: &Restart| now.saturating_sub(last.at);
@@ -53,12 +59,12 @@ mod tests {
     /// and is separate for each site.
     #[test]
     fn starts_become_rare() {
-        let restarts = Restarts::default();
+        let restarts = RestartBackoff::default();
         let (group, pdx) = (GroupKey::new("default", "orders"), SiteName::new("pdx"));
-        let begins = |second: u64| restarts.begin(&group, &pdx, Duration::from_secs(second));
+        let begins = |second: u64| restarts.try_restart(&group, &pdx, Duration::from_secs(second));
         let starts = (1_000..1_600).filter(|second| begins(*second)).count();
         assert!((10..20).contains(&starts), "{starts}");
-        assert!(restarts.begin(&group, &SiteName::new("ord"), Duration::from_secs(1_600)));
+        assert!(restarts.try_restart(&group, &SiteName::new("ord"), Duration::from_secs(1_600)));
         assert!(begins(2_000) && begins(2_001) && !begins(2_002));
     }
 }

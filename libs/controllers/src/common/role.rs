@@ -13,14 +13,11 @@ use bloodraven_types::{Group, GroupSpec};
 use crate::common::partial_transaction::drop_partial_transaction;
 
 /// Makes the server writable.
-pub(crate) async fn open_for_writes<S: DatabaseSession>(
-    session: &mut S,
-    spec: &GroupSpec,
-) -> Result<(), DatabaseError> {
+pub(crate) async fn make_writable<S: DatabaseSession>(session: &mut S, spec: &GroupSpec) -> Result<(), DatabaseError> {
     if let Some(wait_count) = durability::wait_count(spec) {
-        session.protect_commits(wait_count).await?;
+        session.require_semi_sync_acks(wait_count).await?;
     }
-    session.open_for_writes().await
+    session.make_writable().await
 }
 
 /// Stops replication on the target of an emergency failover. A backup lock would block that, and so extend the write
@@ -44,7 +41,7 @@ pub(crate) async fn stop_for_emergency<S: DatabaseSession>(
                 tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, what = blocker.what, "killed a backup whose lock blocked the promotion during a write outage");
             }
             // The next `STOP REPLICA` reports the obstacle.
-            Err(error) if error.is_denied_kill() => {}
+            Err(error) if error.is_kill_denied() => {}
             Err(error) => return Err(error),
         }
     }
@@ -60,7 +57,7 @@ pub(crate) async fn enable_acknowledgements<S: DatabaseSession>(
     let is_acker = group
         .site(site)
         .is_some_and(|site| durability::is_acker(&group.spec, site));
-    if is_acker && durability::is_listed(group, site) {
+    if is_acker && durability::is_listed_acker(group, site) {
         session.set_semi_sync_replica(true).await?;
     }
     Ok(())

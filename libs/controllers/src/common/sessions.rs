@@ -8,15 +8,15 @@ use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName};
 
 /// At most this many idle sessions are kept for one server: one each to act, to probe and to inspect.
-const IDLE_PER_SERVER: usize = 3;
+const MAX_IDLE_PER_SERVER: usize = 3;
 
 /// Idle sessions by server. A session leaves the pool while in use, and is returned only if it is healthy.
-pub struct Sessions<D: Database> {
+pub struct SessionPool<D: Database> {
     database: D,
     idle: Arc<Mutex<BTreeMap<ServerAddress, Vec<D::Session>>>>,
 }
 
-impl<D: Database> Clone for Sessions<D> {
+impl<D: Database> Clone for SessionPool<D> {
     fn clone(&self) -> Self {
         Self {
             database: self.database.clone(),
@@ -25,7 +25,7 @@ impl<D: Database> Clone for Sessions<D> {
     }
 }
 
-impl<D: Database> Sessions<D> {
+impl<D: Database> SessionPool<D> {
     /// Creates an empty pool.
     pub fn new(database: D) -> Self {
         Self {
@@ -39,7 +39,7 @@ impl<D: Database> Sessions<D> {
     pub async fn warm(&self, group: &Group) {
         let checks = group.spec.sites.iter().map(|site| async {
             let address = ServerAddress::administrative(site);
-            match self.checked(&address).await {
+            match self.take_verified(&address).await {
                 Ok(session) => self.put(session),
                 Err(error) => tracing::debug!(%address, %error, "cannot open a session in advance"),
             }
@@ -63,7 +63,7 @@ impl<D: Database> Sessions<D> {
     ///
     /// # Errors
     /// When no session can be opened.
-    pub async fn checked(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
+    pub async fn take_verified(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
         if let Some(session) = self.pop_idle(address)
             && let Ok(session) = self.ping_idle(session).await
         {
@@ -81,7 +81,7 @@ impl<D: Database> Sessions<D> {
         match session.ping().await {
             Ok(()) => Ok(session),
             Err(error) => {
-                self.forget(session.address());
+                self.drop_idle(session.address());
                 Err(error)
             }
         }
@@ -89,7 +89,7 @@ impl<D: Database> Sessions<D> {
 
     /// An idle session to a site, at the address that the site had when the session was opened. For a probe that starts
     /// before the group has been read. The session has not been [pinged](Self::ping_idle).
-    pub(crate) fn idle_to(&self, site: &SiteName) -> Option<D::Session> {
+    pub(crate) fn take_idle_for_site(&self, site: &SiteName) -> Option<D::Session> {
         let mut idle = self.lock();
         let (_, sessions) = idle
             .iter_mut()
@@ -111,7 +111,7 @@ impl<D: Database> Sessions<D> {
     }
 
     /// Drops the idle sessions to a server.
-    pub(crate) fn forget(&self, address: &ServerAddress) {
+    pub(crate) fn drop_idle(&self, address: &ServerAddress) {
         let forgotten = self.lock().remove(address);
         drop(forgotten);
     }
@@ -120,7 +120,7 @@ impl<D: Database> Sessions<D> {
     pub fn put(&self, session: D::Session) {
         let mut idle = self.lock();
         let kept = idle.entry(session.address().clone()).or_default();
-        if kept.len() < IDLE_PER_SERVER {
+        if kept.len() < MAX_IDLE_PER_SERVER {
             kept.push(session);
         }
     }

@@ -10,10 +10,10 @@ use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, StoreError};
 use bloodraven_types::{Group, GroupKey, RunRef, Timestamp};
 
 use crate::common::admissions::Admissions;
-use crate::common::copies::Copies;
 use crate::common::errant::ErrantProofs;
-use crate::common::restarts::Restarts;
-use crate::common::sessions::Sessions;
+use crate::common::missing_data::TablePresence;
+use crate::common::restarts::RestartBackoff;
+use crate::common::sessions::SessionPool;
 
 /// A claim read longer ago than this is read again before a role change, because it may have changed during a slow
 /// operation.
@@ -23,7 +23,7 @@ pub(crate) const CLAIM_READ_MAX_AGE: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct StepContext<D: Database, S: GroupStore, C: Clock> {
     /// Warm sessions to the sites' servers.
-    pub sessions: Sessions<D>,
+    pub sessions: SessionPool<D>,
     /// Uncached reads of the group.
     pub store: S,
     /// The clock.
@@ -31,16 +31,16 @@ pub struct StepContext<D: Database, S: GroupStore, C: Clock> {
     /// The state of runs that wait in admission.
     pub admissions: Admissions,
     /// The restart backoff of replicas.
-    pub restarts: Restarts,
+    pub restarts: RestartBackoff,
     /// The servers known to have application tables.
-    pub copies: Copies,
+    pub table_presence: TablePresence,
     /// Which errant transactions change no data.
-    pub errant: ErrantProofs,
+    pub errant_proofs: ErrantProofs,
 }
 
 /// A command as received by this process.
 #[derive(Clone, Debug)]
-pub struct GivenCommand<C> {
+pub struct ReceivedCommand<C> {
     /// The run and the revision that the command was derived from.
     pub about: RunRef,
     /// The command.
@@ -63,7 +63,7 @@ struct CancelState {
 
 /// The most that one attempt can add to a loss window. It is less than the window, because no timeout in an attempt is
 /// that long.
-const MAX_SILENCE_PER_ATTEMPT: Duration = deadlines::LOSS_WINDOW.saturating_sub(Duration::from_secs(1));
+const MAX_UNRESPONSIVE_TIME_PER_ATTEMPT: Duration = deadlines::LOSS_WINDOW.saturating_sub(Duration::from_secs(1));
 
 /// Measures how long a server has been unresponsive (PF-LOS-01).
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,7 +80,7 @@ pub enum Refused {
     NotLive(#[from] NotLive),
     /// The group was deleted.
     #[error("the group no longer exists: {0}")]
-    Gone(#[source] StoreError),
+    GroupDeleted(#[source] StoreError),
     /// A newer record superseded the command, or the process is shutting down.
     #[error("cancelled by a newer record or by shutdown")]
     Cancelled,
@@ -109,10 +109,10 @@ impl CancelFlag {
     }
 }
 
-impl<C> GivenCommand<C> {
-    /// Takes the command out, so that the procedure can be given a [`GivenCommand`] of its own kind.
-    pub fn open(self) -> (C, GivenCommand<()>) {
-        let envelope = GivenCommand {
+impl<C> ReceivedCommand<C> {
+    /// Takes the command out, so that the procedure can be given a [`ReceivedCommand`] of its own kind.
+    pub fn split(self) -> (C, ReceivedCommand<()>) {
+        let envelope = ReceivedCommand {
             about: self.about,
             command: (),
             first_hand: self.first_hand,
@@ -121,10 +121,10 @@ impl<C> GivenCommand<C> {
     }
 }
 
-impl GivenCommand<()> {
-    /// The same [`GivenCommand`] with this command.
-    pub fn with<C>(self, command: C) -> GivenCommand<C> {
-        GivenCommand {
+impl ReceivedCommand<()> {
+    /// The same [`ReceivedCommand`] with this command.
+    pub fn with_command<C>(self, command: C) -> ReceivedCommand<C> {
+        ReceivedCommand {
             about: self.about,
             command,
             first_hand: self.first_hand,
@@ -134,37 +134,37 @@ impl GivenCommand<()> {
 
 impl LossWindow {
     /// Whether the server responded to the last attempt.
-    pub const fn is_answering(&self) -> bool {
+    pub const fn is_responding(&self) -> bool {
         self.silent_since.is_none()
     }
 
     /// Records a response, which resets the window.
-    pub fn answered(&mut self) {
+    pub fn record_response(&mut self) {
         self.silent_since = None;
     }
 
     /// Records that an attempt started at `began` had no response at `now`, both monotonic, and returns whether the
     /// window has expired. The time counts from `began`, because a hung server makes an attempt last as long as its
     /// timeouts. Time beyond those timeouts means that this process was frozen, and does not count against the server.
-    pub fn silent(&mut self, began: Duration, now: Duration) -> bool {
-        let began = began.max(now.saturating_sub(MAX_SILENCE_PER_ATTEMPT));
+    pub fn record_no_response(&mut self, began: Duration, now: Duration) -> bool {
+        let began = began.max(now.saturating_sub(MAX_UNRESPONSIVE_TIME_PER_ATTEMPT));
         let since = *self.silent_since.get_or_insert(began);
         now.saturating_sub(since) >= deadlines::LOSS_WINDOW
     }
 
     /// How long the server has been unresponsive.
-    pub fn silence(&self, now: Duration) -> Duration {
+    pub fn unresponsive_for(&self, now: Duration) -> Duration {
         self.silent_since
             .map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
     /// Records an error, and returns whether the window has expired. Only a missing response counts; any other error
     /// resets the window.
-    pub fn failed(&mut self, error: &DatabaseError, began: Duration, now: Duration) -> bool {
-        if error.is_no_answer() {
-            self.silent(began, now)
+    pub fn record_error(&mut self, error: &DatabaseError, began: Duration, now: Duration) -> bool {
+        if error.is_unresponsive() {
+            self.record_no_response(began, now)
         } else {
-            self.answered();
+            self.record_response();
             false
         }
     }
@@ -174,19 +174,19 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
     /// The context of a newly started process, with no sessions and no history.
     pub fn new(database: D, store: S, clock: C) -> Self {
         Self {
-            sessions: Sessions::new(database),
+            sessions: SessionPool::new(database),
             store,
             clock,
             admissions: Admissions::default(),
-            restarts: Restarts::default(),
-            copies: Copies::default(),
-            errant: ErrantProofs::default(),
+            restarts: RestartBackoff::default(),
+            table_presence: TablePresence::default(),
+            errant_proofs: ErrantProofs::default(),
         }
     }
 
     /// Opens sessions to the group's sites, so that no handshake adds to the write outage. Best effort: a procedure
     /// that finds no session opens its own.
-    pub async fn warm(&self, group: &GroupKey) {
+    pub async fn warm_sessions(&self, group: &GroupKey) {
         if let Ok(group) = self.store.get(group).await {
             self.sessions.warm(&group).await;
         }
@@ -196,7 +196,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
     ///
     /// # Errors
     /// [`Refused::Cancelled`], without waiting, when the step is no longer wanted.
-    pub(crate) async fn pause(&self, duration: Duration, cancel: &CancelFlag) -> Result<(), Refused> {
+    pub(crate) async fn sleep_unless_cancelled(&self, duration: Duration, cancel: &CancelFlag) -> Result<(), Refused> {
         if cancel.is_set() {
             return Err(Refused::Cancelled);
         }
@@ -210,7 +210,12 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
     ///
     /// # Errors
     /// When the record has moved on.
-    pub async fn claimed(&self, about: &RunRef, deadline: Timestamp, cancel: &CancelFlag) -> Result<Group, Refused> {
+    pub async fn read_claimed_group(
+        &self,
+        about: &RunRef,
+        deadline: Timestamp,
+        cancel: &CancelFlag,
+    ) -> Result<Group, Refused> {
         let mut pause = Duration::from_millis(20);
         loop {
             match self.store.get(&about.group).await {
@@ -218,7 +223,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
                     claim::check_claimed(&group, about, Some(deadline), self.clock.now())?;
                     return Ok(group);
                 }
-                Err(error @ StoreError::NotFound { .. }) => return Err(Refused::Gone(error)),
+                Err(error @ StoreError::NotFound { .. }) => return Err(Refused::GroupDeleted(error)),
                 Err(error) => {
                     tracing::warn!(group = %about.group, %error, "cannot read the claim; no statement is sent to MySQL until the read succeeds");
                     if self.clock.now() >= deadline {
@@ -226,7 +231,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
                     }
                 }
             }
-            self.pause(pause, cancel).await?;
+            self.sleep_unless_cancelled(pause, cancel).await?;
             pause = (pause * 2).min(Duration::from_secs(1));
         }
     }
@@ -240,16 +245,16 @@ mod tests {
     /// Several consecutive failures do.
     /// spec: PF-LOS-01
     #[test]
-    fn standing_still_loses_no_server() {
+    fn a_process_pause_loses_no_server() {
         let seconds = Duration::from_secs;
         let mut window = LossWindow::default();
         assert!(
-            !window.silent(seconds(100), seconds(140)),
+            !window.record_no_response(seconds(100), seconds(140)),
             "the server may have responded long ago"
         );
-        window.answered();
-        assert!(!window.silent(seconds(150), seconds(155)));
-        assert!(!window.silent(seconds(155), seconds(159)));
-        assert!(window.silent(seconds(159), seconds(160)));
+        window.record_response();
+        assert!(!window.record_no_response(seconds(150), seconds(155)));
+        assert!(!window.record_no_response(seconds(155), seconds(159)));
+        assert!(window.record_no_response(seconds(159), seconds(160)));
     }
 }

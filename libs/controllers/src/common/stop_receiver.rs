@@ -12,7 +12,7 @@ pub(crate) const OPTIONAL_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Stops one replica's receiver by calling `stop` under the server's role lock. `stop` returns the session, and whether
 /// the receiver is stopped.
-pub(crate) async fn stop_one<D: Database, S: GroupStore, C: Clock, F>(
+pub(crate) async fn stop_under_role_lock<D: Database, S: GroupStore, C: Clock, F>(
     ctx: &StepContext<D, S, C>,
     about: &RunRef,
     cancel: &CancelFlag,
@@ -24,7 +24,7 @@ where
     F: Future<Output = Result<(D::Session, bool), DatabaseError>>,
 {
     let deadline = ctx.clock.now().after(limit);
-    let Ok(taken) = ctx.authority(site, about, deadline, cancel).await else {
+    let Ok(taken) = ctx.acquire_role_lock(site, about, deadline, cancel).await else {
         return false;
     };
     match stop(taken.session).await {

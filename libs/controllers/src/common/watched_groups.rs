@@ -9,11 +9,11 @@ use tokio::sync::watch;
 
 /// A watch event about a group.
 #[derive(Clone, Debug)]
-pub enum GroupNews {
+pub enum GroupWatchEvent {
     /// The group was created or changed.
     Applied(Arc<Group>),
     /// The group was deleted, or is no longer managed.
-    Gone(GroupKey),
+    Deleted(GroupKey),
     /// The group exists, but this version of the controller cannot parse it.
     Unreadable {
         /// The group.
@@ -38,7 +38,7 @@ pub struct GroupFeed {
 ///
 /// An unreadable group keeps its tasks, with the last readable version, because their work is still needed.
 pub async fn supervise_groups(
-    events: impl Stream<Item = GroupNews>,
+    events: impl Stream<Item = GroupWatchEvent>,
     can_keep_tasks: impl Fn(&Group, &Group) -> bool,
     mut start_tasks: impl FnMut(&mut GroupFeed),
 ) {
@@ -46,12 +46,12 @@ pub async fn supervise_groups(
     let mut events = std::pin::pin!(events);
     while let Some(event) = events.next().await {
         match event {
-            GroupNews::Applied(group) => groups
-                .applied(group, &can_keep_tasks)
+            GroupWatchEvent::Applied(group) => groups
+                .handle_applied(group, &can_keep_tasks)
                 .into_iter()
                 .for_each(&mut start_tasks),
-            GroupNews::Gone(key) => groups.gone(&key),
-            GroupNews::Unreadable { key, problem } => {
+            GroupWatchEvent::Deleted(key) => groups.handle_deleted(&key),
+            GroupWatchEvent::Unreadable { key, problem } => {
                 tracing::warn!(group = %key, problem, "cannot parse the group; keeping its last readable version");
             }
         }
@@ -61,7 +61,7 @@ pub async fn supervise_groups(
 impl WatchedGroups {
     /// Delivers a version to the group's tasks if `can_keep_tasks` accepts the old and new versions. Otherwise, or for
     /// a new group, stops any old tasks and returns the feed to start new ones with.
-    fn applied(
+    fn handle_applied(
         &mut self,
         group: Arc<Group>,
         can_keep_tasks: impl FnOnce(&Group, &Group) -> bool,
@@ -83,7 +83,7 @@ impl WatchedGroups {
     }
 
     /// Stops the tasks of a deleted group.
-    fn gone(&mut self, key: &GroupKey) {
+    fn handle_deleted(&mut self, key: &GroupKey) {
         self.0.remove(key);
     }
 }
@@ -107,7 +107,7 @@ impl GroupFeed {
 mod tests {
     use std::cell::RefCell;
 
-    use bloodraven_sim::Setting;
+    use bloodraven_sim::WorldBuilder;
     use futures::FutureExt;
     use futures::stream;
 
@@ -117,13 +117,13 @@ mod tests {
     /// deleted group exit.
     #[test]
     fn an_unreadable_group_keeps_its_tasks() {
-        let group = Arc::new(Setting::new(1).build().group());
-        let unreadable = GroupNews::Unreadable {
+        let group = Arc::new(WorldBuilder::new(1).build().group());
+        let unreadable = GroupWatchEvent::Unreadable {
             key: group.key.clone(),
             problem: "status.plannedFailover.phase: unknown word".to_owned(),
         };
-        let applied = GroupNews::Applied(Arc::clone(&group));
-        let gone = GroupNews::Gone(group.key.clone());
+        let applied = GroupWatchEvent::Applied(Arc::clone(&group));
+        let gone = GroupWatchEvent::Deleted(group.key.clone());
         let events = [applied.clone(), unreadable.clone(), applied, gone, unreadable];
         let tasks = RefCell::new(Vec::<watch::Receiver<_>>::new());
         let mut alive = Vec::new();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{Pairing, pairing};
+use bloodraven_failover::cache_topology::{Pairing, evaluate_pairing};
 use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
@@ -12,9 +12,9 @@ use bloodraven_types::Group;
 use bloodraven_types::cache::CacheObstacleKind::{Lasting, Temporary};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
 
-use super::looks::{add_pod, probe_caches};
+use super::cache_probes::{add_pod_details, probe_caches};
 use super::topology::attach;
-use super::{CacheContext, cut_stalled_clients};
+use super::{CacheContext, disconnect_stalled_clients};
 use crate::common::time::timeout;
 
 /// How long the target is polled. This exceeds the one-second acknowledgement interval of a Valkey replica.
@@ -36,7 +36,7 @@ pub async fn check_cache<
     read_password: impl FnOnce(Arc<Group>) -> F,
 ) -> Option<CacheObstacle> {
     let key = inquiry.key();
-    let Some(passed) = timeout(&ctx.ctx.clock, CHECK_TIMEOUT, ctx.gate.pass(&key)).await else {
+    let Some(passed) = timeout(&ctx.ctx.clock, CHECK_TIMEOUT, ctx.gate.acquire(&key)).await else {
         return Some(CacheObstacle::new(Temporary, "a cache role change is in progress"));
     };
     let group = Arc::new(ctx.ctx.store.get(&key).await.ok()?);
@@ -49,7 +49,7 @@ pub async fn check_cache<
     };
     // A read-only check releases the gate, so that it does not delay a run's takeover.
     let _passed = check.may_repair.then_some(passed);
-    match check.watch().await {
+    match check.wait_for_offset().await {
         Ok(obstacle) => obstacle,
         Err(error) => Some(CacheObstacle::new(Lasting, error.to_string())),
     }
@@ -64,7 +64,7 @@ struct Check<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
 
 impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<'_, K, L, D, S, C> {
     /// Waits until the target reaches the offset that the source had at the first poll. Fails if a command fails.
-    async fn watch(&self) -> Result<Option<CacheObstacle>, CacheError> {
+    async fn wait_for_offset(&self) -> Result<Option<CacheObstacle>, CacheError> {
         let (ctx, group) = (self.ctx, self.group);
         let sites = SitePair::new(&self.inquiry.source, &self.inquiry.target);
         let addresses: Vec<_> = [sites.source, sites.target]
@@ -77,19 +77,21 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
         let (mut first, mut pods, mut was_attached) = (None, None, false);
         loop {
             let mut probes = probe_caches(ctx, &addresses).await;
-            add_pod(ctx, group, &mut probes, &mut pods).await;
+            add_pod_details(ctx, group, &mut probes, &mut pods).await;
             // The time counts from the end of the first poll. With a slow API server that poll would otherwise be the only one, and one
             // poll cannot show progress.
             let now = ctx.ctx.clock.monotonic();
             let is_last = now >= *deadline.get_or_insert(now + CHECK_TIMEOUT);
-            match (pairing(group, sites, &probes, ctx.ctx.clock.now()), repairable) {
+            match (evaluate_pairing(group, sites, &probes, ctx.ctx.clock.now()), repairable) {
                 (Pairing::Obstructed(obstacle), _) => return Ok(Some(obstacle)),
                 (Pairing::Attachable, Some((source, target))) if !was_attached => {
                     was_attached = true;
                     attach(ctx, group, target, source).await?;
                 }
                 (Pairing::Attachable, Some(_)) if !is_last => {}
-                (Pairing::Attachable, _) => return Ok(self.temporary("is not yet replicating from the master")),
+                (Pairing::Attachable, _) => {
+                    return Ok(self.temporary_obstacle("is not yet replicating from the master"));
+                }
                 (
                     Pairing::Linked {
                         source_offset,
@@ -104,12 +106,12 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
                     let (wanted, began_at) = *first.get_or_insert((source_offset, target_offset));
                     if is_online && target_offset >= wanted {
                         if let Some((source, _)) = repairable {
-                            cut_stalled_clients(&ctx.cache, source).await;
+                            disconnect_stalled_clients(&ctx.cache, source).await;
                         }
                         return Ok(None);
                     }
                     if is_last && (was_attached || (is_online && target_offset > began_at)) {
-                        return Ok(self.temporary("is catching up"));
+                        return Ok(self.temporary_obstacle("is catching up"));
                     }
                     if is_last {
                         // After a partition, a TCP connection can stall for half a minute. A new connection works
@@ -117,7 +119,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
                         if let Some((source, target)) = repairable {
                             ctx.cache.reconnect(target, source).await?;
                         }
-                        return Ok(self.temporary("has a stalled link to the master"));
+                        return Ok(self.temporary_obstacle("has a stalled link to the master"));
                     }
                 }
             }
@@ -125,7 +127,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
         }
     }
 
-    fn temporary(&self, problem: &str) -> Option<CacheObstacle> {
+    fn temporary_obstacle(&self, problem: &str) -> Option<CacheObstacle> {
         let detail = format!("the cache at \"{}\" {problem}", self.inquiry.target);
         Some(CacheObstacle::new(Temporary, detail))
     }

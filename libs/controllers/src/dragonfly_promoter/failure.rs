@@ -47,10 +47,10 @@ async fn may_have_sessions<K: Cache, L: CachePublication, D: Database, S: GroupS
     };
     let seen = match ctx.cache.observe(&address).await {
         Ok(seen) => seen,
-        Err(error) => return !matches!(error, CacheError::Gone { .. }),
+        Err(error) => return !matches!(error, CacheError::Exited { .. }),
     };
     let recorded = || group.status.dragonfly.as_ref()?.master_replication_id.clone();
-    let original = ctx.memory.history(run.run_id).or_else(recorded);
+    let original = ctx.takeovers.captured_replication_id(run.run_id).or_else(recorded);
     // A takeover changes the replication ID, and so does an aborted one on Valkey. Only the uptime distinguishes these from a restart.
     let takeover = run.dragonfly.as_ref().and_then(|cache| cache.takeover.as_ref());
     let since_takeover = takeover.map(|takeover| ctx.ctx.clock.now().since(takeover.intent_time));

@@ -21,7 +21,7 @@ pub struct CacheGate(Arc<Mutex<HashMap<GroupKey, Arc<AsyncMutex<()>>>>>);
 /// The takeovers that this process has requested. A takeover is never sent twice for one run, and a redelivered command
 /// gets the original result (PF-DFY-04, report B64).
 #[derive(Clone, Debug, Default)]
-pub struct TakeoverMemory(Arc<Mutex<BTreeMap<RunId, RunState>>>);
+pub struct TakeoverTracker(Arc<Mutex<BTreeMap<RunId, RunState>>>);
 
 /// The cache state of one run.
 #[derive(Clone, Debug, Default)]
@@ -33,12 +33,12 @@ struct RunState {
     /// `Some(None)` once the takeover was requested, and `Some(Some(_))` once its result is known.
     takeover: Option<Option<Fact>>,
     /// A takeover whose labels and clients have not been updated yet.
-    moved: Option<Moved>,
+    moved: Option<CompletedTakeover>,
 }
 
 /// A takeover that has just succeeded.
 #[derive(Clone, Debug)]
-pub(super) struct Moved {
+pub(super) struct CompletedTakeover {
     /// The group as read under the claim.
     pub(super) group: Group,
     /// The demoted cache.
@@ -52,7 +52,7 @@ pub(super) struct Moved {
 
 impl CacheGate {
     /// Waits until no other task of this process changes roles of the group's caches.
-    pub async fn pass(&self, group: &GroupKey) -> OwnedMutexGuard<()> {
+    pub async fn acquire(&self, group: &GroupKey) -> OwnedMutexGuard<()> {
         let gate = {
             let mut gates = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(gates.entry(group.clone()).or_default())
@@ -61,7 +61,7 @@ impl CacheGate {
     }
 }
 
-impl TakeoverMemory {
+impl TakeoverTracker {
     /// `None` if no takeover was requested, otherwise its result, if known.
     pub(super) fn takeover_result(&self, run: RunId) -> Option<Option<Fact>> {
         self.lock().get(&run)?.takeover.clone()
@@ -69,17 +69,17 @@ impl TakeoverMemory {
 
     /// Records the replication ID under which the source's offset was captured.
     pub(super) fn record_capture(&self, run: RunId, history: Option<String>) {
-        self.remember(run, |known| known.history = history);
+        self.update_run(run, |known| known.history = history);
     }
 
     /// The replication ID of the captured offset, if this process captured it.
-    pub(super) fn history(&self, run: RunId) -> Option<String> {
+    pub(super) fn captured_replication_id(&self, run: RunId) -> Option<String> {
         self.lock().get(&run)?.history.clone()
     }
 
     /// Records that this process found the caches synchronised. The run requests the takeover only after this point.
     pub(super) fn record_synced(&self, run: RunId, now: Duration) {
-        self.remember(run, |known| known.synced_at = Some(now));
+        self.update_run(run, |known| known.synced_at = Some(now));
     }
 
     /// Whether no other process can have received the takeover command, whichever copy of it this process has. The
@@ -91,26 +91,26 @@ impl TakeoverMemory {
     }
 
     /// Marks the takeover as requested, so that it is never sent again for this run.
-    pub(super) fn announce(&self, run: RunId) {
-        self.remember(run, |known| known.takeover = Some(None));
+    pub(super) fn mark_requested(&self, run: RunId) {
+        self.update_run(run, |known| known.takeover = Some(None));
     }
 
     /// Records the takeover's result.
-    pub(super) fn conclude(&self, run: RunId, fact: &Fact) {
-        self.remember(run, |known| known.takeover = Some(Some(fact.clone())));
+    pub(super) fn record_result(&self, run: RunId, fact: &Fact) {
+        self.update_run(run, |known| known.takeover = Some(Some(fact.clone())));
     }
 
     /// Stores a takeover whose labels and clients still need updating.
-    pub(super) fn set_moved(&self, run: RunId, moved: Moved) {
-        self.remember(run, |known| known.moved = Some(moved));
+    pub(super) fn store_completed(&self, run: RunId, moved: CompletedTakeover) {
+        self.update_run(run, |known| known.moved = Some(moved));
     }
 
-    /// Removes and returns the takeover stored by `set_moved`.
-    pub(super) fn take_moved(&self, run: RunId) -> Option<Moved> {
+    /// Removes and returns the takeover stored by `store_completed`.
+    pub(super) fn take_completed(&self, run: RunId) -> Option<CompletedTakeover> {
         self.lock().get_mut(&run)?.moved.take()
     }
 
-    fn remember(&self, run: RunId, change: impl FnOnce(&mut RunState)) {
+    fn update_run(&self, run: RunId, change: impl FnOnce(&mut RunState)) {
         let mut runs = self.lock();
         while runs.len() >= MAX_RUNS && !runs.contains_key(&run) {
             // Run IDs begin with a timestamp, so the first is the oldest.

@@ -6,10 +6,10 @@
 //!   claim, MySQL ─► one command ─► confirmed: target's traffic on │ anything else: source's traffic back on, failed
 //! ```
 
+mod cache_probes;
 mod check;
 mod failure;
 mod gate;
-mod looks;
 mod promotion;
 mod sync;
 mod takeover;
@@ -24,7 +24,7 @@ use bloodraven_types::fact::{CacheFailed, Fact};
 use bloodraven_types::{Group, Reason, SiteName};
 
 pub use check::check_cache;
-pub use gate::{CacheGate, TakeoverMemory};
+pub use gate::{CacheGate, TakeoverTracker};
 pub use sync::sync_cache;
 pub use takeover::{finish_takeover, take_over_cache};
 pub use topology::{CacheReconciler, PassReport, ignore_cacheless_group, run_cache_reconciler};
@@ -46,7 +46,7 @@ pub struct CacheContext<K: Cache, L: CachePublication, D: Database, S: GroupStor
     /// Serialises role changes on each group's caches.
     pub gate: CacheGate,
     /// The takeovers that this process has requested.
-    pub memory: TakeoverMemory,
+    pub takeovers: TakeoverTracker,
 }
 
 /// Tracks how long the source and target MySQL servers have been unresponsive while the cache moves.
@@ -66,8 +66,8 @@ fn failed(reason: Reason, detail: String) -> Fact {
 }
 
 /// Disconnects the clients that would block a takeover. A failure is only logged, since most takeovers have no such client.
-async fn cut_stalled_clients<K: Cache>(cache: &K, master: &CacheAddress) {
-    match cache.cut_stalled_clients(master).await {
+async fn disconnect_stalled_clients<K: Cache>(cache: &K, master: &CacheAddress) {
+    match cache.disconnect_stalled_clients(master).await {
         Ok(0) => {}
         Ok(count) => {
             tracing::warn!(group = %master.group, cache = %master, count, "disconnected clients that do not read their replies");
@@ -77,15 +77,15 @@ async fn cut_stalled_clients<K: Cache>(cache: &K, master: &CacheAddress) {
 }
 
 /// Reads a cache with a short timeout, because MySQL is fenced and must not wait for an unresponsive cache (PF-DFY-01).
-async fn observe_promptly<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+async fn observe_with_short_timeout<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     at: &CacheAddress,
 ) -> Result<CacheReport, CacheError> {
-    let seen = timeout(&ctx.ctx.clock, deadlines::CACHE_STALL, ctx.cache.observe(at)).await;
+    let seen = timeout(&ctx.ctx.clock, deadlines::CACHE_STALL_TIMEOUT, ctx.cache.observe(at)).await;
     seen.unwrap_or_else(|| {
-        Err(CacheError::Silent {
+        Err(CacheError::Unresponsive {
             site: at.site.clone(),
-            detail: format!("no response within {:?}", deadlines::CACHE_STALL),
+            detail: format!("no response within {:?}", deadlines::CACHE_STALL_TIMEOUT),
         })
     })
 }
@@ -127,7 +127,7 @@ impl MysqlWatch {
         for (site, expected, answer, loss, unfenced, lost) in answers {
             match answer {
                 Ok(seen) => {
-                    loss.answered();
+                    loss.record_response();
                     if expected.is_some_and(|expected| expected != seen.server_uuid) {
                         let reason = if lost == Reason::TargetLost {
                             Reason::TargetChanged
@@ -147,7 +147,7 @@ impl MysqlWatch {
                     }
                 }
                 Err(error) => {
-                    if loss.silent(began, now) {
+                    if loss.record_no_response(began, now) {
                         return Some(failed(lost, error.to_string()));
                     }
                 }
@@ -158,7 +158,7 @@ impl MysqlWatch {
 
     /// Whether both servers responded to the last check.
     const fn have_both_responded(&self) -> bool {
-        self.source.is_answering() && self.target.is_answering()
+        self.source.is_responding() && self.target.is_responding()
     }
 }
 
@@ -166,21 +166,21 @@ async fn observe<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     site: &SiteName,
-) -> judge::Answer {
+) -> judge::ProbeResult {
     match group.site(site) {
-        Some(spec) => probe::one(&ctx.ctx, spec).await,
+        Some(spec) => probe::probe_site(&ctx.ctx, spec).await,
         None => Err(judge::ProbeError::UnknownSite(site.clone())),
     }
 }
 
 /// Finds a writable site other than the run's source and target. Unresponsive sites are left to the pre-write gate.
-async fn another_writer<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+async fn find_other_writer<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
 ) -> Option<SiteName> {
     let run = group.run()?;
     let source = run.source_site.as_ref()?;
     let but = [source, &run.target_site];
-    let answers = probe::sites(&ctx.ctx, group, &but).await;
-    judge::peers(group, &but, &answers).writable.first().cloned()
+    let answers = probe::probe_sites(&ctx.ctx, group, &but).await;
+    judge::classify_peers(group, &but, &answers).writable.first().cloned()
 }

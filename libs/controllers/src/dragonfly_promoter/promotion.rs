@@ -13,7 +13,7 @@ use bloodraven_types::cache::{CachePhase, CachePromotion, CachePromotionResult, 
 use bloodraven_types::{EventReason, Group, SiteName, StepState};
 
 use super::topology::PassReport;
-use super::{CacheContext, cut_stalled_clients};
+use super::{CacheContext, disconnect_stalled_clients};
 
 /// How long a server may take to report the master role after `REPLICAOF NO ONE`.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -55,8 +55,8 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
         CacheAction::TakeOver {
             source, target, method, ..
         } => (Some(source.clone()), target.clone(), Some(*method)),
-        CacheAction::Lead { source, target, .. } => (source.clone(), target.clone(), None),
-        CacheAction::Follow { .. } => return None,
+        CacheAction::Promote { source, target, .. } => (source.clone(), target.clone(), None),
+        CacheAction::Attach { .. } => return None,
     };
     // Part of the intent: if this process exits after the command, its successor must not mistake the new master for a
     // stale one.
@@ -71,7 +71,7 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
     });
     let store = &ctx.ctx.store;
     // Send no command if another writer won or the result of the write is unknown.
-    if let Err(error) = announce(store, group, &status).await {
+    if let Err(error) = write_cache_status(store, group, &status).await {
         outcome.errors.push(error.to_string());
         return None;
     }
@@ -82,8 +82,8 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
             timeout_seconds,
             ..
         } => take_over(ctx, group, &source, &target, timeout_seconds).await,
-        CacheAction::Lead { target, cause, .. } => lead(ctx, group, &target, cause).await,
-        CacheAction::Follow { .. } => return None,
+        CacheAction::Promote { target, cause, .. } => promote_replica(ctx, group, &target, cause).await,
+        CacheAction::Attach { .. } => return None,
     };
     let (result, event, message) = match done {
         Ok(promoted) => {
@@ -102,10 +102,12 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
             why.to_string(),
         ),
     };
-    conclude(&mut status, result, &message);
-    store.emit(group, event, &message).await;
+    record_result(&mut status, result, &message);
+    store.emit_event(group, event, &message).await;
     if result == CachePromotionResult::SessionsLost {
-        store.emit(group, EventReason::DragonflySessionsLost, &message).await;
+        store
+            .emit_event(group, EventReason::DragonflySessionsLost, &message)
+            .await;
         outcome.lost_sessions = true;
     }
     outcome.promoted = Some((target, result));
@@ -118,18 +120,22 @@ pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: Group
     }
 }
 
-async fn announce<S: GroupStore>(store: &S, group: &Group, status: &DragonflyStatus) -> Result<(), StoreError> {
+async fn write_cache_status<S: GroupStore>(
+    store: &S,
+    group: &Group,
+    status: &DragonflyStatus,
+) -> Result<(), StoreError> {
     let mut announced = group.status.clone();
     announced.dragonfly = Some(Box::new(status.clone()));
     store.write_status(group, &announced).await?;
     store
-        .emit(group, EventReason::DragonflyPromotionStarted, &status.message)
+        .emit_event(group, EventReason::DragonflyPromotionStarted, &status.message)
         .await;
     Ok(())
 }
 
 /// Records the promotion's result in the status.
-fn conclude(status: &mut DragonflyStatus, result: CachePromotionResult, message: &str) {
+fn record_result(status: &mut DragonflyStatus, result: CachePromotionResult, message: &str) {
     status.phase = CachePhase::Reconciling;
     message.clone_into(&mut status.message);
     if let Some(promotion) = &mut status.promotion {
@@ -155,9 +161,9 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
         source: from.clone(),
         target: to,
         timeout_seconds,
-        reply_grace: deadlines::CACHE_REPLY,
+        reply_grace: deadlines::CACHE_REPLY_GRACE_PERIOD,
     };
-    cut_stalled_clients(&ctx.cache, &from).await;
+    disconnect_stalled_clients(&ctx.cache, &from).await;
     let taken = ctx.cache.take_over(&request).await?;
     Ok(Promoted {
         result: CachePromotionResult::Success,
@@ -167,7 +173,7 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
 }
 
 /// Promotes the replica. A missing reply is not a failure: the role that the server then reports decides (report B65).
-async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+async fn promote_replica<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     target: &SiteName,
@@ -175,7 +181,7 @@ async fn lead<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
 ) -> Result<Promoted, PromotionError> {
     let address =
         CacheAddress::of(group, target).ok_or_else(|| PromotionError::TargetWithoutCache { target: target.clone() })?;
-    let mut last = ctx.cache.lead(&address).await.err();
+    let mut last = ctx.cache.promote(&address).await.err();
     let until = ctx.ctx.clock.monotonic() + PROMOTION_TIMEOUT;
     while ctx.ctx.clock.monotonic() < until {
         match ctx.cache.observe(&address).await {

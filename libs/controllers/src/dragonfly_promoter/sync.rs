@@ -10,8 +10,8 @@ use bloodraven_types::fact::{CacheOffset, CacheSynced, Fact};
 use bloodraven_types::{Group, Reason, RunId};
 
 use super::failure::cache_failure;
-use super::{CacheContext, MysqlWatch, observe_promptly};
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
+use super::{CacheContext, MysqlWatch, observe_with_short_timeout};
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused};
 use crate::common::time::timeout;
 
 /// The interval between polls of the target cache.
@@ -28,12 +28,15 @@ const MYSQL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// [`Refused`] if the run no longer needs the command.
 pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
-    given: &GivenCommand<SyncCache>,
+    given: &ReceivedCommand<SyncCache>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let command = &given.command;
     // The run record that was just committed requests the capture, and reading an offset changes nothing.
-    let group = ctx.ctx.claimed(&given.about, command.deadline, cancel).await?;
+    let group = ctx
+        .ctx
+        .read_claimed_group(&given.about, command.deadline, cancel)
+        .await?;
     let (Some(source), Some(target)) = (
         CacheAddress::of(&group, &command.source),
         CacheAddress::of(&group, &command.target),
@@ -45,25 +48,26 @@ pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStor
         return Ok(not_synced(ctx, &group, detail).await);
     };
     let fact = match command.source_offset {
-        None => capture(ctx, &group, given.about.run_id, &source, &target).await,
-        Some(offset) => wait(ctx, given, cancel, &group, &target, offset).await?,
+        None => capture_offset(ctx, &group, given.about.run_id, &source, &target).await,
+        Some(offset) => wait_for_offset(ctx, given, cancel, &group, &target, offset).await?,
     };
     if matches!(fact, Fact::CacheSynced(_)) {
-        ctx.memory.record_synced(given.about.run_id, ctx.ctx.clock.monotonic());
+        ctx.takeovers
+            .record_synced(given.about.run_id, ctx.ctx.clock.monotonic());
     }
     Ok(fact)
 }
 
 /// Reads the source and then the target. A target that already has the source's offset needs neither a wait nor the
 /// status write for one.
-async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+async fn capture_offset<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     run: RunId,
     source: &CacheAddress,
     target: &CacheAddress,
 ) -> Fact {
-    let captured = match observe_promptly(ctx, source).await {
+    let captured = match observe_with_short_timeout(ctx, source).await {
         Ok(seen) if seen.is_master() => seen,
         Ok(_) => {
             // Only a master's offset may be captured (PF-DFY-05).
@@ -78,9 +82,9 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
     let Some(offset) = captured.offset else {
         return Fact::CacheOffset(CacheOffset { offset: None });
     };
-    ctx.memory.record_capture(run, captured.replication_id.clone());
-    match observe_promptly(ctx, target).await {
-        Ok(seen) => match reached(&seen, &captured.replication_id, offset) {
+    ctx.takeovers.record_capture(run, captured.replication_id.clone());
+    match observe_with_short_timeout(ctx, target).await {
+        Ok(seen) => match offset_if_reached(&seen, &captured.replication_id, offset) {
             Some(target_offset) => Fact::CacheSynced(CacheSynced {
                 target_offset,
                 source_offset: Some(offset),
@@ -92,9 +96,9 @@ async fn capture<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
     }
 }
 
-async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+async fn wait_for_offset<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
-    given: &GivenCommand<SyncCache>,
+    given: &ReceivedCommand<SyncCache>,
     cancel: &CancelFlag,
     group: &Group,
     target: &CacheAddress,
@@ -103,12 +107,12 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
     let clock = &ctx.ctx.clock;
     let mut watch = MysqlWatch::default();
     let mut next_check = clock.monotonic() + MYSQL_CHECK_INTERVAL;
-    let (mut progress, mut stalls_at) = (None, clock.monotonic() + deadlines::CACHE_STALL);
+    let (mut progress, mut stalls_at) = (None, clock.monotonic() + deadlines::CACHE_STALL_TIMEOUT);
     loop {
         let left = stalls_at.saturating_sub(clock.monotonic()).max(MIN_POLL_TIMEOUT);
         let last = match timeout(clock, left, ctx.cache.observe(target)).await {
             Some(Ok(seen)) => {
-                if let Some(target_offset) = reached(&seen, &None, offset) {
+                if let Some(target_offset) = offset_if_reached(&seen, &None, offset) {
                     return Ok(Fact::CacheSynced(CacheSynced {
                         target_offset,
                         source_offset: None,
@@ -118,7 +122,7 @@ async fn wait<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Cloc
                 // During a full synchronisation there is no offset yet, so the key count measures progress.
                 let position = seen.offset.or(seen.keys);
                 if progress.replace(position).is_some_and(|before| position > before) && !seen.is_master() {
-                    stalls_at = clock.monotonic() + deadlines::CACHE_STALL;
+                    stalls_at = clock.monotonic() + deadlines::CACHE_STALL_TIMEOUT;
                 }
                 match seen.offset {
                     Some(reached) => format!("it is at offset {reached} of {offset}"),
@@ -157,7 +161,7 @@ async fn not_synced<K: Cache, L: CachePublication, D: Database, S: GroupStore, C
 }
 
 /// The target's offset, if the target is a complete replica with replication ID `history` and has reached `offset`.
-fn reached(seen: &CacheObservation, history: &Option<String>, offset: u64) -> Option<u64> {
+fn offset_if_reached(seen: &CacheObservation, history: &Option<String>, offset: u64) -> Option<u64> {
     let is_link_up = seen.link().is_some_and(|link| link.up);
     let same = history.is_none() || seen.replication_id == *history;
     seen.offset

@@ -15,9 +15,9 @@ use bloodraven_types::fact::{CacheFailed, CacheTakenOver, Fact};
 use bloodraven_types::{Group, Reason, RunId, SiteName};
 
 use super::failure::cache_failure;
-use super::gate::Moved;
-use super::{CacheContext, MysqlWatch, another_writer, failed, observe_promptly};
-use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, GivenCommand, Refused};
+use super::gate::CompletedTakeover;
+use super::{CacheContext, MysqlWatch, failed, find_other_writer, observe_with_short_timeout};
+use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, ReceivedCommand, Refused};
 use crate::common::time::timeout;
 
 /// The interval between probes of an unresponsive MySQL server.
@@ -25,12 +25,12 @@ const MYSQL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Takeover<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a CacheContext<K, L, D, S, C>,
-    given: &'a GivenCommand<TakeOverCache>,
+    given: &'a ReceivedCommand<TakeOverCache>,
     cancel: &'a CancelFlag,
 }
 
 /// The group as read under the run's claim.
-struct Claimed {
+struct ClaimedGroup {
     group: Group,
     /// When the read began, on the monotonic clock.
     at: Duration,
@@ -44,16 +44,16 @@ struct Claimed {
 /// [`Refused`] if the run no longer needs the command.
 pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
-    given: &GivenCommand<TakeOverCache>,
+    given: &ReceivedCommand<TakeOverCache>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let takeover = Takeover { ctx, given, cancel };
-    let claimed = takeover.claimed().await?;
-    match ctx.memory.takeover_result(given.about.run_id) {
+    let claimed = takeover.read_claimed_group().await?;
+    match ctx.takeovers.takeover_result(given.about.run_id) {
         Some(Some(fact)) => return Ok(fact),
         Some(None) => {
             return Ok(takeover
-                .unconfirmed(
+                .fail_unconfirmed(
                     &claimed.group,
                     "the takeover was requested, but no response was received",
                 )
@@ -61,14 +61,14 @@ pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: Grou
         }
         None if !given.first_hand && !takeover.is_sole_requester() => {
             let detail = "a previous process may have requested the takeover, and its result is unknown";
-            return Ok(takeover.unconfirmed(&claimed.group, detail).await);
+            return Ok(takeover.fail_unconfirmed(&claimed.group, detail).await);
         }
         None => {}
     }
-    let gate = ctx.gate.pass(&given.about.group);
-    let Some(_passed) = timeout(&ctx.ctx.clock, takeover.time_to_begin(), gate).await else {
+    let gate = ctx.gate.acquire(&given.about.group);
+    let Some(_passed) = timeout(&ctx.ctx.clock, takeover.time_left_to_start(), gate).await else {
         return Ok(takeover
-            .too_late(&claimed.group, "timed out waiting for another operation on the caches")
+            .deferred_failure(&claimed.group, "timed out waiting for another operation on the caches")
             .await);
     };
     Box::pin(takeover.run_under_gate(claimed)).await
@@ -80,18 +80,18 @@ pub async fn finish_takeover<K: Cache, L: CachePublication, D: Database, S: Grou
     ctx: &CacheContext<K, L, D, S, C>,
     run: RunId,
 ) {
-    let Some(Moved {
+    let Some(CompletedTakeover {
         group,
         source,
         target,
         at,
-    }) = ctx.memory.take_moved(run)
+    }) = ctx.takeovers.take_completed(run)
     else {
         return;
     };
     // The run continues concurrently. After a process pause or a slow takeover a later run may have started, and these
     // labels would be wrong for it.
-    let _passed = ctx.gate.pass(&group.key).await;
+    let _passed = ctx.gate.acquire(&group.key).await;
     if ctx.ctx.clock.monotonic().saturating_sub(at) > CLAIM_READ_MAX_AGE
         && let Ok(now) = ctx.ctx.store.get(&group.key).await
         && now.run().is_none_or(|latest| latest.run_id != run)
@@ -105,7 +105,7 @@ pub async fn finish_takeover<K: Cache, L: CachePublication, D: Database, S: Grou
     // Clients left on a demoted cache would get errors indefinitely (report B67). A cache that has exited has none.
     let (labelled, cut) = futures::join!(
         ctx.labels.set_cache_labels(&group, &labels),
-        ctx.cache.cut_clients(&source)
+        ctx.cache.disconnect_clients(&source)
     );
     if let Err(error) = labelled {
         tracing::warn!(%run, %error, "cannot update the cache pod labels");
@@ -121,10 +121,10 @@ pub async fn finish_takeover<K: Cache, L: CachePublication, D: Database, S: Grou
 impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeover<'_, K, L, D, S, C> {
     /// The time left to request the takeover. A later request might not complete before the phase's deadline, and would
     /// move the cache after the run has continued without it (PF-DFY-07).
-    fn time_to_begin(&self) -> Duration {
+    fn time_left_to_start(&self) -> Duration {
         let command = &self.given.command;
         // Dragonfly may continue the takeover long after this process has stopped waiting.
-        let lasts = Duration::from_secs(command.timeout_seconds) + deadlines::CACHE_REPLY;
+        let lasts = Duration::from_secs(command.timeout_seconds) + deadlines::CACHE_REPLY_GRACE_PERIOD;
         let left = command.deadline.since(self.ctx.ctx.clock.now());
         left.saturating_sub(lasts)
     }
@@ -133,31 +133,31 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
     /// before the copy that was sent directly.
     fn is_sole_requester(&self) -> bool {
         let now = self.ctx.ctx.clock.monotonic();
-        self.ctx.memory.is_sole_requester(self.given.about.run_id, now)
+        self.ctx.takeovers.is_sole_requester(self.given.about.run_id, now)
     }
 
-    async fn claimed(&self) -> Result<Claimed, Refused> {
+    async fn read_claimed_group(&self) -> Result<ClaimedGroup, Refused> {
         let ctx = &self.ctx.ctx;
         let at = ctx.clock.monotonic();
         let group = ctx
-            .claimed(&self.given.about, self.given.command.deadline, self.cancel)
+            .read_claimed_group(&self.given.about, self.given.command.deadline, self.cancel)
             .await?;
-        Ok(Claimed { group, at })
+        Ok(ClaimedGroup { group, at })
     }
 
     /// Returns `claimed` if it is recent enough, and otherwise reads the claim again.
-    async fn still_claimed(&self, claimed: Claimed) -> Result<Claimed, Refused> {
+    async fn refresh_claim(&self, claimed: ClaimedGroup) -> Result<ClaimedGroup, Refused> {
         let age = self.ctx.ctx.clock.monotonic().saturating_sub(claimed.at);
         if age < CLAIM_READ_MAX_AGE {
             Ok(claimed)
         } else {
-            self.claimed().await
+            self.read_claimed_group().await
         }
     }
 
-    async fn run_under_gate(&self, claimed: Claimed) -> Result<Fact, Refused> {
+    async fn run_under_gate(&self, claimed: ClaimedGroup) -> Result<Fact, Refused> {
         // The wait for the gate may have been long, and the checks must use the current group.
-        let claimed = self.still_claimed(claimed).await?;
+        let claimed = self.refresh_claim(claimed).await?;
         let group = &claimed.group;
         let command = &self.given.command;
         let (Some(source), Some(target)) = (
@@ -168,34 +168,37 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
                 "\"{}\" or \"{}\" has no cache in spec.sites",
                 command.source, command.target
             );
-            return Ok(self.not_moved(group, detail).await);
+            return Ok(self.takeover_failure(group, detail).await);
         };
         let (mysql, detail) = futures::join!(self.verify_mysql(group), self.find_obstacle(&source, &target));
         if let Some(fact) = mysql? {
             return Ok(fact);
         }
         if let Some(detail) = detail {
-            return Ok(self.not_moved(group, detail).await);
+            return Ok(self.takeover_failure(group, detail).await);
         }
-        if self.time_to_begin().is_zero() {
-            return Ok(self.too_late(group, "the pre-takeover checks took too long").await);
+        if self.time_left_to_start().is_zero() {
+            return Ok(self
+                .deferred_failure(group, "the pre-takeover checks took too long")
+                .await);
         }
         // The claim is checked immediately before the label is removed and again before the takeover command
         // (PF-DFY-06). The second check runs concurrently with the label update, and is repeated if that update was
         // slow.
-        let group = self.still_claimed(claimed).await?.group;
+        let group = self.refresh_claim(claimed).await?.group;
         let (checked, ()) = futures::join!(
-            self.claimed(),
-            self.label(&group, &command.source, CacheSiteRole::Master, false)
+            self.read_claimed_group(),
+            self.set_site_labels(&group, &command.source, CacheSiteRole::Master, false)
         );
         let checked = match checked {
-            Ok(claimed) => self.still_claimed(claimed).await,
+            Ok(claimed) => self.refresh_claim(claimed).await,
             refused @ Err(_) => refused,
         };
         match checked {
             Ok(claimed) => self.send_takeover(claimed, source, target).await,
             Err(refused) => {
-                self.label(&group, &command.source, CacheSiteRole::Master, true).await;
+                self.set_site_labels(&group, &command.source, CacheSiteRole::Master, true)
+                    .await;
                 Err(refused)
             }
         }
@@ -204,19 +207,19 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
     /// Sends the takeover command and records its result.
     async fn send_takeover(
         &self,
-        claimed: Claimed,
+        claimed: ClaimedGroup,
         source: CacheAddress,
         target: CacheAddress,
     ) -> Result<Fact, Refused> {
-        let Claimed { group, at } = claimed;
+        let ClaimedGroup { group, at } = claimed;
         let command = &self.given.command;
         let run = self.given.about.run_id;
-        self.ctx.memory.announce(run);
+        self.ctx.takeovers.mark_requested(run);
         let request = CacheTakeover {
             source: source.clone(),
             target,
             timeout_seconds: command.timeout_seconds,
-            reply_grace: deadlines::CACHE_REPLY_FENCED,
+            reply_grace: deadlines::FENCED_CACHE_REPLY_GRACE_PERIOD,
         };
         tracing::info!(run = %run, cache = %request.target, seconds = request.timeout_seconds, "requesting the cache takeover");
         match self.ctx.cache.take_over(&request).await {
@@ -226,10 +229,10 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
                     method: Some(taken.method),
                     replication_id: taken.replication_id,
                 });
-                self.ctx.memory.conclude(run, &fact);
-                self.ctx.memory.set_moved(
+                self.ctx.takeovers.record_result(run, &fact);
+                self.ctx.takeovers.store_completed(
                     run,
-                    Moved {
+                    CompletedTakeover {
                         group,
                         source,
                         target: command.target.clone(),
@@ -240,8 +243,8 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             }
             Err(error) => {
                 tracing::warn!(run = %run, %error, "the cache takeover failed");
-                let fact = self.unconfirmed(&group, &error.to_string()).await;
-                self.ctx.memory.conclude(run, &fact);
+                let fact = self.fail_unconfirmed(&group, &error.to_string()).await;
+                self.ctx.takeovers.record_result(run, &fact);
                 Ok(fact)
             }
         }
@@ -252,7 +255,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
     async fn verify_mysql(&self, group: &Group) -> Result<Option<Fact>, Refused> {
         let mut watch = MysqlWatch::default();
         loop {
-            let (found, writer) = futures::join!(watch.check(self.ctx, group), another_writer(self.ctx, group));
+            let (found, writer) = futures::join!(watch.check(self.ctx, group), find_other_writer(self.ctx, group));
             if found.is_some() {
                 return Ok(found);
             }
@@ -263,14 +266,20 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
             if watch.have_both_responded() {
                 return Ok(None);
             }
-            self.ctx.ctx.pause(MYSQL_RETRY_INTERVAL, self.cancel).await?;
+            self.ctx
+                .ctx
+                .sleep_unless_cancelled(MYSQL_RETRY_INTERVAL, self.cancel)
+                .await?;
         }
     }
 
     /// Why the takeover must not be attempted: the roles are not as expected, or the source has lost its replication
     /// history.
     async fn find_obstacle(&self, source: &CacheAddress, target: &CacheAddress) -> Option<String> {
-        let (master, replica) = futures::join!(observe_promptly(self.ctx, source), observe_promptly(self.ctx, target));
+        let (master, replica) = futures::join!(
+            observe_with_short_timeout(self.ctx, source),
+            observe_with_short_timeout(self.ctx, target)
+        );
         let (master, replica) = match (master, replica) {
             (Ok(master), Ok(replica)) => (master, replica),
             (Err(error), _) | (_, Err(error)) => return Some(error.to_string()),
@@ -286,7 +295,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         if !master.is_master() {
             return Some(format!("the cache at \"{}\" is not a master", source.site));
         }
-        let known = self.ctx.memory.history(self.given.about.run_id);
+        let known = self.ctx.takeovers.captured_replication_id(self.given.about.run_id);
         if has_lost_history(&master, &replica, known.as_ref(), self.given.command.source_offset) {
             return Some(format!(
                 "the cache at \"{}\" is not the server whose offset was captured: it is at offset {} with replication ID {}",
@@ -301,17 +310,17 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
     }
 
     /// Restores the source's traffic label and reports the takeover as failed.
-    async fn unconfirmed(&self, group: &Group, detail: &str) -> Fact {
-        let label = self.label(group, &self.given.command.source, CacheSiteRole::Master, true);
-        futures::join!(label, self.not_moved(group, detail.to_owned())).1
+    async fn fail_unconfirmed(&self, group: &Group, detail: &str) -> Fact {
+        let label = self.set_site_labels(group, &self.given.command.source, CacheSiteRole::Master, true);
+        futures::join!(label, self.takeover_failure(group, detail.to_owned())).1
     }
 
-    async fn not_moved(&self, group: &Group, detail: String) -> Fact {
+    async fn takeover_failure(&self, group: &Group, detail: String) -> Fact {
         Fact::CacheFailed(cache_failure(self.ctx, group, Reason::DragonflyPromotionFailed, detail).await)
     }
 
     /// Reports the takeover as deferred: no command was sent to any cache.
-    async fn too_late(&self, group: &Group, why: &str) -> Fact {
+    async fn deferred_failure(&self, group: &Group, why: &str) -> Fact {
         let failure = cache_failure(self.ctx, group, Reason::DragonflyPromotionFailed, why.to_owned()).await;
         Fact::CacheFailed(CacheFailed {
             deferred: true,
@@ -319,7 +328,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeov
         })
     }
 
-    async fn label(&self, group: &Group, site: &SiteName, role: CacheSiteRole, traffic: bool) {
+    async fn set_site_labels(&self, group: &Group, site: &SiteName, role: CacheSiteRole, traffic: bool) {
         self.set_labels(group, BTreeMap::from([(site.clone(), CacheLabels { role, traffic })]))
             .await;
     }

@@ -16,9 +16,9 @@ use bloodraven_types::{EventReason, Group, SiteName};
 use tokio::sync::watch;
 
 use super::CacheContext;
-use super::looks::{MasterPods, add_pod, compare_restarted, probe_caches};
+use super::cache_probes::{MasterPods, add_pod_details, compare_restarted_master, probe_caches};
 use super::promotion::promote;
-use crate::common::watched_groups::GroupNews;
+use crate::common::watched_groups::GroupWatchEvent;
 
 /// How often unchanged labels are verified.
 const LABEL_RESYNC_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,12 +56,12 @@ pub struct CacheReconciler {
 
 /// Reports a group whose cache is not enabled as deleted, so that its caches are not reconciled.
 #[must_use]
-pub fn ignore_cacheless_group(news: GroupNews) -> GroupNews {
+pub fn ignore_cacheless_group(news: GroupWatchEvent) -> GroupWatchEvent {
     match news {
-        GroupNews::Applied(group) if group.spec.dragonfly.as_ref().is_none_or(|cache| !cache.enabled) => {
-            GroupNews::Gone(group.key.clone())
+        GroupWatchEvent::Applied(group) if group.spec.dragonfly.as_ref().is_none_or(|cache| !cache.enabled) => {
+            GroupWatchEvent::Deleted(group.key.clone())
         }
-        GroupNews::Applied(_) | GroupNews::Gone(_) | GroupNews::Unreadable { .. } => news,
+        GroupWatchEvent::Applied(_) | GroupWatchEvent::Deleted(_) | GroupWatchEvent::Unreadable { .. } => news,
     }
 }
 
@@ -114,8 +114,8 @@ impl CacheReconciler {
     ) -> PassReport {
         let mut outcome = PassReport::default();
         let mut probes = probe_caches(ctx, &CacheAddress::all(group)).await;
-        add_pod(ctx, group, &mut probes, &mut self.pods).await;
-        let compared = compare_restarted(ctx, group, &mut probes).await;
+        add_pod_details(ctx, group, &mut probes, &mut self.pods).await;
+        let compared = compare_restarted_master(ctx, group, &mut probes).await;
         outcome.errors.extend(compared.err().map(|error| error.to_string()));
         let mut topology = self.topology.clone();
         let plan = topology.evaluate(group, &probes, ctx.ctx.clock.now());
@@ -129,7 +129,7 @@ impl CacheReconciler {
         }
         // An entire planned failover may have run since the group was read. Holding the gate ensures that no takeover
         // happens after this read (PF-DFY-06).
-        let _passed = ctx.gate.pass(&group.key).await;
+        let _passed = ctx.gate.acquire(&group.key).await;
         match ctx.ctx.store.get(&group.key).await {
             Ok(current) if has_same_plan_inputs(&current, group) => {
                 self.topology = topology;
@@ -146,7 +146,7 @@ impl CacheReconciler {
         let are_labels_due = labels(plan).is_some_and(|labels| self.are_labels_due(&labels, now));
         plan.action.is_none()
             && plan.events.is_empty()
-            && plan.cut.is_empty()
+            && plan.disconnect_sites.is_empty()
             && !are_labels_due
             && !self.is_write_due(group, &plan.status)
     }
@@ -173,17 +173,21 @@ impl CacheReconciler {
     ) {
         let store = &ctx.ctx.store;
         for (reason, message) in &plan.events {
-            store.emit(group, *reason, message).await;
+            store.emit_event(group, *reason, message).await;
         }
         outcome.lost_sessions = plan.lost_sessions;
-        self.label(ctx, group, &plan, outcome).await;
-        for address in plan.cut.iter().filter_map(|site| CacheAddress::of(group, site)) {
-            let cut = ctx.cache.cut_clients(&address).await;
+        self.apply_labels(ctx, group, &plan, outcome).await;
+        for address in plan
+            .disconnect_sites
+            .iter()
+            .filter_map(|site| CacheAddress::of(group, site))
+        {
+            let cut = ctx.cache.disconnect_clients(&address).await;
             outcome.errors.extend(cut.err().map(|error| error.to_string()));
         }
         let promotes = matches!(
             plan.action,
-            Some(CacheAction::TakeOver { .. } | CacheAction::Lead { .. })
+            Some(CacheAction::TakeOver { .. } | CacheAction::Promote { .. })
         );
         if !promotes && self.is_write_due(group, &plan.status) {
             match store.write_dragonfly(&group.key, &group.uid, &plan.status).await {
@@ -192,7 +196,7 @@ impl CacheReconciler {
             }
         }
         match plan.action {
-            Some(CacheAction::Follow { site, master }) => {
+            Some(CacheAction::Attach { site, master }) => {
                 let Some((replica, master)) = CacheAddress::of(group, &site).zip(CacheAddress::of(group, &master))
                 else {
                     return;
@@ -213,7 +217,7 @@ impl CacheReconciler {
     }
 
     /// Applies the plan's labels. While a run owns the group, the run sets the labels instead.
-    async fn label<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    async fn apply_labels<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
         &mut self,
         ctx: &CacheContext<K, L, D, S, C>,
         group: &Group,
@@ -273,18 +277,18 @@ pub(super) async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupS
     }
     // Disconnect first, because Dragonfly rejects `CLIENT KILL` while it loads the master's data.
     if seen.is_master()
-        && let Err(error) = ctx.cache.cut_clients(replica).await
+        && let Err(error) = ctx.cache.disconnect_clients(replica).await
     {
         tracing::warn!(group = %group.key, %error, "cannot disconnect the clients of a former master");
     }
-    ctx.cache.follow(replica, master).await?;
+    ctx.cache.replicate_from(replica, master).await?;
     let message = format!(
         "the cache at \"{}\" was reconfigured as a replica of \"{}\"",
         replica.site, master.site
     );
     ctx.ctx
         .store
-        .emit(group, EventReason::DragonflyOldSiteReconfigured, &message)
+        .emit_event(group, EventReason::DragonflyOldSiteReconfigured, &message)
         .await;
     Ok(())
 }

@@ -4,34 +4,36 @@ use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, G
 use bloodraven_types::{Command, Fact, Group, GroupKey, RunRef};
 
 use super::{CacheContext, finish_takeover, sync_cache, take_over_cache};
-use crate::common::commands::Work;
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
+use crate::common::commands::CommandHandler;
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused};
 
 /// The dragonfly promoter's command handler.
 pub struct DragonflyPromoter<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     pub CacheContext<K, L, D, S, C>,
 );
 
-impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Work for DragonflyPromoter<K, L, D, S, C> {
+impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> CommandHandler
+    for DragonflyPromoter<K, L, D, S, C>
+{
     const COMMANDS: &'static [&'static str] = &["sync-cache", "take-over-cache"];
 
-    async fn carry_out(&self, given: GivenCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
-        let (command, given) = given.open();
+    async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
+        let (command, given) = given.split();
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::SyncCache(command) = command {
-            sync_cache(&self.0, &given.with(command), &cancel).await
+            sync_cache(&self.0, &given.with_command(command), &cancel).await
         } else if let Command::TakeOverCache(command) = command {
-            take_over_cache(&self.0, &given.with(command), &cancel).await
+            take_over_cache(&self.0, &given.with_command(command), &cancel).await
         } else {
             Err(Refused::Cancelled)
         }
     }
 
-    async fn afterwards(&self, about: &RunRef, _: &Fact) {
+    async fn follow_up(&self, about: &RunRef, _: &Fact) {
         finish_takeover(&self.0, about.run_id).await;
     }
 
-    async fn warm(&self, group: &GroupKey) {
+    async fn warm_connections(&self, group: &GroupKey) {
         if let Some(group) = self.group_with_caches(group).await {
             self.connect(&group).await;
         }

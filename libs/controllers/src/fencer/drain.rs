@@ -17,7 +17,7 @@ use bloodraven_types::fact::{Drained, Fact, NamedSession, StepFailed};
 use bloodraven_types::{Group, Reason};
 use futures::future::join;
 
-use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 
 /// Upper bound of the interval between passes (PF-DRN-01).
 const MAX_PASS_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,13 +37,13 @@ struct SourceSnapshot<S> {
 }
 
 /// One pass over the source's sessions.
-enum Pass {
+enum PassResult {
     /// The sessions that the first pass found are gone, except for those that the controllers' account may not kill.
     Done {
         protected: Vec<NamedSession>,
     },
     /// Some of the original sessions were still open; `example` is one of them.
-    Left {
+    Remaining {
         count: u32,
         example: NamedSession,
     },
@@ -70,14 +70,14 @@ struct Progress {
 /// [`Refused`] if the record no longer requests the drain.
 pub async fn drain<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<DrainSource>,
+    given: &ReceivedCommand<DrainSource>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let mut loss = LossWindow::default();
     let (group, early) = read_group_and_snapshot(ctx, given, &mut loss).await;
-    let group = group.map_err(Refused::Gone)?;
+    let group = group.map_err(Refused::GroupDeleted)?;
     claim::check_claimed(&group, &given.about, None, ctx.clock.now())?;
-    let Some(address) = address(&group, given) else {
+    let Some(address) = source_address(&group, given) else {
         return Ok(failed(
             Reason::UnknownSite,
             format!("site \"{}\" is not in spec.sites", given.command.source),
@@ -89,14 +89,14 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
     loop {
         let began = ctx.clock.monotonic();
         let left = match run_pass(ctx, early.take(), &address, given, &mut progress).await {
-            Ok(Pass::Done { protected }) => return Ok(done(progress.killed, protected)),
-            Ok(Pass::Left { count, example }) => {
-                loss.answered();
+            Ok(PassResult::Done { protected }) => return Ok(completed_fact(progress.killed, protected)),
+            Ok(PassResult::Remaining { count, example }) => {
+                loss.record_response();
                 Ok((count, example))
             }
-            Ok(Pass::Unfenced(detail)) => return Ok(failed(Reason::SourceUnfenced, detail)),
+            Ok(PassResult::Unfenced(detail)) => return Ok(failed(Reason::SourceUnfenced, detail)),
             Err(error) => {
-                if loss.failed(&error, began, ctx.clock.monotonic()) {
+                if loss.record_error(&error, began, ctx.clock.monotonic()) {
                     return Ok(failed(Reason::SourceLost, error.to_string()));
                 }
                 tracing::warn!(group = %given.about.group, run = %given.about.run_id, site = %given.command.source, %error, "planned failover: draining the source failed");
@@ -106,7 +106,7 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
         // Wait for an unresponsive source past the deadline, until it responds or its loss window expires. The next
         // step would start a new window, and the run cannot continue without a response from the source anyway
         // (PF-LOS-01).
-        if ctx.clock.now() >= given.command.deadline && loss.is_answering() {
+        if ctx.clock.now() >= given.command.deadline && loss.is_responding() {
             return Ok(timed_out(given, left, progress.killed));
         }
         if cancel.is_set() {
@@ -120,7 +120,11 @@ pub async fn drain<D: Database, S: GroupStore, C: Clock>(
 
 /// The fact for a drain that timed out: the number of remaining sessions, or the error of the last pass. Logs one of
 /// the remaining sessions.
-fn timed_out(given: &GivenCommand<DrainSource>, left: Result<(u32, NamedSession), DatabaseError>, killed: u32) -> Fact {
+fn timed_out(
+    given: &ReceivedCommand<DrainSource>,
+    left: Result<(u32, NamedSession), DatabaseError>,
+    killed: u32,
+) -> Fact {
     match left {
         Ok((left, example)) => {
             let session = example.to_string();
@@ -142,11 +146,11 @@ fn pass_interval(elapsed: Duration) -> Duration {
 /// not any extra time that the API server took.
 async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<DrainSource>,
+    given: &ReceivedCommand<DrainSource>,
     loss: &mut LossWindow,
 ) -> (Result<Group, StoreError>, Option<SourceSnapshot<D::Session>>) {
     let read = ctx.store.get(&given.about.group);
-    let Some(session) = ctx.sessions.idle_to(&given.command.source) else {
+    let Some(session) = ctx.sessions.take_idle_for_site(&given.command.source) else {
         return (read.await, None);
     };
     let session_address = session.address().clone();
@@ -161,10 +165,10 @@ async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
     };
     let (group, (outcome, took)) = join(read, snapshot).await;
     if let (Ok(group), Err(error)) = (&group, &outcome)
-        && address(group, given) == Some(session_address)
+        && source_address(group, given) == Some(session_address)
     {
         let now = ctx.clock.monotonic();
-        loss.failed(error, now.saturating_sub(took), now);
+        loss.record_error(error, now.saturating_sub(took), now);
     }
     (group, outcome.ok())
 }
@@ -184,25 +188,25 @@ async fn run_pass<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     early: Option<SourceSnapshot<D::Session>>,
     address: &ServerAddress,
-    given: &GivenCommand<DrainSource>,
+    given: &ReceivedCommand<DrainSource>,
     progress: &mut Progress,
-) -> Result<Pass, DatabaseError> {
+) -> Result<PassResult, DatabaseError> {
     let SourceSnapshot {
         mut session,
         observed,
         applications,
     } = match early {
         Some(snapshot) => snapshot,
-        None => take_snapshot(ctx.sessions.checked(address).await?).await?,
+        None => take_snapshot(ctx.sessions.take_verified(address).await?).await?,
     };
     if observed.server_uuid != given.command.source_server_uuid {
-        return Ok(Pass::Unfenced(format!(
+        return Ok(PassResult::Unfenced(format!(
             "the source's server_uuid changed to {}",
             observed.server_uuid
         )));
     }
     if !observed.is_fenced() {
-        return Ok(Pass::Unfenced("the source is no longer read-only".to_owned()));
+        return Ok(PassResult::Unfenced("the source is no longer read-only".to_owned()));
     }
     let applications = applications?;
     let denied = match session.kill_all(&applications).await {
@@ -225,17 +229,17 @@ async fn run_pass<D: Database, S: GroupStore, C: Clock>(
         .collect();
     progress.killed = count(progress.targeted.len() - survivors.len());
     Ok(match survivors.first() {
-        Some(session) => Pass::Left {
+        Some(session) => PassResult::Remaining {
             count: count(applications.len()),
-            example: named(session),
+            example: to_named_session(session),
         },
-        None => Pass::Done {
-            protected: protected.into_iter().map(named).collect(),
+        None => PassResult::Done {
+            protected: protected.into_iter().map(to_named_session).collect(),
         },
     })
 }
 
-fn named(session: &ApplicationSession) -> NamedSession {
+fn to_named_session(session: &ApplicationSession) -> NamedSession {
     NamedSession {
         id: session.id,
         user: session.user.clone(),
@@ -245,7 +249,7 @@ fn named(session: &ApplicationSession) -> NamedSession {
 
 /// The fact for a completed drain. Waiting for protected sessions is pointless: they cannot write, and the fencer may
 /// not kill them.
-fn done(killed: u32, protected_sessions: Vec<NamedSession>) -> Fact {
+fn completed_fact(killed: u32, protected_sessions: Vec<NamedSession>) -> Fact {
     for session in &protected_sessions {
         tracing::warn!(%session, "cannot kill a session: its account has more privileges than the controllers' account");
     }
@@ -257,7 +261,7 @@ fn done(killed: u32, protected_sessions: Vec<NamedSession>) -> Fact {
     })
 }
 
-fn address(group: &Group, given: &GivenCommand<DrainSource>) -> Option<ServerAddress> {
+fn source_address(group: &Group, given: &ReceivedCommand<DrainSource>) -> Option<ServerAddress> {
     group.site(&given.command.source).map(ServerAddress::administrative)
 }
 

@@ -12,10 +12,10 @@ use bloodraven_types::command::FenceSource;
 use bloodraven_types::fact::{Fact, Fenced, StepFailed};
 use bloodraven_types::{Group, Reason, SiteName};
 
-use crate::common::authority::{Authority, StepError};
 use crate::common::fence_blockers::ClearedBlockers;
 use crate::common::probe;
-use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::role_lock::{LockedSession, StepError};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 
 /// Delay before retrying a fence that could not be applied or proven.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ const XA_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Fencing<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
-    given: &'a GivenCommand<FenceSource>,
+    given: &'a ReceivedCommand<FenceSource>,
     cancel: &'a CancelFlag,
     loss: LossWindow,
     /// Whether this process has sent the fence (PF-FEN-05, PF-RBK-06).
@@ -41,7 +41,7 @@ struct Fencing<'a, D: Database, S: GroupStore, C: Clock> {
 /// with the result.
 pub async fn fence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<FenceSource>,
+    given: &ReceivedCommand<FenceSource>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let mut fencing = Fencing {
@@ -61,15 +61,15 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
         let began = ctx.clock.monotonic();
         let detail = match (fencing.attempt().await, last.take()) {
             (Ok(fact), _) => return Ok(fact),
-            (Err(StepError::Ended(fact)), _) => return Ok(*fact),
-            (Err(StepError::NotYet(detail)), _) => detail,
+            (Err(StepError::Final(fact)), _) => return Ok(*fact),
+            (Err(StepError::Retry(detail)), _) => detail,
             (Err(StepError::Server(error)), _) => {
-                if fencing.loss.failed(&error, began, ctx.clock.monotonic()) {
+                if fencing.loss.record_error(&error, began, ctx.clock.monotonic()) {
                     return Ok(fencing.failed(Reason::SourceLost, error.to_string()));
                 }
                 error.to_string()
             }
-            (Err(StepError::SiteGone), _) => {
+            (Err(StepError::SiteRemoved), _) => {
                 let detail = format!("site \"{}\" is not in spec.sites", given.command.source);
                 return Ok(fencing.failed(Reason::UnknownSite, detail));
             }
@@ -84,7 +84,7 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
             return Ok(fencing.failed(Reason::FenceFailed, detail));
         }
         last = Some(detail);
-        ctx.pause(RETRY_INTERVAL, cancel).await?;
+        ctx.sleep_unless_cancelled(RETRY_INTERVAL, cancel).await?;
     }
 }
 
@@ -93,12 +93,15 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         let command = &self.given.command;
         let taken = self
             .ctx
-            .authority(&command.source, &self.given.about, command.deadline, self.cancel);
-        let Authority { mut session, group } = taken.await?;
+            .acquire_role_lock(&command.source, &self.given.about, command.deadline, self.cancel);
+        let LockedSession { mut session, group } = taken.await?;
         match self.apply_and_verify(&group, &mut session).await {
             Ok(fenced) => {
                 // Release the role lock while the peers are probed: nothing changes the source from here on.
-                let ((), proven) = futures::join!(self.ctx.release_role_lock(session), self.prove(&group, fenced));
+                let ((), proven) = futures::join!(
+                    self.ctx.release_role_lock(session),
+                    self.verify_peers_read_only(&group, fenced)
+                );
                 proven
             }
             Err(error) => self.ctx.release_role_lock_after(session, Err(error)).await,
@@ -110,19 +113,19 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     /// full rollback.
     async fn recheck_stale_grant(&self) -> Option<Fact> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
-        if !self.given.first_hand || left + deadlines::GRANT_MAX_AGE >= deadlines::FENCE {
+        if !self.given.first_hand || left + deadlines::GRANT_MAX_AGE >= deadlines::FENCE_TIMEOUT {
             return None;
         }
         // If the group cannot be read, `attempt` reports the error when it takes the role lock.
         let group = self.ctx.store.get(&self.given.about.group).await.ok()?;
         let target = &group.run()?.target_site;
-        let answers = probe::sites(self.ctx, &group, &[]).await;
+        let answers = probe::probe_sites(self.ctx, &group, &[]).await;
         let source = answers.get(&self.given.command.source);
         if source.is_some_and(|answer| answer.as_ref().is_ok_and(ServerObservation::is_fenced)) {
             // The source is already read-only. `attempt` checks under the role lock whether this run fenced it.
             return None;
         }
-        let Grant::Waiting(waiting) = judge::grant(&group, target, &answers) else {
+        let Grant::Waiting(waiting) = judge::evaluate_admission(&group, target, &answers) else {
             return None;
         };
         let detail = format!(
@@ -138,7 +141,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         session: &mut D::Session,
     ) -> Result<ServerObservation, StepError> {
         let before = session.observe().await?;
-        self.loss.answered();
+        self.loss.record_response();
         let expected = self.given.command.source_server_uuid;
         if before.server_uuid != expected {
             let detail = format!(
@@ -160,7 +163,11 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         // the set again once the transaction has finished. A transaction prepared later is not in the set, and the gate
         // then finds the source ahead.
         let mut after = session.observe().await?;
-        while session.prepared().await?.is_some_and(|prepared| !prepared.is_empty()) {
+        while session
+            .list_prepared_xa()
+            .await?
+            .is_some_and(|prepared| !prepared.is_empty())
+        {
             if let Some(left) = self.wait_for_prepared_xa(session).await? {
                 return Err(self.failed(Reason::FenceFailed, left).into());
             }
@@ -177,7 +184,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             if after.offline_mode {
                 // An earlier process set `offline_mode` for a fence that was refused, and exited before clearing it.
                 // Clients are allowed to read.
-                session.let_in().await?;
+                session.disable_offline_mode().await?;
             }
             return Ok(after);
         }
@@ -194,7 +201,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     /// site accepts writes until the run completes.
     async fn was_restarted(&self, session: &mut D::Session) -> Result<bool, DatabaseError> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
-        let since_granted = deadlines::FENCE.saturating_sub(left) + deadlines::GRANT_MAX_AGE;
+        let since_granted = deadlines::FENCE_TIMEOUT.saturating_sub(left) + deadlines::GRANT_MAX_AGE;
         match session.examine().await {
             Ok(examined) => Ok(Duration::from_secs(examined.uptime_seconds) <= since_granted),
             // Without the uptime, the fence is attributed to someone else.
@@ -205,7 +212,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
 
     /// Whether the source's guard has fenced it, which happens when the sidecar is gone and the lease has expired.
     async fn is_fenced_by_guard(&self, group: &Group, session: &mut D::Session) -> bool {
-        group.spec.write_lease.enabled && session.guard().await.is_ok_and(|guard| !guard.lock_held)
+        group.spec.write_lease.enabled && session.read_guard_state().await.is_ok_and(|guard| !guard.lock_held)
     }
 
     /// Waits up to the grace period for prepared XA transactions to finish, and returns an error message if any remain.
@@ -216,7 +223,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         let command = &self.given.command;
         let end = self.ctx.clock.monotonic() + command.grace.get();
         loop {
-            let prepared = session.prepared().await?.unwrap_or_default();
+            let prepared = session.list_prepared_xa().await?.unwrap_or_default();
             if prepared.is_empty() {
                 return Ok(None);
             }
@@ -224,7 +231,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
                 return Ok(Some(format!(
                     "XA transactions are prepared on \"{}\", and a fence cannot block their XA COMMIT; commit or roll them back first: {}",
                     command.source,
-                    preflight::listed(&prepared)
+                    preflight::format_name_list(&prepared)
                 )));
             }
             self.ctx.clock.sleep(XA_POLL_INTERVAL).await;
@@ -232,14 +239,14 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     }
 
     /// Proves an applied fence by confirming that every peer is read-only.
-    async fn prove(&mut self, group: &Group, fenced: ServerObservation) -> Result<Fact, StepError> {
+    async fn verify_peers_read_only(&mut self, group: &Group, fenced: ServerObservation) -> Result<Fact, StepError> {
         let source = &self.given.command.source;
-        let answers = probe::sites(self.ctx, group, &[source]).await;
+        let answers = probe::probe_sites(self.ctx, group, &[source]).await;
         let Peers {
             writable,
             unreadable,
-            silent_readers,
-        } = judge::peers(group, &[source], &answers);
+            unresponsive_readers: silent_readers,
+        } = judge::classify_peers(group, &[source], &answers);
         if let Some(site) = writable.first() {
             let detail = format!("site \"{site}\" is writable while the source is fenced");
             return Ok(self.failed(Reason::ForeignWritable, detail));
@@ -248,7 +255,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             if !self.unresponsive_peers.contains(site) {
                 self.unresponsive_peers.push(site.clone());
             }
-            return Err(StepError::NotYet(format!(
+            return Err(StepError::Retry(format!(
                 "site \"{site}\" is not responding after the fence: {error}"
             )));
         }
@@ -258,7 +265,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             gtid_set: fenced.gtid_executed,
             apply_time: self.ctx.clock.now(),
             unreachable_peers,
-            ended_sessions: self.blockers.ended().to_vec(),
+            ended_sessions: self.blockers.killed_sessions().to_vec(),
         }))
     }
 

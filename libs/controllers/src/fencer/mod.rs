@@ -7,30 +7,30 @@ pub mod unfence;
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::{Command, Fact, GroupKey};
 
-use crate::common::commands::Work;
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::common::commands::CommandHandler;
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 
 /// Executes the fencer's commands.
 pub struct Fencer<D: Database, S: GroupStore, C: Clock>(pub StepContext<D, S, C>);
 
-impl<D: Database, S: GroupStore, C: Clock> Work for Fencer<D, S, C> {
+impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Fencer<D, S, C> {
     const COMMANDS: &'static [&'static str] = &["fence", "drain", "unfence"];
 
-    async fn carry_out(&self, given: GivenCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
-        let (command, given) = given.open();
+    async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
+        let (command, given) = given.split();
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::Fence(command) = command {
-            fence::fence(&self.0, &given.with(command), &cancel).await
+            fence::fence(&self.0, &given.with_command(command), &cancel).await
         } else if let Command::Drain(command) = command {
-            drain::drain(&self.0, &given.with(command), &cancel).await
+            drain::drain(&self.0, &given.with_command(command), &cancel).await
         } else if let Command::Unfence(command) = command {
-            unfence::unfence(&self.0, &given.with(command), &cancel).await
+            unfence::unfence(&self.0, &given.with_command(command), &cancel).await
         } else {
             Err(Refused::Cancelled)
         }
     }
 
-    async fn warm(&self, group: &GroupKey) {
-        self.0.warm(group).await;
+    async fn warm_connections(&self, group: &GroupKey) {
+        self.0.warm_sessions(group).await;
     }
 }

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::judge::{self, Answers};
+use bloodraven_failover::checks::judge::{self, ProbeResults};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle, Unfenced};
 use bloodraven_types::{Group, GroupSpec, HolderIdentity, SiteName};
 
-use crate::common::authority::{Authority, StepError};
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::role;
-use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::role_lock::{LockedSession, StepError};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -23,7 +23,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// [`Refused`] if the record no longer requests the unfence.
 pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<UnfenceSource>,
+    given: &ReceivedCommand<UnfenceSource>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let mut loss = LossWindow::default();
@@ -32,19 +32,19 @@ pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
         let began = ctx.clock.monotonic();
         let detail = match attempt(ctx, given, cancel, &mut sent).await {
             Ok(fact) => return Ok(fact),
-            Err(StepError::Ended(fact)) => return Ok(*fact),
+            Err(StepError::Final(fact)) => return Ok(*fact),
             Err(StepError::Refused(refused)) => return Err(refused),
-            Err(StepError::SiteGone) => {
+            Err(StepError::SiteRemoved) => {
                 let detail = format!("site \"{}\" is not in spec.sites", given.command.source);
                 return Ok(failed_without_probe(UnfenceObstacle::StatementsFailed, detail));
             }
-            Err(StepError::NotYet(detail)) => {
-                loss.answered();
+            Err(StepError::Retry(detail)) => {
+                loss.record_response();
                 detail
             }
             Err(StepError::Server(error)) => {
-                let over = loss.failed(&error, began, ctx.clock.monotonic());
-                if over || (error.is_no_answer() && !given.command.retry) {
+                let over = loss.record_error(&error, began, ctx.clock.monotonic());
+                if over || (error.is_unresponsive() && !given.command.retry) {
                     return Ok(failed_without_probe(UnfenceObstacle::SourceLost, error.to_string()));
                 }
                 error.to_string()
@@ -54,19 +54,19 @@ pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
         if ctx.clock.now().after(RETRY_INTERVAL) >= given.command.deadline {
             return Ok(failed_without_probe(UnfenceObstacle::StatementsFailed, detail));
         }
-        ctx.pause(RETRY_INTERVAL, cancel).await?;
+        ctx.sleep_unless_cancelled(RETRY_INTERVAL, cancel).await?;
     }
 }
 
 async fn attempt<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<UnfenceSource>,
+    given: &ReceivedCommand<UnfenceSource>,
     cancel: &CancelFlag,
     sent: &mut bool,
 ) -> Result<Fact, StepError> {
     let command = &given.command;
-    let taken = ctx.authority(&command.source, &given.about, command.deadline, cancel);
-    let Authority { mut session, group } = taken.await?;
+    let taken = ctx.acquire_role_lock(&command.source, &given.about, command.deadline, cancel);
+    let LockedSession { mut session, group } = taken.await?;
     let outcome = unfence_source(ctx, given, cancel, &group, &mut session, sent).await;
     ctx.release_role_lock_after(session, outcome).await
 }
@@ -75,7 +75,7 @@ async fn attempt<D: Database, S: GroupStore, C: Clock>(
 /// writable source is its own result.
 async fn unfence_source<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<UnfenceSource>,
+    given: &ReceivedCommand<UnfenceSource>,
     cancel: &CancelFlag,
     group: &Group,
     session: &mut D::Session,
@@ -86,21 +86,21 @@ async fn unfence_source<D: Database, S: GroupStore, C: Clock>(
     let began = ctx.clock.monotonic();
     let (source, answers, lease) = futures::join!(
         session.observe(),
-        probe::sites(ctx, group, &except),
-        lease::known(&ctx.store, group)
+        probe::probe_sites(ctx, group, &except),
+        lease::read_current(&ctx.store, group)
     );
     let source = source?;
-    if let Some(fact) = judge_source(group, given, &source, &answers)? {
+    if let Some(fact) = check_source(group, given, &source, &answers)? {
         return Ok(with_source_state(fact, &source, *sent));
     }
     // An unresponsive site may have delayed the probes, so read the claim again right before the write (PF-CLM-04).
-    let group = ctx.claimed(&given.about, command.deadline, cancel).await?;
+    let group = ctx.read_claimed_group(&given.about, command.deadline, cancel).await?;
     // The source released the lease when it was fenced, and the target may hold it by now.
     let holder = HolderIdentity::new(command.source.clone(), source.server_uuid);
-    let lease_given = lease::give(&ctx.store, &ctx.clock, &group, lease, &holder).await;
+    let lease_given = lease::grant_to_server(&ctx.store, &ctx.clock, &group, lease, &holder).await;
     let window = lease_given?;
     let answers = match probe::refresh_if_stale(ctx, &group, &except, began).await {
-        Some(answers) => match judge_source(&group, given, &source, &answers)? {
+        Some(answers) => match check_source(&group, given, &source, &answers)? {
             Some(fact) => return Ok(with_source_state(fact, &source, *sent)),
             None => answers,
         },
@@ -123,35 +123,35 @@ fn with_source_state(mut fact: Fact, source: &ServerObservation, sent: bool) -> 
 }
 
 async fn make_writable<S: DatabaseSession>(
-    given: &GivenCommand<UnfenceSource>,
+    given: &ReceivedCommand<UnfenceSource>,
     session: &mut S,
     spec: &GroupSpec,
-    answers: &Answers,
+    answers: &ProbeResults,
 ) -> Result<Fact, StepError> {
     let command = &given.command;
-    role::open_for_writes(session, spec).await?;
+    role::make_writable(session, spec).await?;
     let opened = session.observe().await?;
     if opened.server_uuid == command.source_server_uuid && opened.serves_writes() {
         return Ok(unfenced(command, &opened, false, answers));
     }
     let detail = "the source is not writable immediately after the unfence";
-    Err(StepError::NotYet(detail.to_owned()))
+    Err(StepError::Retry(detail.to_owned()))
 }
 
 /// Checks the source and the other sites for reasons not to unfence (PF-RBK-02). `None` means that the fence is the
 /// run's own and should be lifted.
-fn judge_source(
+fn check_source(
     group: &Group,
-    given: &GivenCommand<UnfenceSource>,
+    given: &ReceivedCommand<UnfenceSource>,
     source: &ServerObservation,
-    answers: &Answers,
+    answers: &ProbeResults,
 ) -> Result<Option<Fact>, StepError> {
     let command = &given.command;
     let finish = |fact| Ok(Some(fact));
     let target = answers.get(&command.target).and_then(|answer| answer.as_ref().ok());
     let replicating = is_target_replicating(command, answers);
     if source.serves_writes() {
-        return finish(judge_writable_source(group, given, source, answers));
+        return finish(check_writable_source(group, given, source, answers));
     }
     let half_open = target.is_some_and(|target| target.read_only && !target.super_read_only);
     let restored_by_us = command.target_server_uuid.is_some();
@@ -160,7 +160,7 @@ fn judge_source(
     } else {
         &[&command.source]
     };
-    let writable = judge::peers(group, except, answers).writable;
+    let writable = judge::classify_peers(group, except, answers).writable;
     if let Some(site) = writable.first() {
         let detail = format!("site \"{site}\" is writable, so the source stays fenced");
         return finish(failed(UnfenceObstacle::ForeignWritable, detail, replicating, writable));
@@ -182,7 +182,7 @@ fn judge_source(
     // The promoter could not restore `super_read_only`. The source stays fenced while privileged accounts can write to
     // the target.
     if half_open && restored_by_us {
-        return Err(StepError::NotYet(
+        return Err(StepError::Retry(
             "the target does not have super_read_only=ON".to_owned(),
         ));
     }
@@ -193,7 +193,7 @@ fn judge_source(
             .is_ok_and(|answer| has_lost_transactions(source, answer))
     });
     if let Some((site, _)) = has_more {
-        return Err(StepError::NotYet(format!(
+        return Err(StepError::Retry(format!(
             "site \"{site}\" has transactions that the source committed but has since lost"
         )));
     }
@@ -202,11 +202,11 @@ fn judge_source(
 
 /// A source that is already writable needs no unfence. It is a failure only if the run's promotion has left the target
 /// writable too.
-fn judge_writable_source(
+fn check_writable_source(
     group: &Group,
-    given: &GivenCommand<UnfenceSource>,
+    given: &ReceivedCommand<UnfenceSource>,
     source: &ServerObservation,
-    answers: &Answers,
+    answers: &ProbeResults,
 ) -> Fact {
     let command = &given.command;
     let target = answers.get(&command.target).and_then(|answer| answer.as_ref().ok());
@@ -216,7 +216,7 @@ fn judge_writable_source(
         let replicating = is_target_replicating(command, answers);
         return failed(UnfenceObstacle::BothWritable, detail, replicating, sites);
     }
-    let others = judge::peers(group, &[&command.source], answers).writable;
+    let others = judge::classify_peers(group, &[&command.source], answers).writable;
     if !others.is_empty() {
         tracing::warn!(group = %given.about.group, run = %given.about.run_id, sites = ?others, "planned failover: rollback found another writable site beside the source");
     }
@@ -234,7 +234,7 @@ fn has_lost_transactions(source: &ServerObservation, other: &ServerObservation) 
 
 /// An unresponsive target is not known to have lost its channel; the promoter has reported what it did there. Only the
 /// applier is checked, because a receiver that has just lost its source reconnects automatically.
-fn is_target_replicating(command: &UnfenceSource, answers: &Answers) -> bool {
+fn is_target_replicating(command: &UnfenceSource, answers: &ProbeResults) -> bool {
     match answers.get(&command.target) {
         Some(Ok(target)) => !target.channels.is_empty() && target.channels.iter().all(|channel| channel.sql_running),
         Some(Err(_)) | None => command.target_server_uuid.is_none(),
@@ -243,14 +243,19 @@ fn is_target_replicating(command: &UnfenceSource, answers: &Answers) -> bool {
 
 /// Whether the target is known to reject writes from every account. A target without a promotion intent was never
 /// changed.
-fn is_target_fenced(command: &UnfenceSource, answers: &Answers) -> bool {
+fn is_target_fenced(command: &UnfenceSource, answers: &ProbeResults) -> bool {
     match answers.get(&command.target) {
         Some(Ok(target)) => target.is_fenced() || command.target_server_uuid.is_none(),
         Some(Err(_)) | None => command.target_server_uuid.is_none(),
     }
 }
 
-fn unfenced(command: &UnfenceSource, source: &ServerObservation, already_writable: bool, answers: &Answers) -> Fact {
+fn unfenced(
+    command: &UnfenceSource,
+    source: &ServerObservation,
+    already_writable: bool,
+    answers: &ProbeResults,
+) -> Fact {
     Fact::Unfenced(Unfenced {
         source_server_uuid: source.server_uuid,
         already_writable,

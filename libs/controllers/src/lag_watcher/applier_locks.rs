@@ -16,13 +16,13 @@ pub(super) struct ApplierLocks {
 }
 
 impl ApplierLocks {
-    pub(super) fn killed(&self) -> Vec<NamedSession> {
+    pub(super) fn killed_sessions(&self) -> Vec<NamedSession> {
         self.killed.clone()
     }
 
     /// Kills the sessions that have blocked the applier for `grace`. They are readers, so no data is lost. Returns a
     /// message for the administrator if only sessions remain that the controllers' account may not kill.
-    pub(super) async fn clear(
+    pub(super) async fn kill_blockers(
         &mut self,
         session: &mut impl DatabaseSession,
         clock: &impl Clock,

@@ -8,7 +8,7 @@ use bloodraven_types::command::AwaitCatchUp;
 use bloodraven_types::fact::{CaughtUp, Fact, Lagging, StepFailed};
 use bloodraven_types::{Reason, SiteName};
 
-use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 
 /// The longest single wait on the server. The source and the deadline are checked between waits.
 const MAX_WAIT_PER_POLL: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 struct CatchUp<'a, D: Database, S: GroupStore, C: Clock, B: Bus> {
     ctx: &'a StepContext<D, S, C>,
     bus: &'a B,
-    given: &'a GivenCommand<AwaitCatchUp>,
+    given: &'a ReceivedCommand<AwaitCatchUp>,
     fenced: GtidSet,
     source: ServerAddress,
     target: ServerAddress,
@@ -33,7 +33,7 @@ struct CatchUp<'a, D: Database, S: GroupStore, C: Clock, B: Bus> {
 pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
     ctx: &StepContext<D, S, C>,
     bus: &B,
-    given: &GivenCommand<AwaitCatchUp>,
+    given: &ReceivedCommand<AwaitCatchUp>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let command = &given.command;
@@ -43,7 +43,7 @@ pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
             format!("cannot parse the fenced GTID set: {:?}", command.gtid_set),
         ));
     };
-    let group = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
+    let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     bloodraven_failover::ownership::claim::check_live(&group, &given.about, None, ctx.clock.now())?;
     let address = |site: &SiteName| group.site(site).map(ServerAddress::administrative);
     let (Some(source), Some(target)) = (address(&command.source), address(&command.target)) else {
@@ -80,16 +80,16 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
         match judged {
             // Wait for an unresponsive source here, where its loss window is already running. The gate would start a
             // new window, and cannot promote without a response from the source (PF-LOS-01).
-            Ok(Some(Fact::CaughtUp(_))) if !self.source_loss.is_answering() && !self.is_past_deadline() => {
-                self.target_loss.answered();
+            Ok(Some(Fact::CaughtUp(_))) if !self.source_loss.is_responding() && !self.is_past_deadline() => {
+                self.target_loss.record_response();
                 self.ctx.clock.sleep(RETRY_INTERVAL).await;
             }
             Ok(Some(fact)) => return Some(fact),
-            Ok(None) => self.target_loss.answered(),
+            Ok(None) => self.target_loss.record_response(),
             Err(error) => {
                 // Any error counts as no response: a server that refuses to report its identity and GTID set provides
                 // no evidence either (PF-LAG-03).
-                if self.target_loss.silent(began, self.ctx.clock.monotonic()) {
+                if self.target_loss.record_no_response(began, self.ctx.clock.monotonic()) {
                     return Some(failed(Reason::TargetLost, error.to_string()));
                 }
                 tracing::warn!(run = %self.given.about.run_id, %error, "target not responding during catch-up");
@@ -118,7 +118,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
     /// A suffix for the timeout message if the target is not applying at all, so that a longer wait would not have
     /// helped (report B32).
     async fn describe_stopped_applier(&self) -> String {
-        let Ok(mut session) = self.ctx.sessions.checked(&self.target).await else {
+        let Ok(mut session) = self.ctx.sessions.take_verified(&self.target).await else {
             return String::new();
         };
         let Ok(target) = session.observe().await else {
@@ -140,10 +140,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
 
     async fn poll_target(&mut self) -> Result<Option<Fact>, DatabaseError> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
-        let mut session = self.ctx.sessions.checked(&self.target).await?;
+        let mut session = self.ctx.sessions.take_verified(&self.target).await?;
         let slice = left.min(MAX_WAIT_PER_POLL).max(Duration::from_millis(1));
         let applied = session.wait_for_executed(&self.given.command.gtid_set, slice).await?;
-        let (target_server_uuid, gtid_executed) = session.executed().await?;
+        let (target_server_uuid, gtid_executed) = session.read_gtid_executed().await?;
         self.ctx.sessions.put(session);
         let Ok(executed) = gtid_executed.parse::<GtidSet>() else {
             let detail = format!("cannot parse the target's GTID set: {gtid_executed:?}");
@@ -168,7 +168,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
         let lagging = Lagging {
             missing_transactions: u64::try_from(missing).unwrap_or(u64::MAX),
         };
-        if let Err(error) = self.bus.tell(&self.given.about, Fact::Lagging(lagging)).await {
+        if let Err(error) = self.bus.report_fact(&self.given.about, Fact::Lagging(lagging)).await {
             tracing::debug!(%error, "cannot report catch-up progress");
         }
         Ok(None)
@@ -178,13 +178,13 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
     /// too long.
     async fn check_source_fence(&mut self) -> Option<Fact> {
         let began = self.ctx.clock.monotonic();
-        let mut session = match self.ctx.sessions.checked(&self.source).await {
+        let mut session = match self.ctx.sessions.take_verified(&self.source).await {
             Ok(session) => session,
             Err(error) => return self.handle_source_error(&error, began),
         };
         match session.observe().await {
             Ok(source) => {
-                self.source_loss.answered();
+                self.source_loss.record_response();
                 self.ctx.sessions.put(session);
                 let same = source.server_uuid == self.given.command.source_server_uuid;
                 if same && source.is_fenced() {
@@ -202,7 +202,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
     }
 
     fn handle_source_error(&mut self, error: &DatabaseError, began: Duration) -> Option<Fact> {
-        let over = self.source_loss.failed(error, began, self.ctx.clock.monotonic());
+        let over = self.source_loss.record_error(error, began, self.ctx.clock.monotonic());
         over.then(|| failed(Reason::SourceLost, error.to_string()))
     }
 }

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::gtids::applied_all;
-use bloodraven_failover::health::detection::Look;
+use bloodraven_failover::checks::gtids::has_applied_all;
+use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::{durability, emergency};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
 use bloodraven_types::{Fact, Group, SiteName};
 
-use crate::common::authority::{Authority, StepError};
-use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::role_lock::{LockedSession, StepError};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 use crate::common::{partial_transaction, probe, role};
 use crate::lag_watcher::applier_locks::ApplierLocks;
 
@@ -30,11 +30,11 @@ const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long another candidate may take to respond while the target applies its relay log. That candidate is most likely
 /// still down.
-const RIVAL_TIMEOUT: Duration = Duration::from_secs(1);
+const OTHER_CANDIDATE_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
-    given: &'a GivenCommand<DrainRelay>,
+    given: &'a ReceivedCommand<DrainRelay>,
     cancel: &'a CancelFlag,
     goal: GtidSet,
     loss: LossWindow,
@@ -60,7 +60,7 @@ struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
 /// [`Refused`] if the record no longer requests the drain.
 pub async fn drain_relay<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<DrainRelay>,
+    given: &ReceivedCommand<DrainRelay>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let Ok(goal) = given.command.gtid_set.parse::<GtidSet>() else {
@@ -98,14 +98,14 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         let target = &self.given.command.target;
         let taken = self
             .ctx
-            .authority(target, &self.given.about, deadline, self.cancel)
+            .acquire_role_lock(target, &self.given.about, deadline, self.cancel)
             .await;
         let error = match taken {
-            Ok(Authority { mut session, group }) => {
+            Ok(LockedSession { mut session, group }) => {
                 self.group = Some(group);
                 match self.poll_target(&mut session).await {
                     Ok(fact) => {
-                        self.loss.answered();
+                        self.loss.record_response();
                         self.ctx.release_role_lock(session).await;
                         return Ok(fact);
                     }
@@ -113,19 +113,19 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
                 }
             }
             Err(StepError::Refused(refused)) => return Err(refused),
-            Err(StepError::SiteGone) => {
+            Err(StepError::SiteRemoved) => {
                 let detail = "the site is not in spec.sites".to_owned();
                 return Ok(Some(not_drained(detail, &self.goal)));
             }
             Err(StepError::Server(error)) => error,
-            Err(StepError::NotYet(_)) => return Ok(None),
-            Err(StepError::Ended(fact)) => return Ok(Some(*fact)),
+            Err(StepError::Retry(_)) => return Ok(None),
+            Err(StepError::Final(fact)) => return Ok(Some(*fact)),
         };
         Ok(self.handle_target_error(&error, began).await)
     }
 
     async fn handle_target_error(&mut self, error: &DatabaseError, began: Duration) -> Option<Fact> {
-        if self.loss.failed(error, began, self.ctx.clock.monotonic()) {
+        if self.loss.record_error(error, began, self.ctx.clock.monotonic()) {
             return Some(not_drained(error.to_string(), &GtidSet::new()));
         }
         tracing::warn!(run = %self.given.about.run_id, %error, "relay log not applied yet; retrying");
@@ -146,11 +146,11 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         if executed.contains(&self.goal) {
             return Ok(Some(Fact::RelayDrained(RelayDrained {
                 target_server_uuid: target.server_uuid,
-                killed_sessions: self.locks.killed(),
+                killed_sessions: self.locks.killed_sessions(),
             })));
         }
         let missing = self.goal.subtract(&executed);
-        if self.fetch(session, &target).await? {
+        if self.fetch_from_donor(session, &target).await? {
             return Ok(None);
         }
         if let Some(detail) = self.remove_obstacles(session, &missing).await? {
@@ -173,7 +173,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         {
             return Ok(None);
         }
-        Ok(self.faster_candidate().await.map(|site| {
+        Ok(self.find_faster_candidate().await.map(|site| {
             Fact::RelayNotDrained(RelayNotDrained {
                 detail: format!(
                     "\"{site}\" responds and may be promoted before \"{}\" has applied its relay log",
@@ -199,7 +199,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         else {
             return Ok(None);
         };
-        if let Some(obstacle) = self.locks.clear(target, &self.ctx.clock, grace).await? {
+        if let Some(obstacle) = self.locks.kill_blockers(target, &self.ctx.clock, grace).await? {
             return Ok(Some(obstacle));
         }
         let Some(from) = self.given.command.from.as_ref().filter(|_| !self.is_supplier_ready) else {
@@ -207,18 +207,15 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         };
         // A supplier's errors do not count against the target. If they persist, the target makes no progress and the
         // sites are surveyed again.
-        Ok(self
-            .prepare_supplier(from, missing, grace)
-            .await
-            .unwrap_or_else(|error| {
-                tracing::debug!(site = %from, ?error, "the site that has the missing transactions is not ready yet");
-                None
-            }))
+        Ok(self.prepare_donor(from, missing, grace).await.unwrap_or_else(|error| {
+            tracing::debug!(site = %from, ?error, "the site that has the missing transactions is not ready yet");
+            None
+        }))
     }
 
     /// Makes the supplier apply the acknowledged transactions in its relay log, because a replica can only send
     /// transactions that it has applied. A replication delay is overridden, and restored when the site is re-pointed.
-    async fn prepare_supplier(
+    async fn prepare_donor(
         &mut self,
         from: &SiteName,
         missing: &GtidSet,
@@ -227,9 +224,9 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         let Some(site) = self.group.as_ref().and_then(|group| group.site(from)) else {
             return Ok(None);
         };
-        let seen = probe::one(self.ctx, site).await;
-        let seen = seen.map_err(|error| StepError::NotYet(error.to_string()))?;
-        self.is_supplier_ready = applied_all(&seen)
+        let seen = probe::probe_site(self.ctx, site).await;
+        let seen = seen.map_err(|error| StepError::Retry(error.to_string()))?;
+        self.is_supplier_ready = has_applied_all(&seen)
             || seen
                 .gtid_executed
                 .parse::<GtidSet>()
@@ -243,58 +240,64 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             )));
         }
         let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
-        let Authority { mut session, .. } = self
+        let LockedSession { mut session, .. } = self
             .ctx
-            .authority(from, &self.given.about, deadline, self.cancel)
+            .acquire_role_lock(from, &self.given.about, deadline, self.cancel)
             .await?;
         let delays = seen.channels.iter().any(|channel| channel.delay_seconds > 0);
         if delays || seen.channels.iter().any(|channel| !channel.sql_running) {
             tracing::warn!(run = %self.given.about.run_id, site = %from, delays, "starting the applier to apply the relay log");
             session.apply_relay_log(delays).await?;
         }
-        let obstacle = self.locks.clear(&mut session, &self.ctx.clock, grace).await?;
+        let obstacle = self.locks.kill_blockers(&mut session, &self.ctx.clock, grace).await?;
         self.ctx.release_role_lock(session).await;
         Ok(obstacle)
     }
 
     /// Finds a candidate that could be promoted without waiting for the target, and so justifies another survey. This
     /// is typically the former primary, back after a crash.
-    async fn faster_candidate(&self) -> Option<SiteName> {
+    async fn find_faster_candidate(&self) -> Option<SiteName> {
         let group = self.group.as_ref()?;
         let waited = self.ctx.clock.monotonic().saturating_sub(self.began);
-        let probes = emergency::rivals(group, waited)
+        let probes = emergency::alternative_candidates(group, waited)
             .into_iter()
             .map(|(site, is_chosen)| async move {
-                let Look::Answered(answer) = probe::detect(self.ctx, site, RIVAL_TIMEOUT).await else {
+                let ProbeOutcome::Responded(answer) =
+                    probe::probe_for_detector(self.ctx, site, OTHER_CANDIDATE_PROBE_TIMEOUT).await
+                else {
                     return None;
                 };
                 let has_all = answer
                     .gtid_executed
                     .parse::<GtidSet>()
                     .is_ok_and(|executed| executed.contains(&self.goal));
-                (answer.is_fenced() && applied_all(&answer) && has_all || is_chosen).then(|| site.name.clone())
+                (answer.is_fenced() && has_applied_all(&answer) && has_all || is_chosen).then(|| site.name.clone())
             });
         futures::future::join_all(probes).await.into_iter().flatten().next()
     }
 
     /// Points the target at the supplier, once the target has applied its own relay log: changing the source discards
     /// the relay log. Returns whether this call changed the source.
-    async fn fetch(&mut self, session: &mut D::Session, target: &ServerObservation) -> Result<bool, DatabaseError> {
+    async fn fetch_from_donor(
+        &mut self,
+        session: &mut D::Session,
+        target: &ServerObservation,
+    ) -> Result<bool, DatabaseError> {
         let Some(from) = &self.given.command.from else {
             return Ok(false);
         };
-        if self.fetching || !applied_all(target) {
+        if self.fetching || !has_applied_all(target) {
             return Ok(false);
         }
         let Some(source) = self.group.as_ref().and_then(|group| group.site(from)).cloned() else {
             return Ok(false);
         };
-        let source = partial_transaction::source(&source);
+        let source = partial_transaction::replication_source(&source);
         role::stop_for_emergency(session, &self.ctx.clock, async { vec![source.clone()] }).await?;
         // Transactions received before the stop may exist only on the target, and changing the source would discard
         // them.
         let stopped = session.observe().await?;
-        if !applied_all(&stopped) {
+        if !has_applied_all(&stopped) {
             session.start_replica().await?;
             return Ok(false);
         }

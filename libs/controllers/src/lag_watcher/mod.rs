@@ -7,8 +7,8 @@ pub mod drain_relay;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore};
 use bloodraven_types::{Command, Fact, GroupKey};
 
-use crate::common::commands::Work;
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::common::commands::CommandHandler;
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 
 /// Executes the lag watcher's commands.
 pub struct LagWatcher<D: Database, S: GroupStore, C: Clock, B: Bus> {
@@ -18,22 +18,22 @@ pub struct LagWatcher<D: Database, S: GroupStore, C: Clock, B: Bus> {
     pub bus: B,
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus> Work for LagWatcher<D, S, C, B> {
+impl<D: Database, S: GroupStore, C: Clock, B: Bus> CommandHandler for LagWatcher<D, S, C, B> {
     const COMMANDS: &'static [&'static str] = &["await-catch-up", "drain-relay"];
 
-    async fn carry_out(&self, given: GivenCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
-        let (command, given) = given.open();
+    async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
+        let (command, given) = given.split();
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::AwaitCatchUp(command) = command {
-            catch_up::await_catch_up(&self.ctx, &self.bus, &given.with(command), &cancel).await
+            catch_up::await_catch_up(&self.ctx, &self.bus, &given.with_command(command), &cancel).await
         } else if let Command::DrainRelay(command) = command {
-            drain_relay::drain_relay(&self.ctx, &given.with(command), &cancel).await
+            drain_relay::drain_relay(&self.ctx, &given.with_command(command), &cancel).await
         } else {
             Err(Refused::Cancelled)
         }
     }
 
-    async fn warm(&self, group: &GroupKey) {
-        self.ctx.warm(group).await;
+    async fn warm_connections(&self, group: &GroupKey) {
+        self.ctx.warm_sessions(group).await;
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::checks::SitePair;
-use bloodraven_failover::checks::judge::{self, Answers, Bound, GateRefusal, TargetState};
+use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, PromotionBinding, TargetState};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
@@ -13,11 +13,11 @@ use bloodraven_types::command::PromoteTarget;
 use bloodraven_types::fact::{Fact, Promoted, PromotionFailed, PromotionReach};
 use bloodraven_types::{Group, HolderIdentity, Reason, SiteName};
 
-use crate::common::authority::{Authority, StepError};
 use crate::common::lease;
 use crate::common::probe;
 use crate::common::role;
-use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::role_lock::{LockedSession, StepError};
+use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 
 /// Delay before retrying an attempt that failed while the target was reachable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,7 +34,7 @@ const CONFIRM_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
-    given: &'a GivenCommand<PromoteTarget>,
+    given: &'a ReceivedCommand<PromoteTarget>,
     cancel: &'a CancelFlag,
     fenced: GtidSet,
     target_loss: LossWindow,
@@ -53,7 +53,7 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 /// [`Refused`] if the record no longer requests the promotion.
 pub async fn promote<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<PromoteTarget>,
+    given: &ReceivedCommand<PromoteTarget>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let reached = if given.first_hand {
@@ -81,15 +81,15 @@ pub async fn promote<D: Database, S: GroupStore, C: Clock>(
         let began = ctx.clock.monotonic();
         let detail = match promotion.attempt().await {
             Ok(fact) => return Ok(fact),
-            Err(StepError::Ended(fact)) => return Ok(*fact),
-            Err(StepError::NotYet(detail)) => detail,
+            Err(StepError::Final(fact)) => return Ok(*fact),
+            Err(StepError::Retry(detail)) => detail,
             Err(StepError::Server(error)) => {
-                if promotion.target_loss.failed(&error, began, ctx.clock.monotonic()) {
+                if promotion.target_loss.record_error(&error, began, ctx.clock.monotonic()) {
                     return Ok(promotion.failed(Reason::TargetLost, error.to_string()));
                 }
                 error.to_string()
             }
-            Err(StepError::SiteGone) => {
+            Err(StepError::SiteRemoved) => {
                 let detail = format!("site \"{}\" is not in spec.sites", given.command.target);
                 return Ok(promotion.failed(Reason::UnknownSite, detail));
             }
@@ -107,7 +107,7 @@ pub async fn promote<D: Database, S: GroupStore, C: Clock>(
             return promotion.handle_timeout(detail).await;
         }
         last = Some(detail);
-        ctx.pause(RETRY_INTERVAL, cancel).await?;
+        ctx.sleep_unless_cancelled(RETRY_INTERVAL, cancel).await?;
     }
 }
 
@@ -116,22 +116,22 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let command = &self.given.command;
         let taken = self
             .ctx
-            .authority(&command.target, &self.given.about, command.deadline, self.cancel);
-        let Authority { mut session, group } = taken.await?;
-        let outcome = self.detach_and_open(&mut session, &group).await;
+            .acquire_role_lock(&command.target, &self.given.about, command.deadline, self.cancel);
+        let LockedSession { mut session, group } = taken.await?;
+        let outcome = self.detach_and_make_writable(&mut session, &group).await;
         self.ctx.release_role_lock_after(session, outcome).await
     }
 
-    async fn detach_and_open(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
+    async fn detach_and_make_writable(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
         let mut target = session.observe().await?;
-        self.target_loss.answered();
-        match judge::target_state(&target, self.bound()) {
+        self.target_loss.record_response();
+        match judge::classify_target(&target, self.binding()) {
             TargetState::Changed { reason, detail } => return self.handle_changed_target(group, reason, detail).await,
-            TargetState::Unexplained { detail } => return Ok(self.unexplained_writable(detail)),
-            TargetState::Opened => self.reached = PromotionReach::Writable,
+            TargetState::UnexpectedlyWritable { detail } => return Ok(self.unexplained_writable(detail)),
+            TargetState::Writable => self.reached = PromotionReach::Writable,
             TargetState::Detached | TargetState::Replica => self.reached = PromotionReach::NothingWritten,
         }
-        if let Err(refusal) = judge::promotable(group, &self.given.command.target) {
+        if let Err(refusal) = judge::check_promotable(group, &self.given.command.target) {
             return Ok(self.gate_failure(refusal));
         }
         if !target.channels.is_empty() {
@@ -145,7 +145,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 )));
             }
         }
-        self.gate_and_open(session, group, &target).await
+        self.check_gate_and_make_writable(session, group, &target).await
     }
 
     /// Handles a target that differs from the recorded intent. A restarted promoter may find a replacement for a server
@@ -159,8 +159,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     ) -> Result<Fact, StepError> {
         let command = &self.given.command;
         if self.reached == PromotionReach::MayBeWritable && !self.sent && reason == Reason::TargetChanged {
-            let answers = probe::sites(self.ctx, group, &[&command.target]).await;
-            let peers = judge::peers(group, &[&command.source, &command.target], &answers);
+            let answers = probe::probe_sites(self.ctx, group, &[&command.target]).await;
+            let peers = judge::classify_peers(group, &[&command.source, &command.target], &answers);
             let intact = answers.get(&command.source).is_some_and(|answer| {
                 answer.as_ref().is_ok_and(|source| {
                     let executed = source.gtid_executed.parse::<GtidSet>();
@@ -175,7 +175,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             }
             let silent = !peers.unreadable.is_empty() || answers.get(&command.source).is_none_or(Result::is_err);
             if silent && !self.record_source_timeout() {
-                return Err(StepError::NotYet(detail));
+                return Err(StepError::Retry(detail));
             }
         }
         Ok(self.failed(reason, detail))
@@ -195,42 +195,44 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     }
 
     /// Reads the gate's evidence and the claim in parallel, then makes the target writable immediately (PF-PRO-02).
-    async fn gate_and_open(
+    async fn check_gate_and_make_writable(
         &mut self,
         session: &mut D::Session,
         known: &Group,
         target: &ServerObservation,
     ) -> Result<Fact, StepError> {
         let command = &self.given.command;
-        let claimed = self.ctx.claimed(&self.given.about, command.deadline, self.cancel);
+        let claimed = self
+            .ctx
+            .read_claimed_group(&self.given.about, command.deadline, self.cancel);
         let except = [&command.target];
-        let probed = probe::sites(self.ctx, known, &except);
+        let probed = probe::probe_sites(self.ctx, known, &except);
         // A site added since `known` was read is not probed here, so the gate treats it as unreadable.
         let began = self.ctx.clock.monotonic();
-        let lease = lease::known(&self.ctx.store, known);
+        let lease = lease::read_current(&self.ctx.store, known);
         let (group, answers, lease) = futures::join!(claimed, probed, lease);
         let mut group = group?;
         if self.ctx.clock.monotonic().saturating_sub(began) > CLAIM_READ_MAX_AGE {
             group = self
                 .ctx
-                .claimed(&self.given.about, command.deadline, self.cancel)
+                .read_claimed_group(&self.given.about, command.deadline, self.cancel)
                 .await?;
         }
-        let bound = Bound {
+        let bound = PromotionBinding {
             fenced: &self.fenced.clone(),
-            ..self.bound()
+            ..self.binding()
         };
         let sites = SitePair::new(&command.source, &command.target);
-        let gate = |answers: &Answers| judge::gate(&group, sites, bound, target, answers);
+        let gate = |answers: &ProbeResults| judge::check_pre_write_gate(&group, sites, bound, target, answers);
         let peers = match gate(&answers) {
             Ok(peers) => peers,
             Err(refusal) => return self.handle_gate_refusal(refusal),
         };
-        self.source_loss.answered();
+        self.source_loss.record_response();
         self.peer_silent_since = None;
         if self.reached != PromotionReach::Writable || !target.serves_writes() {
             let holder = HolderIdentity::new(command.target.clone(), target.server_uuid);
-            let lease_given = lease::give(&self.ctx.store, &self.ctx.clock, &group, lease, &holder).await;
+            let lease_given = lease::grant_to_server(&self.ctx.store, &self.ctx.clock, &group, lease, &holder).await;
             let window = lease_given?;
             if let Some(answers) = probe::refresh_if_stale(self.ctx, &group, &except, began).await
                 && let Err(refusal) = gate(&answers)
@@ -240,15 +242,15 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             window.check(&self.ctx.clock)?;
             let before = std::mem::replace(&mut self.reached, PromotionReach::MayBeWritable);
             self.sent = true;
-            if let Err(error) = role::open_for_writes(session, &group.spec).await {
-                if !error.may_have_happened() && !error.is_no_answer() {
+            if let Err(error) = role::make_writable(session, &group.spec).await {
+                if !error.may_have_taken_effect() && !error.is_unresponsive() {
                     // A refused statement changes nothing. An earlier process may still have made the target writable.
                     self.reached = before;
                 }
                 return Err(error.into());
             }
         }
-        self.confirm(session, &group, peers.silent_readers).await
+        self.confirm(session, &group, peers.unresponsive_readers).await
     }
 
     /// Confirms on the same session that the same server is writable. Also probes every other site again: a site that
@@ -263,13 +265,13 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let except = [&command.target];
         let (opened, answers) = futures::join!(
             session.observe(),
-            probe::sites_within(self.ctx, group, &except, CONFIRM_PROBE_TIMEOUT)
+            probe::probe_sites_within(self.ctx, group, &except, CONFIRM_PROBE_TIMEOUT)
         );
         let opened = opened?;
-        match judge::target_state(&opened, self.bound()) {
-            TargetState::Opened if opened.serves_writes() => {
+        match judge::classify_target(&opened, self.binding()) {
+            TargetState::Writable if opened.serves_writes() => {
                 let sites = SitePair::new(&command.source, &command.target);
-                match judge::alone(group, sites, self.bound(), &answers) {
+                match judge::check_sole_writer(group, sites, self.binding(), &answers) {
                     Ok(silent) => {
                         let unreachable_peers: BTreeSet<SiteName> =
                             silent_at_the_gate.into_iter().chain(silent).collect();
@@ -285,15 +287,15 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                     }
                 }
             }
-            TargetState::Opened | TargetState::Detached | TargetState::Replica => {
+            TargetState::Writable | TargetState::Detached | TargetState::Replica => {
                 self.reached = PromotionReach::MayBeWritable;
                 let detail = "the target is not writable immediately after its promotion";
-                Err(StepError::NotYet(detail.to_owned()))
+                Err(StepError::Retry(detail.to_owned()))
             }
             TargetState::Changed { reason, detail } => {
                 Ok(failed(reason, detail, PromotionReach::MayBeWritable, Vec::new()))
             }
-            TargetState::Unexplained { detail } => Ok(self.unexplained_writable(detail)),
+            TargetState::UnexpectedlyWritable { detail } => Ok(self.unexplained_writable(detail)),
         }
     }
 
@@ -312,7 +314,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if over {
             Ok(self.gate_failure(refusal))
         } else {
-            Err(StepError::NotYet(refusal.detail))
+            Err(StepError::Retry(refusal.detail))
         }
     }
 
@@ -320,7 +322,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     /// has expired.
     fn record_source_timeout(&mut self) -> bool {
         let now = self.ctx.clock.monotonic();
-        self.source_loss.silent(now, now)
+        self.source_loss.record_no_response(now, now)
     }
 
     fn failed(&self, reason: Reason, detail: String) -> Fact {
@@ -328,7 +330,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     }
 
     fn gate_failure(&self, refusal: GateRefusal) -> Fact {
-        let reason = refusal.reason_when(self.reached != PromotionReach::NothingWritten);
+        let reason = refusal.effective_reason(self.reached != PromotionReach::NothingWritten);
         failed(reason, refusal.detail, self.reached, refusal.ambiguous_sites)
     }
 
@@ -339,18 +341,18 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if self.reached != PromotionReach::NothingWritten {
             let until = self.ctx.clock.now().after(FINAL_CHECK_TIMEOUT);
             let (target, about) = (&self.given.command.target, &self.given.about);
-            match self.ctx.authority(target, about, until, self.cancel).await {
-                Ok(Authority { mut session, group }) => {
+            match self.ctx.acquire_role_lock(target, about, until, self.cancel).await {
+                Ok(LockedSession { mut session, group }) => {
                     let checked = self.check_final_state(&mut session, &group).await;
                     match self.ctx.release_role_lock_after(session, checked).await {
                         Ok(fact) => return Ok(fact),
-                        Err(StepError::Ended(fact)) => return Ok(*fact),
+                        Err(StepError::Final(fact)) => return Ok(*fact),
                         Err(StepError::Refused(refused)) => return Err(refused),
-                        Err(StepError::SiteGone | StepError::Server(_) | StepError::NotYet(_)) => {}
+                        Err(StepError::SiteRemoved | StepError::Server(_) | StepError::Retry(_)) => {}
                     }
                 }
                 Err(StepError::Refused(refused)) => return Err(refused),
-                Err(StepError::SiteGone | StepError::Server(_) | StepError::NotYet(_) | StepError::Ended(_)) => {}
+                Err(StepError::SiteRemoved | StepError::Server(_) | StepError::Retry(_) | StepError::Final(_)) => {}
             }
         }
         let reason = match self.reached {
@@ -363,19 +365,19 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     /// Reads the target's state under the role lock, which guarantees that no statement of an earlier session is still
     /// running.
     async fn check_final_state(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
-        match judge::target_state(&session.observe().await?, self.bound()) {
+        match judge::classify_target(&session.observe().await?, self.binding()) {
             TargetState::Replica | TargetState::Detached => {
                 self.reached = PromotionReach::NothingWritten;
-                Err(StepError::NotYet("the target was not made writable".to_owned()))
+                Err(StepError::Retry("the target was not made writable".to_owned()))
             }
-            TargetState::Opened | TargetState::Changed { .. } | TargetState::Unexplained { .. } => {
+            TargetState::Writable | TargetState::Changed { .. } | TargetState::UnexpectedlyWritable { .. } => {
                 self.confirm(session, group, Vec::new()).await
             }
         }
     }
 
-    fn bound(&self) -> Bound<'_> {
-        Bound {
+    fn binding(&self) -> PromotionBinding<'_> {
+        PromotionBinding {
             source_server_uuid: self.given.command.source_server_uuid,
             target_server_uuid: self.given.command.target_server_uuid,
             fenced: &self.fenced,

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::gtids::{executed_or_received, received};
-use bloodraven_failover::checks::judge::Answers;
-use bloodraven_failover::health::detection::Look;
+use bloodraven_failover::checks::gtids::{executed_or_received, retrieved_gtid_set};
+use bloodraven_failover::checks::judge::ProbeResults;
+use bloodraven_failover::health::detection::ProbeOutcome;
 
 use bloodraven_failover::checks::judge;
 use bloodraven_failover::repair::reclone;
@@ -20,10 +20,10 @@ use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::{Fact, Group, HolderIdentity, LeaseState, SiteName, SiteRole};
 
-use crate::common::authority::{Authority, StepError};
-use crate::common::lease::{self, OpeningWindow};
+use crate::common::lease::{self, MakeWritableWindow};
 use crate::common::probe;
-use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::role_lock::{LockedSession, StepError};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{partial_transaction, role};
 use crate::promoter::receivers;
@@ -42,7 +42,7 @@ const READ_ONLY_TARGET_TIMEOUT: Duration = Duration::from_secs(3);
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
     readers: &'a ReplicaReaders,
-    given: &'a GivenCommand<PromoteCandidate>,
+    given: &'a ReceivedCommand<PromoteCandidate>,
     cancel: &'a CancelFlag,
     goal: GtidSet,
     left_behind: GtidSet,
@@ -59,7 +59,7 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     readers: &ReplicaReaders,
-    given: &GivenCommand<PromoteCandidate>,
+    given: &ReceivedCommand<PromoteCandidate>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let (Ok(goal), Ok(left_behind)) = (given.command.gtid_set.parse(), given.command.left_behind.parse()) else {
@@ -85,12 +85,12 @@ pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
         let began = ctx.clock.monotonic();
         let detail = match promotion.attempt().await {
             Ok(fact) => return Ok(fact),
-            Err(StepError::Ended(fact)) => return Ok(*fact),
+            Err(StepError::Final(fact)) => return Ok(*fact),
             Err(StepError::Refused(refused)) => return Err(refused),
-            Err(StepError::SiteGone) => {
+            Err(StepError::SiteRemoved) => {
                 return Ok(promotion.failed(EmergencyWaitReason::TargetChanged, "the site is not in spec.sites"));
             }
-            Err(StepError::NotYet(detail)) => detail,
+            Err(StepError::Retry(detail)) => detail,
             Err(StepError::Server(error)) => {
                 if promotion.is_target_lost(&error, began) {
                     return Ok(promotion.failed(EmergencyWaitReason::TargetUnreachable, error.to_string()));
@@ -99,7 +99,7 @@ pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
             }
         };
         tracing::warn!(run = %given.about.run_id, detail, "emergency promotion not complete yet; retrying");
-        ctx.pause(RETRY_INTERVAL, cancel).await?;
+        ctx.sleep_unless_cancelled(RETRY_INTERVAL, cancel).await?;
     }
 }
 
@@ -107,27 +107,27 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
         let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
         let (target, about) = (&self.given.command.target, &self.given.about);
-        let taken = self.ctx.authority(target, about, deadline, self.cancel).await?;
-        let Authority { mut session, group } = taken;
-        let outcome = self.detach_and_open(&mut session, &group).await;
+        let taken = self.ctx.acquire_role_lock(target, about, deadline, self.cancel).await?;
+        let LockedSession { mut session, group } = taken;
+        let outcome = self.detach_and_make_writable(&mut session, &group).await;
         self.ctx.release_role_lock_after(session, outcome).await
     }
 
     fn is_target_lost(&mut self, error: &DatabaseError, began: Duration) -> bool {
         let now = self.ctx.clock.monotonic();
-        let lost = if error.is_refused_login() && !self.may_be_writable {
-            self.loss.silent(began, now)
+        let lost = if error.is_login_rejected() && !self.may_be_writable {
+            self.loss.record_no_response(began, now)
         } else {
-            self.loss.failed(error, began, now)
+            self.loss.record_error(error, began, now)
         };
-        lost || !self.may_be_writable && self.loss.silence(now) >= READ_ONLY_TARGET_TIMEOUT
+        lost || !self.may_be_writable && self.loss.unresponsive_for(now) >= READ_ONLY_TARGET_TIMEOUT
     }
 
-    async fn detach_and_open(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
+    async fn detach_and_make_writable(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
         let mut target = session.observe().await?;
-        self.loss.answered();
+        self.loss.record_response();
         self.check_target_unchanged(&target)?;
-        if let Err(refusal) = judge::promotable(group, &self.given.command.target) {
+        if let Err(refusal) = judge::check_promotable(group, &self.given.command.target) {
             return Ok(self.failed(EmergencyWaitReason::TargetChanged, refusal.detail));
         }
         // A writable target is the result of an earlier attempt, which granted it the lease first.
@@ -141,21 +141,21 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 Err(error) => return Err(error.into()),
             }
         }
-        let others = receivers::stop(self.ctx, group, self.given, self.cancel);
+        let others = receivers::stop_all(self.ctx, group, self.given, self.cancel);
         if !self.may_be_writable && target.channels.is_empty() {
             others.await;
         } else if !self.may_be_writable {
             let (detached, ()) = futures::join!(detach(self.ctx, group, session, &target), others);
             match detached? {
-                Detached::Detached(detached) => target = *detached,
-                Detached::Unapplied(set) => {
+                DetachResult::Detached(detached) => target = *detached,
+                DetachResult::Unapplied(set) => {
                     let detail = format!("the target received {set} after the survey and has not applied it");
                     return Ok(self.failed(EmergencyWaitReason::TargetChanged, detail));
                 }
             }
             self.check_target_unchanged(&target)?;
         }
-        self.gate_and_open(session, &target).await
+        self.check_gate_and_make_writable(session, &target).await
     }
 
     /// A writable server without a running guard would keep accepting writes if its sidecar failed. The guard is an event, which starts as soon
@@ -164,7 +164,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if !group.spec.write_lease.enabled {
             return Ok(());
         }
-        let guard = session.guard().await?;
+        let guard = session.read_guard_state().await?;
         if !guard.event_enabled {
             return Err(target_changed(
                 "the guard's event is not ENABLED on the target".to_owned(),
@@ -204,13 +204,17 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
 
     /// Verifies that the claim is still ours and that every responding site is read-only without new transactions,
     /// grants the lease to the target, then makes it writable immediately.
-    async fn gate_and_open(&mut self, session: &mut D::Session, target: &ServerObservation) -> Result<Fact, StepError> {
+    async fn check_gate_and_make_writable(
+        &mut self,
+        session: &mut D::Session,
+        target: &ServerObservation,
+    ) -> Result<Fact, StepError> {
         let Ok(group) = self.ctx.store.get(&self.given.about.group).await else {
-            return Err(StepError::NotYet("cannot read the claim".to_owned()));
+            return Err(StepError::Retry("cannot read the claim".to_owned()));
         };
         emergency::check_claimed(&group, &self.given.about)?;
-        self.gate(&group, target).await?;
-        let window = self.lease(&group, target).await?;
+        self.check_gate(&group, target).await?;
+        let window = self.grant_lease(&group, target).await?;
         if target.serves_writes() {
             return Ok(self.promoted(target));
         }
@@ -220,8 +224,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         }
         window.check(&self.ctx.clock)?;
         self.may_be_writable = true;
-        if let Err(error) = role::open_for_writes(session, &group.spec).await {
-            if !error.may_have_happened() && !error.is_no_answer() {
+        if let Err(error) = role::make_writable(session, &group.spec).await {
+            if !error.may_have_taken_effect() && !error.is_unresponsive() {
                 self.may_be_writable = false;
             }
             return Err(error.into());
@@ -231,11 +235,11 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             return Ok(self.promoted(target));
         }
         let detail = "the target is not writable immediately after its promotion";
-        Err(StepError::NotYet(detail.to_owned()))
+        Err(StepError::Retry(detail.to_owned()))
     }
 
-    async fn gate(&self, group: &Group, target: &ServerObservation) -> Result<(), StepError> {
-        let answers = self.answers(group).await;
+    async fn check_gate(&self, group: &Group, target: &ServerObservation) -> Result<(), StepError> {
+        let answers = self.probe_other_sites(group).await;
         let known = target
             .gtid_executed
             .parse::<GtidSet>()
@@ -277,26 +281,30 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
 
     /// Probes every other site. The old primary gets a short timeout: it is proven to have stopped writing, and waiting
     /// for it extends the write outage.
-    async fn answers(&self, group: &Group) -> Answers {
+    async fn probe_other_sites(&self, group: &Group) -> ProbeResults {
         let command = &self.given.command;
         let source = command.source.as_ref().filter(|source| **source != command.target);
         let except: Vec<&SiteName> = source.into_iter().chain([&command.target]).collect();
         let probe_source = async {
             let site = group.site(source?)?;
-            match probe::detect(self.ctx, site, OPTIONAL_PROBE_TIMEOUT).await {
-                Look::Answered(answer) => Some((site.name.clone(), Ok(*answer))),
-                Look::Saturated(_) | Look::Silent(_) => None,
+            match probe::probe_for_detector(self.ctx, site, OPTIONAL_PROBE_TIMEOUT).await {
+                ProbeOutcome::Responded(answer) => Some((site.name.clone(), Ok(*answer))),
+                ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
             }
         };
-        let (mut answers, source) = futures::join!(probe::sites(self.ctx, group, &except), probe_source);
+        let (mut answers, source) = futures::join!(probe::probe_sites(self.ctx, group, &except), probe_source);
         answers.extend(source);
         answers
     }
 
     /// Grants the lease to the target, conditional on the version that the revocation left.
-    async fn lease(&mut self, group: &Group, target: &ServerObservation) -> Result<OpeningWindow, StepError> {
+    async fn grant_lease(
+        &mut self,
+        group: &Group,
+        target: &ServerObservation,
+    ) -> Result<MakeWritableWindow, StepError> {
         if !group.spec.write_lease.enabled {
-            return Ok(OpeningWindow::UNLIMITED);
+            return Ok(MakeWritableWindow::UNLIMITED);
         }
         let holder = HolderIdentity::new(self.given.command.target.clone(), target.server_uuid);
 
@@ -316,7 +324,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             );
             return Err(self.lease_not_granted(&detail));
         }
-        match lease::grant(&self.ctx.store, &self.ctx.clock, group, Some(&lease), &holder).await {
+        match lease::write_grant(&self.ctx.store, &self.ctx.clock, group, Some(&lease), &holder).await {
             Ok(window) => {
                 tracing::info!(group = %group.key, %holder, epoch = %lease.epoch.next(), "granted the write lease to the target");
                 self.lease_refused_since = None;
@@ -330,7 +338,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let now = self.ctx.clock.monotonic();
         let since = *self.lease_refused_since.get_or_insert(now);
         if now.saturating_sub(since) < LEASE_GRANT_TIMEOUT {
-            return StepError::NotYet(error.to_string());
+            return StepError::Retry(error.to_string());
         }
         self.lease_not_granted(&error.to_string())
     }
@@ -353,7 +361,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
 }
 
 /// The result of detaching the target's replication channel.
-enum Detached {
+enum DetachResult {
     /// The channel was removed.
     Detached(Box<ServerObservation>),
     /// The channel is stopped but kept: the source came back and sent more than the survey found, and removing the
@@ -367,7 +375,7 @@ async fn detach<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     session: &mut D::Session,
     target: &ServerObservation,
-) -> Result<Detached, DatabaseError> {
+) -> Result<DetachResult, DatabaseError> {
     role::stop_for_emergency(
         session,
         &ctx.clock,
@@ -376,17 +384,17 @@ async fn detach<D: Database, S: GroupStore, C: Clock>(
     .await?;
     let stopped = session.observe().await?;
     let sets = (
-        received(&stopped).parse::<GtidSet>(),
+        retrieved_gtid_set(&stopped).parse::<GtidSet>(),
         stopped.gtid_executed.parse::<GtidSet>(),
     );
     if let (Ok(received), Ok(executed)) = sets {
         let unapplied = received.subtract(&executed);
         if !unapplied.is_empty() {
-            return Ok(Detached::Unapplied(unapplied));
+            return Ok(DetachResult::Unapplied(unapplied));
         }
     }
     session.reset_replica_all().await?;
-    Ok(Detached::Detached(Box::new(session.observe().await?)))
+    Ok(DetachResult::Detached(Box::new(session.observe().await?)))
 }
 
 /// The lost primary's own transactions on a site that is never promoted, if another survey would fetch them from there.

@@ -17,8 +17,8 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid};
 use futures::future::join_all;
 
-use crate::common::step_context::{CancelFlag, GivenCommand, StepContext};
-use crate::common::stop_receiver::{OPTIONAL_PROBE_TIMEOUT, stop_one};
+use crate::common::step_context::{CancelFlag, ReceivedCommand, StepContext};
+use crate::common::stop_receiver::{OPTIONAL_PROBE_TIMEOUT, stop_under_role_lock};
 
 use crate::common::time::timeout;
 
@@ -26,10 +26,10 @@ use crate::common::time::timeout;
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops the receivers of the replicas that respond quickly. Waiting longer would extend the write outage.
-pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn stop_all<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
-    given: &GivenCommand<PromoteCandidate>,
+    given: &ReceivedCommand<PromoteCandidate>,
     cancel: &CancelFlag,
 ) {
     let source = given.command.source.as_ref().and_then(|name| group.site(name));
@@ -54,7 +54,7 @@ pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
         timeout(
             &ctx.clock,
             limit,
-            stop_one(ctx, &given.about, cancel, site, limit, stop),
+            stop_under_role_lock(ctx, &given.about, cancel, site, limit, stop),
         )
     });
     join_all(stops).await;

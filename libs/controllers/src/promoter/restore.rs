@@ -9,8 +9,8 @@ use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
-use crate::common::authority::{Authority, StepError};
-use crate::common::step_context::{CancelFlag, GivenCommand, LossWindow, Refused, StepContext};
+use crate::common::role_lock::{LockedSession, StepError};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 use crate::common::{partial_transaction, probe, role};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// [`Refused`] if the record no longer requests the restore.
 pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<RestoreTarget>,
+    given: &ReceivedCommand<RestoreTarget>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let mut loss = LossWindow::default();
@@ -34,20 +34,20 @@ pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
         let began = ctx.clock.monotonic();
         let detail = match attempt(ctx, given, cancel, &mut read_only).await {
             Ok(fact) => return Ok(fact),
-            Err(StepError::Ended(fact)) => return Ok(*fact),
+            Err(StepError::Final(fact)) => return Ok(*fact),
             Err(StepError::Refused(refused)) => return Err(refused),
-            Err(StepError::SiteGone) => {
+            Err(StepError::SiteRemoved) => {
                 return Ok(not_restored(
                     true,
                     format!("site \"{}\" is not in spec.sites", given.command.target),
                 ));
             }
-            Err(StepError::NotYet(detail)) => {
-                loss.answered();
+            Err(StepError::Retry(detail)) => {
+                loss.record_response();
                 detail
             }
             Err(StepError::Server(error)) => {
-                if loss.failed(&error, began, ctx.clock.monotonic()) {
+                if loss.record_error(&error, began, ctx.clock.monotonic()) {
                     return Ok(not_restored(read_only, error.to_string()));
                 }
                 error.to_string()
@@ -56,34 +56,34 @@ pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
         tracing::warn!(run = %given.about.run_id, detail, "target not restored yet; retrying");
         // The target gets half of the rollback's time, because the unfence needs the rest.
         let is_out_of_time =
-            given.command.deadline.since(ctx.clock.now()) < bloodraven_failover::deadlines::ROLLBACK / 2;
+            given.command.deadline.since(ctx.clock.now()) < bloodraven_failover::deadlines::ROLLBACK_TIMEOUT / 2;
         if is_out_of_time {
             return Ok(not_restored(read_only, detail));
         }
-        ctx.pause(RETRY_INTERVAL, cancel).await?;
+        ctx.sleep_unless_cancelled(RETRY_INTERVAL, cancel).await?;
     }
 }
 
 async fn attempt<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<RestoreTarget>,
+    given: &ReceivedCommand<RestoreTarget>,
     cancel: &CancelFlag,
     read_only: &mut bool,
 ) -> Result<Fact, StepError> {
     let command = &given.command;
-    let taken = ctx.authority(&command.target, &given.about, command.deadline, cancel);
-    let Authority { mut session, group } = taken.await?;
+    let taken = ctx.acquire_role_lock(&command.target, &given.about, command.deadline, cancel);
+    let LockedSession { mut session, group } = taken.await?;
     let outcome = restore_under_lock(ctx, given, cancel, &group, &mut session, read_only).await;
     ctx.release_role_lock_after(session, outcome).await
 }
 
-fn log_refence_failure(given: &GivenCommand<RestoreTarget>, error: &str) {
+fn log_refence_failure(given: &ReceivedCommand<RestoreTarget>, error: &str) {
     tracing::warn!(group = %given.about.group, run = %given.about.run_id, site = %given.command.target, error, "planned failover: could not restore the target's super_read_only");
 }
 
 async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<RestoreTarget>,
+    given: &ReceivedCommand<RestoreTarget>,
     cancel: &CancelFlag,
     group: &Group,
     session: &mut D::Session,
@@ -92,7 +92,7 @@ async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
     let command = &given.command;
     let target = session.observe().await?;
     *read_only = target.is_fenced();
-    if let Some(fact) = judge_target(given, &target) {
+    if let Some(fact) = check_target(given, &target) {
         return Ok(fact);
     }
     if !target.is_fenced()
@@ -106,7 +106,7 @@ async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
     if !target.is_fenced() {
         let detail = "read_only and super_read_only are not both ON on the target".to_owned();
         log_refence_failure(given, &detail);
-        return Err(StepError::NotYet(detail));
+        return Err(StepError::Retry(detail));
     }
     if is_replicating(&target) {
         return Ok(restored());
@@ -116,16 +116,16 @@ async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
             return Ok(not_restored(true, error.to_string()));
         }
         // The source may have responded slowly, so read the claim again before changing the target (PF-CLM-04).
-        ctx.claimed(&given.about, command.deadline, cancel).await?;
+        ctx.read_claimed_group(&given.about, command.deadline, cancel).await?;
     }
     resume_replication(given, group, session, &target).await?;
-    Err(StepError::NotYet(
+    Err(StepError::Retry(
         "the target's replication threads are starting".to_owned(),
     ))
 }
 
 /// Returns the fact that ends the restore before any statement is sent, if there is one.
-fn judge_target(given: &GivenCommand<RestoreTarget>, target: &ServerObservation) -> Option<Fact> {
+fn check_target(given: &ReceivedCommand<RestoreTarget>, target: &ServerObservation) -> Option<Fact> {
     let command = &given.command;
     if target.server_uuid != command.target_server_uuid {
         let detail = format!(
@@ -172,14 +172,14 @@ enum SourceError {
 /// Verifies the source's identity before the target's channel is pointed at it (PF-RBK-07).
 async fn verify_source<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<RestoreTarget>,
+    given: &ReceivedCommand<RestoreTarget>,
     group: &Group,
 ) -> Result<(), SourceError> {
     let command = &given.command;
     let Some(source) = group.site(&command.source) else {
         return Err(SourceError::UnknownSite(command.source.clone()));
     };
-    match probe::one(ctx, source).await {
+    match probe::probe_site(ctx, source).await {
         Ok(answer) if answer.server_uuid == command.source_server_uuid => Ok(()),
         Ok(answer) => Err(SourceError::Replaced(answer.server_uuid)),
         Err(error) => Err(SourceError::Unreadable(error)),
@@ -187,13 +187,15 @@ async fn verify_source<D: Database, S: GroupStore, C: Clock>(
 }
 
 async fn resume_replication<S: DatabaseSession>(
-    given: &GivenCommand<RestoreTarget>,
+    given: &ReceivedCommand<RestoreTarget>,
     group: &Group,
     session: &mut S,
     target: &ServerObservation,
 ) -> Result<(), DatabaseError> {
     if let (true, Some(source)) = (target.channels.is_empty(), group.site(&given.command.source)) {
-        session.change_source(&partial_transaction::source(source)).await?;
+        session
+            .change_source(&partial_transaction::replication_source(source))
+            .await?;
     }
     role::start_replica(session, group).await
 }
@@ -218,7 +220,7 @@ fn not_restored(super_read_only: bool, detail: String) -> Fact {
     })
 }
 
-fn obstacle(cause: UnfenceObstacle, detail: String, given: &GivenCommand<RestoreTarget>) -> Fact {
+fn obstacle(cause: UnfenceObstacle, detail: String, given: &ReceivedCommand<RestoreTarget>) -> Fact {
     Fact::UnfenceFailed(UnfenceFailed {
         cause,
         detail,

@@ -37,7 +37,7 @@ impl ReplicaReaders {
 }
 
 /// Watches the new primary for as long as one of `readers` may hold a table lock.
-pub(super) async fn release<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn release_reader_locks<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     about: &RunRef,
     readers: Vec<ApplicationSession>,
@@ -57,8 +57,8 @@ pub(super) async fn release<D: Database, S: GroupStore, C: Clock>(
         return;
     };
     let watched = async {
-        let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await?;
-        watch(ctx, &group, &mut session, readers).await?;
+        let mut session = ctx.sessions.take_verified(&ServerAddress::administrative(site)).await?;
+        watch_table_locks(ctx, &group, &mut session, readers).await?;
         ctx.sessions.put(session);
         Ok::<(), DatabaseError>(())
     };
@@ -67,7 +67,7 @@ pub(super) async fn release<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-async fn watch<D: Database, S: GroupStore, C: Clock>(
+async fn watch_table_locks<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     session: &mut D::Session,
@@ -82,14 +82,14 @@ async fn watch<D: Database, S: GroupStore, C: Clock>(
             let holds_lock =
                 |reader: &mut ApplicationSession| locks.holders.iter().any(|holder| holder.id == reader.id);
             let holders: Vec<_> = readers.extract_if(.., holds_lock).collect();
-            kill(group, session, &holders).await?;
+            kill_readers(group, session, &holders).await?;
         }
         ctx.clock.sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-async fn kill(
+async fn kill_readers(
     group: &Group,
     session: &mut impl DatabaseSession,
     readers: &[ApplicationSession],

@@ -25,20 +25,20 @@ pub enum Kind {
     /// The labels of its pods.
     Labels,
     /// Its DNS record.
-    Record,
+    DnsRecord,
     /// The taints of its nodes.
     Taints,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 3] = [Self::Labels, Self::Record, Self::Taints];
+    pub const ALL: [Self; 3] = [Self::Labels, Self::DnsRecord, Self::Taints];
 
     /// The name used in log messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Labels => "labels",
-            Self::Record => "DNS record",
+            Self::DnsRecord => "DNS record",
             Self::Taints => "node taints",
         }
     }
@@ -56,7 +56,7 @@ impl Kind {
         let states = |group: &Group| -> Vec<SiteState> { group.status.sites.iter().map(|site| site.state).collect() };
         let differs = match self {
             Self::Labels => publish::pod_labels(last) != publish::pod_labels(now) || states(last) != states(now),
-            Self::Record => publish::record_target(last) != publish::record_target(now),
+            Self::DnsRecord => publish::dns_target(last) != publish::dns_target(now),
             Self::Taints => roles::read_only_nodes(last) != roles::read_only_nodes(now),
         };
         differs || last.spec != now.spec
@@ -65,7 +65,7 @@ impl Kind {
 
 impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
     /// Keeps one kind of publication in sync with the latest version of a group, for as long as the group exists.
-    pub async fn follow(self, kind: Kind, mut groups: watch::Receiver<Arc<Group>>) {
+    pub async fn keep_in_sync(self, kind: Kind, mut groups: watch::Receiver<Arc<Group>>) {
         let mut failing: Option<String> = None;
         loop {
             let group = Arc::clone(&groups.borrow_and_update());
@@ -100,19 +100,19 @@ impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
     async fn reconcile(&self, kind: Kind, group: &Group) -> Result<bool, PublicationError> {
         match kind {
             Kind::Labels => {
-                let pods = publish::follow_labels(&self.publication, group).await?;
+                let pods = publish::reconcile_labels(&self.publication, group).await?;
                 if pods > 0 {
                     tracing::info!(group = %group.key, pods, "role labels moved");
                 }
                 return Ok(pods > 0);
             }
-            Kind::Record => {
-                if let Some(site) = publish::follow_record(&self.store, &self.publication, group).await? {
+            Kind::DnsRecord => {
+                if let Some(site) = publish::reconcile_dns_record(&self.store, &self.publication, group).await? {
                     tracing::info!(group = %group.key, %site, "DNS reconciled to active site");
                 }
             }
             Kind::Taints => {
-                let outcome = publish::follow_taints(&self.publication, group).await;
+                let outcome = publish::reconcile_taints(&self.publication, group).await;
                 outcome.problem.map_or(Ok(()), Err)?;
             }
         }
@@ -138,7 +138,7 @@ impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
 
 #[cfg(test)]
 mod tests {
-    use bloodraven_sim::Setting;
+    use bloodraven_sim::WorldBuilder;
     use bloodraven_types::SiteName;
 
     use super::*;
@@ -146,8 +146,8 @@ mod tests {
     /// Only relevant changes are published. A change of server state counts for labels, because the pod may be new. A
     /// failure waits for the next version instead of retrying in a tight loop.
     #[test]
-    fn only_news_is_published() {
-        let mut group = Setting::new(1).build().group();
+    fn only_changes_are_published() {
+        let mut group = WorldBuilder::new(1).build().group();
         for site in &mut group.spec.sites {
             site.taint_node_selector = [("zone".to_owned(), site.name.to_string())].into();
         }

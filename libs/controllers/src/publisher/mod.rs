@@ -9,8 +9,8 @@ use bloodraven_types::{Command, Fact, GroupKey};
 
 pub use follow::Kind;
 
-use crate::common::commands::Work;
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused};
+use crate::common::commands::CommandHandler;
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused};
 
 /// The publisher's dependencies.
 #[derive(Clone)]
@@ -23,11 +23,11 @@ pub struct Publisher<S, P, C> {
     pub clock: C,
 }
 
-impl<S: GroupStore, P: Publication, C: Clock> Work for Publisher<S, P, C> {
+impl<S: GroupStore, P: Publication, C: Clock> CommandHandler for Publisher<S, P, C> {
     const COMMANDS: &'static [&'static str] = &["publish", "publish-emergency"];
 
-    async fn carry_out(&self, given: GivenCommand<Command>, _: CancelFlag) -> Result<Fact, Refused> {
-        let (command, given) = given.open();
+    async fn execute(&self, given: ReceivedCommand<Command>, _: CancelFlag) -> Result<Fact, Refused> {
+        let (command, given) = given.split();
         // The inbox is filtered by these names, so no other command arrives.
         let (authority, into_fact): (_, fn(Published) -> Fact) = if let Command::Publish(authority) = command {
             (authority, Fact::Published)
@@ -36,11 +36,11 @@ impl<S: GroupStore, P: Publication, C: Clock> Work for Publisher<S, P, C> {
         } else {
             return Err(Refused::Cancelled);
         };
-        let given = given.with(authority);
+        let given = given.with_command(authority);
         let published = publish::publish(&self.store, &self.publication, &self.clock, &given).await?;
         Ok(into_fact(published))
     }
 
     /// Labels and DNS need no session: the client's connections are kept warm by the watch.
-    async fn warm(&self, _: &GroupKey) {}
+    async fn warm_connections(&self, _: &GroupKey) {}
 }

@@ -13,7 +13,7 @@ use bloodraven_types::fact::Published;
 use bloodraven_types::{Group, SiteName, SiteSpec, StepState};
 use futures::FutureExt as _;
 
-use crate::common::step_context::{GivenCommand, Refused};
+use crate::common::step_context::{ReceivedCommand, Refused};
 
 /// Publishes the promoted site of a run, labels and DNS in parallel, and reports the result of each (PF-PUB-01,
 /// PF-PUB-02).
@@ -24,16 +24,16 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
     store: &S,
     publication: &P,
     clock: &C,
-    given: &GivenCommand<PublishAuthority>,
+    given: &ReceivedCommand<PublishAuthority>,
 ) -> Result<Published, Refused> {
-    let group = store.get(&given.about.group).await.map_err(Refused::Gone)?;
+    let group = store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     claim::check_live(&group, &given.about, None, clock.now())?;
     if roles::published_primary(&group) != Some(&given.command.target) {
         return Err(Refused::Cancelled);
     }
     let target = &given.command.target;
     let has_record = group.spec.dns.is_some() && group.site(target).is_some_and(|site| site.lb_ip.is_some());
-    let labels = follow_labels(publication, &group);
+    let labels = reconcile_labels(publication, &group);
     let recheck = || {
         let read = store.get(&given.about.group);
         async move {
@@ -73,19 +73,19 @@ pub async fn publish<S: GroupStore, P: Publication, C: Clock>(
 ///
 /// # Errors
 /// If the record cannot be read or changed. The next pass retries.
-pub async fn follow_record<S: GroupStore, P: Publication>(
+pub async fn reconcile_dns_record<S: GroupStore, P: Publication>(
     store: &S,
     publication: &P,
     group: &Group,
 ) -> Result<Option<SiteName>, PublicationError> {
-    let Some(primary) = record_target(group) else {
+    let Some(primary) = dns_target(group) else {
         return Ok(None);
     };
     let recheck = || {
         let read = store.get(&group.key);
         async move {
             let now = read.await?;
-            if now.uid == group.uid && record_target(&now) == Some(primary) {
+            if now.uid == group.uid && dns_target(&now) == Some(primary) {
                 return Ok(());
             }
             Err(StaleDecision::GroupChanged(primary.clone()))
@@ -97,7 +97,7 @@ pub async fn follow_record<S: GroupStore, P: Publication>(
 }
 
 /// The site that the group's DNS record should point at, or `None` if the record must be left alone.
-pub fn record_target(group: &Group) -> Option<&SiteName> {
+pub fn dns_target(group: &Group) -> Option<&SiteName> {
     if !matches!(claim::holder(group), Claim::Free) || group.spec.dns.is_none() {
         return None;
     }
@@ -107,7 +107,7 @@ pub fn record_target(group: &Group) -> Option<&SiteName> {
 }
 
 /// Reconciles node taints with the group. Makes no API request for a group without node selectors.
-pub async fn follow_taints<T: NodeTaints>(taints: &T, group: &Group) -> TaintOutcome {
+pub async fn reconcile_taints<T: NodeTaints>(taints: &T, group: &Group) -> TaintOutcome {
     if !group.spec.sites.iter().any(SiteSpec::has_tainted_nodes) {
         return TaintOutcome::default();
     }
@@ -123,7 +123,7 @@ pub async fn clear_former_taints<S: GroupStore, T: NodeTaints>(
     taints: &T,
 ) -> Result<Vec<TaintOutcome>, PublicationError> {
     let mut outcomes = Vec::new();
-    for key in taints.tainting_groups().await? {
+    for key in taints.list_groups_with_taints().await? {
         let is_stale = match store.get(&key).await {
             Ok(group) => !group.spec.sites.iter().any(SiteSpec::has_tainted_nodes),
             Err(StoreError::NotFound { .. }) => true,
@@ -141,7 +141,7 @@ pub async fn clear_former_taints<S: GroupStore, T: NodeTaints>(
 ///
 /// # Errors
 /// If some pods could not be changed. The others are still changed, and the next pass retries.
-pub async fn follow_labels<P: Publication>(publication: &P, group: &Group) -> Result<u32, PublicationError> {
+pub async fn reconcile_labels<P: Publication>(publication: &P, group: &Group) -> Result<u32, PublicationError> {
     let labels = pod_labels(group);
     if labels.is_empty() {
         return Ok(0);
@@ -151,7 +151,7 @@ pub async fn follow_labels<P: Publication>(publication: &P, group: &Group) -> Re
 
 /// The desired labels for each site's pods. Empty while the primary is undetermined.
 pub fn pod_labels(group: &Group) -> BTreeMap<SiteName, PodLabels> {
-    let readable = roles::readable(group);
+    let readable = roles::readable_sites(group);
     let labels = roles::published_roles(group).into_iter().map(|(site, role)| {
         let role = match role {
             PublishedRole::Primary => PodRole::Primary,

@@ -4,7 +4,7 @@
 //! The loop never waits for a server, a disk or the network, so a slow dependency cannot make it late. A process that
 //! resumes after a pause runs the state machine first, and therefore fences before it answers any peer.
 
-mod wall;
+mod wall_clock;
 mod work;
 
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use futures::stream::{FuturesUnordered, Stream, StreamExt, unfold};
 use futures::{FutureExt, select_biased};
 
 use crate::common::error_log::ErrorLog;
-use wall::WallWatch;
-pub use work::{Answering, Disk, Running, SidecarContext};
+use wall_clock::WallClockWatch;
+pub use work::{PendingReply, RunningWork, SidecarContext, StateStore};
 
 /// How often the group's spec is read.
 const SPEC_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub enum Report<'a> {
     /// An action taken on the server.
     Notice(&'a Notice),
     /// The number of commits released without acknowledgement.
-    LetGo(u64),
+    CommitsReleased(u64),
     /// The sidecar's current state.
     State(&'a Sidecar, MonotonicTime),
 }
@@ -44,15 +44,15 @@ pub enum Report<'a> {
 pub type Reporter = Arc<dyn Fn(Report<'_>) + Send + Sync>;
 
 /// A request from a peer or controller, and the channel for the reply.
-pub type Question = (SidecarRequest, oneshot::Sender<SidecarAnswer>);
+pub type IncomingRequest = (SidecarRequest, oneshot::Sender<SidecarAnswer>);
 
 /// Runs the work that the state machine requests, concurrently with the loop.
 pub trait WorkRunner: Send + 'static {
     /// Starts one piece of work. Its result, if any, becomes an event.
-    fn begin(&self, work: Work) -> Running;
+    fn begin(&self, work: Work) -> RunningWork;
 
     /// Persists a promise or consent, then sends the reply.
-    fn answer(&self, record: PromiseRecord, answering: Answering) -> Running;
+    fn persist_and_reply(&self, record: PromiseRecord, answering: PendingReply) -> RunningWork;
 }
 
 /// The loop of one server's sidecar.
@@ -60,11 +60,11 @@ pub struct SidecarLoop<W, C> {
     runner: W,
     clock: C,
     sidecar: Sidecar,
-    wall: WallWatch,
+    wall: WallClockWatch,
     report: Reporter,
     /// Returns the earliest expiry time of the sidecar's certificates.
     certificate_end: Box<dyn Fn() -> Option<Timestamp> + Send + Sync>,
-    running: FuturesUnordered<Running>,
+    running: FuturesUnordered<RunningWork>,
 }
 
 impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
@@ -81,7 +81,7 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
             sidecar: Sidecar::new(site, left, MonotonicTime::new(clock.monotonic())),
             runner,
             clock,
-            wall: WallWatch::default(),
+            wall: WallClockWatch::default(),
             report,
             certificate_end: Box::new(certificate_end),
             running: FuturesUnordered::new(),
@@ -89,9 +89,9 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
     }
 
     /// Runs until the future is dropped. `specs` yields this site's settings from the group object.
-    pub async fn live(
+    pub async fn run(
         mut self,
-        questions: impl Stream<Item = Question> + Send,
+        questions: impl Stream<Item = IncomingRequest> + Send,
         specs: impl Stream<Item = SiteSettings> + Send,
     ) {
         let mut questions = std::pin::pin!(questions.fuse());
@@ -104,7 +104,7 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
             let now = clock.monotonic();
             if now >= due {
                 due = now + SERVER_PROBE_INTERVAL;
-                self.event(Event::Tick);
+                self.handle_event(Event::Tick);
                 self.check_wall_clock();
                 (self.report)(Report::State(&self.sidecar, self.now()));
             }
@@ -112,11 +112,11 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
                 () = clock.sleep(due.saturating_sub(now)).fuse() => {}
                 event = self.running.select_next_some() => {
                     if let Some(event) = event {
-                        self.event(event);
+                        self.handle_event(event);
                     }
                 }
-                settings = specs.select_next_some() => self.event(Event::Told(settings)),
-                question = questions.select_next_some() => self.answer(question),
+                settings = specs.select_next_some() => self.handle_event(Event::SpecRead(settings)),
+                question = questions.select_next_some() => self.handle_request(question),
             }
         }
     }
@@ -129,21 +129,21 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
     /// Restarts the event scheduler when the wall clock steps back, because the guard's event is scheduled by the wall
     /// clock.
     fn check_wall_clock(&mut self) {
-        if self.wall.stepped_back(self.clock.now(), self.now()) {
+        if self.wall.detect_step_back(self.clock.now(), self.now()) {
             tracing::warn!("the wall clock stepped back; restarting the server's event scheduler");
-            self.event(Event::WallSteppedBack);
+            self.handle_event(Event::WallClockSteppedBack);
         }
     }
 
-    fn event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         for work in self.sidecar.handle(self.now(), event) {
             self.running.push(self.runner.begin(work));
         }
     }
 
     /// Answers a request. Promises and consents are persisted before the reply is sent.
-    fn answer(&mut self, (request, answer): Question) {
-        let mut reply = self.sidecar.answer(self.now(), &request);
+    fn handle_request(&mut self, (request, answer): IncomingRequest) {
+        let mut reply = self.sidecar.handle_request(self.now(), &request);
         if let SidecarAnswer::Status(status) = &mut reply {
             status.certificate_end = (self.certificate_end)();
         }
@@ -152,14 +152,16 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
             let _ = answer.send(reply);
             return;
         }
-        self.running
-            .push(self.runner.answer(self.sidecar.kept(), (reply, answer)));
+        self.running.push(
+            self.runner
+                .persist_and_reply(self.sidecar.promise_record(), (reply, answer)),
+        );
     }
 }
 
 /// Polls the group object and yields the site's settings whenever they change. The last settings stay in effect while
 /// the API server is unreachable. `on_read` receives every version that is read, and `None` if the group does not exist.
-pub fn specs<S: GroupStore, C: Clock>(
+pub fn poll_settings<S: GroupStore, C: Clock>(
     store: S,
     clock: C,
     group: GroupKey,
@@ -216,15 +218,15 @@ impl<S: GroupStore, C: Clock, F: FnMut(Option<Group>)> SpecPoller<S, C, F> {
                 if matches!(error, StoreError::NotFound { .. }) {
                     (self.on_read)(None);
                 }
-                self.error_log.failed(SPEC_READ_FAILED, error);
+                self.error_log.log_failure(SPEC_READ_FAILED, error);
                 return None;
             }
         };
         let settings = SiteSettings::of(&object, &self.site, self.can_kill);
         (self.on_read)(Some(object));
         match settings {
-            Some(_) => self.error_log.works(SPEC_READ_FAILED),
-            None => self.error_log.failed(
+            Some(_) => self.error_log.log_recovery(SPEC_READ_FAILED),
+            None => self.error_log.log_failure(
                 SPEC_READ_FAILED,
                 format_args!("{} has no site {}: check sidecar.site", self.group, self.site),
             ),
@@ -264,19 +266,19 @@ mod tests {
     struct Recorder(Arc<Mutex<Vec<String>>>);
 
     impl Recorder {
-        fn note(&self, what: String) -> Running {
+        fn record_work(&self, what: String) -> RunningWork {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).push(what);
             std::future::pending().boxed()
         }
     }
 
     impl WorkRunner for Recorder {
-        fn begin(&self, work: Work) -> Running {
-            self.note(format!("{work:?}"))
+        fn begin(&self, work: Work) -> RunningWork {
+            self.record_work(format!("{work:?}"))
         }
 
-        fn answer(&self, _: PromiseRecord, _: Answering) -> Running {
-            self.note("answer".to_owned())
+        fn persist_and_reply(&self, _: PromiseRecord, _: PendingReply) -> RunningWork {
+            self.record_work("answer".to_owned())
         }
     }
 
@@ -298,11 +300,11 @@ mod tests {
             duration: LeaseDuration::seconds(3),
         };
         let questions = futures::stream::iter([(request, oneshot::channel().0)]).chain(futures::stream::pending());
-        let lived = looping.live(questions, futures::stream::pending()).now_or_never();
+        let lived = looping.run(questions, futures::stream::pending()).now_or_never();
         assert!(lived.is_none());
         let done = recorder.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let answered = done.iter().position(|what| what == "answer");
-        let looked = done.iter().position(|what| what == "Look");
+        let looked = done.iter().position(|what| what == "Probe");
         assert!(looked.is_some() && looked < answered, "{done:?}");
     }
 }

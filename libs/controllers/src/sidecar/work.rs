@@ -21,21 +21,21 @@ use crate::common::time::timeout;
 
 /// State that must survive a restart: promises, consents and the settings that a fence changed. A write is on disk when
 /// the call returns.
-pub trait Disk: Clone + Send + Sync + 'static {
+pub trait StateStore: Clone + Send + Sync + 'static {
     /// Persists promises and consents. Stored values never decrease, whatever the order of the writers.
-    fn keep(&self, record: PromiseRecord) -> impl Future<Output = io::Result<()>> + Send;
+    fn persist_promises(&self, record: PromiseRecord) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Records whether application connections are blocked.
-    fn note_closed(&self, closed: bool) -> impl Future<Output = io::Result<()>> + Send;
+    fn record_offline_mode(&self, closed: bool) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Records that semi-sync must be enabled again when application connections are unblocked.
-    fn note_semi_sync(&self) -> impl Future<Output = io::Result<()>> + Send;
+    fn record_semi_sync_enabled(&self) -> impl Future<Output = io::Result<()>> + Send;
 
     /// Writes and removes a test file. A site whose sidecar cannot persist promises cannot be promoted.
-    fn test(&self) -> impl Future<Output = io::Result<()>> + Send;
+    fn check_writable(&self) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Whether [`note_semi_sync`](Self::note_semi_sync) has recorded that semi-sync must be enabled again.
-    fn semi_sync_was_on(&self) -> bool;
+    /// Whether [`record_semi_sync_enabled`](Self::record_semi_sync_enabled) has recorded that semi-sync must be enabled again.
+    fn was_semi_sync_enabled(&self) -> bool;
 }
 
 /// The clients and state that the sidecar's work needs.
@@ -52,7 +52,7 @@ pub struct SidecarContext<V, L, P, F, C> {
     pub file: F,
     /// Serialises blocking and unblocking application connections. Unblocking must see the settings that blocking
     /// recorded.
-    pub shut_out_lock: Arc<Mutex<()>>,
+    pub offline_mode_lock: Arc<Mutex<()>>,
     /// The clock.
     pub clock: C,
     /// Receives reports of actions taken on the server.
@@ -69,7 +69,7 @@ impl<V, L: Clone, P: Clone, F: Clone, C: Clone> Clone for SidecarContext<V, L, P
             leases: self.leases.clone(),
             peers: self.peers.clone(),
             file: self.file.clone(),
-            shut_out_lock: Arc::clone(&self.shut_out_lock),
+            offline_mode_lock: Arc::clone(&self.offline_mode_lock),
             clock: self.clock.clone(),
             report: Arc::clone(&self.report),
             error_log: self.error_log.clone(),
@@ -78,53 +78,53 @@ impl<V, L: Clone, P: Clone, F: Clone, C: Clone> Clone for SidecarContext<V, L, P
 }
 
 /// Work in progress. Resolves to `None` when the loop does not need the result.
-pub type Running = BoxFuture<'static, Option<Event>>;
+pub type RunningWork = BoxFuture<'static, Option<Event>>;
 
-impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarContext<V, L, P, F, C> {
+impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: StateStore, C: Clock> SidecarContext<V, L, P, F, C> {
     /// The current time, on the clock that includes suspended time.
     fn now(&self) -> MonotonicTime {
         MonotonicTime::new(self.clock.monotonic())
     }
 
-    fn look(&self) -> Running {
+    fn probe(&self) -> RunningWork {
         let (this, sent) = (self.clone(), self.now());
         async move {
-            let looked = match this.server.look().await {
+            let looked = match this.server.probe().await {
                 Ok(look) => {
-                    this.error_log.works(PROBE_FAILED);
+                    this.error_log.log_recovery(PROBE_FAILED);
                     Ok(ServerProbe {
                         server_uuid: look.server_uuid,
                         writable: look.writable,
                         offline_mode: look.offline_mode,
                         guard: GuardProbe {
-                            watches: look.guard_watches,
+                            is_running: look.guard_is_running,
                             has_fenced: look.guard_has_fenced,
                         },
                     })
                 }
                 Err(error) => {
                     // The MySQL client has already logged the authentication failure.
-                    if !matches!(&error, LocalError::Refused { statement, .. } if *statement == LocalError::LOGIN) {
-                        this.error_log.failed(PROBE_FAILED, &error);
+                    if !matches!(&error, LocalError::Refused { statement, .. } if *statement == LocalError::LOGIN_STATEMENT) {
+                        this.error_log.log_failure(PROBE_FAILED, &error);
                     }
                     Err(match error {
-                        LocalError::Gone(_) => ServerProbeError::Gone,
-                        LocalError::Silent(_) => ServerProbeError::Silent,
+                        LocalError::Exited(_) => ServerProbeError::Exited,
+                        LocalError::Unresponsive(_) => ServerProbeError::Unresponsive,
                         LocalError::Refused { .. } => ServerProbeError::Refused(error.to_string()),
                     })
                 }
             };
-            Some(Event::Looked(sent, looked))
+            Some(Event::Probed(sent, looked))
         }
         .boxed()
     }
 
-    fn read(&self) -> Running {
+    fn read_lease(&self) -> RunningWork {
         let this = self.clone();
         async move {
             Some(Event::Lease(match this.leases.read_lease(&this.group).await {
                 Ok(lease) => {
-                    this.error_log.works(LEASE_READ_FAILED);
+                    this.error_log.log_recovery(LEASE_READ_FAILED);
                     Input::Read(lease)
                 }
                 Err(error) => this.log_lease_error(LEASE_READ_FAILED, &error),
@@ -133,19 +133,19 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         .boxed()
     }
 
-    fn write(&self, over: Option<WriteLease>, content: LeaseContent) -> Running {
+    fn write_lease(&self, over: Option<WriteLease>, content: LeaseContent) -> RunningWork {
         let (this, sent) = (self.clone(), self.now());
         async move {
             Some(Event::Lease(
                 match this.leases.write_lease(&this.group, over.as_ref(), &content).await {
                     Ok(lease) => {
-                        this.error_log.works(LEASE_WRITE_FAILED);
+                        this.error_log.log_recovery(LEASE_WRITE_FAILED);
                         Input::Written { sent, lease }
                     }
                     Err(LeaseError::Conflict { .. }) => Input::Conflict,
                     Err(
                         error @ (LeaseError::Refused { .. }
-                        | LeaseError::NoAnswer { .. }
+                        | LeaseError::NoResponse { .. }
                         | LeaseError::Malformed { .. }),
                     ) => this.log_lease_error(LEASE_WRITE_FAILED, &error),
                 },
@@ -155,16 +155,16 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
     }
 
     fn log_lease_error(&self, what: &str, error: &LeaseError) -> Input {
-        self.error_log.failed(what, error);
-        Input::NoNews
+        self.error_log.log_failure(what, error);
+        Input::RequestFailed
     }
 
-    fn rehearse(&self, over: Option<WriteLease>, content: LeaseContent) -> Running {
+    fn dry_run_lease_write(&self, over: Option<WriteLease>, content: LeaseContent) -> RunningWork {
         let this = self.clone();
         async move {
             let (kept, written) = futures::join!(
-                this.file.test(),
-                this.leases.rehearse_lease(&this.group, over.as_ref(), &content)
+                this.file.check_writable(),
+                this.leases.dry_run_lease_write(&this.group, over.as_ref(), &content)
             );
             let outcome = match (kept, written) {
                 (Err(error), _) => Err(DryRunError::Disk(error.to_string())),
@@ -173,32 +173,32 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
                 (Ok(()), Err(error)) => Err(DryRunError::Lease(error.to_string())),
             };
             match &outcome {
-                Ok(()) => this.error_log.works(NOT_PROMOTABLE),
-                Err(problem) => this.error_log.failed(NOT_PROMOTABLE, problem),
+                Ok(()) => this.error_log.log_recovery(NOT_PROMOTABLE),
+                Err(problem) => this.error_log.log_failure(NOT_PROMOTABLE, problem),
             }
-            Some(Event::Rehearsed(outcome))
+            Some(Event::DryRunCompleted(outcome))
         }
         .boxed()
     }
 
-    fn privileges(&self) -> Running {
+    fn check_privileges(&self) -> RunningWork {
         let server = Arc::clone(&self.server);
         async move { server.missing_privileges().await.ok().map(Event::Privileges) }.boxed()
     }
 
-    fn ask_peers(&self, peers: &[SiteSpec], epoch: LeaseEpoch, duration: LeaseDuration) -> Running {
+    fn request_promises(&self, peers: &[SiteSpec], epoch: LeaseEpoch, duration: LeaseDuration) -> RunningWork {
         let (this, peers, sent) = (self.clone(), peers.to_vec(), self.now());
         async move {
             let asked = peers.iter().map(|peer| async {
                 let refused = format!("cannot get a promise from site {}", peer.name);
-                let answer = match this.peers.promise(&this.group, peer, epoch, duration).await {
+                let answer = match this.peers.request_promise(&this.group, peer, epoch, duration).await {
                     Ok(_) => {
-                        this.error_log.works(&refused);
+                        this.error_log.log_recovery(&refused);
                         PeerAnswer::Promised
                     }
                     Err(error) => {
-                        this.error_log.failed(&refused, error);
-                        PeerAnswer::Silent
+                        this.error_log.log_failure(&refused, error);
+                        PeerAnswer::NotPromised
                     }
                 };
                 (peer.name.clone(), answer)
@@ -214,49 +214,54 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         .boxed()
     }
 
-    fn fence(&self) -> Running {
+    fn fence(&self) -> RunningWork {
         let server = Arc::clone(&self.server);
         async move {
             if let Err(error) = server.fence().await {
                 tracing::warn!(%error, "could not fence the server yet");
             }
-            Some(Event::FenceAnswered)
+            Some(Event::FenceCompleted)
         }
         .boxed()
     }
 
-    fn guard(&self, seconds: u32) -> Running {
+    fn hold_guard_lock(&self, seconds: u32) -> RunningWork {
         let server = Arc::clone(&self.server);
-        async move { Some(Event::Guarded(server.guard(seconds).await == Ok(true))) }.boxed()
+        async move {
+            Some(Event::GuardLockChecked(
+                server.hold_guard_lock(seconds).await == Ok(true),
+            ))
+        }
+        .boxed()
     }
 
     /// Sends the guard the deadline until which writes are allowed. The remaining time is computed when the statement
     /// is sent.
-    fn tell_guard(&self, until: MonotonicTime) -> Running {
+    fn send_guard_deadline(&self, until: MonotonicTime) -> RunningWork {
         let this = self.clone();
         async move {
-            let result = this.server.tell_guard(until.since(this.now())).await;
+            let result = this.server.set_guard_deadline(until.since(this.now())).await;
             if let Err(error) = &result {
                 tracing::debug!(%error, "could not send the lease deadline to the guard");
             }
-            Some(Event::GuardTold(match result {
+            Some(Event::GuardDeadlineSent(match result {
                 Ok(()) => Some(true),
                 Err(LocalError::Refused { code, .. }) if GUARD_NOT_INSTALLED_ERRORS.contains(&code) => Some(false),
                 // A fence or a lock also makes the statement fail, so other errors say nothing about the guard.
-                Err(LocalError::Refused { .. } | LocalError::Gone(_) | LocalError::Silent(_)) => None,
+                Err(LocalError::Refused { .. } | LocalError::Exited(_) | LocalError::Unresponsive(_)) => None,
             }))
         }
         .boxed()
     }
 
     /// Blocks application connections.
-    fn shut_out(&self) -> Running {
+    fn enable_offline_mode(&self) -> RunningWork {
         let this = self.clone();
         async move {
-            let _held = this.shut_out_lock.lock().await;
+            let _held = this.offline_mode_lock.lock().await;
             // Recorded first, so that the next process still unblocks the connections if this one dies in between.
-            warn_if_not_recorded(this.file.note_closed(true).await);
-            if let Err(error) = this.shut_out_and_guard().await {
+            warn_if_not_recorded(this.file.record_offline_mode(true).await);
+            if let Err(error) = this.go_offline_and_trigger_guard().await {
                 tracing::warn!(%error, "could not block application connections");
             }
             None
@@ -266,15 +271,15 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
 
     /// Unblocks application connections that this sidecar blocked, and restores semi-sync. The server is read-only by
     /// then.
-    fn let_in(&self) -> Running {
+    fn disable_offline_mode(&self) -> RunningWork {
         let (server, file, shut_out_lock) = (
             Arc::clone(&self.server),
             self.file.clone(),
-            Arc::clone(&self.shut_out_lock),
+            Arc::clone(&self.offline_mode_lock),
         );
         async move {
             let _held = shut_out_lock.lock().await;
-            if let Err(error) = server.let_in(file.semi_sync_was_on()).await {
+            if let Err(error) = server.disable_offline_mode(file.was_semi_sync_enabled()).await {
                 tracing::warn!(%error, "could not unblock application connections");
             }
             None
@@ -284,12 +289,12 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
 
     /// Kills the sessions that predate the fence. This includes the replicas' sessions, so the replicas first get a
     /// moment to receive the last writes.
-    fn end_sessions(&self) -> Running {
+    fn kill_sessions(&self) -> RunningWork {
         let this = self.clone();
         async move {
             this.clock.sleep(REPLICA_GRACE_PERIOD).await;
-            let _held = this.shut_out_lock.lock().await;
-            if let Err(error) = this.server.end_sessions().await {
+            let _held = this.offline_mode_lock.lock().await;
+            if let Err(error) = this.server.kill_unprivileged_sessions().await {
                 tracing::warn!(%error, "could not kill application sessions");
             }
             None
@@ -298,16 +303,21 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
     }
 
     /// Reschedules the guard's event after the wall clock stepped back.
-    fn restart_events(&self) -> Running {
+    fn restart_event_scheduler(&self) -> RunningWork {
         let server = Arc::clone(&self.server);
-        async move { Some(Event::EventsRestarted(server.restart_events().await.is_ok())) }.boxed()
+        async move {
+            Some(Event::EventSchedulerRestarted(
+                server.restart_event_scheduler().await.is_ok(),
+            ))
+        }
+        .boxed()
     }
 
-    fn note_open(&self) -> Running {
+    fn record_online(&self) -> RunningWork {
         let file = self.file.clone();
         async move {
-            match file.note_closed(false).await {
-                Ok(()) => Some(Event::NotedOpen),
+            match file.record_offline_mode(false).await {
+                Ok(()) => Some(Event::OnlineRecorded),
                 Err(error) => {
                     tracing::warn!(%error, "could not record that application connections are unblocked");
                     None
@@ -318,10 +328,10 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
     }
 
     /// Persists the record, then replies to the peer or controller, if there is one.
-    fn keep(&self, record: PromiseRecord, answer: Option<Answering>) -> Running {
+    fn persist_promises(&self, record: PromiseRecord, answer: Option<PendingReply>) -> RunningWork {
         let file = self.file.clone();
         async move {
-            let kept = file.keep(record).await;
+            let kept = file.persist_promises(record).await;
             if let Err(error) = &kept {
                 tracing::warn!(%error, "cannot persist promises");
             }
@@ -338,8 +348,8 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
         .boxed()
     }
 
-    fn kill(&self) -> Running {
-        self.server.kill();
+    fn kill(&self) -> RunningWork {
+        self.server.kill_process();
         async { None }.boxed()
     }
 
@@ -348,78 +358,81 @@ impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> SidecarCon
     /// `offline_mode` does not disconnect administrators, and this account can see only its own sessions. The guard
     /// therefore acts first and kills any administrator session that is still writing. A commit released before that
     /// would be reported to its client as durable although no other site has it.
-    async fn shut_out_and_guard(&self) -> Result<(), LocalError> {
+    async fn go_offline_and_trigger_guard(&self) -> Result<(), LocalError> {
         // The guard responds slowly while a fence is in progress, so block applications concurrently.
-        let (shut_out, guard) = futures::join!(self.shut_out_first(), self.server.let_guard_fence());
+        let (shut_out, guard) =
+            futures::join!(self.go_offline_and_release_commits(), self.server.trigger_guard_fence());
         if let Err(error) = guard {
             tracing::warn!(%error, "could not ask the guard to fence the server too");
         }
         shut_out
     }
 
-    async fn shut_out_first(&self) -> Result<(), LocalError> {
-        let Some(semi_sync) = self.server.shut_out().await? else {
+    async fn go_offline_and_release_commits(&self) -> Result<(), LocalError> {
+        let Some(semi_sync) = self.server.enable_offline_mode().await? else {
             return Ok(());
         };
         if timeout(&self.clock, GUARD_FENCE_TIMEOUT, self.wait_for_guard_fence()).await == Some(true) {
-            (self.report)(Report::LetGo(semi_sync.waiting));
+            (self.report)(Report::CommitsReleased(semi_sync.waiting));
             return Ok(());
         }
         // Recorded whatever the statement's result: the server may execute it even if the response is lost.
         let noted = async {
             if semi_sync.enabled {
-                warn_if_not_recorded(self.file.note_semi_sync().await);
+                warn_if_not_recorded(self.file.record_semi_sync_enabled().await);
             }
         };
-        let (let_go, ()) = futures::join!(self.server.let_commits_go(), noted);
-        let_go.map(|()| (self.report)(Report::LetGo(semi_sync.waiting)))
+        let (let_go, ()) = futures::join!(self.server.release_waiting_commits(), noted);
+        let_go.map(|()| (self.report)(Report::CommitsReleased(semi_sync.waiting)))
     }
 
     /// Waits until the server is fenced. Returns `false` immediately if no guard is running.
     async fn wait_for_guard_fence(&self) -> bool {
         loop {
-            match self.server.look().await {
+            match self.server.probe().await {
                 Ok(look) if !look.writable => return true,
-                Ok(look) if !look.guard_watches => return false,
+                Ok(look) if !look.guard_is_running => return false,
                 Ok(_) | Err(_) => self.clock.sleep(GUARD_POLL_INTERVAL).await,
             }
         }
     }
 }
 
-impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: Disk, C: Clock> WorkRunner for SidecarContext<V, L, P, F, C> {
-    fn begin(&self, work: Work) -> Running {
+impl<V: LocalDatabase, L: LeaseStore, P: Sidecars, F: StateStore, C: Clock> WorkRunner
+    for SidecarContext<V, L, P, F, C>
+{
+    fn begin(&self, work: Work) -> RunningWork {
         match work {
-            Work::Look => self.look(),
-            Work::Read => self.read(),
-            Work::Write { over, content } => self.write(over, content),
-            Work::AskPeers { peers, epoch, duration } => self.ask_peers(&peers, epoch, duration),
+            Work::Probe => self.probe(),
+            Work::ReadLease => self.read_lease(),
+            Work::WriteLease { over, content } => self.write_lease(over, content),
+            Work::RequestPromises { peers, epoch, duration } => self.request_promises(&peers, epoch, duration),
             Work::Fence => self.fence(),
-            Work::ShutOut => self.shut_out(),
-            Work::LetIn => self.let_in(),
-            Work::EndSessions => self.end_sessions(),
-            Work::NoteOpen => self.note_open(),
+            Work::EnableOfflineMode => self.enable_offline_mode(),
+            Work::DisableOfflineMode => self.disable_offline_mode(),
+            Work::KillSessions => self.kill_sessions(),
+            Work::RecordOnline => self.record_online(),
             Work::Kill => self.kill(),
-            Work::RestartEvents => self.restart_events(),
-            Work::Guard(seconds) => self.guard(seconds),
-            Work::TellGuard(until) => self.tell_guard(until),
-            Work::Rehearse { over, content } => self.rehearse(over, content),
-            Work::ReadPrivileges => self.privileges(),
-            Work::Keep(record) => self.keep(record, None),
-            Work::Say(notice) => {
+            Work::RestartEventScheduler => self.restart_event_scheduler(),
+            Work::HoldGuardLock(seconds) => self.hold_guard_lock(seconds),
+            Work::SendGuardDeadline(until) => self.send_guard_deadline(until),
+            Work::DryRunLeaseWrite { over, content } => self.dry_run_lease_write(over, content),
+            Work::ReadPrivileges => self.check_privileges(),
+            Work::PersistPromises(record) => self.persist_promises(record, None),
+            Work::Report(notice) => {
                 (self.report)(Report::Notice(&notice));
                 async { None }.boxed()
             }
         }
     }
 
-    fn answer(&self, record: PromiseRecord, answering: Answering) -> Running {
-        self.keep(record, Some(answering))
+    fn persist_and_reply(&self, record: PromiseRecord, answering: PendingReply) -> RunningWork {
+        self.persist_promises(record, Some(answering))
     }
 }
 
 /// A reply and the channel to send it on.
-pub type Answering = (SidecarAnswer, oneshot::Sender<SidecarAnswer>);
+pub type PendingReply = (SidecarAnswer, oneshot::Sender<SidecarAnswer>);
 
 fn warn_if_not_recorded(noted: io::Result<()>) {
     if let Err(error) = noted {

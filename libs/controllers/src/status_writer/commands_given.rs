@@ -13,13 +13,13 @@ pub(super) const FIRST_ATTEMPT: u64 = 1;
 
 /// The commands that were issued last.
 #[derive(Debug, Default)]
-pub(super) struct Given {
+pub(super) struct IssuedCommands {
     about: Option<RunRef>,
     attempt: u64,
     at: Duration,
 }
 
-impl Given {
+impl IssuedCommands {
     /// Records that commands were issued at the monotonic time `at`.
     pub(super) fn record_issued(&mut self, about: RunRef, attempt: u64, at: Duration) {
         *self = Self {
@@ -61,7 +61,7 @@ mod tests {
         let begin = Timestamp::from_unix_seconds(1_776_695_520);
         let mut numbers = vec![FIRST_ATTEMPT];
         for _process in 0..3 {
-            let mut given = Given::default();
+            let mut given = IssuedCommands::default();
             for _ in 0..3 {
                 let attempt = given
                     .next_attempt(None, Duration::ZERO, begin.after(monotonic), monotonic)

@@ -15,7 +15,7 @@ use bloodraven_failover::emergency::{Input, step};
 use bloodraven_ports::{Bus, Clock, GroupStore};
 use bloodraven_types::{Fact, Group, GroupKey, RunRef};
 
-use super::record::{Handled, Kind, Listener, Record, is_about};
+use super::record::{EffectListener, InputResult, Kind, Record, is_about};
 
 /// An input causes one write; further attempts are due to conflicts with other writers.
 const ATTEMPTS_PER_PASS: u32 = 12;
@@ -27,28 +27,28 @@ pub struct EmergencyWriter<S: GroupStore, B: Bus, C: Clock> {
 
 impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
     /// Creates a writer that has not read the group yet.
-    pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
+    pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: EffectListener) -> Self {
         Self {
             record: Record::new(Kind::Emergency, store, bus, clock, key, listener),
         }
     }
 
     /// The object as it was last read or committed.
-    pub fn known(&self) -> Option<&Group> {
-        self.record.known.as_deref()
+    pub fn cached_group(&self) -> Option<&Group> {
+        self.record.cached_group.as_deref()
     }
 
     /// Stores a version of the group from the watch, which may be slightly stale.
-    pub fn changed(&mut self, group: Arc<Group>) {
-        self.record.known = Some(group);
+    pub fn handle_change(&mut self, group: Arc<Group>) {
+        self.record.cached_group = Some(group);
     }
 
     /// Processes a fact. Drops a fact about another object, another run, or a revision that the record has not reached.
-    pub async fn fact(&mut self, about: &RunRef, fact: Fact) -> Handled {
+    pub async fn handle_fact(&mut self, about: &RunRef, fact: Fact) -> InputResult {
         let begins = matches!(fact, Fact::PrimaryLost(_));
         let name = fact.name();
         let Some(input) = Input::from_fact(about.run_id, fact) else {
-            return Handled::Done;
+            return InputResult::Done;
         };
         // The record may be one step ahead of the cached version, so read the object.
         let group = match self.record.read_uncached().await {
@@ -64,13 +64,13 @@ impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
         };
         if !belongs {
             tracing::debug!(group = %self.record.key, run = %about.run_id, revision = %about.revision, fact = name, "dropped a fact that does not match the emergency failover's record");
-            return Handled::Done;
+            return InputResult::Done;
         }
-        self.feed(input).await
+        self.handle_input(input).await
     }
 
     /// Processes an input.
-    pub async fn feed(&mut self, input: Input) -> Handled {
+    pub async fn handle_input(&mut self, input: Input) -> InputResult {
         for _ in 0..ATTEMPTS_PER_PASS {
             let group = match self.record.read().await {
                 Ok(group) => group,
@@ -80,11 +80,11 @@ impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
                 Ok(Verdict::Write(step)) => step,
                 Ok(Verdict::Nothing(effects)) => {
                     self.record.emit_effects(&group, &effects).await;
-                    return Handled::Done;
+                    return InputResult::Done;
                 }
                 Err(illegal) => {
                     tracing::debug!(group = %self.record.key, %illegal, "dropped an input that is not valid in the current phase");
-                    return Handled::Done;
+                    return InputResult::Done;
                 }
             };
             match self.record.commit(&group, &step.write).await {
@@ -92,19 +92,19 @@ impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
                     // Issue the commands first, because the write outage is in progress.
                     self.record.issue_commands(&committed).await;
                     self.record.announce(&committed, &step.effects).await;
-                    self.record.known = Some(Arc::new(committed));
-                    return Handled::Done;
+                    self.record.cached_group = Some(Arc::new(committed));
+                    return InputResult::Done;
                 }
                 // Another writer won. Apply the same input to the current object.
                 Ok(None) => {}
                 Err(handled) => return handled,
             }
         }
-        Handled::Later("every write of the emergency failover's record conflicted with another writer".to_owned())
+        InputResult::Retry("every write of the emergency failover's record conflicted with another writer".to_owned())
     }
 
     /// Resends the record's commands with a new attempt number, if they were issued more than `interval` ago.
-    pub async fn remind(&mut self, interval: Duration) {
-        self.record.remind(interval).await;
+    pub async fn resend_commands(&mut self, interval: Duration) {
+        self.record.resend_commands(interval).await;
     }
 }

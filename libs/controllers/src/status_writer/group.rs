@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claim;
-use bloodraven_failover::planned::absence::Manager;
-use bloodraven_failover::{Input, emergency, needs_attention};
+use bloodraven_failover::planned::absence::ManagerLiveness;
+use bloodraven_failover::{Input, emergency, needs_ticks};
 use bloodraven_ports::{Actor, Bus, Clock, GroupStore, PresenceReply};
 use bloodraven_types::{EmergencyFailover, Fact, Group, GroupKey, Phase, RunRef};
 use futures::future::BoxFuture;
@@ -14,7 +14,7 @@ use futures::stream::{Stream, StreamExt};
 use futures::{FutureExt, select_biased};
 
 use super::emergency::EmergencyWriter;
-use super::record_writer::{Handled, Listener, PendingFacts, RecordWriter, SiteProber};
+use super::record_writer::{EffectListener, InputResult, PendingFacts, RecordWriter, SiteProber};
 use crate::common::commands::Receipt;
 
 /// How often a live run's deadlines are checked.
@@ -29,9 +29,9 @@ const LIVENESS_INTERVAL: Duration = Duration::from_secs(2);
 pub const SITE_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message that can be postponed.
-pub trait LaterReceipt: Receipt {
+pub trait RetryableReceipt: Receipt {
     /// Asks for the message to be redelivered after `delay`.
-    fn later(self, delay: Duration);
+    fn redeliver_after(self, delay: Duration);
 }
 
 /// An input to one group's record loop.
@@ -76,13 +76,13 @@ pub struct GroupRecords<S: GroupStore, B: Bus, C: Clock> {
 
 impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     /// Creates the writers for a group that has not been read yet. `listener` receives each effect after its commit.
-    pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
+    pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: EffectListener) -> Self {
         let emergencies = EmergencyWriter::new(
             store.clone(),
             bus.clone(),
             clock.clone(),
             key.clone(),
-            Listener::clone(&listener),
+            EffectListener::clone(&listener),
         );
         Self {
             planned: RecordWriter::new(store, bus.clone(), clock.clone(), key.clone(), listener),
@@ -108,13 +108,13 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     }
 
     /// Maintains the records until the group is deleted or `input` ends.
-    pub async fn run<R: LaterReceipt>(
+    pub async fn run<R: RetryableReceipt>(
         mut self,
         input: impl Stream<Item = RecordInput<R>> + Send,
         count: FactCounter<'_>,
     ) {
         let mut input = std::pin::pin!(input.fuse());
-        let mut timer = pause(self.clock.clone(), Duration::ZERO).fuse();
+        let mut timer = sleep(self.clock.clone(), Duration::ZERO).fuse();
         // Checked concurrently, so that an unresponsive manager does not delay a fact.
         let mut liveness = self.check_manager_liveness().fuse();
         loop {
@@ -129,7 +129,7 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
                 }
                 () = timer => {
                     let gone = Box::pin(self.tick()).await;
-                    timer = pause(self.clock.clone(), TICK_INTERVAL).fuse();
+                    timer = sleep(self.clock.clone(), TICK_INTERVAL).fuse();
                     gone
                 }
             };
@@ -141,46 +141,46 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     }
 
     /// Waits one interval, then asks the group's topology manager for its state.
-    fn check_manager_liveness(&self) -> BoxFuture<'static, Manager> {
+    fn check_manager_liveness(&self) -> BoxFuture<'static, ManagerLiveness> {
         let (bus, clock, key) = (self.bus.clone(), self.clock.clone(), self.key.clone());
         async move {
             clock.sleep(LIVENESS_INTERVAL).await;
-            match bus.sign_of_life(Actor::TopologyManager(&key)).await {
-                PresenceReply::Ready(_) => Manager::Ready,
-                PresenceReply::NotReady => Manager::NotReady,
-                PresenceReply::Absent => Manager::Absent,
+            match bus.check_liveness(Actor::TopologyManager(&key)).await {
+                PresenceReply::Ready(_) => ManagerLiveness::Ready,
+                PresenceReply::NotReady => ManagerLiveness::NotReady,
+                PresenceReply::Absent => ManagerLiveness::Absent,
             }
         }
         .boxed()
     }
 
     /// Returns whether the group was deleted. A reply that cannot be processed now is superseded by the next check.
-    async fn handle_manager_liveness(&mut self, manager: Manager) -> bool {
-        let known = self.planned.known();
+    async fn handle_manager_liveness(&mut self, manager: ManagerLiveness) -> bool {
+        let known = self.planned.cached_group();
         let live = known.is_some_and(|group| claim::live_run(group).is_some());
-        live && self.planned.manager(manager).await == Handled::Gone
+        live && self.planned.handle_manager_liveness(manager).await == InputResult::GroupDeleted
     }
 
     /// Handles one input, and returns whether the group was deleted.
-    async fn handle_input<R: LaterReceipt>(&mut self, input: RecordInput<R>, count: FactCounter<'_>) -> bool {
+    async fn handle_input<R: RetryableReceipt>(&mut self, input: RecordInput<R>, count: FactCounter<'_>) -> bool {
         match input {
             RecordInput::Fact { about, fact, receipt } => {
                 let name = fact.name();
-                let handled = self.fact(&about, *fact).await;
+                let handled = self.handle_fact(&about, *fact).await;
                 acknowledge(receipt, name, handled, count)
             }
             RecordInput::Changed(group) => {
-                self.planned.changed(&group);
-                self.emergencies.changed(group);
-                if self.planned.known().is_some() {
+                self.planned.handle_change(&group);
+                self.emergencies.handle_change(group);
+                if self.planned.cached_group().is_some() {
                     return false;
                 }
-                let handled = self.planned.feed(Input::Tick).await;
-                self.planned.summarise().await;
-                handled == Handled::Gone
+                let handled = self.planned.handle_input(Input::Tick).await;
+                self.planned.update_summary().await;
+                handled == InputResult::GroupDeleted
             }
             // The group may have been recreated since the watch saw the deletion, so an uncached read decides.
-            RecordInput::Deleted => self.planned.fresh(Input::Tick).await == Handled::Gone,
+            RecordInput::Deleted => self.planned.handle_input_uncached(Input::Tick).await == InputResult::GroupDeleted,
             RecordInput::Unreadable(problem) => {
                 tracing::warn!(group = %self.key, problem, "cannot parse the group; its failover is paused");
                 false
@@ -188,17 +188,17 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         }
     }
 
-    async fn fact(&mut self, about: &RunRef, fact: Fact) -> Handled {
+    async fn handle_fact(&mut self, about: &RunRef, fact: Fact) -> InputResult {
         // A lost primary is reported every second, which would flood the log.
         if !matches!(fact, Fact::PrimaryLost(_)) {
             tracing::info!(group = %about.group, run = %about.run_id, revision = %about.revision, fact = fact.name(), "received a fact");
         }
         if !fact.is_of_emergency() {
-            return self.planned.fact(about, fact).await;
+            return self.planned.handle_fact(about, fact).await;
         }
-        let handled = self.emergencies.fact(about, fact).await;
-        if let Some(group) = self.emergencies.known() {
-            self.planned.changed(group);
+        let handled = self.emergencies.handle_fact(about, fact).await;
+        if let Some(group) = self.emergencies.cached_group() {
+            self.planned.handle_change(group);
         }
         handled
     }
@@ -206,27 +206,27 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     /// Checks the deadlines of live runs, resends their commands, and cleans up after ended runs. Returns whether the
     /// group was deleted. An idle group costs nothing here.
     async fn tick(&mut self) -> bool {
-        self.planned.lapse_claim().await;
-        self.planned.summarise().await;
-        if self.planned.known().is_none_or(needs_attention) && self.tick_planned().await {
+        self.planned.expire_claim().await;
+        self.planned.update_summary().await;
+        if self.planned.cached_group().is_none_or(needs_ticks) && self.tick_planned().await {
             return true;
         }
         self.tick_emergency().await
     }
 
     async fn tick_planned(&mut self) -> bool {
-        let handled = self.planned.feed(Input::Tick).await;
-        let run = self.planned.known().and_then(claim::live_run);
+        let handled = self.planned.handle_input(Input::Tick).await;
+        let run = self.planned.cached_group().and_then(claim::live_run);
         match handled {
-            Handled::Gone => return true,
-            Handled::Later(detail) if run.is_none_or(|run| run.phase.needs_claim()) => {
+            InputResult::GroupDeleted => return true,
+            InputResult::Retry(detail) if run.is_none_or(|run| run.phase.needs_claim()) => {
                 let requeue_after = format!("{TICK_INTERVAL:?}");
                 tracing::warn!(group = %self.key, detail, requeueAfter = requeue_after, "reconcile failed while a planned failover is in flight; retrying on the planned-failover cadence");
             }
-            Handled::Later(_) | Handled::Done => {}
+            InputResult::Retry(_) | InputResult::Done => {}
         }
         if run.is_some_and(|run| run.phase != Phase::Deferred) {
-            self.planned.remind(RESEND_INTERVAL).await;
+            self.planned.resend_commands(RESEND_INTERVAL).await;
         }
         false
     }
@@ -234,40 +234,45 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     async fn tick_emergency(&mut self) -> bool {
         let live = self
             .emergencies
-            .known()
+            .cached_group()
             .and_then(|group| group.status.emergency.as_deref())
             .is_some_and(EmergencyFailover::is_live);
         if !live {
             return false;
         }
-        if self.emergencies.feed(emergency::Input::Tick).await == Handled::Gone {
+        if self.emergencies.handle_input(emergency::Input::Tick).await == InputResult::GroupDeleted {
             return true;
         }
-        self.emergencies.remind(RESEND_INTERVAL).await;
+        self.emergencies.resend_commands(RESEND_INTERVAL).await;
         false
     }
 }
 
-fn pause<C: Clock>(clock: C, duration: Duration) -> BoxFuture<'static, ()> {
+fn sleep<C: Clock>(clock: C, duration: Duration) -> BoxFuture<'static, ()> {
     async move { clock.sleep(duration).await }.boxed()
 }
 
 /// Acknowledges or postpones a fact, and returns whether the group was deleted.
-fn acknowledge<R: LaterReceipt>(receipt: R, name: &'static str, handled: Handled, count: FactCounter<'_>) -> bool {
+fn acknowledge<R: RetryableReceipt>(
+    receipt: R,
+    name: &'static str,
+    handled: InputResult,
+    count: FactCounter<'_>,
+) -> bool {
     match handled {
-        Handled::Done => {
+        InputResult::Done => {
             count(name, FactResult::Handled);
-            receipt.done();
+            receipt.ack();
             false
         }
-        Handled::Later(detail) => {
+        InputResult::Retry(detail) => {
             tracing::warn!(fact = name, detail, "cannot process a fact; it will be redelivered");
             count(name, FactResult::Failed);
-            receipt.later(REDELIVERY_DELAY);
+            receipt.redeliver_after(REDELIVERY_DELAY);
             false
         }
-        Handled::Gone => {
-            receipt.done();
+        InputResult::GroupDeleted => {
+            receipt.ack();
             true
         }
     }

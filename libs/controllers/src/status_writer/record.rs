@@ -9,21 +9,21 @@ use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::command::Command;
 use bloodraven_types::{Group, GroupKey, RunRef};
 
-use super::commands_given::{FIRST_ATTEMPT, Given};
-use super::settle::{Settled, settle};
+use super::commands_given::{FIRST_ATTEMPT, IssuedCommands};
+use super::settle::{WriteOutcome, resolve_ambiguous_write};
 
 /// Receives every effect after its commit, to turn it into metrics and log lines.
-pub type Listener = Arc<dyn Fn(&Group, &Effect) + Send + Sync>;
+pub type EffectListener = Arc<dyn Fn(&Group, &Effect) + Send + Sync>;
 
 /// The result of handling an input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Handled {
+pub enum InputResult {
     /// The input was processed or no longer applies; acknowledge it.
     Done,
     /// The input could not be processed now; the message should be redelivered.
-    Later(String),
+    Retry(String),
     /// The group was deleted.
-    Gone,
+    GroupDeleted,
 }
 
 /// The kind of run that a record belongs to.
@@ -40,15 +40,15 @@ pub(super) struct Record<S: GroupStore, B: Bus, C: Clock> {
     bus: B,
     pub(super) clock: C,
     pub(super) key: GroupKey,
-    pub(super) listener: Listener,
+    pub(super) listener: EffectListener,
     /// The object as last read or committed. It may be stale, so every write is conditional on its version.
-    pub(super) known: Option<Arc<Group>>,
+    pub(super) cached_group: Option<Arc<Group>>,
     /// When the current commands were last issued.
-    given: Given,
+    given: IssuedCommands,
 }
 
 impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
-    pub(super) fn new(kind: Kind, store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
+    pub(super) fn new(kind: Kind, store: S, bus: B, clock: C, key: GroupKey, listener: EffectListener) -> Self {
         Self {
             kind,
             store,
@@ -56,35 +56,35 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
             clock,
             key,
             listener,
-            known: None,
-            given: Given::default(),
+            cached_group: None,
+            given: IssuedCommands::default(),
         }
     }
 
     /// The cached object, or a fresh read if there is none. The planned record's writer has its own `read`, which also
     /// inspects each fresh read.
-    pub(super) async fn read(&mut self) -> Result<Arc<Group>, Handled> {
-        match &self.known {
+    pub(super) async fn read(&mut self) -> Result<Arc<Group>, InputResult> {
+        match &self.cached_group {
             Some(known) => Ok(Arc::clone(known)),
             None => self.read_uncached().await,
         }
     }
 
-    pub(super) async fn read_uncached(&mut self) -> Result<Arc<Group>, Handled> {
+    pub(super) async fn read_uncached(&mut self) -> Result<Arc<Group>, InputResult> {
         match self.store.get(&self.key).await {
             Ok(group) => {
                 let group = Arc::new(group);
-                self.known = Some(Arc::clone(&group));
+                self.cached_group = Some(Arc::clone(&group));
                 Ok(group)
             }
-            Err(StoreError::NotFound { .. }) => Err(Handled::Gone),
-            Err(error) => Err(Handled::Later(error.to_string())),
+            Err(StoreError::NotFound { .. }) => Err(InputResult::GroupDeleted),
+            Err(error) => Err(InputResult::Retry(error.to_string())),
         }
     }
 
     /// Makes one write, conditional on the version of `group`. `None` means that the write is proven not to have
     /// committed; the object must then be read again, unless settling has already cached it.
-    pub(super) async fn commit(&mut self, group: &Group, write: &Write) -> Result<Option<Group>, Handled> {
+    pub(super) async fn commit(&mut self, group: &Group, write: &Write) -> Result<Option<Group>, InputResult> {
         let written = match write {
             Write::Status(status) => self.store.write_status(group, status).await,
             Write::Annotations(changes) => self.store.write_annotations(group, changes).await,
@@ -93,10 +93,10 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
             Ok(committed) => return Ok(Some(committed)),
             Err(error) => error,
         };
-        self.known = None;
+        self.cached_group = None;
         match error {
             StoreError::Conflict { .. } => Ok(None),
-            StoreError::NotFound { .. } => Err(Handled::Gone),
+            StoreError::NotFound { .. } => Err(InputResult::GroupDeleted),
             StoreError::Ambiguous { detail, .. } => {
                 match self.kind {
                     Kind::Planned => {
@@ -106,13 +106,13 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
                         tracing::warn!(group = %group.key, detail, "emergency failover: status write ambiguous; settling");
                     }
                 }
-                match settle(&self.store, &self.clock, group, write).await {
-                    Settled::Committed(found) => Ok(Some(*found)),
-                    Settled::Never(found) => {
-                        self.known = Some(Arc::from(found));
+                match resolve_ambiguous_write(&self.store, &self.clock, group, write).await {
+                    WriteOutcome::Committed(found) => Ok(Some(*found)),
+                    WriteOutcome::NotCommitted(found) => {
+                        self.cached_group = Some(Arc::from(found));
                         Ok(None)
                     }
-                    Settled::Unknown => Err(Handled::Later(detail)),
+                    WriteOutcome::Unknown => Err(InputResult::Retry(detail)),
                 }
             }
             error @ (StoreError::Refused { .. } | StoreError::Malformed { .. }) => {
@@ -122,7 +122,7 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
                         tracing::warn!(group = %group.key, %error, "cannot write the emergency failover record");
                     }
                 }
-                Err(Handled::Later(error.to_string()))
+                Err(InputResult::Retry(error.to_string()))
             }
         }
     }
@@ -131,8 +131,8 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
     /// write-outage path.
     pub(super) async fn announce(&self, committed: &Group, effects: &[Effect]) {
         let announced = match self.kind {
-            Kind::Planned => self.bus.announce(committed).await,
-            Kind::Emergency => self.bus.announce_emergency(committed).await,
+            Kind::Planned => self.bus.announce_record(committed).await,
+            Kind::Emergency => self.bus.announce_emergency_record(committed).await,
         };
         if let Err(error) = announced {
             tracing::debug!(group = %self.key, %error, "cannot announce the record");
@@ -163,28 +163,28 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
     }
 
     /// Resends the record's commands with a new attempt number, if they were issued more than `interval` ago.
-    pub(super) async fn remind(&mut self, interval: Duration) {
-        let Some(group) = self.known.clone() else { return };
+    pub(super) async fn resend_commands(&mut self, interval: Duration) {
+        let Some(group) = self.cached_group.clone() else { return };
         let (now, monotonic) = (self.clock.now(), self.clock.monotonic());
         if let Some(attempt) = self
             .given
-            .next_attempt(self.about(&group).as_ref(), interval, now, monotonic)
+            .next_attempt(self.run_ref(&group).as_ref(), interval, now, monotonic)
         {
             self.issue_attempt(&group, attempt).await;
         }
     }
 
     async fn issue_attempt(&mut self, group: &Group, attempt: u64) {
-        let Some(about) = self.about(group) else { return };
+        let Some(about) = self.run_ref(group) else { return };
         for command in self.commands(group) {
-            if let Err(error) = self.bus.give(&about, attempt, command).await {
+            if let Err(error) = self.bus.send_command(&about, attempt, command).await {
                 tracing::warn!(group = %self.key, %error, "cannot publish a command to the bus; it will be resent");
             }
         }
         self.given.record_issued(about, attempt, self.clock.monotonic());
     }
 
-    fn about(&self, group: &Group) -> Option<RunRef> {
+    fn run_ref(&self, group: &Group) -> Option<RunRef> {
         match self.kind {
             Kind::Planned => RunRef::of(group),
             Kind::Emergency => RunRef::of_emergency(group),

@@ -15,18 +15,18 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claimant::{self, ClaimWatch};
 use bloodraven_failover::ownership::hold::HoldWatch;
-use bloodraven_failover::planned::absence::{Manager, manager_seen};
+use bloodraven_failover::planned::absence::{ManagerLiveness, handle_manager_liveness};
 use bloodraven_failover::planned::{self, PromotionStage, promotion_stage};
-use bloodraven_failover::{Effect, Illegal, Input, LogLine, Step, Verdict, Write, asks_for_holds, commands, step};
+use bloodraven_failover::{Effect, IllegalInput, Input, LogLine, Step, Verdict, Write, commands, needs_holds, step};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::{Fact, Group, GroupKey, Phase, ResourceVersion, RunRef, SiteName, SiteState, annotation};
 use futures::future::BoxFuture;
 
-use durability::Seen;
+use durability::ReportState;
 pub use prefetch::PendingFacts;
 use prefetch::Prefetched;
 
-pub use super::record::{Handled, Listener};
+pub use super::record::{EffectListener, InputResult};
 use super::record::{Kind, Record, is_about};
 
 /// The most writes in one pass. The end of a run takes four; the rest allow for conflicts with other writers.
@@ -36,7 +36,7 @@ const WRITES_PER_PASS: u32 = 12;
 const ATTEMPTS_PER_PASS: u32 = 3;
 
 /// How many of its own versions a record writer remembers: more than a run writes.
-const OWN_VERSIONS: usize = 64;
+const MAX_OWN_VERSIONS: usize = 64;
 
 /// Writes the planned failover record of one group, one input at a time.
 pub struct RecordWriter<S: GroupStore, B: Bus, C: Clock> {
@@ -48,7 +48,7 @@ pub struct RecordWriter<S: GroupStore, B: Bus, C: Clock> {
     /// How long another actor's claim has been unchanged.
     claim: ClaimWatch,
     /// State for deduplicating reports and pacing retries.
-    seen: Seen,
+    seen: ReportState,
     /// Results that arrived before the record requested them.
     prefetched: Prefetched,
     /// Facts that are queued for this writer.
@@ -62,13 +62,13 @@ pub type SiteProber = Arc<dyn Fn(SiteName) -> BoxFuture<'static, SiteState> + Se
 
 impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// Creates a writer that has not read the group yet.
-    pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: Listener) -> Self {
+    pub fn new(store: S, bus: B, clock: C, key: GroupKey, listener: EffectListener) -> Self {
         Self {
             record: Record::new(Kind::Planned, store, bus, clock, key, listener),
             own: VecDeque::new(),
             holds: HoldWatch::default(),
             claim: ClaimWatch::default(),
-            seen: Seen::default(),
+            seen: ReportState::default(),
             prefetched: Prefetched::default(),
             pending: PendingFacts::default(),
             prober: None,
@@ -91,32 +91,32 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     }
 
     /// The object as it was last read or committed.
-    pub fn known(&self) -> Option<&Group> {
-        self.record.known.as_deref()
+    pub fn cached_group(&self) -> Option<&Group> {
+        self.record.cached_group.as_deref()
     }
 
     /// Invalidates the cached object after a change, unless this writer made the change.
-    pub fn changed(&mut self, group: &Group) {
+    pub fn handle_change(&mut self, group: &Group) {
         let seen = self
             .record
-            .known
+            .cached_group
             .as_ref()
             .is_some_and(|known| known.resource_version == group.resource_version);
         if !seen && !self.own.contains(&group.resource_version) {
-            self.record.known = None;
+            self.record.cached_group = None;
         }
     }
 
     /// Processes a fact. Drops a fact about another object, another run, or a revision that the record has not reached,
     /// because it can only be late or forged.
-    pub async fn fact(&mut self, about: &RunRef, fact: Fact) -> Handled {
+    pub async fn handle_fact(&mut self, about: &RunRef, fact: Fact) -> InputResult {
         let mut group = match self.read().await {
             Ok(group) => group,
             Err(handled) => return handled,
         };
-        if !has_seen(&group, about, &fact) {
+        if !is_current_for_fact(&group, about, &fact) {
             // The cached object may be older than the fact, so one uncached read decides.
-            self.record.known = None;
+            self.record.cached_group = None;
             group = match self.read().await {
                 Ok(group) => group,
                 Err(handled) => return handled,
@@ -124,37 +124,37 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         }
         if !matches!(fact, Fact::Requested(_)) && !is_about(RunRef::of(&group), about) {
             tracing::debug!(group = %self.record.key, run = %about.run_id, revision = %about.revision, fact = fact.name(), "dropped a fact that does not match the record");
-            return Handled::Done;
+            return InputResult::Done;
         }
         match Input::from_fact(about.run_id, fact) {
-            Some(input) => self.feed(input).await,
-            None => Handled::Done,
+            Some(input) => self.handle_input(input).await,
+            None => InputResult::Done,
         }
     }
 
     /// Processes an input against an uncached read of the object.
-    pub async fn fresh(&mut self, input: Input) -> Handled {
-        self.record.known = None;
-        self.feed(input).await
+    pub async fn handle_input_uncached(&mut self, input: Input) -> InputResult {
+        self.record.cached_group = None;
+        self.handle_input(input).await
     }
 
     /// Processes an input and all follow-up steps.
-    pub async fn feed(&mut self, input: Input) -> Handled {
+    pub async fn handle_input(&mut self, input: Input) -> InputResult {
         let is_tick = input == Input::Tick;
         let handled = Box::pin(self.process(input, None)).await;
-        if is_tick && handled == Handled::Done {
+        if is_tick && handled == InputResult::Done {
             self.report_hold().await;
         }
         handled
     }
 
     /// Processes the liveness of the group's topology manager (PF-DUR-09).
-    pub async fn manager(&mut self, manager: Manager) -> Handled {
+    pub async fn handle_manager_liveness(&mut self, manager: ManagerLiveness) -> InputResult {
         Box::pin(self.process(Input::Tick, Some(manager))).await
     }
 
     /// Processes an input and its follow-up steps. `liveness`, if present, replaces the first input.
-    async fn process(&mut self, input: Input, mut liveness: Option<Manager>) -> Handled {
+    async fn process(&mut self, input: Input, mut liveness: Option<ManagerLiveness>) -> InputResult {
         let mut next = Some(input);
         let mut writes = 0;
         let mut conflicts = 0;
@@ -164,30 +164,32 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                 Err(handled) => return handled,
             };
             if self.should_skip_tick(&group, &input)
-                || self.prefetched.keep(&group, &input, self.record.clock.monotonic())
+                || self
+                    .prefetched
+                    .store_if_needed(&group, &input, self.record.clock.monotonic())
             {
-                return Handled::Done;
+                return InputResult::Done;
             }
             let verdict = match liveness {
-                Some(manager) => Ok(manager_seen(&group, manager, self.record.clock.now())),
-                None => self.judge(&group, &input).await,
+                Some(manager) => Ok(handle_manager_liveness(&group, manager, self.record.clock.now())),
+                None => self.evaluate_input(&group, &input).await,
             };
             let step = match verdict {
                 Ok(Verdict::Write(step)) => step,
                 Ok(Verdict::Nothing(effects)) => {
                     let effects = self.drop_repeated_effects(&group, effects);
                     self.record.emit_effects(&group, &effects).await;
-                    return Handled::Done;
+                    return InputResult::Done;
                 }
                 Err(illegal) => {
                     tracing::debug!(group = %self.record.key, %illegal, "dropped an input that is not valid in the current phase");
-                    return Handled::Done;
+                    return InputResult::Done;
                 }
             };
             let first = writes == 0;
             writes += 1;
             if writes > WRITES_PER_PASS {
-                return Handled::Later("too many writes in one pass".to_owned());
+                return InputResult::Retry("too many writes in one pass".to_owned());
             }
             match self.record.commit(&group, &step.write).await {
                 Ok(Some(committed)) => {
@@ -196,13 +198,13 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                     if first && is_publishing_without_claim(&group, &step) {
                         (self.record.listener)(&committed, &Effect::Log(LogLine::PublishingWithoutClaim));
                     }
-                    let found = match step.then {
+                    let found = match step.next_input {
                         Some(_) => None,
                         None => self.take_prefetched(&committed),
                     };
                     self.publish_commit(&committed, &step, found.is_none()).await;
-                    next = step.then.or(found);
-                    self.remember(committed);
+                    next = step.next_input.or(found);
+                    self.record_own_version(committed);
                     if matches!(step.write, Write::Status(_)) {
                         Box::pin(self.clear_stall()).await;
                     }
@@ -217,24 +219,26 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                             "every attempt conflicted with another writer",
                         ))
                         .await;
-                        return Handled::Later("every write of the record conflicted with another writer".to_owned());
+                        return InputResult::Retry(
+                            "every write of the record conflicted with another writer".to_owned(),
+                        );
                     }
                     next = Some(input);
                 }
-                Err(Handled::Later(detail)) => {
+                Err(InputResult::Retry(detail)) => {
                     Box::pin(self.handle_write_failure(&step, &input, &detail)).await;
-                    return Handled::Later(detail);
+                    return InputResult::Retry(detail);
                 }
-                Err(handled @ (Handled::Done | Handled::Gone)) => return handled,
+                Err(handled @ (InputResult::Done | InputResult::GroupDeleted)) => return handled,
             }
         }
-        Handled::Done
+        InputResult::Done
     }
 
     /// Applies the input to the group. If the last run left its source fenced, a request is decided on a live probe of
     /// that server: the status may predate the fence, or predate an administrator's lifting it (PF-ADM-16).
-    async fn judge(&self, group: &Group, input: &Input) -> Result<Verdict, Illegal> {
-        let fenced = planned::left_fenced(group).filter(|_| matches!(input, Input::Requested { .. }));
+    async fn evaluate_input(&self, group: &Group, input: &Input) -> Result<Verdict, IllegalInput> {
+        let fenced = planned::source_left_fenced(group).filter(|_| matches!(input, Input::Requested { .. }));
         let (Some(source), Some(prober)) = (fenced, &self.prober) else {
             return step(group, input.clone(), self.record.clock.now());
         };
@@ -263,70 +267,80 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     fn take_prefetched(&mut self, committed: &Group) -> Option<Input> {
         for pending in self.pending.take() {
             if is_about(RunRef::of(committed), &pending.about) {
-                self.prefetched.keep_pending(committed, pending);
+                self.prefetched.store_pending(committed, pending);
             }
         }
-        self.prefetched.due(committed, self.record.clock.monotonic())
+        self.prefetched.take_due(committed, self.record.clock.monotonic())
     }
 
-    fn remember(&mut self, committed: Group) {
+    fn record_own_version(&mut self, committed: Group) {
         self.own.push_back(committed.resource_version.clone());
-        if self.own.len() > OWN_VERSIONS {
+        if self.own.len() > MAX_OWN_VERSIONS {
             self.own.pop_front();
         }
-        self.record.known = Some(Arc::new(committed));
+        self.record.cached_group = Some(Arc::new(committed));
     }
 
     /// Resends the record's commands with a new attempt number, if they were issued more than `interval` ago.
-    pub async fn remind(&mut self, interval: Duration) {
-        self.record.remind(interval).await;
+    pub async fn resend_commands(&mut self, interval: Duration) {
+        self.record.resend_commands(interval).await;
     }
 
     /// Expires another actor's claim that was not renewed within its time to live. The write is conditional on the
     /// watched version, so a concurrent renewal wins.
-    pub async fn lapse_claim(&mut self) {
+    pub async fn expire_claim(&mut self) {
         self.expire_recovery_claim().await;
-        let Some(group) = self.record.known.clone().filter(|group| claimant::may_lapse(group)) else {
+        let Some(group) = self
+            .record
+            .cached_group
+            .clone()
+            .filter(|group| claimant::can_expire(group))
+        else {
             return;
         };
-        let Some(status) = self.claim.lapsed(&group, self.record.clock.monotonic()) else {
+        let Some(status) = self.claim.expire_if_due(&group, self.record.clock.monotonic()) else {
             return;
         };
         let holder = group.status.claim.as_ref().and_then(|claim| claim.holder.clone());
         match self.record.store.write_status(&group, &status).await {
             Ok(committed) => {
                 tracing::warn!(group = %self.record.key, holder, epoch = %group.epoch(), "a claim was not renewed in time and has expired");
-                self.record.known = Some(Arc::new(committed));
+                self.record.cached_group = Some(Arc::new(committed));
             }
             // Whatever the write's outcome, the next check reads the current object.
             Err(error) => {
                 tracing::debug!(group = %self.record.key, %error, "cannot remove an expired claim; will check again");
-                self.record.known = None;
+                self.record.cached_group = None;
             }
         }
     }
 
     /// Expires a repair's claim that is stored in an annotation, which happens when the status cannot be written.
     async fn expire_recovery_claim(&mut self) {
-        let Some(group) = self.record.known.clone() else { return };
-        if !self.claim.lapsed_beside(&group, self.record.clock.monotonic()) {
+        let Some(group) = self.record.cached_group.clone() else {
+            return;
+        };
+        if !self
+            .claim
+            .is_annotation_claim_expired(&group, self.record.clock.monotonic())
+        {
             return;
         }
         let gone = [(annotation::RECOVERY_CLAIM.to_owned(), None)].into_iter().collect();
         match self.record.store.write_annotations(&group, &gone).await {
             Ok(committed) => {
                 tracing::warn!(group = %self.record.key, "a repair's claim annotation was not released and has expired");
-                self.remember(committed);
+                self.record_own_version(committed);
             }
             Err(error) => {
                 tracing::debug!(group = %self.record.key, %error, "cannot remove an expired claim; will check again");
-                self.record.known = None;
+                self.record.cached_group = None;
             }
         }
     }
 
-    async fn read(&mut self) -> Result<Arc<Group>, Handled> {
-        if let Some(known) = &self.record.known {
+    async fn read(&mut self) -> Result<Arc<Group>, InputResult> {
+        if let Some(known) = &self.record.cached_group {
             return Ok(Arc::clone(known));
         }
         let group = self.record.read_uncached().await?;
@@ -336,23 +350,23 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
 
     /// Reads the object for an input, with the current deployment holds if they matter. Holds are listed after the
     /// object was read or written, so a hold created later sees the run (PF-ADM-03, PF-ADM-07).
-    async fn read_for(&mut self, input: &Input) -> Result<Arc<Group>, Handled> {
+    async fn read_for(&mut self, input: &Input) -> Result<Arc<Group>, InputResult> {
         let mut group = self.read().await?;
-        if !asks_for_holds(&group, input, self.record.clock.now()) {
+        if !needs_holds(&group, input, self.record.clock.now()) {
             return Ok(group);
         }
         match self.record.store.deployment_holds(&group).await {
             Ok(holds) => {
                 let (monotonic, now) = (self.record.clock.monotonic(), self.record.clock.now());
-                self.holds.keep(holds.iter().map(|hold| &hold.uid));
+                self.holds.retain(holds.iter().map(|hold| &hold.uid));
                 Arc::make_mut(&mut group).holds = holds
                     .iter()
-                    .map(|hold| self.holds.standing(hold, monotonic, now))
+                    .map(|hold| self.holds.with_expiry(hold, monotonic, now))
                     .collect();
                 Ok(group)
             }
-            Err(StoreError::NotFound { .. }) => Err(Handled::Gone),
-            Err(error) => Err(Handled::Later(error.to_string())),
+            Err(StoreError::NotFound { .. }) => Err(InputResult::GroupDeleted),
+            Err(error) => Err(InputResult::Retry(error.to_string())),
         }
     }
 
@@ -387,7 +401,7 @@ fn is_publishing_without_claim(before: &Group, step: &Step) -> bool {
 
 /// Whether the object is at least as new as the fact. Requests come from a process with its own watch, which may be
 /// ahead of this one, so the annotation must match what that process saw.
-fn has_seen(group: &Group, about: &RunRef, fact: &Fact) -> bool {
+fn is_current_for_fact(group: &Group, about: &RunRef, fact: &Fact) -> bool {
     let asked = group.annotation(annotation::PLANNED_FAILOVER);
     if let Fact::Requested(requested) = fact {
         return group.uid == about.uid && annotation::is_told(asked, &requested.value);

@@ -8,7 +8,7 @@ use bloodraven_types::GroupKey;
 use super::group::RecordInput;
 use super::record_writer::PendingFacts;
 use crate::common::commands::Receipt;
-use crate::common::mailboxes::{Mailbox, Mailboxes, Posted};
+use crate::common::mailboxes::{Mailbox, Mailboxes, PostResult};
 
 /// How many groups can have a task before the watch has reported them. Facts may be ahead of the watch, but each task
 /// uses memory and queries the API server, even for a group that does not exist.
@@ -48,11 +48,11 @@ impl<R: Receipt> Router<R> {
     #[must_use]
     pub fn post(&mut self, key: GroupKey, input: RecordInput<R>, now: Duration) -> Option<GroupInputs<R>> {
         match input {
-            RecordInput::Fact { receipt, .. } if !self.admits(&key) => {
+            RecordInput::Fact { receipt, .. } if !self.can_route(&key) => {
                 // Dropping is safe: a real group's task resends its commands when it starts, and requests and losses
                 // are repeated until they are answered.
                 tracing::debug!(group = %key, "dropped a fact about one of too many unknown groups");
-                receipt.done();
+                receipt.ack();
                 return None;
             }
             RecordInput::Deleted | RecordInput::Unreadable(_) if !self.pending.contains_key(&key) => return None,
@@ -64,20 +64,20 @@ impl<R: Receipt> Router<R> {
         }
         let pending = self.pending.entry(key.clone()).or_default().clone();
         if let RecordInput::Fact { about, fact, .. } = &input {
-            pending.note(about, fact, now);
+            pending.push(about, fact, now);
         }
         match self.mailboxes.post(&key, input) {
-            Posted::Taken => None,
-            Posted::Full => {
+            PostResult::Queued => None,
+            PostResult::Full => {
                 tracing::warn!(group = %key, "the group's mailbox is full; the message will be redelivered");
                 None
             }
-            Posted::Opened(mailbox) => Some(GroupInputs { key, mailbox, pending }),
+            PostResult::Opened(mailbox) => Some(GroupInputs { key, mailbox, pending }),
         }
     }
 
     /// Whether a fact about this group has a task, or may start one.
-    fn admits(&mut self, key: &GroupKey) -> bool {
+    fn can_route(&mut self, key: &GroupKey) -> bool {
         if self.mailboxes.is_served(key) {
             return true;
         }

@@ -9,16 +9,16 @@ use bloodraven_types::group::HELD_CONDITION;
 use bloodraven_types::{Group, GroupStatus, PlannedFailover, Revision, RunId, Timestamp, annotation};
 
 /// How long settling is attempted. After that the outcome stays unknown, and the message is redelivered later.
-pub const BUDGET: Duration = Duration::from_secs(30);
+pub const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The outcome of an ambiguous write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Settled {
+pub enum WriteOutcome {
     /// The write committed; this object contains it.
     Committed(Box<Group>),
     /// The write did not commit and never will; this object does not contain it.
-    Never(Box<Group>),
+    NotCommitted(Box<Group>),
     /// The outcome is still unknown.
     Unknown,
 }
@@ -26,31 +26,36 @@ pub enum Settled {
 /// Re-reads until the write is seen, or moves the object's version so that the write can never commit.
 ///
 /// `before` is the version that the write was conditional on.
-pub async fn settle<S: GroupStore, C: Clock>(store: &S, clock: &C, before: &Group, write: &Write) -> Settled {
-    let end = clock.monotonic() + BUDGET;
+pub async fn resolve_ambiguous_write<S: GroupStore, C: Clock>(
+    store: &S,
+    clock: &C,
+    before: &Group,
+    write: &Write,
+) -> WriteOutcome {
+    let end = clock.monotonic() + SETTLE_TIMEOUT;
     while clock.monotonic() < end {
         match store.get(&before.key).await {
-            Ok(found) if found.uid != before.uid => return Settled::Never(Box::new(found)),
-            Ok(found) if has_write(&found, write) => return Settled::Committed(Box::new(found)),
+            Ok(found) if found.uid != before.uid => return WriteOutcome::NotCommitted(Box::new(found)),
+            Ok(found) if has_write(&found, write) => return WriteOutcome::Committed(Box::new(found)),
             Ok(found) if found.resource_version != before.resource_version => {
                 // Another writer has replaced the version that our write was conditional on, so ours can no longer
                 // commit.
-                return Settled::Never(Box::new(found));
+                return WriteOutcome::NotCommitted(Box::new(found));
             }
             Ok(found) => match store.write_annotations(&found, &fence_token(&found, clock.now())).await {
                 Ok(fenced) if fenced.resource_version != found.resource_version => {
-                    return Settled::Never(Box::new(fenced));
+                    return WriteOutcome::NotCommitted(Box::new(fenced));
                 }
                 Ok(_) => {}
                 Err(StoreError::Conflict { .. }) => continue,
                 Err(error) => tracing::debug!(group = %before.key, %error, "cannot write the status fence annotation"),
             },
-            Err(StoreError::NotFound { .. }) => return Settled::Unknown,
+            Err(StoreError::NotFound { .. }) => return WriteOutcome::Unknown,
             Err(error) => tracing::debug!(group = %before.key, %error, "cannot read the group"),
         }
         clock.sleep(RETRY_INTERVAL).await;
     }
-    Settled::Unknown
+    WriteOutcome::Unknown
 }
 
 /// Whether the object contains the write. A status write is recognised by the run's id and revision, and by the hold

@@ -12,7 +12,7 @@ use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupSto
 use bloodraven_types::{Group, HolderIdentity, RunRef, SiteName};
 
 use crate::common::step_context::{CancelFlag, StepContext};
-use crate::common::stop_receiver::stop_one;
+use crate::common::stop_receiver::stop_under_role_lock;
 use crate::common::time::timeout;
 
 /// Timeout for stopping one acknowledging replica. It is short because the proof waits for these replicas while the
@@ -21,16 +21,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops every reachable replica that acknowledges the former holder's commits, and returns the proof if enough of them
 /// are stopped. Replicas that were stopped earlier are checked again, because all must be stopped at the same time.
-pub(super) async fn stop<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn stop_ackers<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     about: &RunRef,
     cancel: &CancelFlag,
     former: &HolderIdentity,
 ) -> Option<AckersStopped> {
-    let quorum = durability::revocable(group, &former.site, former.server_uuid)?;
+    let quorum = durability::ackers_to_stop(group, &former.site, former.server_uuid)?;
     let stops = quorum.ackers.iter().map(|site| async move {
-        let stop = stop_one(ctx, about, cancel, site, STOP_TIMEOUT, stop_acknowledging);
+        let stop = stop_under_role_lock(ctx, about, cancel, site, STOP_TIMEOUT, stop_acknowledging);
         timeout(&ctx.clock, STOP_TIMEOUT, stop).await?.then(|| site.clone())
     });
     let stopped: Vec<SiteName> = futures::future::join_all(stops).await.into_iter().flatten().collect();

@@ -11,10 +11,10 @@ use bloodraven_types::fact::{Refused, Waiting};
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::{Group, Reason, SiteName, WaitReason};
 
-use crate::common::step_context::{GivenCommand, StepContext};
+use crate::common::step_context::{ReceivedCommand, StepContext};
 
 /// The code of a dry run's finding about the cache.
-const CODE: &str = "CacheNotReady";
+const FINDING_CODE: &str = "CacheNotReady";
 /// The wait for the cache ends this long before admission times out, so that `onSyncTimeout` still applies.
 const ADMISSION_DEADLINE_MARGIN: Duration = Duration::from_secs(5);
 
@@ -33,10 +33,10 @@ impl From<Waiting> for NotGranted {
 }
 
 /// Has the promoter check and repair the cache. Returns the reason if the run must proceed without moving the cache.
-pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
+pub(super) async fn check_for_admission<D: Database, S: GroupStore, C: Clock, B: Bus>(
     ctx: &StepContext<D, S, C>,
     bus: &B,
-    given: &GivenCommand<ProbeGrant>,
+    given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
     source: &SiteName,
 ) -> Result<Option<String>, NotGranted> {
@@ -45,7 +45,7 @@ pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
     };
     let inquiry = CacheInquiry::new(&group.key, source, &given.command.target, true);
     let (obstacle, now) = (bus.check_cache(&inquiry).await, ctx.clock.monotonic());
-    let since = ctx.admissions.with(given.about.run_id, |seen| {
+    let since = ctx.admissions.with_state(given.about.run_id, |seen| {
         seen.cache_wait = obstacle.as_ref().map(|_| seen.cache_wait.unwrap_or(now));
         seen.cache_wait
     });
@@ -70,7 +70,12 @@ pub(super) async fn admit<D: Database, S: GroupStore, C: Clock, B: Bus>(
 }
 
 /// The dry run's finding about the cache, if any.
-pub(super) async fn finding<B: Bus>(bus: &B, group: &Group, source: &SiteName, target: &SiteName) -> Option<Finding> {
+pub(super) async fn dry_run_finding<B: Bus>(
+    bus: &B,
+    group: &Group,
+    source: &SiteName,
+    target: &SiteName,
+) -> Option<Finding> {
     let settings = &group
         .spec
         .dragonfly
@@ -100,7 +105,7 @@ pub(super) async fn finding<B: Bus>(bus: &B, group: &Group, source: &SiteName, t
         Finding::blocks(Check::Claim, format!("{detail}; {outcome}"))
     };
     Some(Finding {
-        code: Some(CODE.to_owned()),
+        code: Some(FINDING_CODE.to_owned()),
         ..finding
     })
 }

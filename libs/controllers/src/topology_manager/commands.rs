@@ -13,8 +13,8 @@ use super::grant;
 use super::latest_probes::LatestProbes;
 use super::steps::Steps;
 use super::survey::survey;
-use crate::common::commands::Work;
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::common::commands::CommandHandler;
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 
 /// How long a step may stay in flight before it is reported as the reason that the claim waits.
 const STEP_SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -41,13 +41,13 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<
             bus,
             sidecars,
             steps,
-            waits: Waits::beside(latest_probes),
+            waits: Waits::with_probes(latest_probes),
         }
     }
 
     /// Repeats the checks until the claim can be granted and no step of this process is in flight on a site (PF-CLM-09,
     /// PF-ADM-12).
-    async fn probe(&self, given: GivenCommand<ProbeGrant>, cancel: &CancelFlag) -> Result<Fact, Refused> {
+    async fn probe(&self, given: ReceivedCommand<ProbeGrant>, cancel: &CancelFlag) -> Result<Fact, Refused> {
         let mut reported = None;
         loop {
             let fact = grant::probe_grant(&self.ctx, &self.bus, &self.sidecars, &given, cancel).await?;
@@ -55,7 +55,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<
                 return Ok(fact);
             };
             if reported.as_ref() != Some(&waiting) {
-                if let Err(error) = self.bus.tell(&given.about, Fact::Waiting(waiting.clone())).await {
+                if let Err(error) = self.bus.report_fact(&given.about, Fact::Waiting(waiting.clone())).await {
                     tracing::debug!(%error, "could not report the wait reason");
                 }
                 reported = Some(waiting);
@@ -67,12 +67,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<
 /// Waits briefly for in-flight steps and returns the wait reason if one remains. Most steps take a few milliseconds and
 /// are not worth reporting.
 async fn wait_for_steps<C: Clock>(clock: &C, steps: &Steps, group: &GroupKey) -> Option<Waiting> {
-    steps.waiting(group)?;
+    steps.wait_reason(group)?;
     let now = clock.monotonic();
-    steps.pause_upkeep(group, now + CONVERGENCE_PAUSE);
+    steps.pause_convergence(group, now + CONVERGENCE_PAUSE);
     let end = now + STEP_SETTLE_TIMEOUT;
     loop {
-        let waiting = steps.waiting(group)?;
+        let waiting = steps.wait_reason(group)?;
         if clock.monotonic() >= end {
             return Some(waiting);
         }
@@ -80,25 +80,25 @@ async fn wait_for_steps<C: Clock>(clock: &C, steps: &Steps, group: &GroupKey) ->
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> Work for TopologyManager<D, S, C, B, K> {
+impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> CommandHandler for TopologyManager<D, S, C, B, K> {
     const COMMANDS: &'static [&'static str] = &["probe-grant", "end-lease", "survey-candidates"];
 
-    async fn carry_out(&self, given: GivenCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
-        let (command, given) = given.open();
+    async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
+        let (command, given) = given.split();
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::ProbeGrant(command) = command {
-            self.probe(given.with(command), &cancel).await
+            self.probe(given.with_command(command), &cancel).await
         } else if let Command::EndLease(command) = command {
-            let given = given.with(command);
+            let given = given.with_command(command);
             end_lease(&self.ctx, &self.bus, &self.sidecars, &self.waits, &given, &cancel).await
         } else if let Command::SurveyCandidates(command) = command {
-            survey(&self.ctx, &self.sidecars, &given.with(command), &cancel).await
+            survey(&self.ctx, &self.sidecars, &given.with_command(command), &cancel).await
         } else {
             Err(Refused::Cancelled)
         }
     }
 
-    async fn warm(&self, group: &GroupKey) {
-        self.ctx.warm(group).await;
+    async fn warm_connections(&self, group: &GroupKey) {
+        self.ctx.warm_sessions(group).await;
     }
 }

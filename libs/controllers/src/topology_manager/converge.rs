@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::checks::channel_tls;
-use bloodraven_failover::checks::gtids::applied_all;
+use bloodraven_failover::checks::gtids::has_applied_all;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::{reclone, rejoin};
 use bloodraven_failover::status::history;
@@ -20,9 +20,9 @@ use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, GroupKey, RunRef, SiteName};
 
-pub use self::judge::Converged;
-use self::judge::judge;
-use crate::common::partial_transaction::{self, Forgotten};
+pub use self::judge::ConvergenceResult;
+use self::judge::compare_with_primary;
+use crate::common::partial_transaction::{self, ChannelChange};
 use crate::common::step_context::StepContext;
 use crate::common::{prepared, role};
 
@@ -45,17 +45,17 @@ pub async fn converge<D: Database, S: GroupStore, C: Clock>(
     key: &GroupKey,
     primary: &SiteSpec,
     replica: &SiteSpec,
-) -> Option<Converged> {
-    let is_free = |group: &Group| claim::holder(group) == Claim::Free && is_present_primary(group, &primary.name);
+) -> Option<ConvergenceResult> {
+    let is_free = |group: &Group| claim::holder(group) == Claim::Free && is_current_primary(group, &primary.name);
     match try_converge(ctx, key, primary, replica, &is_free).await {
         Ok(converged) => converged,
         Err(error) => {
-            let reason = if error.is_no_answer() {
+            let reason = if error.is_unresponsive() {
                 ConvergenceReason::ProbeFailed
             } else {
                 ConvergenceReason::MutationFailed
             };
-            Some(Converged {
+            Some(ConvergenceResult {
                 state: ConvergenceState::Pending,
                 reason,
                 divergent: None,
@@ -67,7 +67,7 @@ pub async fn converge<D: Database, S: GroupStore, C: Clock>(
 
 /// Whether the status names this site as the primary and is not merely stale after a failover. A lost primary that has
 /// returned would send the replica transactions that the current primary lacks.
-fn is_present_primary(group: &Group, site: &SiteName) -> bool {
+fn is_current_primary(group: &Group, site: &SiteName) -> bool {
     let seen = fitness::status_of(group, site);
     let moved_since = group.status.last_failover.as_ref().is_some_and(|failover| {
         failover.target != *site && !seen.is_some_and(|seen| history::was_probed_after(group, seen, failover.time))
@@ -85,15 +85,15 @@ pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepCo
     let Ok(group) = ctx.store.get(&about.group).await else {
         return;
     };
-    let Some(site) = durability::promoted_by(&group, about).and_then(|name| group.site(name)) else {
+    let Some(site) = durability::promotion_target(&group, about).and_then(|name| group.site(name)) else {
         return;
     };
-    let may_follow = |group: &Group| durability::promoted_by(group, about) == Some(&site.name);
+    let may_follow = |group: &Group| durability::promotion_target(group, about) == Some(&site.name);
     let emergency = group.status.emergency.as_deref();
     let is_emergency = emergency.is_some_and(|run| run.run_id == about.run_id);
     let others = group.spec.sites.iter().filter(|other| other.name != site.name);
     let others = others.filter(|other| is_emergency || durability::is_acker(&group.spec, other));
-    let others = others.filter(|other| reclone::standing(&group, &other.name).is_none());
+    let others = others.filter(|other| reclone::replication_obstacle(&group, &other.name).is_none());
     let brought = others.map(|replica| async {
         match try_converge(ctx, &about.group, site, replica, &may_follow).await {
             Ok(_) => {}
@@ -106,14 +106,14 @@ pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepCo
 }
 
 /// The number of transactions in a set, as reported in the status.
-pub fn transactions(set: &GtidSet) -> u64 {
+pub fn count_transactions(set: &GtidSet) -> u64 {
     u64::try_from(set.count()).unwrap_or(u64::MAX)
 }
 
 /// The result of checking a replica, before its role lock is taken.
 enum ReplicaCheck {
     /// No change is needed, or none is due yet.
-    Done(Converged),
+    Done(ConvergenceResult),
     /// The replica must be repointed.
     Repoint(Repoint),
 }
@@ -121,7 +121,7 @@ enum ReplicaCheck {
 /// A replica that must be repointed.
 struct Repoint {
     /// Why replication is stopped, if the replica already points to the primary.
-    stopped: Option<Converged>,
+    stopped: Option<ConvergenceResult>,
     /// The replica's divergence from the primary, if it does not require a reclone.
     harmless: GtidSet,
 }
@@ -132,8 +132,11 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
     primary: &SiteSpec,
     replica: &SiteSpec,
     may_act: &(impl Fn(&Group) -> bool + Sync),
-) -> Result<Option<Converged>, DatabaseError> {
-    let mut session = ctx.sessions.checked(&ServerAddress::administrative(replica)).await?;
+) -> Result<Option<ConvergenceResult>, DatabaseError> {
+    let mut session = ctx
+        .sessions
+        .take_verified(&ServerAddress::administrative(replica))
+        .await?;
     let work = match check_replica(ctx, key, primary, may_act, &mut session).await? {
         ReplicaCheck::Done(converged) => {
             ctx.sessions.put(session);
@@ -149,13 +152,13 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
         ctx.sessions.put(session);
         return Ok(None);
     }
-    session.take_authority().await?;
+    session.acquire_role_lock().await?;
     let Some(group) = read_group_if_allowed(ctx, key, may_act).await else {
         return Ok(None);
     };
-    if let Some(detail) = reason_to_leave_alone(&group, &mut session).await? {
+    if let Some(detail) = reason_to_skip(&group, &mut session).await? {
         ctx.release_role_lock(session).await;
-        return Ok(Some(Converged {
+        return Ok(Some(ConvergenceResult {
             state: ConvergenceState::Blocked,
             reason: ConvergenceReason::SourceMismatch,
             divergent: None,
@@ -167,15 +170,12 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
 
 /// Why the replica's replication must not be touched, if there is a reason. Call this under the role lock: starting an
 /// applier that an administrator stopped before a `DROP TABLE` would destroy the last copy of that table.
-async fn reason_to_leave_alone(
-    group: &Group,
-    session: &mut impl DatabaseSession,
-) -> Result<Option<String>, DatabaseError> {
-    let problems = fitness::recorded(group, &session.address().site);
-    if let Some(pause) = fitness::find(&problems, fitness::code::PAUSED) {
+async fn reason_to_skip(group: &Group, session: &mut impl DatabaseSession) -> Result<Option<String>, DatabaseError> {
+    let problems = fitness::recorded_problems(group, &session.address().site);
+    if let Some(pause) = fitness::find_problem(&problems, fitness::code::PAUSED) {
         return Ok(Some(pause.message.clone()));
     }
-    Ok(fitness::settings::keeps_channel_untouched(
+    Ok(fitness::settings::reason_to_skip_channels(
         &session.channel_settings().await?,
     ))
 }
@@ -188,13 +188,13 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     session: &mut D::Session,
 ) -> Result<ReplicaCheck, DatabaseError> {
     let mut harmless = GtidSet::new();
-    let mut judged = judge(ctx, primary, session, &harmless).await?;
+    let mut judged = compare_with_primary(ctx, primary, session, &harmless).await?;
     if let Some(divergent) = judged.as_ref().and_then(|done| done.divergent.clone())
         && let Some(group) = read_group_if_allowed(ctx, key, may_act).await
-        && let Some(errant) = divergence::harmless(ctx, &group, session, &divergent).await?
+        && let Some(errant) = divergence::find_harmless_divergence(ctx, &group, session, &divergent).await?
     {
         harmless = divergent;
-        judged = judge(ctx, primary, session, &harmless).await?;
+        judged = compare_with_primary(ctx, primary, session, &harmless).await?;
         let follows = judged
             .as_ref()
             .is_some_and(|done| done.state == ConvergenceState::Converged);
@@ -206,7 +206,7 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
                 .await
                 .is_some_and(|group| claim::holder(&group) == Claim::Free)
         {
-            divergence::reconcile(ctx, &group, primary, &site, &errant).await?;
+            divergence::inject_empty_transactions(ctx, &group, primary, &site, &errant).await?;
         }
     }
     if let Some(done) = judged {
@@ -215,11 +215,11 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
         }
         let remark = if done.state == ConvergenceState::Converged && done.detail.is_none() {
             let (tls, configured) = (session.channel_tls().await?, ctx.sessions.configured_tls());
-            tls.and_then(|tls| channel_tls::remark(&tls, &configured))
+            tls.and_then(|tls| channel_tls::tls_status_note(&tls, &configured))
         } else {
             None
         };
-        return Ok(ReplicaCheck::Done(Converged {
+        return Ok(ReplicaCheck::Done(ConvergenceResult {
             detail: remark.or(done.detail),
             ..done
         }));
@@ -243,9 +243,10 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     }
     let (site, now) = (&session.address().site, ctx.clock.monotonic());
     let begins = if has_no_error {
-        ctx.restarts.begin_within(STOPPED_RECEIVER_MAX_BACKOFF, key, site, now)
+        ctx.restarts
+            .try_restart_with_max_backoff(STOPPED_RECEIVER_MAX_BACKOFF, key, site, now)
     } else {
-        ctx.restarts.begin(key, site, now)
+        ctx.restarts.try_restart(key, site, now)
     };
     Ok(if begins {
         ReplicaCheck::Repoint(Repoint {
@@ -265,7 +266,7 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     primary: &SiteSpec,
     mut session: D::Session,
     work: Repoint,
-) -> Result<Converged, DatabaseError> {
+) -> Result<ConvergenceResult, DatabaseError> {
     let site = session.address().site.clone();
     let channels = session.observe().await?.channels;
     let was_primary = channels.is_empty();
@@ -273,10 +274,10 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
         return repoint_receiver(ctx, group, primary, session, work).await;
     }
     let forgotten = if partial_transaction::has_source(group, &channels) {
-        Forgotten::Nothing
+        ChannelChange::Unchanged
     } else {
         // The replica is about to be repointed to the primary anyway.
-        let others = async { vec![partial_transaction::source(primary)] };
+        let others = async { vec![partial_transaction::replication_source(primary)] };
         partial_transaction::drop_partial_transaction(&mut session, &ctx.clock, others).await?
     };
     match session.stop_replica().await {
@@ -285,15 +286,15 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
         }
         stopped => stopped?,
     }
-    let judged = judge(ctx, primary, &mut session, &work.harmless).await?;
+    let judged = compare_with_primary(ctx, primary, &mut session, &work.harmless).await?;
     if let Some(done) = judged.filter(|done| done.state == ConvergenceState::Blocked) {
         // Keep applying the relay log: no other site may have those transactions.
-        if forgotten == Forgotten::SourceChanged {
+        if forgotten == ChannelChange::SourceChanged {
             session.apply_relay_log(false).await?;
         } else if channels.iter().any(|channel| channel.io_running || channel.sql_running) {
             session.start_replica().await?;
         }
-        session.release_authority().await?;
+        session.release_role_lock().await?;
         ctx.sessions.put(session);
         return Ok(done);
     }
@@ -301,18 +302,20 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     if work.stopped.is_none() {
         // Count this as a restart. Over a slow link a receiver needs many seconds to connect, and would otherwise be
         // restarted on every pass.
-        ctx.restarts.begin(&group.key, &site, ctx.clock.monotonic());
+        ctx.restarts.try_restart(&group.key, &site, ctx.clock.monotonic());
     }
-    session.change_source(&partial_transaction::source(primary)).await?;
+    session
+        .change_source(&partial_transaction::replication_source(primary))
+        .await?;
     let has_no_delay = channels.first().is_some_and(|channel| channel.delay_seconds == 0);
     if let Some(delay) = rejoin::suspended_delay(group, &site, ctx.clock.now()).filter(|_| has_no_delay) {
         session.set_source_delay(delay).await?;
     }
     role::start_replica(&mut session, group).await?;
-    session.release_authority().await?;
+    session.release_role_lock().await?;
     if was_primary {
-        let left = session.prepared().await?.unwrap_or_default();
-        prepared::tell(ctx, group, &site, &left).await;
+        let left = session.list_prepared_xa().await?.unwrap_or_default();
+        prepared::report_left_behind(ctx, group, &site, &left).await;
         kill_application_sessions(&ctx.clock, &mut session, group.spec.connection_drain_timeout.get()).await?;
     }
     ctx.sessions.put(session);
@@ -327,16 +330,18 @@ async fn repoint_receiver<D: Database, S: GroupStore, C: Clock>(
     primary: &SiteSpec,
     mut session: D::Session,
     work: Repoint,
-) -> Result<Converged, DatabaseError> {
+) -> Result<ConvergenceResult, DatabaseError> {
     session.stop_receiver().await?;
-    let judged = judge(ctx, primary, &mut session, &work.harmless).await?;
+    let judged = compare_with_primary(ctx, primary, &mut session, &work.harmless).await?;
     let converged = match judged.filter(|done| done.state == ConvergenceState::Blocked) {
         Some(blocked) => blocked,
         None => {
             ctx.restarts
-                .begin(&group.key, &session.address().site, ctx.clock.monotonic());
+                .try_restart(&group.key, &session.address().site, ctx.clock.monotonic());
             role::enable_acknowledgements(&mut session, group).await?;
-            session.receive_from(&partial_transaction::source(primary)).await?;
+            session
+                .repoint_receiver(&partial_transaction::replication_source(primary))
+                .await?;
             work.stopped.unwrap_or_else(starting)
         }
     };
@@ -344,8 +349,8 @@ async fn repoint_receiver<D: Database, S: GroupStore, C: Clock>(
     Ok(converged)
 }
 
-fn starting() -> Converged {
-    Converged {
+fn starting() -> ConvergenceResult {
+    ConvergenceResult {
         state: ConvergenceState::Pending,
         reason: ConvergenceReason::SourceMismatch,
         divergent: None,
@@ -356,7 +361,7 @@ fn starting() -> Converged {
 /// Why a replica that points to this primary is not replicating, other than threads that were never started. The
 /// problem is reported for as long as it recurs, even while the threads are being restarted, because a restart clears
 /// the error and resets a receiver that is connecting.
-fn stop_reason(replica: &ServerObservation, primary: &SiteSpec) -> Option<Converged> {
+fn stop_reason(replica: &ServerObservation, primary: &SiteSpec) -> Option<ConvergenceResult> {
     let channel = replica.channels.first()?;
     let follows = channel.source_host == primary.host && channel.source_port == primary.port;
     let (reason, detail) = match channel.sql_error.as_ref().or(channel.io_error.as_ref()) {
@@ -370,7 +375,7 @@ fn stop_reason(replica: &ServerObservation, primary: &SiteSpec) -> Option<Conver
         ),
         None => return None,
     };
-    follows.then_some(Converged {
+    follows.then_some(ConvergenceResult {
         state: ConvergenceState::Pending,
         reason,
         divergent: None,
@@ -388,20 +393,20 @@ async fn apply_received<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), DatabaseError> {
     let has_unapplied = |seen: &ServerObservation| {
         let is_stopped = |channel: &Channel| !channel.sql_running && channel.sql_error.is_none();
-        !applied_all(seen) && seen.channels.iter().any(is_stopped)
+        !has_applied_all(seen) && seen.channels.iter().any(is_stopped)
     };
     if !has_unapplied(&session.observe().await?) || read_group_if_allowed(ctx, key, may_act).await.is_none() {
         return Ok(());
     }
-    session.take_authority().await?;
+    session.acquire_role_lock().await?;
     if let Some(group) = read_group_if_allowed(ctx, key, may_act).await
-        && reason_to_leave_alone(&group, session).await?.is_none()
+        && reason_to_skip(&group, session).await?.is_none()
         && has_unapplied(&session.observe().await?)
     {
         tracing::warn!(group = %key, site = %session.address().site, "applying the relay log so that a restart cannot lose transactions that only this site received");
         session.apply_relay_log(false).await?;
     }
-    session.release_authority().await
+    session.release_role_lock().await
 }
 
 /// Reads the group and returns it if `may_act` allows changes.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::SitePair;
-use bloodraven_failover::checks::judge::{self, Answers, Grant};
+use bloodraven_failover::checks::judge::{self, Grant, ProbeResults};
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::planned;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
@@ -18,7 +18,7 @@ use crate::common::lease;
 use crate::common::probe;
 use crate::common::step_context::StepContext;
 use crate::topology_manager::cache_check;
-use crate::topology_manager::preflight::{self, Following, PreflightRequest};
+use crate::topology_manager::preflight::{self, PreflightRequest, ReplicationProgress};
 
 /// Evaluates every precondition and returns all findings. `rights` holds the permissions that the controllers reported.
 pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
@@ -36,49 +36,49 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     };
     let request = &asked.request;
     let target = &request.target;
-    let answers = probe::sites(ctx, group, &[]).await;
+    let answers = probe::probe_sites(ctx, group, &[]).await;
     // As for a real request, a fence left by an earlier run counts as resolved once a live probe of its server shows
     // that.
-    let seen = planned::left_fenced(group)
-        .map(|source| planned::with_probed_state(group.clone(), &source, probe::state(answers.get(&source))));
+    let seen = planned::source_left_fenced(group)
+        .map(|source| planned::with_probed_state(group.clone(), &source, probe::site_state(answers.get(&source))));
     let mut findings: Vec<Finding> = planned::preview(seen.as_ref().unwrap_or(group), request, ctx.clock.now())
         .into_iter()
         .collect();
-    findings.extend(judgement::rights(rights));
-    if let Grant::Waiting(waiting) = judge::grant(group, target, &answers) {
+    findings.extend(judgement::permission_findings(rights));
+    if let Grant::Waiting(waiting) = judge::evaluate_admission(group, target, &answers) {
         let detail = format!("{}: {}", waiting.reason, waiting.detail);
         findings.push(Finding::blocks(Check::Claim, detail));
     }
     // A target that could not hold the write lease keeps a real request waiting too.
     if let Some(site) = group.site(target)
         && answers.get(target).is_some_and(Result::is_ok)
-        && let Some(detail) = lease::not_ready(ctx, sidecars, group, site).await
+        && let Some(detail) = lease::check_lease_readiness(ctx, sidecars, group, site).await
     {
         let detail = format!("{}: {detail}", WaitReason::TargetNotReady);
         findings.push(Finding::blocks(Check::Claim, detail).at(target));
     }
-    let source = only_writable(group, &answers).filter(|source| source != target);
-    let mut following = Following::default();
+    let source = only_writable_site(group, &answers).filter(|source| source != target);
+    let mut following = ReplicationProgress::default();
     if let Some(source) = source.as_ref().filter(|_| group.site(target).is_some()) {
         let sites = SitePair::new(source, target);
-        match preflight::servers(ctx, group, sites, &answers, preflight_request(group, request)).await {
+        match preflight::examine_servers(ctx, group, sites, &answers, preflight_request(group, request)).await {
             Ok(found) => findings.extend(found),
             Err(error) => findings.push(Finding::blocks(Check::NotVisible, error.to_string())),
         }
         let limit = group.spec.planned_failover.max_lag_at_fence;
         following = measure_lag(ctx, group, sites, limit.get()).await;
-        findings.extend(too_far_behind(group, sites, &following));
-        findings.extend(cache_check::finding(bus, group, source, target).await);
+        findings.extend(check_lag_limit(group, sites, &following));
+        findings.extend(cache_check::dry_run_finding(bus, group, source, target).await);
     }
-    judgement::sort(&mut findings);
+    judgement::sort_blocking_first(&mut findings);
     DryRun {
         request: asked.to_string(),
         target_site: target.clone(),
         source_site: source,
         time: ctx.clock.now().whole_seconds(),
         target_lag_milliseconds: following
-            .behind
-            .map(|behind| u64::try_from(behind.by.as_millis()).unwrap_or(u64::MAX)),
+            .lag
+            .map(|behind| u64::try_from(behind.upper_bound.as_millis()).unwrap_or(u64::MAX)),
         missing_transactions: following.missing,
         findings,
     }
@@ -99,29 +99,29 @@ async fn measure_lag<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     sites: SitePair<'_>,
     limit: Duration,
-) -> Following {
+) -> ReplicationProgress {
     let began = ctx.clock.monotonic();
-    let look = || preflight::following(ctx, group, sites, RunId::UNKNOWN);
+    let look = || preflight::measure_progress(ctx, group, sites, RunId::UNKNOWN);
     let first = look().await.unwrap_or_default();
     let mut last = first;
-    while last.behind.is_none() && last.purged == 0 && last.missing.is_some() && ctx.clock.monotonic() < began + limit {
+    while last.lag.is_none() && last.purged == 0 && last.missing.is_some() && ctx.clock.monotonic() < began + limit {
         last = look().await.unwrap_or_default();
     }
-    Following {
+    ReplicationProgress {
         missing: first.missing.filter(|_| last.missing.is_some()),
         ..last
     }
 }
 
 /// The finding for a target that is too far behind for the source to be fenced.
-fn too_far_behind(group: &Group, sites: SitePair<'_>, following: &Following) -> Option<Finding> {
+fn check_lag_limit(group: &Group, sites: SitePair<'_>, following: &ReplicationProgress) -> Option<Finding> {
     let SitePair { source, target } = sites;
     let limit = group.spec.planned_failover.max_lag_at_fence;
     if following.purged > 0 {
         let detail = preflight::purged_gap_message(group, sites, following.purged);
         return Some(Finding::blocks(Check::FollowersNeedReclone, detail).at(target));
     }
-    if following.behind.is_some_and(|behind| behind.by <= limit.get()) {
+    if following.lag.is_some_and(|behind| behind.upper_bound <= limit.get()) {
         return None;
     }
     let missing = following
@@ -131,7 +131,7 @@ fn too_far_behind(group: &Group, sites: SitePair<'_>, following: &Following) -> 
     Some(Finding::blocks(Check::TargetLagging, detail).at(target))
 }
 
-fn only_writable(group: &Group, answers: &Answers) -> Option<SiteName> {
+fn only_writable_site(group: &Group, answers: &ProbeResults) -> Option<SiteName> {
     let writable = |site: &SiteName| {
         answers
             .get(site)

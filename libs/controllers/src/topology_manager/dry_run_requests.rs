@@ -26,14 +26,14 @@ pub trait DryRunClient: Send + Sync {
     fn bus(&self) -> &impl Bus;
 
     /// The permissions reported by the controllers that a run of this group needs.
-    fn rights(&self, group: &Group) -> impl Future<Output = Rights> + Send;
+    fn check_permissions(&self, group: &Group) -> impl Future<Output = Rights> + Send;
 
     /// Writes the result to the group's status.
-    fn write(&self, group: &Group, answer: &DryRun) -> impl Future<Output = Result<(), StoreError>> + Send;
+    fn write_result(&self, group: &Group, answer: &DryRun) -> impl Future<Output = Result<(), StoreError>> + Send;
 }
 
 /// Answers the group's dry runs until cancelled, or until the group's sender is dropped.
-pub async fn answer_all<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
+pub async fn serve_dry_runs<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     ctx: StepContext<D, S, C>,
     sidecars: P,
     client: impl DryRunClient,
@@ -73,7 +73,7 @@ async fn run_and_record<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
 ) -> bool {
     let answer = match DryRunRequest::parse(value) {
         Ok(request) => {
-            let rights = client.rights(group).await;
+            let rights = client.check_permissions(group).await;
             dry_run::dry_run(ctx, client.bus(), sidecars, group, &request, &rights).await
         }
         Err(error) => DryRun {
@@ -91,7 +91,7 @@ async fn run_and_record<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
         ..answer
     };
     tracing::info!(group = %group.key, request = value, wouldStart = answer.would_start(), findings = answer.findings.len(), "dry run completed");
-    match client.write(group, &answer).await {
+    match client.write_result(group, &answer).await {
         Ok(()) => true,
         Err(error) => {
             tracing::warn!(group = %group.key, %error, "could not write the dry run result; retrying");

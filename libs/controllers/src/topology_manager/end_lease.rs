@@ -9,7 +9,7 @@ mod waits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::Look;
+use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::lease::{AckersStopped, Proof, Verdict, Waiter, change};
 use bloodraven_failover::planned::follow_up;
 use bloodraven_failover::{emergency, fitness};
@@ -26,7 +26,7 @@ use bloodraven_types::{
 pub use self::waits::Waits;
 use super::ackers;
 use super::latest_probes::LossEvidence;
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::common::{prepared, probe};
 
 /// How often to check for a proof that would end the wait early.
@@ -40,12 +40,12 @@ const LOSS_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(12);
 /// Timeout for one attempt to take the role lock. The next turn tries again.
 const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct Ending<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> {
+struct LeaseRevocation<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> {
     ctx: &'a StepContext<D, S, C>,
     sidecars: &'a X,
     bus: &'a B,
     waits: &'a Waits,
-    given: &'a GivenCommand<EndLease>,
+    given: &'a ReceivedCommand<EndLease>,
     cancel: &'a CancelFlag,
     reported_reason: Option<EmergencyWaitReason>,
     /// When this command started, on the monotonic clock.
@@ -65,10 +65,10 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
     bus: &B,
     sidecars: &X,
     waits: &Waits,
-    given: &GivenCommand<EndLease>,
+    given: &ReceivedCommand<EndLease>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
-    let mut ending = Ending {
+    let mut ending = LeaseRevocation {
         ctx,
         sidecars,
         bus,
@@ -86,7 +86,7 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
         let pause = match group {
             Ok(group) => {
                 bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
-                match ending.turn(&group).await {
+                match ending.poll_once(&group).await {
                     Ok(Some(fact)) => return Ok(fact),
                     Ok(None) => PROOF_POLL_INTERVAL,
                     Err(waiting) => {
@@ -95,30 +95,33 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
                     }
                 }
             }
-            Err(error @ bloodraven_ports::StoreError::NotFound { .. }) => return Err(Refused::Gone(error)),
+            Err(error @ bloodraven_ports::StoreError::NotFound { .. }) => return Err(Refused::GroupDeleted(error)),
             Err(_) => RETRY_INTERVAL,
         };
-        ctx.pause(pause, cancel).await?;
+        ctx.sleep_unless_cancelled(pause, cancel).await?;
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S, C, X, B> {
+impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<'_, D, S, C, X, B> {
     /// One iteration: revokes the lease if necessary, collects consents and proofs, and evaluates them.
-    async fn turn(&mut self, group: &Group) -> Result<Option<Fact>, EmergencyWaiting> {
+    async fn poll_once(&mut self, group: &Group) -> Result<Option<Fact>, EmergencyWaiting> {
         let run = self.given.about.run_id;
         let mut waiter = match self.waits.get(run) {
             Some(waiter) => waiter,
             None => match self.begin(group).await? {
-                Begun::Waiter(waiter) => *waiter,
-                Begun::Finished(fact) => return Ok(Some(fact)),
-                Begun::NotYet => return Ok(None),
+                RevocationStart::Waiter(waiter) => *waiter,
+                RevocationStart::Finished(fact) => return Ok(Some(fact)),
+                RevocationStart::Undecided => return Ok(None),
             },
         };
         let former = waiter.former_holder().clone();
-        let (consents, (fence, stopped)) = futures::join!(self.consents(group, &waiter), self.proofs(group, &waiter));
+        let (consents, (fence, stopped)) = futures::join!(
+            self.request_consents(group, &waiter),
+            self.collect_stop_proofs(group, &waiter)
+        );
         // Query only a server that has just responded. Writes are down, and a dead server would cost the full timeout.
         self.prepared = match fence {
-            Some(_) => self.prepared(group, &waiter).await,
+            Some(_) => self.list_prepared_xa(group, &waiter).await,
             None => Vec::new(),
         };
         for ReceivedConsent {
@@ -127,46 +130,53 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             received,
         } in consents
         {
-            waiter.consented(&site, consented, received);
+            waiter.record_consent(&site, consented, received);
         }
         if let Some(server) = fence {
-            waiter.fence_proven(server);
+            waiter.record_fence_proof(server);
         }
         if let Some(stopped) = stopped {
-            waiter.ackers_stopped(former.server_uuid, stopped);
+            waiter.record_ackers_stopped(former.server_uuid, stopped);
         }
         let waiter = self.revoke_again_if_changed(group, waiter).await?;
         self.waits.put(self.given, waiter.clone());
-        self.judge(group, &waiter).await
+        self.evaluate_proofs(group, &waiter).await
     }
 
     /// Revokes the lease with a write conditional on the version just read, and creates the waiter from the response.
     /// The reported loss is first verified against current probes (X-SEC-03).
-    async fn begin(&mut self, group: &Group) -> Result<Begun, EmergencyWaiting> {
+    async fn begin(&mut self, group: &Group) -> Result<RevocationStart, EmergencyWaiting> {
         let first = self.given.command.revoked.is_none();
         if first {
-            match self.waits.latest_probes.of_loss(&group.key) {
+            match self.waits.latest_probes.evaluate_loss(&group.key) {
                 LossEvidence::Credible => {}
-                LossEvidence::Alive(site) if self.is_former(group, &site) => {}
-                LossEvidence::Alive(site) => return Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site }))),
-                LossEvidence::NotYet if self.has_time() => return Ok(Begun::NotYet),
-                LossEvidence::NotYet => {}
+                LossEvidence::Alive(site) if self.is_previous_primary(group, &site) => {}
+                LossEvidence::Alive(site) => {
+                    return Ok(RevocationStart::Finished(Fact::PrimaryBack(PrimaryBack { site })));
+                }
+                LossEvidence::Undecided if self.can_wait_for_probes() => return Ok(RevocationStart::Undecided),
+                LossEvidence::Undecided => {}
             }
         }
         if !group.spec.write_lease.enabled {
-            return Ok(Begun::Finished(
+            return Ok(RevocationStart::Finished(
                 match self.find_writable_site(group, None).await.filter(|_| first) {
                     Some(site) => Fact::PrimaryBack(PrimaryBack { site }),
-                    None => self.without_lease(),
+                    None => self.stopped_without_lease_fact(),
                 },
             ));
         }
-        let lease = self.ctx.store.read_lease(&group.key).await.map_err(unreachable_lease)?;
+        let lease = self
+            .ctx
+            .store
+            .read_lease(&group.key)
+            .await
+            .map_err(lease_unreachable_wait)?;
         let Some(lease) = lease else {
             return self.begin_without_lease(group).await;
         };
         if first && let Some(site) = self.find_live_primary(group, &lease).await {
-            return Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site })));
+            return Ok(RevocationStart::Finished(Fact::PrimaryBack(PrimaryBack { site })));
         }
         // No renewal has been accepted since this version was first read, so the wait can count from that read. This
         // holds only for renewals, which are the versions that name peers: after a grant the site is made writable, and
@@ -178,33 +188,33 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         let revoked = self
             .ctx
             .store
-            .write_lease(&group.key, Some(&lease), &change::revoked(&lease))
+            .write_lease(&group.key, Some(&lease), &change::revoke_lease(&lease))
             .await;
-        let revoked = revoked.map_err(unreachable_lease)?;
+        let revoked = revoked.map_err(lease_unreachable_wait)?;
         let renewed_by = read.unwrap_or_else(|| self.now());
         tracing::warn!(group = %group.key, run = %self.given.about.run_id, holder = %lease.holder, epoch = %revoked.epoch, state = %revoked.state, "the write lease is revoked");
-        let waiter = Waiter::revoked(revoked, renewed_by);
+        let waiter = Waiter::from_revocation(revoked, renewed_by);
         self.waits.put(self.given, waiter.clone());
-        Ok(Begun::Waiter(Box::new(waiter)))
+        Ok(RevocationStart::Waiter(Box::new(waiter)))
     }
 
     /// Handles a group without a Lease. Once an administrator has chosen a site, a revoked Lease is created and waited
     /// out as usual.
-    async fn begin_without_lease(&mut self, group: &Group) -> Result<Begun, EmergencyWaiting> {
+    async fn begin_without_lease(&mut self, group: &Group) -> Result<RevocationStart, EmergencyWaiting> {
         let run = group.status.emergency.as_deref();
         let source = self.given.command.source.as_ref();
         let Some(chosen) = run.and_then(|run| emergency::chosen_site(group, run)) else {
             return match self
-                .never_opened(group)
+                .find_never_leased_primary(group)
                 .await
                 .filter(|_| self.given.command.revoked.is_none())
             {
-                Some(site) => Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site }))),
-                None => Err(emergency::lease_missing(group, source)),
+                Some(site) => Ok(RevocationStart::Finished(Fact::PrimaryBack(PrimaryBack { site }))),
+                None => Err(emergency::missing_lease_wait(group, source)),
             };
         };
         if let Some(site) = self.find_writable_site(group, None).await {
-            return Ok(Begun::Finished(Fact::PrimaryBack(PrimaryBack { site })));
+            return Ok(RevocationStart::Finished(Fact::PrimaryBack(PrimaryBack { site })));
         }
         let site = source.cloned().unwrap_or(chosen);
         let known = run
@@ -219,7 +229,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .sites
             .iter()
             .filter(|site| site.role == SiteRole::PrimaryCandidate);
-        let consents = candidates.map(|site| self.sidecars.consent(&group.key, site, LeaseEpoch::default()));
+        let consents = candidates.map(|site| self.sidecars.request_consent(&group.key, site, LeaseEpoch::default()));
         let epoch = futures::future::join_all(consents)
             .await
             .into_iter()
@@ -227,29 +237,29 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .map(|consent| consent.epoch)
             .max();
         let duration = LeaseDuration::from_duration(group.spec.sidecar.lease_timeout.get());
-        let content = change::first_revoked(&former, duration, epoch.unwrap_or_default());
+        let content = change::initial_revoked_lease(&former, duration, epoch.unwrap_or_default());
         let revoked = self
             .ctx
             .store
             .write_lease(&group.key, None, &content)
             .await
-            .map_err(unreachable_lease)?;
+            .map_err(lease_unreachable_wait)?;
         tracing::warn!(group = %group.key, run = %self.given.about.run_id, holder = %former, epoch = %revoked.epoch, state = %revoked.state, "the write lease is revoked");
-        let waiter = Waiter::revoked(revoked, self.now());
+        let waiter = Waiter::from_revocation(revoked, self.now());
         self.waits.put(self.given, waiter.clone());
-        Ok(Begun::Waiter(Box::new(waiter)))
+        Ok(RevocationStart::Waiter(Box::new(waiter)))
     }
 
     /// Whether the site is the predecessor of the primary that is now lost. The lost primary was promoted only after
     /// that site had provably stopped.
-    fn is_former(&self, group: &Group, site: &SiteName) -> bool {
+    fn is_previous_primary(&self, group: &Group, site: &SiteName) -> bool {
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| run.cause == EmergencyCause::PromotedSiteLost)
             && self.given.command.source.as_ref() != Some(site)
     }
 
     /// Whether there is still time to wait for this process's own probes before trusting the reported loss.
-    fn has_time(&self) -> bool {
+    fn can_wait_for_probes(&self) -> bool {
         self.ctx.clock.monotonic().saturating_sub(self.began) < LOSS_CONFIRMATION_TIMEOUT
     }
 
@@ -271,11 +281,11 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     /// The primary of a group that has never had a lease, if all sites except read-only ones respond and are fenced. No
     /// lease needs to be revoked, and the topology manager makes that site writable once this run has released the
     /// claim.
-    async fn never_opened(&self, group: &Group) -> Option<SiteName> {
+    async fn find_never_leased_primary(&self, group: &Group) -> Option<SiteName> {
         let sites = group.spec.sites.iter().filter(|site| site.role != SiteRole::ReadOnly);
-        let looks = sites.map(|site| probe::detect(self.ctx, site, PROBE_TIMEOUT));
+        let looks = sites.map(|site| probe::probe_for_detector(self.ctx, site, PROBE_TIMEOUT));
         let answers = futures::future::join_all(looks).await;
-        let is_fenced = |look: &Look| matches!(look, Look::Answered(answer) if answer.is_fenced());
+        let is_fenced = |look: &ProbeOutcome| matches!(look, ProbeOutcome::Responded(answer) if answer.is_fenced());
         let known = self
             .given
             .command
@@ -297,15 +307,17 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .into_iter()
             .filter_map(|name| group.site(name))
             .map(|site| async {
-                match probe::detect(self.ctx, site, PROBE_TIMEOUT).await {
-                    Look::Answered(answer) if answer.serves_writes() => Some(site.name.clone()),
-                    Look::Answered(_) | Look::Saturated(_) | Look::Silent(_) => None,
+                match probe::probe_for_detector(self.ctx, site, PROBE_TIMEOUT).await {
+                    ProbeOutcome::Responded(answer) if answer.serves_writes() => Some(site.name.clone()),
+                    ProbeOutcome::Responded(_)
+                    | ProbeOutcome::TooManyConnections(_)
+                    | ProbeOutcome::Unresponsive(_) => None,
                 }
             });
         futures::future::join_all(looks).await.into_iter().flatten().next()
     }
 
-    fn without_lease(&self) -> Fact {
+    fn stopped_without_lease_fact(&self) -> Fact {
         Fact::WriterStopped(WriterStopped {
             revoked: LeaseRevoked {
                 lease_epoch: LeaseEpoch::default(),
@@ -320,23 +332,23 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     /// Seeks proof that the former holder no longer accepts writes. The former holder is most likely down or
     /// partitioned, so it is probed last. If it is merely read-only, it is probed first, so that its replicas can keep
     /// receiving its remaining transactions.
-    async fn proofs(&self, group: &Group, waiter: &Waiter) -> (Option<ServerUuid>, Option<AckersStopped>) {
+    async fn collect_stop_proofs(&self, group: &Group, waiter: &Waiter) -> (Option<ServerUuid>, Option<AckersStopped>) {
         let run = group.status.emergency.as_deref();
         let answers = run.is_some_and(|run| run.cause == EmergencyCause::NoWriter);
-        if answers && let Some(fenced) = self.fence(group, waiter).await {
+        if answers && let Some(fenced) = self.verify_former_holder_fenced(group, waiter).await {
             return (Some(fenced), None);
         }
         let former = waiter.former_holder();
-        match ackers::stop(self.ctx, group, &self.given.about, self.cancel, former).await {
+        match ackers::stop_ackers(self.ctx, group, &self.given.about, self.cancel, former).await {
             Some(stopped) => (None, Some(stopped)),
             None if answers => (None, None),
-            None => (self.fence(group, waiter).await, None),
+            None => (self.verify_former_holder_fenced(group, waiter).await, None),
         }
     }
 
-    async fn prepared(&self, group: &Group, waiter: &Waiter) -> Vec<String> {
+    async fn list_prepared_xa(&self, group: &Group, waiter: &Waiter) -> Vec<String> {
         match group.site(&waiter.former_holder().site) {
-            Some(site) => prepared::at(self.ctx, site, PROBE_TIMEOUT).await,
+            Some(site) => prepared::list_on_site(self.ctx, site, PROBE_TIMEOUT).await,
             None => Vec::new(),
         }
     }
@@ -344,7 +356,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     /// Whether to keep waiting for XA transactions that are prepared on the stopped old primary. A live coordinator
     /// commits them within moments, and other sites can then receive them. Because writes are down, the wait is limited
     /// to `fenceGrace` (X-FEN-04, X-NOW-01).
-    fn awaits_coordinator(&mut self, group: &Group) -> bool {
+    fn should_wait_for_xa(&mut self, group: &Group) -> bool {
         if self.prepared.is_empty() {
             return false;
         }
@@ -354,7 +366,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     }
 
     /// Requests all missing consents concurrently.
-    async fn consents(&self, group: &Group, waiter: &Waiter) -> Vec<ReceivedConsent> {
+    async fn request_consents(&self, group: &Group, waiter: &Waiter) -> Vec<ReceivedConsent> {
         // A candidate added after the holder was partitioned knows nothing of the promises made to it. The peers named
         // in the lease do, so ask them too.
         let former = &waiter.former_holder().site;
@@ -367,7 +379,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .into_values()
             .filter(|site| site.name != *former && waiter.lacks_consent_of(&site.name));
         let asked = missing.map(|site| async {
-            match self.sidecars.consent(&group.key, site, waiter.epoch()).await {
+            match self.sidecars.request_consent(&group.key, site, waiter.epoch()).await {
                 Ok(consented) => Some(ReceivedConsent { site: site.name.clone(), consented, received: self.now() }),
                 Err(error) => {
                     tracing::debug!(group = %group.key, site = %site.name, %error, "could not get the sidecar's consent");
@@ -380,24 +392,26 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
 
     /// Confirms that the former holder's server is fenced. Only a live read under the server's role lock counts as
     /// proof.
-    async fn fence(&self, group: &Group, waiter: &Waiter) -> Option<ServerUuid> {
+    async fn verify_former_holder_fenced(&self, group: &Group, waiter: &Waiter) -> Option<ServerUuid> {
         let holder = waiter.former_holder();
         let site = group.site(&holder.site)?;
-        match probe::detect(self.ctx, site, PROBE_TIMEOUT).await {
-            Look::Answered(answer) if answer.is_fenced() && answer.server_uuid == holder.server_uuid => {}
-            Look::Answered(_) | Look::Saturated(_) | Look::Silent(_) => return None,
+        match probe::probe_for_detector(self.ctx, site, PROBE_TIMEOUT).await {
+            ProbeOutcome::Responded(answer) if answer.is_fenced() && answer.server_uuid == holder.server_uuid => {}
+            ProbeOutcome::Responded(_) | ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => {
+                return None;
+            }
         }
         let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
         let taken = self
             .ctx
-            .authority(&holder.site, &self.given.about, deadline, self.cancel)
+            .acquire_role_lock(&holder.site, &self.given.about, deadline, self.cancel)
             .await;
         let mut session = taken.ok()?.session;
         let answer = session.observe().await.ok()?;
         let proven = (answer.is_fenced() && answer.server_uuid == holder.server_uuid).then_some(answer.server_uuid);
         if proven.is_some() && answer.offline_mode {
             // `offline_mode` also blocks replicas, and this server may have transactions that none of them has yet.
-            session.let_in().await.ok()?;
+            session.disable_offline_mode().await.ok()?;
         }
         self.ctx.release_role_lock(session).await;
         proven
@@ -415,13 +429,13 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         let revoked = self
             .ctx
             .store
-            .write_lease(&group.key, Some(&lease), &change::revoked(&lease))
+            .write_lease(&group.key, Some(&lease), &change::revoke_lease(&lease))
             .await;
-        let revoked = revoked.map_err(unreachable_lease)?;
-        Ok(waiter.revoked_again(revoked, self.now()))
+        let revoked = revoked.map_err(lease_unreachable_wait)?;
+        Ok(waiter.after_repeated_revocation(revoked, self.now()))
     }
 
-    async fn judge(&mut self, group: &Group, waiter: &Waiter) -> Result<Option<Fact>, EmergencyWaiting> {
+    async fn evaluate_proofs(&mut self, group: &Group, waiter: &Waiter) -> Result<Option<Fact>, EmergencyWaiting> {
         let lease = waiter.lease();
         let revoked = LeaseRevoked {
             lease_epoch: lease.epoch,
@@ -433,17 +447,17 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
             .map(|site| (site.name.clone(), waiter.verdict(&identity(waiter, site), self.now())))
             .collect();
         let open = verdicts.iter().find_map(|(_, verdict)| match verdict {
-            Verdict::Open(proof) => Some(proof),
+            Verdict::MakeWritable(proof) => Some(proof),
             Verdict::Wait { .. } | Verdict::NoConsent { .. } => None,
         });
         // Proof that the former holder has stopped for good needs no candidate's consent. The former holder may itself
         // be the site that is made writable again.
-        if let Some(proof) = waiter.stopped().or_else(|| open.cloned()) {
-            if self.awaits_coordinator(group) {
+        if let Some(proof) = waiter.stop_proof().or_else(|| open.cloned()) {
+            if self.should_wait_for_xa(group) {
                 return Ok(None);
             }
             let former = &waiter.former_holder().site;
-            prepared::tell(self.ctx, group, former, &self.prepared).await;
+            prepared::report_left_behind(self.ctx, group, former, &self.prepared).await;
             let proof = match proof {
                 Proof::Released => StopProof::LeaseReleased,
                 Proof::FenceRead | Proof::OwnLease => StopProof::FenceRead {
@@ -454,7 +468,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
                     ackers: stopped.ackers,
                     wait_count: stopped.wait_count,
                 },
-                Proof::RanOut => StopProof::LeaseEnded {
+                Proof::Expired => StopProof::LeaseEnded {
                     waited: ConfigDuration::new(lease.duration.for_waiter()),
                 },
             };
@@ -462,7 +476,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
         }
         let waits = verdicts.iter().find_map(|(_, verdict)| match verdict {
             Verdict::Wait { what, .. } => Some(what.clone()),
-            Verdict::Open(_) | Verdict::NoConsent { .. } => None,
+            Verdict::MakeWritable(_) | Verdict::NoConsent { .. } => None,
         });
         match waits {
             Some(_) if self.given.command.revoked.is_none() => {
@@ -492,7 +506,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> Ending<'_, D, S,
     }
 
     async fn report_fact(&self, fact: Fact) {
-        if let Err(error) = self.bus.tell(&self.given.about, fact).await {
+        if let Err(error) = self.bus.report_fact(&self.given.about, fact).await {
             tracing::debug!(%error, "could not report progress");
         }
     }
@@ -509,11 +523,11 @@ struct ReceivedConsent {
     received: MonotonicTime,
 }
 
-enum Begun {
+enum RevocationStart {
     Waiter(Box<Waiter>),
     Finished(Fact),
     /// This process cannot tell yet whether the primary is lost.
-    NotYet,
+    Undecided,
 }
 
 /// The sites that could take over from the former holder.
@@ -532,7 +546,7 @@ fn identity(waiter: &Waiter, site: &SiteSpec) -> HolderIdentity {
     HolderIdentity::new(site.name.clone(), waiter.former_holder().server_uuid)
 }
 
-fn unreachable_lease(error: LeaseError) -> EmergencyWaiting {
+fn lease_unreachable_wait(error: LeaseError) -> EmergencyWaiting {
     EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseUnreachable,
         detail: error.to_string(),

@@ -18,12 +18,12 @@ use bloodraven_types::{Group, Timestamp, WaitReason};
 
 use crate::common::lease;
 use crate::common::probe;
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::topology_manager::cache_check::{self, NotGranted};
 use crate::topology_manager::preflight::{self, PreflightRequest};
 
 /// The controllers that a run needs once its source is fenced.
-const NEEDED_AFTER_FENCE: [&str; 4] = ["fencer", "lag-watcher", "promoter", "publisher"];
+const CONTROLLERS_NEEDED_AFTER_FENCE: [&str; 4] = ["fencer", "lag-watcher", "promoter", "publisher"];
 /// How often the checks are repeated while the claim is not granted.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -36,16 +36,20 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
     ctx: &StepContext<D, S, C>,
     bus: &B,
     sidecars: &P,
-    given: &GivenCommand<ProbeGrant>,
+    given: &ReceivedCommand<ProbeGrant>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
-    let mut group = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
+    let mut group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     claim::check_live(&group, &given.about, Some(given.command.deadline), ctx.clock.now())?;
-    let last_reported = ctx.admissions.with(given.about.run_id, |seen| seen.reported.clone());
+    let last_reported = ctx
+        .admissions
+        .with_state(given.about.run_id, |seen| seen.last_reported.clone());
     let mut reported = group
         .run()
-        .and_then(|run| AdmissionWait::recorded(&run.admission, last_reported));
-    let turn = ctx.admissions.with(given.about.run_id, |seen| Arc::clone(&seen.turn));
+        .and_then(|run| AdmissionWait::from_status(&run.admission, last_reported));
+    let turn = ctx
+        .admissions
+        .with_state(given.about.run_id, |seen| Arc::clone(&seen.probe_lock));
     let is_superseded = || cancel.is_set() && !cancel.is_shutting_down();
     loop {
         let found = {
@@ -57,10 +61,10 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
         };
         match found {
             Ok(granted) => {
-                let now = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
+                let now = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
                 // The status may have advanced because of this command's earlier reports. The current result still
                 // holds.
-                if is_assessed_alike(&now, &group) {
+                if has_same_assessment_inputs(&now, &group) {
                     return Ok(Fact::Granted(granted));
                 }
                 // A site that was added, paused or found unfit in the meantime has not been considered.
@@ -78,8 +82,8 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
                 reported = Some(same.map_or_else(|| wait.clone(), |same| same.with_causes_of(wait.clone())));
                 // Before the report, which starts the next command.
                 ctx.admissions
-                    .with(given.about.run_id, |seen| seen.reported.clone_from(&reported));
-                if is_new && let Err(error) = bus.tell(&given.about, Fact::Waiting(wait.waiting)).await {
+                    .with_state(given.about.run_id, |seen| seen.last_reported.clone_from(&reported));
+                if is_new && let Err(error) = bus.report_fact(&given.about, Fact::Waiting(wait.waiting)).await {
                     tracing::debug!(%error, "could not report the wait reason");
                 }
             }
@@ -90,7 +94,7 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
                 reason: WaitReason::ManagerRetiring,
                 detail: "the topology manager is shutting down; its successor will continue".to_owned(),
             };
-            if let Err(error) = bus.tell(&given.about, Fact::Waiting(waiting)).await {
+            if let Err(error) = bus.report_fact(&given.about, Fact::Waiting(waiting)).await {
                 tracing::debug!(%error, "could not report the shutdown");
             }
         }
@@ -100,7 +104,7 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
         ctx.clock.sleep(CHECK_INTERVAL).await;
         // The obstacle may be a site that an administrator has since paused, removed, or given another address or role.
         if let Ok(now) = ctx.store.get(&given.about.group).await
-            && !is_assessed_alike(&now, &group)
+            && !has_same_assessment_inputs(&now, &group)
         {
             claim::check_live(&now, &given.about, Some(given.command.deadline), ctx.clock.now())?;
             group = now;
@@ -109,8 +113,9 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
 }
 
 /// Whether two versions of the group have the same spec and the same recorded problems.
-fn is_assessed_alike(one: &Group, other: &Group) -> bool {
-    let is_alike = |site: &SiteSpec| fitness::recorded(one, &site.name) == fitness::recorded(other, &site.name);
+fn has_same_assessment_inputs(one: &Group, other: &Group) -> bool {
+    let is_alike =
+        |site: &SiteSpec| fitness::recorded_problems(one, &site.name) == fitness::recorded_problems(other, &site.name);
     one.spec == other.spec && one.spec.sites.iter().all(is_alike)
 }
 
@@ -119,7 +124,7 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     ctx: &StepContext<D, S, C>,
     bus: &B,
     sidecars: &P,
-    given: &GivenCommand<ProbeGrant>,
+    given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
 ) -> Result<Granted, NotGranted> {
     let run = given.about.run_id;
@@ -128,14 +133,14 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
         Err(waiting) => {
             // Restart the lag measurement: the target must also apply everything that the source commits during the
             // wait.
-            ctx.admissions.with(run, |seen| seen.lag = LagWatch::default());
+            ctx.admissions.with_state(run, |seen| seen.lag = LagWatch::default());
             return Err(waiting);
         }
     };
     let ProbeGrant { target, .. } = &given.command;
     let limit = given.command.max_lag_at_fence;
     let sites = SitePair::new(&granted.source, target);
-    let following = preflight::following(ctx, group, sites, run).await;
+    let following = preflight::measure_progress(ctx, group, sites, run).await;
     let following = following.map_err(|error| Waiting {
         reason: WaitReason::PeerUnreadable,
         detail: error.to_string(),
@@ -152,8 +157,8 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
     }
     // If the deadline leaves no time for another measurement, do not wait for the lag to settle.
     let is_last = |by: Duration| ctx.clock.now().after(by) >= given.command.deadline;
-    match following.behind {
-        Some(behind) if behind.by <= limit.get() && (behind.is_settled || is_last(behind.by)) => {
+    match following.lag {
+        Some(behind) if behind.upper_bound <= limit.get() && (behind.is_settled || is_last(behind.upper_bound)) => {
             Ok(recheck_grant(ctx, given, group, granted).await?)
         }
         Some(_) | None => Err(Waiting {
@@ -172,13 +177,13 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
 /// evidence.
 async fn recheck_grant<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    given: &GivenCommand<ProbeGrant>,
+    given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
     granted: Granted,
 ) -> Result<Granted, Waiting> {
     let time = ctx.clock.now();
-    let answers = probe::sites(ctx, group, &[]).await;
-    match judge::grant(group, &given.command.target, &answers) {
+    let answers = probe::probe_sites(ctx, group, &[]).await;
+    match judge::evaluate_admission(group, &given.command.target, &answers) {
         Grant::Granted(now) if now.source_server_uuid == granted.source_server_uuid => Ok(Granted {
             time: Some(time),
             ..granted
@@ -196,17 +201,17 @@ async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: B
     ctx: &StepContext<D, S, C>,
     bus: &B,
     sidecars: &P,
-    given: &GivenCommand<ProbeGrant>,
+    given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
 ) -> Result<Granted, NotGranted> {
     let ProbeGrant { target, .. } = &given.command;
-    let answers = probe::sites(ctx, group, &[]).await;
-    let granted = match judge::grant(group, target, &answers) {
+    let answers = probe::probe_sites(ctx, group, &[]).await;
+    let granted = match judge::evaluate_admission(group, target, &answers) {
         Grant::Granted(granted) => granted,
         Grant::Waiting(waiting) => return Err(waiting.into()),
     };
     if let Some(site) = group.site(target)
-        && let Some(detail) = lease::not_ready(ctx, sidecars, group, site).await
+        && let Some(detail) = lease::check_lease_readiness(ctx, sidecars, group, site).await
     {
         return Err(Waiting {
             reason: WaitReason::TargetNotReady,
@@ -218,7 +223,7 @@ async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: B
         return Err(NotGranted::Waiting(wait));
     }
     // Before the servers are checked, since that may end sessions on the source for a run that the cache refuses.
-    let cache_skip_reason = cache_check::admit(ctx, bus, given, group, &granted.source).await?;
+    let cache_skip_reason = cache_check::check_for_admission(ctx, bus, given, group, &granted.source).await?;
     let granted = Granted {
         cache_skip_reason,
         ..granted
@@ -229,14 +234,14 @@ async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: B
         end_blockers: given.command.end_blockers,
     };
     let sites = SitePair::new(&granted.source, target);
-    let findings = preflight::servers(ctx, group, sites, &answers, asking).await;
+    let findings = preflight::examine_servers(ctx, group, sites, &answers, asking).await;
     let findings = findings.map_err(|error| Waiting {
         reason: WaitReason::PeerUnreadable,
         detail: error.to_string(),
     })?;
     match AdmissionWait::for_findings(&findings) {
         Some(wait) => Err(NotGranted::Waiting(wait)),
-        None => Ok(judgement::qualified(granted, &findings)),
+        None => Ok(judgement::add_findings_to_grant(granted, &findings)),
     }
 }
 
@@ -245,13 +250,13 @@ async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: B
 /// reached.
 async fn check_controllers<C: Clock, B: Bus>(clock: &C, bus: &B, group: &Group) -> Option<AdmissionWait> {
     let cached = group.run().is_some_and(|run| run.settings.dragonfly.is_some());
-    let needed = NEEDED_AFTER_FENCE
+    let needed = CONTROLLERS_NEEDED_AFTER_FENCE
         .iter()
         .copied()
         .chain(cached.then_some("dragonfly-promoter"));
     let asked = needed.map(|name| async move {
         let before = clock.now();
-        let sign = bus.sign_of_life(Actor::Binary(name)).await;
+        let sign = bus.check_liveness(Actor::Controller(name)).await;
         (name, sign, (before, clock.now()))
     });
     let signs = futures::future::join_all(asked).await;

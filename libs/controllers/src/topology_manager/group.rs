@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::fitness::{self, Tracker, code};
-use bloodraven_failover::health::detection::{Look, PrimarySight, SiteDetector};
+use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDetector};
 use bloodraven_failover::health::topology;
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::repair::{reclone, rejoin};
@@ -21,11 +21,11 @@ use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::converge::{self, Converged};
+use super::converge::{self, ConvergenceResult};
 use super::latest_probes::LatestProbes;
-use super::loss_detector::{LossDetector, RunIds};
+use super::loss_detector::{LossDetector, RunIdGenerator};
 use super::maintenance::Maintenance;
-use super::observations::Observations;
+use super::observations::ObservationWriter;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
 use super::sidecars;
@@ -37,9 +37,9 @@ const UPDATE_QUEUE_CAPACITY: usize = 64;
 
 /// Replies to presence requests on the bus: the group has a topology manager, which is ready once it has probed every
 /// site.
-pub trait Presence: Send + 'static {
+pub trait PresenceResponder: Send + 'static {
     /// Replies to the next request. Returns `false` once no more requests can arrive. Cancel safe.
-    fn answer(&mut self, is_ready: bool) -> impl Future<Output = bool> + Send;
+    fn reply(&mut self, is_ready: bool) -> impl Future<Output = bool> + Send;
 }
 
 /// The clients and state shared by a group's tasks.
@@ -54,7 +54,7 @@ pub struct GroupContext<D: Database, S: GroupStore, C: Clock, B, K> {
     /// The latest probe results, shared with this process's command handlers.
     pub latest_probes: LatestProbes,
     /// Generates run IDs for emergency failovers.
-    pub ids: RunIds,
+    pub ids: RunIdGenerator,
     /// The claim owner for repairs. Unique to this process, so that two controller pods never share a claim.
     pub owner: String,
     /// Receives observations and actions, for metrics.
@@ -69,12 +69,12 @@ pub type Task = (String, BoxFuture<'static, ()>);
 /// Creates the tasks that manage one group, each with its own loop. They stop when the token is cancelled or the
 /// group's sender is dropped. `watch` gives each task a receiver for the group, and `seen` receives every change in the
 /// primary's observed state.
-pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Presence>(
+pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: PresenceResponder>(
     context: GroupContext<D, S, C, B, K>,
     mut watch: impl FnMut() -> watch::Receiver<Arc<Group>>,
     generation: Generation,
     presence: BoxFuture<'static, Option<P>>,
-    seen: watch::Sender<PrimarySight>,
+    seen: watch::Sender<PrimaryState>,
 ) -> Vec<Task> {
     let (sender, news) = mpsc::channel(UPDATE_QUEUE_CAPACITY);
     let own = watch();
@@ -89,7 +89,7 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
             ctx: ctx.clone(),
             site: site.clone(),
             group: watch(),
-            news: sender.clone(),
+            updates: sender.clone(),
             report: Reporter::clone(report),
             cancel: cancel.clone(),
         };
@@ -98,13 +98,13 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
         let ((answered, answers), (inspected, to_inspect)) = (watch::channel(false), watch::channel(false));
         tasks.push((
             format!("inspector {key} {}", site.name),
-            on().inspect(to_inspect).boxed(),
+            on().run_inspections(to_inspect).boxed(),
         ));
-        let follows = on().follow(answers, generation.clone()).boxed();
+        let follows = on().run_convergence(answers, generation.clone()).boxed();
         tasks.push((format!("follower {key} {}", site.name), follows));
         tasks.push((
             format!("prober {key} {}", site.name),
-            on().look([answered, inspected]).boxed(),
+            on().run_probes([answered, inspected]).boxed(),
         ));
     }
     let maintenance = Maintenance {
@@ -112,13 +112,13 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
         report: Reporter::clone(report),
         owner: context.owner.clone(),
     };
-    let reclones = maintenance.clone().reclones(watch(), cancel.clone()).boxed();
+    let reclones = maintenance.clone().run_reclones(watch(), cancel.clone()).boxed();
     tasks.push((format!("reclones {key}"), reclones));
     tasks.push((
         format!("events {key}"),
-        maintenance.events(watch(), cancel.clone()).boxed(),
+        maintenance.run_event_reconciler(watch(), cancel.clone()).boxed(),
     ));
-    let asked = sidecars::follow(
+    let asked = sidecars::poll_sidecars(
         ctx.clone(),
         context.sidecars.clone(),
         watch(),
@@ -136,7 +136,7 @@ pub fn tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: Prese
     let repairs = repairer.run(watch(), seen.subscribe(), cancel.clone()).boxed();
     tasks.push((format!("repairs {key}"), repairs));
     let (updates, observed) = watch::channel(None);
-    let observations = Observations::new(ctx.clone(), watch());
+    let observations = ObservationWriter::new(ctx.clone(), watch());
     tasks.push((
         format!("observations {key}"),
         observations.run(observed, cancel.clone()).boxed(),
@@ -154,9 +154,9 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     _reset: GaugeReset,
     group: watch::Receiver<Arc<Group>>,
     /// The primary's observed state, for the repair task.
-    primary_sight: watch::Sender<PrimarySight>,
+    primary_sight: watch::Sender<PrimaryState>,
     detectors: BTreeMap<SiteName, SiteDetector>,
-    converged: BTreeMap<SiteName, Converged>,
+    converged: BTreeMap<SiteName, ConvergenceResult>,
     /// Each site's semi-sync problem, if it cannot meet `spec.durability`.
     semi_sync: BTreeMap<SiteName, String>,
     fitness: Tracker,
@@ -177,7 +177,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         context: GroupContext<D, S, C, B, K>,
         group: watch::Receiver<Arc<Group>>,
         first: &Group,
-        primary_sight: watch::Sender<PrimarySight>,
+        primary_sight: watch::Sender<PrimaryState>,
         updates: watch::Sender<Option<SitesUpdate>>,
     ) -> Self {
         let ctx = context.ctx;
@@ -194,7 +194,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             .map(|site| {
                 (
                     site.name.clone(),
-                    SiteDetector::resuming(site, fitness::status_of(first, &site.name)),
+                    SiteDetector::from_status(site, fitness::status_of(first, &site.name)),
                 )
             })
             .collect();
@@ -211,13 +211,13 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             semi_sync: BTreeMap::new(),
             fitness: Tracker::new(first),
             generations: BTreeMap::new(),
-            sidecars: sidecars::problems(first),
+            sidecars: sidecars::recorded_problems(first),
             certificates: BTreeMap::new(),
             updates,
         }
     }
 
-    async fn run<P: Presence>(
+    async fn run<P: PresenceResponder>(
         mut self,
         mut news: mpsc::Receiver<SiteUpdate>,
         presence: BoxFuture<'static, Option<P>>,
@@ -230,7 +230,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 () = cancel.cancelled() => break,
                 // Presence requests go first. They are rare, site updates never let up when the API server is slow, and
                 // a manager that does not reply counts as absent.
-                open = presence.answer(self.knows_every_site()) => {
+                open = presence.reply(self.has_probed_every_site()) => {
                     if open {
                         continue;
                     }
@@ -246,7 +246,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             }
             self.apply_update(update);
             let group = self.group.borrow().clone();
-            let sight = self.losses.look(&group, &self.detectors, &self.fitness).await;
+            let sight = self
+                .losses
+                .evaluate_primary(&group, &self.detectors, &self.fitness)
+                .await;
             self.primary_sight.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;
@@ -258,19 +261,19 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     }
 
     /// Whether every site has been probed and has a known state.
-    fn knows_every_site(&self) -> bool {
+    fn has_probed_every_site(&self) -> bool {
         self.detectors
             .values()
             .all(|detector| detector.status().state != SiteState::Unknown)
     }
 
     fn apply_update(&mut self, news: SiteUpdate) {
-        match news.what {
-            SiteChange::Look(look, generation) => self.apply_probe(&news.site, &look, generation),
+        match news.change {
+            SiteChange::Probed(look, generation) => self.apply_probe(&news.site, &look, generation),
             SiteChange::Inspected(inspection) => {
                 let (group, clock) = (self.group.borrow().clone(), &self.ctx.clock);
                 self.fitness
-                    .inspected(&group, &news.site, *inspection, clock.now(), clock.monotonic());
+                    .record_inspection(&group, &news.site, *inspection, clock.now(), clock.monotonic());
             }
             // Divergence from a site that is no longer the primary means nothing. Keep the previous result until the
             // replica has been compared with the new primary.
@@ -302,7 +305,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         }
     }
 
-    fn apply_probe(&mut self, name: &SiteName, look: &Look, generation: u64) {
+    fn apply_probe(&mut self, name: &SiteName, look: &ProbeOutcome, generation: u64) {
         let group = self.group.borrow().clone();
         let Some(site) = group.site(name) else { return };
         let Some(detector) = self.detectors.get_mut(name) else {
@@ -319,7 +322,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             spec.to_mut().recovery_threshold = 1;
         }
         let (now, monotonic) = (self.ctx.clock.now(), self.ctx.clock.monotonic());
-        if detector.look(&spec, site, look, now, monotonic) {
+        if detector.record_probe(&spec, site, look, now, monotonic) {
             let after = detector.status().state;
             tracing::info!(group = %group.key, site = %name, from = %before, to = %after, "state transition");
             let (site, from, to) = (name, before, after);
@@ -327,21 +330,21 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         }
         let mut status = detector.status().clone();
         match look {
-            Look::Answered(answer) => {
-                self.fitness.observed(&group, name, answer, now, monotonic);
+            ProbeOutcome::Responded(answer) => {
+                self.fitness.record_probe(&group, name, answer, now, monotonic);
                 self.generations.insert(name.clone(), generation);
                 // The primary has no source to converge on.
                 if answer.serves_writes() {
                     self.converged.remove(name);
                 }
             }
-            Look::Saturated(_) | Look::Silent(_) => {
-                self.fitness.missed(name, monotonic);
+            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => {
+                self.fitness.record_failed_probe(name, monotonic);
                 self.converged.remove(name);
                 self.semi_sync.remove(name);
             }
         }
-        self.fitness.describe(&group, site, &mut status);
+        self.fitness.fill_site_status(&group, site, &mut status);
         (self.report)(&group.key, Report::Site(site.role, &status));
     }
 
@@ -356,15 +359,15 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             .is_some_and(EmergencyFailover::is_live);
         (self.report)(&group.key, Report::InFlight("planned", planned));
         (self.report)(&group.key, Report::InFlight("emergency", emergency));
-        (self.report)(&group.key, Report::Held(claim::standing(group).is_some()));
+        (self.report)(&group.key, Report::Held(claim::active_hold(group).is_some()));
     }
 
     /// Reports the sites' metrics and passes their status to the task that writes it.
     fn publish_status(&mut self, group: &Group) {
-        if !self.knows_every_site() {
+        if !self.has_probed_every_site() {
             return;
         }
-        let update = self.update(group);
+        let update = self.build_sites_update(group);
         let writable = update
             .sites
             .iter()
@@ -373,14 +376,14 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         (self.report)(&group.key, Report::Writable(writable));
         let now = self.ctx.clock.monotonic();
         let can_commit = |site: &SiteStatus| {
-            site.state == SiteState::Writable && !fitness::has(&site.problems, code::COMMITS_BLOCKED)
+            site.state == SiteState::Writable && !fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
         };
         if update.sites.iter().any(can_commit) {
             self.written_at = now;
         }
         let without = now.saturating_sub(self.written_at);
-        (self.report)(&group.key, Report::WithoutWritable(without));
-        let recloned = reclone::live(group).map(|reclone| reclone.site.as_str());
+        (self.report)(&group.key, Report::WriteOutage(without));
+        let recloned = reclone::active_reclone(group).map(|reclone| reclone.site.as_str());
         for site in &update.sites {
             let name = site.name.as_str();
             let divergent = site.divergent_transaction_count.unwrap_or_default();
@@ -393,7 +396,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         self.updates.send_replace(Some(update));
     }
 
-    fn update(&self, group: &Group) -> SitesUpdate {
+    fn build_sites_update(&self, group: &Group) -> SitesUpdate {
         let mut sites: Vec<SiteStatus> = group
             .spec
             .sites
@@ -404,7 +407,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 self.add_convergence(group, &mut status, &site.name);
                 status.semi_sync_problem = self.semi_sync.get(&site.name).cloned();
                 status.topology_generation = self.generations.get(&site.name).copied();
-                self.fitness.describe(group, site, &mut status);
+                self.fitness.fill_site_status(group, site, &mut status);
                 if status.state == SiteState::Writable && status.message.is_none() {
                     let about_guard = |problem: &&SiteProblem| {
                         [code::GUARD_NOT_RUNNING, code::EVENT_SCHEDULER_OFF].contains(&problem.code.as_str())
@@ -417,7 +420,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 }
                 status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
                 status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
-                status.serves_reads = !detector.shuts_out() && topology::serves_reads(&group.spec, &status);
+                status.serves_reads = !detector.is_offline() && topology::can_serve_reads(&group.spec, &status);
                 Some(status)
             })
             .collect();
@@ -454,11 +457,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         };
         status.source_convergence_state = Some(converged.state);
         status.source_convergence_reason = Some(converged.reason);
-        status.recovery_state = rejoin::state(converged.state, converged.reason);
+        status.recovery_state = rejoin::derive_recovery_state(converged.state, converged.reason);
         if let Some(divergent) = &converged.divergent {
             status.divergent_gtid = Some(divergent.to_string());
-            status.divergent_transaction_count = Some(converge::transactions(divergent));
-            status.divergent_tail = Some(rejoin::tail(group, site, divergent));
+            status.divergent_transaction_count = Some(converge::count_transactions(divergent));
+            status.divergent_tail = Some(rejoin::classify_divergent_tail(group, site, divergent));
         }
         if status.message.is_none() {
             status.message.clone_from(&converged.detail);
@@ -467,8 +470,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
 }
 
 /// Whether the replica can only be recovered by a reclone.
-fn needs_reclone(converged: &Converged) -> bool {
-    rejoin::state(converged.state, converged.reason) == Some(RecoveryState::NeedsReclone)
+fn needs_reclone(converged: &ConvergenceResult) -> bool {
+    rejoin::derive_recovery_state(converged.state, converged.reason) == Some(RecoveryState::NeedsReclone)
 }
 
 #[cfg(test)]

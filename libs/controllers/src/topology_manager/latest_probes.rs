@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bloodraven_failover::health::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_types::{GroupKey, MonotonicTime, ResourceVersion, SiteName};
 
 /// The latest observations of each group that this process probes.
 #[derive(Clone, Debug, Default)]
-pub struct LatestProbes(Arc<Mutex<BTreeMap<GroupKey, Seen>>>);
+pub struct LatestProbes(Arc<Mutex<BTreeMap<GroupKey, GroupObservation>>>);
 
 #[derive(Debug, Default)]
-struct Seen {
-    primary: Option<PrimarySight>,
+struct GroupObservation {
+    primary: Option<PrimaryState>,
     /// The lease's version, and when this process first read it.
     lease: Option<(ResourceVersion, MonotonicTime)>,
 }
@@ -29,12 +29,12 @@ pub enum LossEvidence {
     /// This site accepts writes, or its replicas still hear from it.
     Alive(SiteName),
     /// There have not been enough probes to decide.
-    NotYet,
+    Undecided,
 }
 
 impl LatestProbes {
     /// Records the primary's observed state. Call this before reporting a loss, so that the lease revocation finds it.
-    pub fn saw(&self, group: &GroupKey, sight: &PrimarySight) {
+    pub fn record_primary_state(&self, group: &GroupKey, sight: &PrimaryState) {
         let mut latest_probes = self.lock();
         let seen = latest_probes.entry(group.clone()).or_default();
         if seen.primary.as_ref() != Some(sight) {
@@ -43,7 +43,7 @@ impl LatestProbes {
     }
 
     /// Records the lease's current version and when it was first read, or `None` while the primary is healthy.
-    pub fn saw_lease(&self, group: &GroupKey, lease: Option<(ResourceVersion, MonotonicTime)>) {
+    pub fn record_lease(&self, group: &GroupKey, lease: Option<(ResourceVersion, MonotonicTime)>) {
         self.lock().entry(group.clone()).or_default().lease = lease;
     }
 
@@ -61,22 +61,22 @@ impl LatestProbes {
 
     /// Evaluates a reported loss of the group's primary. If this process does not probe the group, the loss is
     /// credible.
-    pub fn of_loss(&self, group: &GroupKey) -> LossEvidence {
+    pub fn evaluate_loss(&self, group: &GroupKey) -> LossEvidence {
         let latest_probes = self.lock();
         match latest_probes.get(group).and_then(|seen| seen.primary.as_ref()) {
-            Some(PrimarySight::Present(site) | PrimarySight::Alive { site, .. }) => LossEvidence::Alive(site.clone()),
-            Some(PrimarySight::SplitBrain(sites) | PrimarySight::ForeignWritable(sites)) => match sites.first() {
+            Some(PrimaryState::Present(site) | PrimaryState::Alive { site, .. }) => LossEvidence::Alive(site.clone()),
+            Some(PrimaryState::SplitBrain(sites) | PrimaryState::ForeignWritable(sites)) => match sites.first() {
                 Some(site) => LossEvidence::Alive(site.clone()),
                 None => LossEvidence::Credible,
             },
-            Some(PrimarySight::Undecided) => LossEvidence::NotYet,
-            None | Some(PrimarySight::Lost(_) | PrimarySight::NoPrimary | PrimarySight::TotalLoss) => {
+            Some(PrimaryState::Undecided) => LossEvidence::Undecided,
+            None | Some(PrimaryState::Lost(_) | PrimaryState::NoPrimary | PrimaryState::TotalLoss) => {
                 LossEvidence::Credible
             }
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupKey, Seen>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupKey, GroupObservation>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::latest_probes::LatestProbes;
-use super::lease_sight::LeaseWatch;
+use super::lease_watch::LeaseWatch;
 use bloodraven_failover::emergency;
 use bloodraven_failover::fitness::Tracker;
 use bloodraven_failover::health::blocked_primary;
-use bloodraven_failover::health::detection::{LastPrimary, PrimarySight, SiteDetector, primary};
-use bloodraven_failover::health::without_writer::{self, WithoutWriter};
+use bloodraven_failover::health::detection::{LastPrimary, PrimaryState, SiteDetector, derive_primary_state};
+use bloodraven_failover::health::without_writer::{self, WriteOutage};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore};
@@ -32,7 +32,7 @@ const UNRECORDED_LOSS_THRESHOLD: Duration = Duration::from_secs(5);
 const UNRECORDED_LOSS_EVENT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Generates the run ID for each reported emergency.
-pub type RunIds = Arc<dyn Fn() -> RunId + Send + Sync>;
+pub type RunIdGenerator = Arc<dyn Fn() -> RunId + Send + Sync>;
 
 /// Logs that an action on the sites must wait until the planned failover that holds the claim completes (PF-CLM-02).
 pub(super) fn log_deferred(group: &GroupKey, run: RunId) {
@@ -43,7 +43,7 @@ pub(super) fn log_deferred(group: &GroupKey, run: RunId) {
 pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     ctx: StepContext<D, S, C>,
     bus: B,
-    ids: RunIds,
+    ids: RunIdGenerator,
     last: LastPrimary,
     /// The latest recorded failover, and when it appeared in the status. The time is `None` if it was there at startup.
     failover: (Option<FailoverRecord>, Option<Duration>),
@@ -60,7 +60,7 @@ pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     /// The planned failover that was last logged as deferring the loss.
     deferred_by: Option<RunId>,
     /// How long no site has accepted writes.
-    without: WithoutWriter,
+    without: WriteOutage,
     /// Shares the observations with this process's lease revocation.
     latest_probes: LatestProbes,
 }
@@ -81,7 +81,7 @@ struct Debounce(Option<(&'static str, Duration)>);
 impl Debounce {
     /// Whether the state counts now: immediately if it is certain, otherwise once it has outlasted a full round of
     /// probes.
-    fn counts(&mut self, sight: &'static str, certain: bool, now: Duration, interval: Duration) -> bool {
+    fn is_stable(&mut self, sight: &'static str, certain: bool, now: Duration, interval: Duration) -> bool {
         let since = match self.0 {
             Some((doubtful, since)) if doubtful == sight => since,
             Some(_) | None => now,
@@ -93,8 +93,14 @@ impl Debounce {
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
     /// Starts from the primary named in the group's status. Observations are published to `latest_probes`.
-    pub fn new(ctx: StepContext<D, S, C>, bus: B, latest_probes: LatestProbes, ids: RunIds, group: &Group) -> Self {
-        latest_probes.saw(&group.key, &PrimarySight::Undecided);
+    pub fn new(
+        ctx: StepContext<D, S, C>,
+        bus: B,
+        latest_probes: LatestProbes,
+        ids: RunIdGenerator,
+        group: &Group,
+    ) -> Self {
+        latest_probes.record_primary_state(&group.key, &PrimaryState::Undecided);
         Self {
             ctx,
             bus,
@@ -109,63 +115,67 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             sight: None,
             debounce: Debounce::default(),
             deferred_by: None,
-            without: WithoutWriter::default(),
+            without: WriteOutage::default(),
             latest_probes,
         }
     }
 
     /// Evaluates the primary's state after a probe, reports a loss or a recovery, and returns the state.
-    pub async fn look(
+    pub async fn evaluate_primary(
         &mut self,
         group: &Group,
         detectors: &BTreeMap<SiteName, SiteDetector>,
         fitness: &Tracker,
-    ) -> PrimarySight {
+    ) -> PrimaryState {
         let now = self.ctx.clock.monotonic();
         if self.failover.0 != group.status.last_failover {
             self.failover = (group.status.last_failover.clone(), Some(now));
             self.unrecorded_since = None;
         }
-        let healthy = primary(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
+        let healthy = derive_primary_state(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
         let (sight, lease) = match healthy {
-            PrimarySight::Present(ref site) => {
-                self.lease.forget();
+            PrimaryState::Present(ref site) => {
+                self.lease.reset();
                 let stall = fitness.stalled_primary().filter(|(stalled, _)| *stalled == site);
-                let blocked = stall
-                    .and_then(|(_, stall)| blocked_primary::loss(group, detectors, site, stall, self.ctx.clock.now()));
-                (blocked.map_or(healthy, PrimarySight::Lost), LeaseSight::Unknown)
+                let blocked = stall.and_then(|(_, stall)| {
+                    blocked_primary::detect_loss(group, detectors, site, stall, self.ctx.clock.now())
+                });
+                (blocked.map_or(healthy, PrimaryState::Lost), LeaseSight::Unknown)
             }
             // Read the lease too: the sidecar of an unreachable site may have released it.
-            PrimarySight::Undecided
-            | PrimarySight::Alive { .. }
-            | PrimarySight::Lost(_)
-            | PrimarySight::NoPrimary
-            | PrimarySight::TotalLoss
-            | PrimarySight::SplitBrain(_)
-            | PrimarySight::ForeignWritable(_) => {
-                let lease = self.lease.look(&self.ctx, group, &mut self.last).await;
-                (primary(&group.spec, detectors, &self.last, lease, now), lease)
+            PrimaryState::Undecided
+            | PrimaryState::Alive { .. }
+            | PrimaryState::Lost(_)
+            | PrimaryState::NoPrimary
+            | PrimaryState::TotalLoss
+            | PrimaryState::SplitBrain(_)
+            | PrimaryState::ForeignWritable(_) => {
+                let lease = self.lease.poll(&self.ctx, group, &mut self.last).await;
+                (
+                    derive_primary_state(&group.spec, detectors, &self.last, lease, now),
+                    lease,
+                )
             }
         };
-        self.latest_probes.saw(&group.key, &sight);
-        self.latest_probes.saw_lease(&group.key, self.lease.seen());
-        self.log(group, &sight, now);
-        let lasting = self.without.look(group, &sight, now);
-        if let Some(lost) = without_writer::loss(group, detectors, &self.last, &sight, lease, lasting) {
+        self.latest_probes.record_primary_state(&group.key, &sight);
+        self.latest_probes.record_lease(&group.key, self.lease.last_observed());
+        self.log_state_change(group, &sight, now);
+        let lasting = self.without.record_primary_state(group, &sight, now);
+        if let Some(lost) = without_writer::detect_loss(group, detectors, &self.last, &sight, lease, lasting) {
             self.report_loss(group, lost, now).await;
         }
         match sight.clone() {
-            PrimarySight::Present(site) => self.handle_present(group, detectors, site).await,
-            PrimarySight::Lost(lost) if emergency::can_handle_loss(group, &lost) => {
+            PrimaryState::Present(site) => self.handle_present(group, detectors, site).await,
+            PrimaryState::Lost(lost) if emergency::can_handle_loss(group, &lost) => {
                 self.report_loss(group, lost, now).await
             }
-            PrimarySight::Lost(_)
-            | PrimarySight::Undecided
-            | PrimarySight::Alive { .. }
-            | PrimarySight::NoPrimary
-            | PrimarySight::TotalLoss
-            | PrimarySight::SplitBrain(_)
-            | PrimarySight::ForeignWritable(_) => {}
+            PrimaryState::Lost(_)
+            | PrimaryState::Undecided
+            | PrimaryState::Alive { .. }
+            | PrimaryState::NoPrimary
+            | PrimaryState::TotalLoss
+            | PrimaryState::SplitBrain(_)
+            | PrimaryState::ForeignWritable(_) => {}
         }
         sight
     }
@@ -186,7 +196,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             .as_deref()
             .is_some_and(|run| run.phase == EmergencyPhase::Detected);
         if let (true, Some(about)) = (waiting, RunRef::of_emergency(group)) {
-            self.tell(&about, Fact::PrimaryBack(PrimaryBack { site })).await;
+            self.report_fact(&about, Fact::PrimaryBack(PrimaryBack { site })).await;
         }
     }
 
@@ -210,11 +220,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         let about = RunRef {
             group: group.key.clone(),
             uid: group.uid.clone(),
-            run_id: self.id_of(group, &lost),
+            run_id: self.run_id_for_loss(group, &lost),
             revision: Revision::default(),
             epoch: group.epoch(),
         };
-        self.tell(&about, Fact::PrimaryLost(lost)).await;
+        self.report_fact(&about, Fact::PrimaryLost(lost)).await;
     }
 
     /// Whether the lost site has just been replaced. A whole promotion can fit between two probes of its target, which
@@ -225,13 +235,13 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             return false;
         };
         lost.source.as_ref() != Some(&record.target)
-            && now.saturating_sub(*since) < without_writer::debounce(&group.spec)
+            && now.saturating_sub(*since) < without_writer::debounce_period(&group.spec)
     }
 
     /// The run ID of the emergency failover that this loss starts, or has started and that is waiting. The ID is stable
     /// while the loss lasts, so that administrators see one run and the stream keeps one message. The ID of a completed
     /// failover cannot start a new one.
-    fn id_of(&mut self, group: &Group, lost: &PrimaryLost) -> RunId {
+    fn run_id_for_loss(&mut self, group: &Group, lost: &PrimaryLost) -> RunId {
         let latest = group.status.emergency.as_deref();
         if let Some(waiting) = latest.filter(|run| run.phase == EmergencyPhase::Detected) {
             self.reported = None;
@@ -275,58 +285,60 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         tracing::warn!(group = %group.key, site, "ALERT: the primary's loss was reported, but the status writer has not recorded it yet");
         self.ctx
             .store
-            .emit(group, EventReason::EmergencyFailoverWaiting, &message)
+            .emit_event(group, EventReason::EmergencyFailoverWaiting, &message)
             .await;
     }
 
-    async fn tell(&self, about: &RunRef, fact: Fact) {
-        if let Err(error) = self.bus.tell(about, fact).await {
+    async fn report_fact(&self, about: &RunRef, fact: Fact) {
+        if let Err(error) = self.bus.report_fact(about, fact).await {
             tracing::warn!(group = %about.group, %error, "could not report the primary's state; retrying");
         }
     }
 
     /// Logs each change of the primary's state.
-    fn log(&mut self, group: &Group, sight: &PrimarySight, now: Duration) {
-        let name = name(sight);
-        let certain = !matches!(sight, PrimarySight::NoPrimary | PrimarySight::SplitBrain(_));
-        let counts = self.debounce.counts(name, certain, now, group.spec.poll_interval.get());
+    fn log_state_change(&mut self, group: &Group, sight: &PrimaryState, now: Duration) {
+        let name = state_name(sight);
+        let certain = !matches!(sight, PrimaryState::NoPrimary | PrimaryState::SplitBrain(_));
+        let counts = self
+            .debounce
+            .is_stable(name, certain, now, group.spec.poll_interval.get());
         if self.sight == Some(name) || !counts {
             return;
         }
         let before = self.sight.replace(name);
         let group = &group.key;
         match sight {
-            PrimarySight::Present(site) => tracing::info!(%group, %site, "the primary is present"),
-            PrimarySight::Undecided => tracing::info!(%group, before, "the primary's state is not determined yet"),
-            PrimarySight::Alive { site, detail } => {
+            PrimaryState::Present(site) => tracing::info!(%group, %site, "the primary is present"),
+            PrimaryState::Undecided => tracing::info!(%group, before, "the primary's state is not determined yet"),
+            PrimaryState::Alive { site, detail } => {
                 tracing::warn!(%group, %site, detail, "the primary is unreachable from the topology manager but still alive");
             }
-            PrimarySight::Lost(lost) => {
+            PrimaryState::Lost(lost) => {
                 let site = lost.source.as_ref().map_or("unknown", |site| site.as_str());
                 tracing::warn!(%group, site, cause = %lost.cause, lease = ?lost.lease, detail = lost.detail, "ALERT: the primary is lost");
             }
-            PrimarySight::NoPrimary => {
+            PrimaryState::NoPrimary => {
                 tracing::warn!(%group, "ALERT: no site is writable and none can be promoted automatically")
             }
-            PrimarySight::TotalLoss => tracing::warn!(%group, "ALERT: no site responds"),
-            PrimarySight::SplitBrain(sites) => tracing::warn!(%group, ?sites, "ALERT: more than one site is writable"),
-            PrimarySight::ForeignWritable(sites) => {
+            PrimaryState::TotalLoss => tracing::warn!(%group, "ALERT: no site responds"),
+            PrimaryState::SplitBrain(sites) => tracing::warn!(%group, ?sites, "ALERT: more than one site is writable"),
+            PrimaryState::ForeignWritable(sites) => {
                 tracing::warn!(%group, ?sites, "ALERT: a site that is not a primary candidate is writable");
             }
         }
     }
 }
 
-fn name(sight: &PrimarySight) -> &'static str {
+fn state_name(sight: &PrimaryState) -> &'static str {
     match sight {
-        PrimarySight::Present(_) => "Present",
-        PrimarySight::Undecided => "Undecided",
-        PrimarySight::Alive { .. } => "Alive",
-        PrimarySight::Lost(_) => "Lost",
-        PrimarySight::NoPrimary => "NoPrimary",
-        PrimarySight::TotalLoss => "TotalLoss",
-        PrimarySight::SplitBrain(_) => "SplitBrain",
-        PrimarySight::ForeignWritable(_) => "ForeignWritable",
+        PrimaryState::Present(_) => "Present",
+        PrimaryState::Undecided => "Undecided",
+        PrimaryState::Alive { .. } => "Alive",
+        PrimaryState::Lost(_) => "Lost",
+        PrimaryState::NoPrimary => "NoPrimary",
+        PrimaryState::TotalLoss => "TotalLoss",
+        PrimaryState::SplitBrain(_) => "SplitBrain",
+        PrimaryState::ForeignWritable(_) => "ForeignWritable",
     }
 }
 
@@ -360,7 +372,7 @@ mod tests {
         let (mut debounce, interval) = (Debounce::default(), Duration::from_secs(1));
         let mut sees = |sight, at| {
             let now = Duration::from_millis(at);
-            debounce.counts(sight, sight == "Present", now, interval)
+            debounce.is_stable(sight, sight == "Present", now, interval)
         };
         assert!(sees("Present", 0));
         assert!(!sees("SplitBrain", 500) && !sees("NoPrimary", 900) && sees("Present", 1000));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::repair::reclone::{self, Advanced};
+use super::repair::reclone::{self, RecloneProgress};
 use super::repair::{Blocked, schedule};
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::Group;
@@ -34,14 +34,14 @@ pub(crate) struct Maintenance<D: Database, S: GroupStore, C: Clock> {
 
 impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
     /// Accepts and executes reclone requests until cancelled.
-    pub(crate) async fn reclones(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
+    pub(crate) async fn run_reclones(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
         let (mut pause, mut last_logged) = (POLL_INTERVAL, None);
         loop {
             let known = group.borrow_and_update().clone();
             let asked = known.annotation(RECLONE_SITE).is_some();
-            let under_way = bloodraven_failover::repair::reclone::live(&known).is_some();
+            let under_way = bloodraven_failover::repair::reclone::active_reclone(&known).is_some();
             if asked || under_way {
-                let step = self.reclone(&known, asked).await;
+                let step = self.advance_reclone(&known, asked).await;
                 let blocked = step.err().map(|blocked| blocked.to_string());
                 pause = match &blocked {
                     Some(_) => (pause * 2).min(MAX_RECLONE_BACKOFF),
@@ -69,24 +69,25 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
         }
     }
 
-    async fn reclone(&self, group: &Group, asked: bool) -> Result<(), Blocked> {
+    async fn advance_reclone(&self, group: &Group, asked: bool) -> Result<(), Blocked> {
         if asked {
             reclone::begin(&self.ctx, &group.key, &self.owner).await?;
         }
         match reclone::advance(&self.ctx, &group.key, &self.owner).await? {
-            Advanced::Copying(site) => (self.report)(&group.key, Report::Recloned(&site)),
-            Advanced::Idle | Advanced::Waiting | Advanced::Ended(_) => {}
+            RecloneProgress::CloneStarted(site) => (self.report)(&group.key, Report::CloneStarted(&site)),
+            RecloneProgress::Idle | RecloneProgress::Waiting | RecloneProgress::Ended(_) => {}
         }
         Ok(())
     }
 
     /// Keeps the application's scheduled events enabled on the current primary until cancelled.
-    pub(crate) async fn events(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
+    pub(crate) async fn run_event_reconciler(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
         let mut last_logged = None;
         loop {
             let known = group.borrow_and_update().clone();
             let kept = schedule::reconcile(&self.ctx, &known.key, &self.owner).await;
-            let done = kept.is_ok() && bloodraven_failover::repair::schedule::due(&known, &self.owner).is_some();
+            let done = kept.is_ok()
+                && bloodraven_failover::repair::schedule::primary_to_reconcile(&known, &self.owner).is_some();
             match kept {
                 Ok(enabled) if !enabled.is_empty() => {
                     tracing::info!(group = %known.key, site = ?known.status.active_site, ?enabled, "enabled scheduled events on the new primary");
@@ -132,14 +133,14 @@ async fn wait_for_new_primary<C: Clock>(
 
 #[cfg(test)]
 mod tests {
-    use bloodraven_sim::Setting;
+    use bloodraven_sim::WorldBuilder;
 
     use super::*;
 
     const WAIT: Duration = Duration::from_millis(200);
 
     fn group(active_site: Option<&str>) -> Arc<Group> {
-        let mut group = Setting::new(1).build().group();
+        let mut group = WorldBuilder::new(1).build().group();
         group.status.active_site = active_site.map(Into::into);
         Arc::new(group)
     }
@@ -147,8 +148,8 @@ mod tests {
     /// During a run there is no active site and scheduled events must not be touched. The task must then poll at its
     /// interval: a busy loop would load the API server during the write outage. A new primary is handled immediately.
     #[test]
-    fn a_look_that_came_to_nothing_is_not_repeated_at_once() {
-        let world = Setting::new(1).build();
+    fn an_unsuccessful_pass_is_not_repeated_immediately() {
+        let world = WorldBuilder::new(1).build();
         let clock = world.clock();
         let (sender, mut receiver) = watch::channel(group(Some("iad")));
         sender.send_replace(group(None));

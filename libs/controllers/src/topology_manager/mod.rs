@@ -11,7 +11,7 @@ pub mod end_lease;
 pub mod grant;
 pub mod group;
 pub mod latest_probes;
-mod lease_sight;
+mod lease_watch;
 pub mod loss_detector;
 mod maintenance;
 mod observations;

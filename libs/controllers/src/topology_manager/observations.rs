@@ -19,14 +19,14 @@ use crate::common::step_context::StepContext;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Writes the observations of one group.
-pub(crate) struct Observations<D: Database, S: GroupStore, C: Clock> {
+pub(crate) struct ObservationWriter<D: Database, S: GroupStore, C: Clock> {
     ctx: StepContext<D, S, C>,
     group: watch::Receiver<Arc<Group>>,
     written: Option<SitesUpdate>,
     written_at: Duration,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
+impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
     pub(crate) const fn new(ctx: StepContext<D, S, C>, group: watch::Receiver<Arc<Group>>) -> Self {
         Self {
             ctx,
@@ -60,7 +60,7 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
         let same = self
             .written
             .as_ref()
-            .is_some_and(|written| material(written) == material(&update));
+            .is_some_and(|written| decision_fields(written) == decision_fields(&update));
         if self.written.as_ref() == Some(&update) || (same && fresh && !differs_on_object) {
             return;
         }
@@ -82,7 +82,7 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
+impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
     /// Logs and emits Events for changes in each site's semi-sync, commit and recovery state, compared with the status
     /// before the write.
     async fn emit_site_events(&self, group: &Group, update: &SitesUpdate) {
@@ -90,31 +90,31 @@ impl<D: Database, S: GroupStore, C: Clock> Observations<D, S, C> {
             let before = group.status.sites.iter().find(|before| before.name == site.name);
             if let Some((reason, message)) = durability::semi_sync_event(before, site) {
                 tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "semi-synchronous replication");
-                self.ctx.store.emit(group, reason, &message).await;
+                self.ctx.store.emit_event(group, reason, &message).await;
             }
             let Some(primary) = &update.active_site else { continue };
-            let blocked =
-                fitness::find(&site.problems, fitness::code::COMMITS_BLOCKED).filter(|_| site.name == primary.as_str());
-            if let Some(problem) =
-                blocked.filter(|problem| before.is_none_or(|before| !fitness::has(&before.problems, &problem.code)))
+            let blocked = fitness::find_problem(&site.problems, fitness::code::COMMITS_BLOCKED)
+                .filter(|_| site.name == primary.as_str());
+            if let Some(problem) = blocked
+                .filter(|problem| before.is_none_or(|before| !fitness::has_problem(&before.problems, &problem.code)))
             {
                 let message = format!("primary \"{primary}\" cannot commit: {}", problem.message);
                 tracing::warn!(group = %group.key, site = site.name, detail = message, "ALERT: the primary cannot commit");
                 self.ctx
                     .store
-                    .emit(group, EventReason::NoPrimaryDetected, &message)
+                    .emit_event(group, EventReason::NoPrimaryDetected, &message)
                     .await;
             }
             if let Some((reason, message)) = rejoin::recovery_event(before, site, primary) {
                 tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "site recovery state changed");
-                self.ctx.store.emit(group, reason, &message).await;
+                self.ctx.store.emit_event(group, reason, &message).await;
             }
         }
     }
 }
 
 /// The fields that decisions depend on: everything except GTID sets, lag, timestamps and messages.
-fn material(update: &SitesUpdate) -> SitesUpdate {
+fn decision_fields(update: &SitesUpdate) -> SitesUpdate {
     let mut material = update.clone();
     for site in &mut material.sites {
         site.last_seen = None;

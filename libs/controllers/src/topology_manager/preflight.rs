@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::SitePair;
-use bloodraven_failover::checks::gtids::received;
-use bloodraven_failover::checks::judge::Answers;
-use bloodraven_failover::checks::lag::Behind;
+use bloodraven_failover::checks::gtids::retrieved_gtid_set;
+use bloodraven_failover::checks::judge::ProbeResults;
+use bloodraven_failover::checks::lag::LagMeasurement;
 use bloodraven_failover::checks::preflight::{self, Evidence};
 use bloodraven_failover::fitness;
-use bloodraven_failover::health::topology::lost_to;
+use bloodraven_failover::health::topology::missing_purged_transactions;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
 use bloodraven_types::enums::Check;
@@ -28,9 +28,9 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One measurement of the target's replication progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Following {
+pub struct ReplicationProgress {
     /// The target's lag, once it has applied the transactions it was measured against.
-    pub behind: Option<Behind>,
+    pub lag: Option<LagMeasurement>,
     /// How many of the source's transactions the target lacked at first. `None` if its GTID set could not be read.
     pub missing: Option<u64>,
     /// How many of those the target can never get: the source has purged them from its binary logs, and the target has
@@ -75,29 +75,34 @@ pub enum PreflightError {
 ///
 /// # Errors
 /// Returns the reason that the source could not be queried.
-pub async fn following<D: Database, S: GroupStore, C: Clock>(
+pub async fn measure_progress<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     sites: SitePair<'_>,
     run: RunId,
-) -> Result<Following, PreflightError> {
+) -> Result<ReplicationProgress, PreflightError> {
     let SitePair { source, target } = sites;
     let asked = ctx.clock.monotonic();
-    let executed = executed(ctx, group, source).await?;
-    let goal = ctx.admissions.with(run, |seen| seen.lag.goal(asked, executed.clone()));
-    let Ok((missing, holds)) = applied(ctx, group, target, &executed, &goal).await else {
+    let executed = read_gtid_executed(ctx, group, source).await?;
+    let goal = ctx
+        .admissions
+        .with_state(run, |seen| seen.lag.next_goal(asked, executed.clone()));
+    let Ok((missing, holds)) = wait_for_goal(ctx, group, target, &executed, &goal).await else {
         // The next probe of the target reports its problem.
-        return Ok(Following::default());
+        return Ok(ReplicationProgress::default());
     };
     let now = ctx.clock.monotonic();
-    let reached = || ctx.admissions.with(run, |seen| seen.lag.reached(now, missing == 0));
+    let reached = || {
+        ctx.admissions
+            .with_state(run, |seen| seen.lag.record_goal_reached(now, missing == 0))
+    };
     let purged = if holds {
         0
     } else {
         count_purged_missing(ctx, group, sites).await?
     };
-    Ok(Following {
-        behind: holds.then(reached).flatten(),
+    Ok(ReplicationProgress {
+        lag: holds.then(reached).flatten(),
         missing: Some(missing),
         purged,
     })
@@ -111,15 +116,15 @@ async fn count_purged_missing<D: Database, S: GroupStore, C: Clock>(
     sites: SitePair<'_>,
 ) -> Result<u64, PreflightError> {
     let SitePair { source, target } = sites;
-    let mut session = open(ctx, group, source).await?;
-    let purged = session.purged().await?;
+    let mut session = open_session(ctx, group, source).await?;
+    let purged = session.read_gtid_purged().await?;
     ctx.sessions.put(session);
-    let mut session = open(ctx, group, target).await?;
+    let mut session = open_session(ctx, group, target).await?;
     let seen = session.observe().await?;
     ctx.sessions.put(session);
     let set = |text: &str| text.parse::<GtidSet>();
-    let has = set(&seen.gtid_executed)?.union(&set(&received(&seen))?);
-    let lost = lost_to(&has, &set(&purged)?);
+    let has = set(&seen.gtid_executed)?.union(&set(&retrieved_gtid_set(&seen))?);
+    let lost = missing_purged_transactions(&has, &set(&purged)?);
     Ok(lost.map_or(0, |lost| u64::try_from(lost.count()).unwrap_or(u64::MAX)))
 }
 
@@ -133,13 +138,13 @@ pub fn purged_gap_message(group: &Group, sites: SitePair<'_>, purged: u64) -> St
     )
 }
 
-async fn executed<D: Database, S: GroupStore, C: Clock>(
+async fn read_gtid_executed<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
 ) -> Result<GtidSet, PreflightError> {
-    let mut session = open(ctx, group, site).await?;
-    let (_, executed) = session.executed().await?;
+    let mut session = open_session(ctx, group, site).await?;
+    let (_, executed) = session.read_gtid_executed().await?;
     ctx.sessions.put(session);
     let parsed = executed.parse();
     parsed.map_err(|error| PreflightError::InvalidExecutedSet {
@@ -149,15 +154,15 @@ async fn executed<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Returns how many transactions of `all` the site lacks, and whether it applies `goal` within [`CATCH_UP_TIMEOUT`].
-async fn applied<D: Database, S: GroupStore, C: Clock>(
+async fn wait_for_goal<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
     all: &GtidSet,
     goal: &GtidSet,
 ) -> Result<(u64, bool), PreflightError> {
-    let mut session = open(ctx, group, site).await?;
-    let (_, executed) = session.executed().await?;
+    let mut session = open_session(ctx, group, site).await?;
+    let (_, executed) = session.read_gtid_executed().await?;
     let executed: GtidSet = executed.parse()?;
     let missing = u64::try_from(all.subtract(&executed).count()).unwrap_or(u64::MAX);
     let holds = executed.contains(goal) || session.wait_for_executed(&goal.to_string(), CATCH_UP_TIMEOUT).await?;
@@ -165,7 +170,7 @@ async fn applied<D: Database, S: GroupStore, C: Clock>(
     Ok((missing, holds))
 }
 
-async fn open<D: Database, S: GroupStore, C: Clock>(
+async fn open_session<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
@@ -173,7 +178,7 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
     let spec = group
         .site(site)
         .ok_or_else(|| PreflightError::UnknownSite(site.clone()))?;
-    let opened = ctx.sessions.checked(&ServerAddress::administrative(spec)).await;
+    let opened = ctx.sessions.take_verified(&ServerAddress::administrative(spec)).await;
     Ok(opened?)
 }
 
@@ -181,11 +186,11 @@ async fn open<D: Database, S: GroupStore, C: Clock>(
 ///
 /// # Errors
 /// Returns the error of the server that did not respond.
-pub async fn servers<D: Database, S: GroupStore, C: Clock>(
+pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     sites: SitePair<'_>,
-    answers: &Answers,
+    answers: &ProbeResults,
     asking: PreflightRequest,
 ) -> Result<Vec<Finding>, PreflightError> {
     let SitePair { source, target } = sites;
@@ -195,20 +200,20 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
         .iter()
         .filter(|site| answers.get(&site.name).is_some_and(Result::is_ok));
     let (settings, slow_api, on_source, on_target, login, unguarded) = futures::join!(
-        inspection::settings_of(ctx, group, responding, SETTINGS_TIMEOUT),
-        lease::slow_api_server(&ctx.store, &ctx.clock, group),
+        inspection::read_sites_settings(ctx, group, responding, SETTINGS_TIMEOUT),
+        lease::check_api_server_latency(&ctx.store, &ctx.clock, group),
         examine(ctx, group, source),
         examine(ctx, group, target),
-        replication_login(ctx, group, target),
-        unguarded(ctx, group, source)
+        check_replication_login(ctx, group, target),
+        check_source_guard(ctx, group, source)
     );
     let ((mut on_source, _), (mut on_target, tls)) = (on_source?, on_target?);
     let (run, grace, now) = (asking.run, asking.grace, ctx.clock.monotonic());
-    ctx.admissions.with(run, |seen| {
-        seen.source_wait.judge(now, grace, &mut on_source);
-        seen.target_wait.judge_target(now, &mut on_target);
+    ctx.admissions.with_state(run, |seen| {
+        seen.source_wait.filter_source_blockers(now, grace, &mut on_source);
+        seen.target_wait.filter_target_blockers(now, &mut on_target);
     });
-    let mut findings = preflight::findings(
+    let mut findings = preflight::collect_findings(
         group,
         Evidence {
             source,
@@ -222,22 +227,24 @@ pub async fn servers<D: Database, S: GroupStore, C: Clock>(
     );
     findings.extend(unguarded);
     findings.extend(slow_api.map(|detail| Finding::blocks(Check::Claim, detail)));
-    findings.extend(fitness::planned::findings(group, source, target, &settings));
-    findings.extend(fitness::planned::errant_target(group, source, target, answers));
+    findings.extend(fitness::planned::collect_findings(group, source, target, &settings));
+    findings.extend(fitness::planned::check_errant_transactions(
+        group, source, target, answers,
+    ));
     let configured = ctx.sessions.configured_tls();
-    findings.extend(preflight::replication_tls(sites, tls.as_ref(), &configured));
-    preflight::sort(&mut findings);
+    findings.extend(preflight::check_replication_tls(sites, tls.as_ref(), &configured));
+    preflight::sort_blocking_first(&mut findings);
     Ok(findings)
 }
 
 /// Warns if the source's guard is not running. This does not block the run, which demotes the source anyway
 /// (X-LEASE-03). The target's guard is checked together with its sidecar.
-async fn unguarded<D: Database, S: GroupStore, C: Clock>(
+async fn check_source_guard<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     source: &SiteName,
 ) -> Option<Finding> {
-    let problem = lease::unguarded(ctx, group, group.site(source)?).await?;
+    let problem = lease::describe_guard_problem(ctx, group, group.site(source)?).await?;
     Some(Finding::warns(Check::Claim, problem).at(source))
 }
 
@@ -247,14 +254,14 @@ async fn examine<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     site: &SiteName,
 ) -> Result<(ServerExamination, Option<ChannelTls>), PreflightError> {
-    let mut session = open(ctx, group, site).await?;
+    let mut session = open_session(ctx, group, site).await?;
     let examined = session.examine().await?;
     let tls = session.channel_tls().await?;
     ctx.sessions.put(session);
     Ok((examined, tls))
 }
 
-async fn replication_login<D: Database, S: GroupStore, C: Clock>(
+async fn check_replication_login<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     target: &SiteName,

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::repair::{self, Blocked};
-use bloodraven_failover::health::detection::PrimarySight;
-use bloodraven_failover::health::without_writer::WithoutWriter;
-use bloodraven_failover::repair::{Resolution, Seen, Wanted, wanted};
+use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_failover::health::without_writer::WriteOutage;
+use bloodraven_failover::repair::{ObservedState, RepairDecision, Resolution, choose_repair};
 use bloodraven_ports::{Clock, Database, GroupStore, Sidecars};
 use bloodraven_types::{EventReason, Group, SiteName, WriteLease};
 use tokio::sync::watch;
@@ -31,11 +31,11 @@ pub(crate) struct Repairer<D: Database, S: GroupStore, C: Clock, K> {
 
 /// State kept between passes.
 #[derive(Default)]
-struct Memory {
+struct PassState {
     /// The primary's last observed state, and when it was first seen on the monotonic clock.
-    sight: Option<(PrimarySight, Duration)>,
+    sight: Option<(PrimaryState, Duration)>,
     /// How long no site has accepted writes.
-    without: WithoutWriter,
+    without: WriteOutage,
     told: Option<(EventReason, String)>,
     blocked: Option<String>,
 }
@@ -45,10 +45,10 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
     pub(crate) async fn run(
         self,
         group: watch::Receiver<Arc<Group>>,
-        mut primary_sight: watch::Receiver<PrimarySight>,
+        mut primary_sight: watch::Receiver<PrimaryState>,
         cancel: CancellationToken,
     ) {
-        let mut memory = Memory::default();
+        let mut memory = PassState::default();
         loop {
             let news = async {
                 tokio::select! {
@@ -63,31 +63,31 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
             }
             let sight = primary_sight.borrow_and_update().clone();
             let known = group.borrow().clone();
-            self.pass(&known, sight, &mut memory).await;
+            self.run_pass(&known, sight, &mut memory).await;
         }
     }
 
-    async fn pass(&self, group: &Group, sight: PrimarySight, memory: &mut Memory) {
+    async fn run_pass(&self, group: &Group, sight: PrimaryState, memory: &mut PassState) {
         let now = self.ctx.clock.monotonic();
         let since = match &memory.sight {
             Some((before, since)) if *before == sight => *since,
             Some(_) | None => now,
         };
         memory.sight = Some((sight.clone(), since));
-        let without = memory.without.look(group, &sight, now);
+        let without = memory.without.record_primary_state(group, &sight, now);
         let lease = match sight {
-            PrimarySight::NoPrimary => self.lease(group).await,
-            PrimarySight::Present(_)
-            | PrimarySight::Undecided
-            | PrimarySight::Alive { .. }
-            | PrimarySight::Lost(_)
-            | PrimarySight::TotalLoss
-            | PrimarySight::SplitBrain(_)
-            | PrimarySight::ForeignWritable(_) => None,
+            PrimaryState::NoPrimary => self.read_lease(group).await,
+            PrimaryState::Present(_)
+            | PrimaryState::Undecided
+            | PrimaryState::Alive { .. }
+            | PrimaryState::Lost(_)
+            | PrimaryState::TotalLoss
+            | PrimaryState::SplitBrain(_)
+            | PrimaryState::ForeignWritable(_) => None,
         };
-        let seen = Seen {
-            sight: &sight,
-            lasting: if sight == PrimarySight::NoPrimary {
+        let seen = ObservedState {
+            primary_state: &sight,
+            duration: if sight == PrimaryState::NoPrimary {
                 without
             } else {
                 now.saturating_sub(since)
@@ -95,11 +95,11 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
             lease: lease.as_ref(),
             owner: &self.owner,
         };
-        let wanted = wanted(group, &seen, self.ctx.clock.now());
+        let wanted = choose_repair(group, &seen, self.ctx.clock.now());
         self.emit_event(group, &sight, &wanted, memory).await;
-        let opens = matches!(wanted, Wanted::Reassert(_));
+        let opens = matches!(wanted, RepairDecision::Reassert(_));
         let planned = wanted.deferred_by();
-        let blocked = self.act(group, wanted).await;
+        let blocked = self.perform_repair(group, wanted).await;
         if let Some(blocked) = blocked
             .as_ref()
             .filter(|blocked| memory.blocked.as_ref() != Some(blocked))
@@ -112,7 +112,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
                 let message = format!("no site is writable, and none can be made writable: {blocked}");
                 self.ctx
                     .store
-                    .emit(group, EventReason::NoPrimaryDetected, &message)
+                    .emit_event(group, EventReason::NoPrimaryDetected, &message)
                     .await;
             }
         }
@@ -120,19 +120,22 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
     }
 
     /// Performs the repair. Returns the reason if it is blocked.
-    async fn act(&self, group: &Group, wanted: Wanted) -> Option<String> {
+    async fn perform_repair(&self, group: &Group, wanted: RepairDecision) -> Option<String> {
         match wanted {
-            Wanted::Nothing | Wanted::UndecidedSplit(_) | Wanted::NoPrimaryNamed | Wanted::ReassertLater { .. } => None,
-            Wanted::Deferred { claim } => Some(format!("another controller or run holds the claim: {claim}")),
-            Wanted::FenceForeign(sites) => {
+            RepairDecision::Nothing
+            | RepairDecision::UndecidedSplit(_)
+            | RepairDecision::PrimaryUnknown
+            | RepairDecision::ReassertLater { .. } => None,
+            RepairDecision::Deferred { claim } => Some(format!("another controller or run holds the claim: {claim}")),
+            RepairDecision::FenceForeign(sites) => {
                 let mut blocked = None;
                 for site in &sites {
                     blocked = blocked.or(self.fence_foreign(group, site).await);
                 }
                 blocked
             }
-            Wanted::ResolveSplit(resolution) => self.resolve(group, &resolution).await,
-            Wanted::Reassert(named) => {
+            RepairDecision::ResolveSplit(resolution) => self.resolve_split_brain(group, &resolution).await,
+            RepairDecision::Reassert(named) => {
                 let _step = self.generation.begin(&named.site)?;
                 let done = repair::reassert(&self.ctx, &self.sidecars, &group.key, &self.owner).await;
                 if let Ok(named) = &done {
@@ -152,7 +155,7 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
         blocked_reason(done)
     }
 
-    async fn resolve(&self, group: &Group, resolution: &Resolution) -> Option<String> {
+    async fn resolve_split_brain(&self, group: &Group, resolution: &Resolution) -> Option<String> {
         let mut blocked = None;
         for site in &resolution.fence {
             let Some(_step) = self.generation.begin(site) else {
@@ -169,30 +172,30 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
     }
 
     /// Emits one Event when a condition begins.
-    async fn emit_event(&self, group: &Group, sight: &PrimarySight, wanted: &Wanted, memory: &mut Memory) {
+    async fn emit_event(&self, group: &Group, sight: &PrimaryState, wanted: &RepairDecision, memory: &mut PassState) {
         let told = match sight {
-            PrimarySight::TotalLoss => Some((EventReason::TotalLossDetected, "no site responds".to_owned())),
-            PrimarySight::Present(_)
-            | PrimarySight::Undecided
-            | PrimarySight::Alive { .. }
-            | PrimarySight::Lost(_)
-            | PrimarySight::NoPrimary
-            | PrimarySight::SplitBrain(_)
-            | PrimarySight::ForeignWritable(_) => wanted.to_event(),
+            PrimaryState::TotalLoss => Some((EventReason::TotalLossDetected, "no site responds".to_owned())),
+            PrimaryState::Present(_)
+            | PrimaryState::Undecided
+            | PrimaryState::Alive { .. }
+            | PrimaryState::Lost(_)
+            | PrimaryState::NoPrimary
+            | PrimaryState::SplitBrain(_)
+            | PrimaryState::ForeignWritable(_) => wanted.to_event(),
         };
         if told == memory.told {
             return;
         }
         if let Some((reason, message)) = &told {
-            self.ctx.store.emit(group, *reason, message).await;
+            self.ctx.store.emit_event(group, *reason, message).await;
         }
         // A condition that clears briefly and returns is not reported twice.
-        if told.is_some() || matches!(sight, PrimarySight::Present(_)) {
+        if told.is_some() || matches!(sight, PrimaryState::Present(_)) {
             memory.told = told;
         }
     }
 
-    async fn lease(&self, group: &Group) -> Option<WriteLease> {
+    async fn read_lease(&self, group: &Group) -> Option<WriteLease> {
         if !group.spec.write_lease.enabled {
             return None;
         }

@@ -30,7 +30,7 @@ pub enum Report<'a> {
     /// The number of writable sites.
     Writable(usize),
     /// The time since any site was last seen to accept writes.
-    WithoutWritable(Duration),
+    WriteOutage(Duration),
     /// A primary that was left read-only is writable again.
     Reasserted(&'a SiteName),
     /// A site that must not accept writes was fenced, with the cause.
@@ -50,7 +50,7 @@ pub enum Report<'a> {
     /// Whether a run of this kind, `planned` or `emergency`, is in progress. A deferred run does not count.
     InFlight(&'static str, bool),
     /// A clone was started to replace a site's data.
-    Recloned(&'a SiteName),
+    CloneStarted(&'a SiteName),
 }
 
 /// Receives the reports of all groups.
@@ -69,7 +69,7 @@ impl Drop for GaugeReset {
         tell(Report::Held(false));
         tell(Report::InFlight("planned", false));
         tell(Report::InFlight("emergency", false));
-        tell(Report::WithoutWritable(Duration::ZERO));
+        tell(Report::WriteOutage(Duration::ZERO));
         for site in &self.group.spec.sites {
             let name = site.name.as_str();
             let unknown = SiteStatus {

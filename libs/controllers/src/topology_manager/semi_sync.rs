@@ -10,7 +10,7 @@
 //! starts waiting only once enough replicas acknowledge.
 
 use bloodraven_failover::checks::gtids::executed_or_received;
-use bloodraven_failover::durability::{self, Duty};
+use bloodraven_failover::durability::{self, AckDuty};
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_gtid::GtidSet;
@@ -27,7 +27,7 @@ use crate::common::probe;
 use crate::common::step_context::StepContext;
 
 /// How many times a status write is attempted when it conflicts with another writer.
-const ATTEMPTS: usize = 4;
+const MAX_WRITE_ATTEMPTS: usize = 4;
 
 /// Why a pass failed. The next pass starts over.
 #[derive(Debug, thiserror::Error)]
@@ -54,8 +54,8 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     primary: &SiteSpec,
     site: &SiteSpec,
 ) -> Result<Option<String>, SemiSyncError> {
-    let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await?;
-    let found = session.semi_sync().await?;
+    let mut session = ctx.sessions.take_verified(&ServerAddress::administrative(site)).await?;
+    let found = session.read_semi_sync().await?;
     let step = Reconciliation {
         ctx,
         key: &group.key,
@@ -98,33 +98,41 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             }
             self.take_role_lock(session).await?;
             session.set_semi_sync_source(false).await?;
-            session.release_authority().await?;
+            session.release_role_lock().await?;
         }
-        match (durability::duty(group, self.primary, self.site), found.replica) {
-            (Duty::Acknowledge, None) => Ok(Some(missing_plugin_message("semisync_replica"))),
-            (Duty::Acknowledge, Some(replica)) => self.acknowledge(group, session, replica).await,
-            (duty @ (Duty::StandBy | Duty::Never), replica) => {
-                self.retire(group, session, duty, replica).await.map(|()| None)
+        match (durability::ack_duty(group, self.primary, self.site), found.replica) {
+            (AckDuty::Acknowledge, None) => Ok(Some(missing_plugin_message("semisync_replica"))),
+            (AckDuty::Acknowledge, Some(replica)) => self.enable_acknowledgements(group, session, replica).await,
+            (duty @ (AckDuty::StandBy | AckDuty::Never), replica) => {
+                self.retire_acker(group, session, duty, replica).await.map(|()| None)
             }
         }
     }
 
     /// Stops a replica's acknowledgements, and on a later pass removes it from the status.
-    async fn retire(
+    async fn retire_acker(
         &self,
         group: &Group,
         session: &mut D::Session,
-        duty: Duty,
+        duty: AckDuty,
         replica: Option<SemiSyncReplica>,
     ) -> Result<(), SemiSyncError> {
         let name = &self.site.name;
-        let is_listed = durability::is_listed(group, name);
+        let is_listed = durability::is_listed_acker(group, name);
         if !is_listed && !durability::is_acker(&group.spec, self.site) {
             return Ok(());
         }
         if let Some(replica) = replica.filter(|replica| replica.enabled) {
-            if duty == Duty::StandBy && !self.is_covered(group, name, u64::from(replica.active)).await? {
-                return if is_listed { Ok(()) } else { self.list(true).await };
+            if duty == AckDuty::StandBy
+                && !self
+                    .has_enough_other_ackers(group, name, u64::from(replica.active))
+                    .await?
+            {
+                return if is_listed {
+                    Ok(())
+                } else {
+                    self.record_acker(true).await
+                };
             }
             self.take_role_lock(session).await?;
             session.set_semi_sync_replica(false).await?;
@@ -136,29 +144,29 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
                 .iter()
                 .any(|channel| channel.io_running)
             {
-                restart(session).await?;
+                restart_receiver(session).await?;
             }
-            session.release_authority().await?;
+            session.release_role_lock().await?;
         } else if durability::wait_count(&group.spec).is_none() {
-            self.list(false).await?;
+            self.record_acker(false).await?;
         } else if durability::possible_ackers(group, self.primary).contains(name)
-            && self.is_covered(group, name, 0).await?
+            && self.has_enough_other_ackers(group, name, 0).await?
         {
-            self.record(|status| *status = durability::excluded(group, status, name))
+            self.update_status(|status| *status = durability::with_site_excluded(group, status, name))
                 .await?;
         }
         Ok(())
     }
 
     /// Enables acknowledgements on a replica.
-    async fn acknowledge(
+    async fn enable_acknowledgements(
         &self,
         group: &Group,
         session: &mut D::Session,
         replica: SemiSyncReplica,
     ) -> Result<Option<String>, SemiSyncError> {
-        if !durability::is_listed(group, &self.site.name) {
-            self.list(true).await?;
+        if !durability::is_listed_acker(group, &self.site.name) {
+            self.record_acker(true).await?;
         }
         if replica.enabled && replica.active {
             return Ok(None);
@@ -176,13 +184,13 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             .enabled
             .then(|| "semi-sync is enabled on the site, but the primary has not requested acknowledgements".to_owned());
         let now = self.ctx.clock.monotonic();
-        if !self.ctx.restarts.begin(self.key, &self.site.name, now) && unasked.is_some() {
+        if !self.ctx.restarts.try_restart(self.key, &self.site.name, now) && unasked.is_some() {
             return Ok(unasked);
         }
         self.take_role_lock(session).await?;
         session.set_semi_sync_replica(true).await?;
-        restart(session).await?;
-        session.release_authority().await?;
+        restart_receiver(session).await?;
+        session.release_role_lock().await?;
         if unasked.is_none() {
             tracing::info!(group = %self.key, site = %self.site.name, "enabled semi-sync acknowledgements on the replica");
         }
@@ -204,26 +212,26 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         };
         let Some(source) = found.source else {
             if in_force.is_some() {
-                self.record(|status| status.in_force = None).await?;
+                self.update_status(|status| status.in_force = None).await?;
             }
             return Ok(Some(missing_plugin_message("semisync_source")));
         };
-        if self.site.role.may_acknowledge() && !durability::is_listed(group, &self.site.name) {
+        if self.site.role.may_acknowledge() && !durability::is_listed_acker(group, &self.site.name) {
             // List the primary too: it will be the first replica of its successor, and may acknowledge from then on.
-            self.list(true).await?;
+            self.record_acker(true).await?;
         }
         let mut known = durability::possible_ackers(group, self.primary).len();
         if source.clients > known as u64 {
             // Another site may have been listed a moment ago.
-            known = durability::possible_ackers(&self.read().await?, self.primary).len();
+            known = durability::possible_ackers(&self.read_unclaimed_group().await?, self.primary).len();
         }
         for site in self
             .retired_sites(group)
             .iter()
             .filter(|_| source.clients < known as u64)
         {
-            if self.is_covered(group, site, 0).await? {
-                self.record(|status| *status = durability::excluded(group, status, site))
+            if self.has_enough_other_ackers(group, site, 0).await? {
+                self.update_status(|status| *status = durability::with_site_excluded(group, status, site))
                     .await?;
             }
         }
@@ -233,14 +241,14 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         let unknown = source.clients > known as u64;
         let waits = source.enabled && source.lossless && source.wait_for == u64::from(wait_count);
         if waits && !unknown {
-            let (server_uuid, _) = session.executed().await?;
-            self.in_force(in_force, server_uuid, wait_count).await?;
+            let (server_uuid, _) = session.read_gtid_executed().await?;
+            self.record_in_force(in_force, server_uuid, wait_count).await?;
             return Ok(
                 (source.clients < source.wait_for).then(|| too_few_replicas_message(source.clients, wait_count, true))
             );
         }
         if in_force.is_some() {
-            self.record(|status| status.in_force = None).await?;
+            self.update_status(|status| status.in_force = None).await?;
         }
         if unknown {
             let detail = format!(
@@ -253,8 +261,8 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             return Ok(Some(too_few_replicas_message(source.clients, wait_count, false)));
         }
         self.take_role_lock(session).await?;
-        session.protect_commits(wait_count).await?;
-        session.release_authority().await?;
+        session.require_semi_sync_acks(wait_count).await?;
+        session.release_role_lock().await?;
         tracing::info!(group = %self.key, site = %self.site.name, wait_count, "enabled semi-sync on the primary; commits now wait for acknowledgements");
         Ok(None)
     }
@@ -262,43 +270,52 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     /// Whether enough other sites acknowledge, and have received everything that was ever acknowledged. Until then
     /// `site` may hold the only copy of a commit. `own_connections` is how many of the primary's acknowledging replicas
     /// are `site` itself.
-    async fn is_covered(&self, group: &Group, site: &SiteName, own_connections: u64) -> Result<bool, SemiSyncError> {
+    async fn has_enough_other_ackers(
+        &self,
+        group: &Group,
+        site: &SiteName,
+        own_connections: u64,
+    ) -> Result<bool, SemiSyncError> {
         let (Some(primary), Some(wait_count)) = (group.site(self.primary), durability::wait_count(&group.spec)) else {
             return Ok(false);
         };
         let mut session = self
             .ctx
             .sessions
-            .checked(&ServerAddress::administrative(primary))
+            .take_verified(&ServerAddress::administrative(primary))
             .await?;
-        let clients = session.semi_sync().await?.source.map_or(0, |source| source.clients);
-        let (server, executed) = session.executed().await?;
+        let clients = session
+            .read_semi_sync()
+            .await?
+            .source
+            .map_or(0, |source| source.clients);
+        let (server, executed) = session.read_gtid_executed().await?;
         self.ctx.sessions.put(session);
         let Ok(executed) = executed.parse::<GtidSet>() else {
             return Ok(false);
         };
         let is_other = |other: &SiteName| other != site && fitness::is_fit(group, other, SiteJob::Acknowledger);
-        let received = self.received(group, server, is_other).await;
+        let received = self.read_received_sets(group, server, is_other).await;
         let complete = received.iter().filter(|set| set.contains(&executed)).count();
         Ok(clients >= u64::from(wait_count) + own_connections && complete >= wait_count as usize)
     }
 
     /// The received GTID set of each selected acknowledging replica that is connected to the primary.
-    async fn received(
+    async fn read_received_sets(
         &self,
         group: &Group,
         primary: ServerUuid,
         is_selected: impl Fn(&SiteName) -> bool,
     ) -> Vec<GtidSet> {
         let is_acker = |site: &&SiteSpec| {
-            site.name != *self.primary && durability::is_listed(group, &site.name) && is_selected(&site.name)
+            site.name != *self.primary && durability::is_listed_acker(group, &site.name) && is_selected(&site.name)
         };
         let responds = |site: &&SiteSpec| {
             fitness::status_of(group, &site.name).is_none_or(|status| status.state != SiteState::Unreachable)
         };
         let sites: Vec<&SiteSpec> = group.spec.sites.iter().filter(is_acker).filter(responds).collect();
         let probes = sites.into_iter().map(|site| async move {
-            let answer = probe::one(self.ctx, site).await.ok()?;
+            let answer = probe::probe_site(self.ctx, site).await.ok()?;
             let receives = |channel: &Channel| channel.io_running && channel.source_uuid == Some(primary);
             executed_or_received(&answer).filter(|_| answer.channels.iter().any(receives))
         });
@@ -317,11 +334,15 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         {
             return Ok(());
         }
-        let (server, _) = session.executed().await?;
+        let (server, _) = session.read_gtid_executed().await?;
         // After a reset of the primary, a replica has the same GTIDs for other transactions.
-        let is_comparable =
-            |site: &SiteName| !fitness::has(&fitness::recorded(group, site), fitness::code::SOURCE_HISTORY_SHRANK);
-        let received = self.received(group, server, is_comparable).await;
+        let is_comparable = |site: &SiteName| {
+            !fitness::has_problem(
+                &fitness::recorded_problems(group, site),
+                fitness::code::SOURCE_HISTORY_SHRANK,
+            )
+        };
+        let received = self.read_received_sets(group, server, is_comparable).await;
         let Some(next) = durability::releasing_gtid(&group.spec, server, &activity, &received) else {
             return Ok(());
         };
@@ -329,11 +350,11 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         if self
             .ctx
             .restarts
-            .begin(self.key, self.primary, self.ctx.clock.monotonic())
+            .try_restart(self.key, self.primary, self.ctx.clock.monotonic())
         {
-            self.read().await?;
+            self.read_unclaimed_group().await?;
             tracing::info!(group = %self.key, site = %self.primary, gtid = %next, "committing an empty transaction to release commits that the replicas have already received");
-            session.commit_empty(&next).await?;
+            session.commit_empty_transactions(&next).await?;
         }
         Ok(())
     }
@@ -347,7 +368,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
                 fitness::status_of(group, name).is_some_and(|status| status.state == SiteState::Unreachable);
             group
                 .site(name)
-                .is_none_or(|site| is_unreachable && durability::duty(group, self.primary, site) == Duty::Never)
+                .is_none_or(|site| is_unreachable && durability::ack_duty(group, self.primary, site) == AckDuty::Never)
         };
         durability::possible_ackers(group, self.primary)
             .into_iter()
@@ -355,7 +376,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             .collect()
     }
 
-    async fn in_force(
+    async fn record_in_force(
         &self,
         known: Option<SemiSyncInForce>,
         server_uuid: ServerUuid,
@@ -366,7 +387,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             wait_count,
         });
         if known != seen {
-            self.record(|status| status.in_force = seen).await?;
+            self.update_status(|status| status.in_force = seen).await?;
         }
         Ok(())
     }
@@ -378,7 +399,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         session: &mut D::Session,
         found: SemiSync,
     ) -> Result<(), SemiSyncError> {
-        self.record(|status| {
+        self.update_status(|status| {
             status.in_force = None;
             status.excluded.clear();
         })
@@ -386,35 +407,37 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         if found.source.is_some_and(|source| source.enabled && source.lossless) {
             self.take_role_lock(session).await?;
             session.set_semi_sync_source(false).await?;
-            session.release_authority().await?;
+            session.release_role_lock().await?;
             tracing::info!(group = %self.key, site = %self.site.name, "disabled semi-sync on the primary; commits no longer wait for acknowledgements");
         }
-        if durability::is_listed(group, &self.site.name) {
+        if durability::is_listed_acker(group, &self.site.name) {
             if found.replica.is_some_and(|replica| replica.enabled) {
                 self.take_role_lock(session).await?;
                 session.set_semi_sync_replica(false).await?;
-                session.release_authority().await?;
+                session.release_role_lock().await?;
             }
-            self.list(false).await?;
+            self.record_acker(false).await?;
         }
         Ok(())
     }
 
-    async fn list(&self, may_acknowledge: bool) -> Result<(), SemiSyncError> {
-        self.record(|status| *status = durability::listed(Some(status), &self.site.name, may_acknowledge))
-            .await
+    async fn record_acker(&self, may_acknowledge: bool) -> Result<(), SemiSyncError> {
+        self.update_status(|status| {
+            *status = durability::with_acker_listed(Some(status), &self.site.name, may_acknowledge)
+        })
+        .await
     }
 
     /// Takes the role lock and verifies under it that the claim is still free. The claim is also checked first, because
     /// taking the lock kills the session that holds it.
     async fn take_role_lock(&self, session: &mut D::Session) -> Result<(), SemiSyncError> {
-        self.read().await?;
-        session.take_authority().await?;
-        self.read().await.map(drop)
+        self.read_unclaimed_group().await?;
+        session.acquire_role_lock().await?;
+        self.read_unclaimed_group().await.map(drop)
     }
 
     /// Reads the group, and fails unless the claim is free and the primary is unchanged.
-    async fn read(&self) -> Result<Group, SemiSyncError> {
+    async fn read_unclaimed_group(&self) -> Result<Group, SemiSyncError> {
         let group = self.ctx.store.get(self.key).await?;
         let same = group.status.active_site.as_ref() == Some(self.primary);
         if same && claim::holder(&group) == Claim::Free {
@@ -426,9 +449,9 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
 
     /// Updates `status.semiSync` with a conditional write. The field is removed when no site acknowledges and no commit
     /// waits.
-    async fn record(&self, change: impl Fn(&mut SemiSyncStatus)) -> Result<(), SemiSyncError> {
-        for _ in 0..ATTEMPTS {
-            let group = self.read().await?;
+    async fn update_status(&self, change: impl Fn(&mut SemiSyncStatus)) -> Result<(), SemiSyncError> {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
+            let group = self.read_unclaimed_group().await?;
             let mut next = group.status.semi_sync.clone().unwrap_or_default();
             change(&mut next);
             let next = (next != SemiSyncStatus::default()).then_some(next);
@@ -448,7 +471,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
 }
 
 /// Restarts the receiver, which makes the replica's semi-sync setting take effect. The applier keeps running.
-async fn restart<S: DatabaseSession>(session: &mut S) -> Result<(), DatabaseError> {
+async fn restart_receiver<S: DatabaseSession>(session: &mut S) -> Result<(), DatabaseError> {
     session.stop_receiver().await?;
     session.start_receiver().await
 }

@@ -20,20 +20,20 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const EXPIRY_EVENT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Polls the sidecars of one group until cancelled or until the group's task stops.
-pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
+pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
     ctx: StepContext<D, S, C>,
     sidecars: K,
     group: watch::Receiver<Arc<Group>>,
     news: mpsc::WeakSender<SiteUpdate>,
     cancel: CancellationToken,
 ) {
-    let known = |problem: Option<String>| Known {
+    let known = |problem: Option<String>| SidecarState {
         had_problem: problem.is_some(),
         problem,
         told: None,
     };
-    let all = problems(&group.borrow()).into_iter();
-    let mut all: BTreeMap<SiteName, Known> = all.map(|(site, problem)| (site, known(problem))).collect();
+    let all = recorded_problems(&group.borrow()).into_iter();
+    let mut all: BTreeMap<SiteName, SidecarState> = all.map(|(site, problem)| (site, known(problem))).collect();
     loop {
         let current = group.borrow().clone();
         for site in &current.spec.sites {
@@ -47,7 +47,7 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
             for what in found {
                 let Some(listener) = news.upgrade() else { return };
                 let site = site.name.clone();
-                if listener.send(SiteUpdate { site, what }).await.is_err() {
+                if listener.send(SiteUpdate { site, change: what }).await.is_err() {
                     return;
                 }
             }
@@ -60,7 +60,7 @@ pub(crate) async fn follow<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
 }
 
 /// Each sidecar's problem according to the status. A new topology manager uses these until its first poll.
-pub(super) fn problems(group: &Group) -> BTreeMap<SiteName, Option<String>> {
+pub(super) fn recorded_problems(group: &Group) -> BTreeMap<SiteName, Option<String>> {
     let sites = group.status.sites.iter();
     sites
         .map(|site| (SiteName::new(&site.name), site.sidecar_problem.clone()))
@@ -69,7 +69,7 @@ pub(super) fn problems(group: &Group) -> BTreeMap<SiteName, Option<String>> {
 
 /// The tracked state of one sidecar.
 #[derive(Default)]
-struct Known {
+struct SidecarState {
     /// Whether the last poll found a problem.
     had_problem: bool,
     /// The problem that is in the status.
@@ -78,7 +78,7 @@ struct Known {
     told: Option<(Timestamp, Duration)>,
 }
 
-impl Known {
+impl SidecarState {
     /// Polls the sidecar, emits any Events that are due, and returns the changes for the status.
     async fn poll<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
         &mut self,
@@ -105,7 +105,7 @@ impl Known {
         found.push(SiteChange::Sidecar(self.problem.clone()));
         if let Some(problem) = self.problem.as_ref().filter(|_| begins) {
             tracing::warn!(group = %group.key, site = %name, problem, "sidecar is not ready");
-            ctx.store.emit(group, EventReason::SidecarNotReady, problem).await;
+            ctx.store.emit_event(group, EventReason::SidecarNotReady, problem).await;
         }
         let now = ctx.clock.monotonic();
         if let Some(end) = end.filter(|end| end.since(ctx.clock.now()) < CERTIFICATE_EXPIRY_WARNING_PERIOD)
@@ -119,7 +119,7 @@ impl Known {
             );
             tracing::warn!(group = %group.key, site = %name, %end, "a sidecar certificate is about to expire");
             ctx.store
-                .emit(group, EventReason::SidecarCertificateEnds, &message)
+                .emit_event(group, EventReason::SidecarCertificateEnds, &message)
                 .await;
         }
         found
@@ -149,7 +149,7 @@ mod tests {
     use std::sync::{Mutex, PoisonError};
 
     use bloodraven_ports::SidecarError;
-    use bloodraven_sim::Setting;
+    use bloodraven_sim::WorldBuilder;
     use bloodraven_sim::setting::SOURCE;
     use bloodraven_types::group::SidecarSpec;
     use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
@@ -161,10 +161,10 @@ mod tests {
 
     /// Sidecars of which only the source's reports a certificate expiry, the given one.
     #[derive(Clone)]
-    struct Certified(Arc<Mutex<Timestamp>>);
+    struct SidecarsWithExpiry(Arc<Mutex<Timestamp>>);
 
-    impl Sidecars for Certified {
-        async fn promise(
+    impl Sidecars for SidecarsWithExpiry {
+        async fn request_promise(
             &self,
             _: &GroupKey,
             _: &SiteSpec,
@@ -174,7 +174,7 @@ mod tests {
             std::future::pending().await
         }
 
-        async fn consent(&self, _: &GroupKey, _: &SiteSpec, _: LeaseEpoch) -> Result<Consented, SidecarError> {
+        async fn request_consent(&self, _: &GroupKey, _: &SiteSpec, _: LeaseEpoch) -> Result<Consented, SidecarError> {
             std::future::pending().await
         }
 
@@ -192,16 +192,16 @@ mod tests {
     /// A sidecar's certificate expiry is passed on at every poll. Once it is less than 14 days away, it raises one
     /// Event per expiry time, not one per poll.
     #[test]
-    fn the_end_of_a_certificate_is_told_in_time() {
-        let world = Setting::new(1).with_lease(SidecarSpec::default()).build();
+    fn certificate_expiry_is_reported_in_time() {
+        let world = WorldBuilder::new(1).with_lease(SidecarSpec::default()).build();
         let ctx = StepContext::new(world.database(), world.store(), world.clock());
         let (_sender, group) = watch::channel(Arc::new(world.group()));
         let (news, mut heard) = mpsc::channel(256);
         let now = world.wall_clock();
         let ends = [now.after(DAY * 15), now.after(DAY * 13), now.after(DAY * 12)];
-        let (certified, cancel) = (Certified(Arc::new(Mutex::new(now))), CancellationToken::new());
+        let (certified, cancel) = (SidecarsWithExpiry(Arc::new(Mutex::new(now))), CancellationToken::new());
         let told = || {
-            let emitted = world.journal().emitted();
+            let emitted = world.journal().emitted_events();
             let of_certificates = emitted
                 .iter()
                 .filter(|reason| **reason == EventReason::SidecarCertificateEnds);
@@ -219,12 +219,12 @@ mod tests {
         };
         // Set the first expiry before the first poll.
         *certified.0.lock().unwrap_or_else(PoisonError::into_inner) = ends[0];
-        let follows = follow(ctx, certified.clone(), group, news.downgrade(), cancel.clone());
+        let follows = poll_sidecars(ctx, certified.clone(), group, news.downgrade(), cancel.clone());
         let (counts, ()) = world.run(async { futures::join!(scenario, follows) }).unwrap();
         assert_eq!(counts, [0, 1, 2]);
         let mut seen = Vec::new();
         while let Ok(piece) = heard.try_recv() {
-            let SiteChange::Certificate(end) = piece.what else {
+            let SiteChange::Certificate(end) = piece.change else {
                 continue;
             };
             assert_eq!(piece.site.as_str(), SOURCE);
@@ -238,8 +238,8 @@ mod tests {
     /// A problem begins when two consecutive polls find it. Its message is updated when the words change, but not when
     /// only numbers do.
     #[test]
-    fn a_problem_that_lasts_is_told_once() {
-        let mut known = Known::default();
+    fn a_problem_that_lasts_is_reported_once() {
+        let mut known = SidecarState::default();
         for (problem, begins, status) in [
             (Some("no answer"), false, None),
             (None, false, None),

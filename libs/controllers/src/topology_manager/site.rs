@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::converge::{self, Converged};
+use super::converge::{self, ConvergenceResult};
 use super::semi_sync::{self, SemiSyncError};
 use crate::common::{inspection, probe};
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::Inspection;
-use bloodraven_failover::health::detection::Look;
+use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_ports::{Clock, Database, GroupStore};
@@ -31,17 +31,17 @@ const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// An update about one site, sent to the group's task.
 pub(crate) struct SiteUpdate {
     pub(crate) site: SiteName,
-    pub(crate) what: SiteChange,
+    pub(crate) change: SiteChange,
 }
 
 /// The content of a [`SiteUpdate`].
 pub(crate) enum SiteChange {
     /// A probe, and the topology generation at which it began.
-    Look(Look, u64),
+    Probed(ProbeOutcome, u64),
     /// The site's commit activity and settings.
     Inspected(Box<Inspection>),
     /// The result of converging the site on the named primary.
-    Converged(SiteName, Converged),
+    Converged(SiteName, ConvergenceResult),
     /// The problem that keeps the site from meeting `spec.durability`, if any.
     SemiSync(Option<String>),
 
@@ -57,14 +57,14 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
     pub(crate) ctx: StepContext<D, S, C>,
     pub(crate) site: SiteSpec,
     pub(crate) group: watch::Receiver<Arc<Group>>,
-    pub(crate) news: mpsc::Sender<SiteUpdate>,
+    pub(crate) updates: mpsc::Sender<SiteUpdate>,
     pub(crate) report: Reporter,
     pub(crate) cancel: CancellationToken,
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     /// Probes the site until cancelled, and publishes to `answered` whether each probe got a response.
-    pub(crate) async fn look(mut self, answered: [watch::Sender<bool>; 2]) {
+    pub(crate) async fn run_probes(mut self, answered: [watch::Sender<bool>; 2]) {
         let interval = self
             .group
             .borrow()
@@ -74,7 +74,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             .max(Duration::from_millis(100));
         let clock = self.ctx.clock.clone();
         let mut due = clock.monotonic();
-        let mut recorded = primary_as_recorded(&self.group.borrow());
+        let mut recorded = recorded_primary(&self.group.borrow());
         let cancel = self.cancel.clone();
         loop {
             // Probe immediately when a failover is recorded or the active site changes. A replica that is not repointed
@@ -100,13 +100,13 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                 .poll_interval
                 .get()
                 .clamp(MIN_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
-            let look = probe::detect(&self.ctx, &self.site, deadline).await;
+            let look = probe::probe_for_detector(&self.ctx, &self.site, deadline).await;
             let took = clock.monotonic().saturating_sub(began);
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
-            let has_answered = matches!(look, Look::Answered(_));
+            let has_answered = matches!(look, ProbeOutcome::Responded(_));
             if !self
-                .send_update(SiteChange::Look(look, known.status.topology_generation))
+                .send_update(SiteChange::Probed(look, known.status.topology_generation))
                 .await
             {
                 break;
@@ -119,7 +119,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
 
     /// Reads the site's commits and settings after each successful probe. This is a task of its own, so that a
     /// statement that hangs delays neither the probes nor the repairs.
-    pub(crate) async fn inspect(self, mut answered: watch::Receiver<bool>) {
+    pub(crate) async fn run_inspections(self, mut answered: watch::Receiver<bool>) {
         while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
             if !*answered.borrow_and_update() {
                 continue;
@@ -140,7 +140,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
 
     /// Reconciles the site's replication source and semi-sync settings after each successful probe, until cancelled or
     /// until the probe task stops.
-    pub(crate) async fn follow(self, mut answered: watch::Receiver<bool>, generation: Generation) {
+    pub(crate) async fn run_convergence(self, mut answered: watch::Receiver<bool>, generation: Generation) {
         while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
             if !*answered.borrow_and_update() {
                 continue;
@@ -149,7 +149,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             let Some(primary) = unclaimed_primary(&known) else {
                 continue;
             };
-            let converged = follow(&self.ctx, &known, primary, &self.site, &generation).await;
+            let converged = converge_replica(&self.ctx, &known, primary, &self.site, &generation).await;
             let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation).await;
 
             // Discard the results if the site has stopped responding in the meantime.
@@ -174,16 +174,16 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     async fn send_update(&self, what: SiteChange) -> bool {
         let news = SiteUpdate {
             site: self.site.name.clone(),
-            what,
+            change: what,
         };
-        self.news.send(news).await.is_ok()
+        self.updates.send(news).await.is_ok()
     }
 }
 
 /// The last failover and the active site.
 type RecordedPrimary = (Option<FailoverRecord>, Option<SiteName>);
 
-fn primary_as_recorded(group: &Group) -> RecordedPrimary {
+fn recorded_primary(group: &Group) -> RecordedPrimary {
     (group.status.last_failover.clone(), group.status.active_site.clone())
 }
 
@@ -193,7 +193,7 @@ async fn wait_for_primary_change(group: &mut watch::Receiver<Arc<Group>>, known:
         if group.changed().await.is_err() {
             return false;
         }
-        let now = primary_as_recorded(&group.borrow_and_update());
+        let now = recorded_primary(&group.borrow_and_update());
         if now != *known {
             *known = now;
             return true;
@@ -211,32 +211,34 @@ fn unclaimed_primary(group: &Group) -> Option<&SiteSpec> {
 
 /// Begins a convergence step. Convergence pauses only while a run is waiting for the claim: after the run, every
 /// replica must be repointed to the new primary immediately.
-fn begin_upkeep<D: Database, S: GroupStore, C: Clock>(
+fn begin_convergence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteSpec,
     generation: &Generation,
 ) -> Option<Step> {
     if group.run().is_some_and(|run| run.phase == Phase::Admitting) {
-        generation.begin_upkeep(&site.name, ctx.clock.monotonic())
+        generation.begin_convergence(&site.name, ctx.clock.monotonic())
     } else {
         generation.begin(&site.name)
     }
 }
 
 /// Keeps a replica replicating from the primary (PF-TOP-04).
-async fn follow<D: Database, S: GroupStore, C: Clock>(
+async fn converge_replica<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     primary: &SiteSpec,
     site: &SiteSpec,
     generation: &Generation,
-) -> Option<Converged> {
+) -> Option<ConvergenceResult> {
     if primary.name == site.name {
         return None;
     }
-    if let Some(reclone::ConvergenceObstacle { state, reason, detail }) = reclone::standing(group, &site.name) {
-        return Some(Converged {
+    if let Some(reclone::ConvergenceObstacle { state, reason, detail }) =
+        reclone::replication_obstacle(group, &site.name)
+    {
+        return Some(ConvergenceResult {
             state,
             reason,
             divergent: None,
@@ -245,7 +247,7 @@ async fn follow<D: Database, S: GroupStore, C: Clock>(
     }
     // Let a previous generation's step on this site finish first. Two steps that repoint one replica would undo each
     // other.
-    let _step = begin_upkeep(ctx, group, site, generation)?;
+    let _step = begin_convergence(ctx, group, site, generation)?;
     converge::converge(ctx, &group.key, primary, site).await
 }
 
@@ -260,7 +262,7 @@ async fn reconcile_semi_sync<D: Database, S: GroupStore, C: Clock>(
     if durability::wait_count(&group.spec).is_none() && group.status.semi_sync.is_none() {
         return Some(None);
     }
-    let _step = begin_upkeep(ctx, group, site, generation)?;
+    let _step = begin_convergence(ctx, group, site, generation)?;
     match semi_sync::reconcile(ctx, group, primary, site).await {
         Ok(problem) => Some(problem),
         Err(error @ (SemiSyncError::Busy | SemiSyncError::Store(_))) => {

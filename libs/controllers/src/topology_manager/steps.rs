@@ -40,7 +40,7 @@ struct State {
 
 impl Steps {
     /// Starts a new generation of a group's tasks.
-    pub fn generation(&self, group: &GroupKey) -> Generation {
+    pub fn start_generation(&self, group: &GroupKey) -> Generation {
         let mut state = self.state();
         let number = state.generations.entry(group.clone()).or_default();
         *number += 1;
@@ -52,7 +52,7 @@ impl Steps {
     }
 
     /// The reason that a claim must wait, if a step of the group's current or replaced tasks is in flight.
-    pub fn waiting(&self, group: &GroupKey) -> Option<Waiting> {
+    pub fn wait_reason(&self, group: &GroupKey) -> Option<Waiting> {
         let state = self.state();
         let present = state.generations.get(group).copied().unwrap_or_default();
         let mut in_flight: Vec<(&SiteName, u64)> = state
@@ -76,7 +76,7 @@ impl Steps {
 
     /// Pauses the group's replica convergence until the given time, so that a claim can be granted between two steps.
     /// With servers that take a second to respond, some step would otherwise always be in flight.
-    pub fn pause_upkeep(&self, group: &GroupKey, until: Duration) {
+    pub fn pause_convergence(&self, group: &GroupKey, until: Duration) {
         self.state().paused_until.insert(group.clone(), until);
     }
 
@@ -88,7 +88,7 @@ impl Steps {
 impl Generation {
     /// Begins a convergence step, which is repeated after every probe anyway. Returns `None` while convergence is
     /// [paused](Steps::pause_upkeep).
-    pub fn begin_upkeep(&self, site: &SiteName, now: Duration) -> Option<Step> {
+    pub fn begin_convergence(&self, site: &SiteName, now: Duration) -> Option<Step> {
         let is_paused = self
             .steps
             .state()
@@ -129,7 +129,7 @@ mod tests {
     }
 
     fn reason(steps: &Steps, name: &str) -> Option<WaitReason> {
-        steps.waiting(&group(name)).map(|waiting| waiting.reason)
+        steps.wait_reason(&group(name)).map(|waiting| waiting.reason)
     }
 
     /// Until it completes, a step of replaced tasks keeps their successors off its site and blocks the claim. A step of
@@ -139,16 +139,16 @@ mod tests {
     fn a_predecessors_step_is_waited_for() {
         let steps = Steps::default();
         let (iad, pdx) = (SiteName::new("iad"), SiteName::new("pdx"));
-        let former = steps.generation(&group("orders"));
+        let former = steps.start_generation(&group("orders"));
         let step = former.begin(&iad).unwrap();
         assert!(former.begin(&iad).is_none(), "one step per site");
         assert_eq!(reason(&steps, "orders"), Some(WaitReason::RecoveryInFlight));
         assert_eq!(reason(&steps, "billing"), None);
 
-        let present = steps.generation(&group("orders"));
+        let present = steps.start_generation(&group("orders"));
         assert!(present.begin(&iad).is_none(), "the predecessor is still there");
         let own = present.begin(&pdx).unwrap();
-        let waiting = steps.waiting(&group("orders")).unwrap();
+        let waiting = steps.wait_reason(&group("orders")).unwrap();
         assert_eq!(waiting.reason, WaitReason::PredecessorBusy);
         assert!(waiting.detail.contains("\"iad\""), "{}", waiting.detail);
         drop(step);
@@ -164,13 +164,16 @@ mod tests {
     #[test]
     fn upkeep_rests_for_a_claim() {
         let (steps, site) = (Steps::default(), SiteName::new("iad"));
-        let (orders, billing) = (steps.generation(&group("orders")), steps.generation(&group("billing")));
+        let (orders, billing) = (
+            steps.start_generation(&group("orders")),
+            steps.start_generation(&group("billing")),
+        );
         let second = Duration::from_secs(1);
-        steps.pause_upkeep(&group("orders"), second * 10);
-        assert!(orders.begin_upkeep(&site, second * 9).is_none());
-        assert!(billing.begin_upkeep(&site, second * 9).is_some());
+        steps.pause_convergence(&group("orders"), second * 10);
+        assert!(orders.begin_convergence(&site, second * 9).is_none());
+        assert!(billing.begin_convergence(&site, second * 9).is_some());
         assert!(orders.begin(&site).is_some());
-        assert!(orders.begin_upkeep(&site, second * 10).is_some());
+        assert!(orders.begin_convergence(&site, second * 10).is_some());
     }
 
     /// One group's steps do not affect another group, even if their sites have the same names. spec: PF-CLM-09
@@ -178,8 +181,8 @@ mod tests {
     fn groups_do_not_wait_for_one_another() {
         let steps = Steps::default();
         let site = SiteName::new("iad");
-        let orders = steps.generation(&group("orders"));
-        let billing = steps.generation(&group("billing"));
+        let orders = steps.start_generation(&group("orders"));
+        let billing = steps.start_generation(&group("billing"));
         let _step = orders.begin(&site).unwrap();
         assert!(billing.begin(&site).is_some());
     }

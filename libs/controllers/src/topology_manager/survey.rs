@@ -5,11 +5,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use crate::common::time::timeout;
-use bloodraven_failover::checks::gtids::received;
+use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::code;
 use bloodraven_failover::fitness::settings::assess;
-use bloodraven_failover::health::detection::Look;
+use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, ServerObservation, Sidecars};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::enums::EmergencyCause;
@@ -18,7 +18,7 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole};
 use futures::future::{Either, select};
 
-use crate::common::step_context::{CancelFlag, GivenCommand, Refused, StepContext};
+use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{inspection, probe};
 
@@ -27,7 +27,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a site may take to report its settings. For a slower one the recorded problems apply.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The errors for a locked account and for an expired password.
-const UNUSABLE_ACCOUNT: [u16; 3] = [3118, 1820, 1862];
+const UNUSABLE_ACCOUNT_ERRORS: [u16; 3] = [3118, 1820, 1862];
 /// The delay before repeating a survey that had no result.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -38,13 +38,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     ctx: &StepContext<D, S, C>,
     sidecars: &X,
-    given: &GivenCommand<SurveyCandidates>,
+    given: &ReceivedCommand<SurveyCandidates>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     if given.command.paced {
         ctx.clock.sleep(RETRY_DELAY).await;
     }
-    let group = ctx.store.get(&given.about.group).await.map_err(Refused::Gone)?;
+    let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
     let run = group.status.emergency.as_deref();
     let source = run
@@ -56,16 +56,18 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         } else {
             PROBE_TIMEOUT
         };
-        let look = probe::detect(ctx, site, probe_timeout);
-        let (look, consent) = probe_and_consent(look, consent(sidecars, &group, site, given)).await;
+        let look = probe::probe_for_detector(ctx, site, probe_timeout);
+        let (look, consent) = probe_and_consent(look, request_consent(sidecars, &group, site, given)).await;
         let delay = match &look {
-            Look::Answered(observation) => observation.channels.iter().map(|channel| channel.delay_seconds).max(),
-            Look::Saturated(_) | Look::Silent(_) => None,
+            ProbeOutcome::Responded(observation) => {
+                observation.channels.iter().map(|channel| channel.delay_seconds).max()
+            }
+            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
         };
         SurveyedSite {
             site: site.name.clone(),
             role: site.role,
-            answer: answer(look),
+            answer: to_survey_response(look),
             consent,
             problems: None,
             purged: None,
@@ -85,7 +87,7 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         .iter()
         .map(|site| async { Some((&site.name, replication_login_error(ctx, &group, site).await?)) });
     let (settings, logins) = futures::join!(
-        inspection::settings_of(ctx, &group, responding.iter().copied(), SETTINGS_TIMEOUT),
+        inspection::read_sites_settings(ctx, &group, responding.iter().copied(), SETTINGS_TIMEOUT),
         futures::future::join_all(logins)
     );
     let mut login_errors: BTreeMap<_, _> = logins.into_iter().flatten().collect();
@@ -95,7 +97,7 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
             .contains_key(&site.name)
             .then(|| assess(&group, site, &settings, primary));
         if let Some(problems) = &mut surveyed.problems {
-            problems.extend(would_lose_lease_again(sidecars, &group, site).await);
+            problems.extend(check_repeated_lease_loss(sidecars, &group, site).await);
         }
         surveyed.purged = settings.get(&site.name).map(|settings| settings.purged.clone());
         surveyed.replication_login_error = login_errors.remove(&site.name);
@@ -122,18 +124,19 @@ async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
     )
     .await?
     .err()?;
-    matches!(&error, DatabaseError::Refused { code, .. } if UNUSABLE_ACCOUNT.contains(code)).then(|| error.to_string())
+    matches!(&error, DatabaseError::Refused { code, .. } if UNUSABLE_ACCOUNT_ERRORS.contains(code))
+        .then(|| error.to_string())
 }
 
 /// Awaits a site's probe and its sidecar's consent. A site whose server is unreachable is never promoted, so its
 /// sidecar is not waited for. The sidecar probably went down with the host, and its timeout would prolong the outage.
 async fn probe_and_consent(
-    look: impl Future<Output = Look>,
+    look: impl Future<Output = ProbeOutcome>,
     consent: impl Future<Output = Consent>,
-) -> (Look, Consent) {
+) -> (ProbeOutcome, Consent) {
     match select(pin!(look), pin!(consent)).await {
-        Either::Left((look @ Look::Answered(_), consent)) => (look, consent.await),
-        Either::Left((look @ (Look::Saturated(_) | Look::Silent(_)), _)) => {
+        Either::Left((look @ ProbeOutcome::Responded(_), consent)) => (look, consent.await),
+        Either::Left((look @ (ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_)), _)) => {
             let detail = "the sidecar was not waited for because the server is unreachable".to_owned();
             (look, Consent::Missing { detail })
         }
@@ -141,27 +144,29 @@ async fn probe_and_consent(
     }
 }
 
-fn answer(look: Look) -> SurveyAnswer {
+fn to_survey_response(look: ProbeOutcome) -> SurveyAnswer {
     match look {
-        Look::Answered(observation) => SurveyAnswer::Answered {
+        ProbeOutcome::Responded(observation) => SurveyAnswer::Answered {
             server_uuid: observation.server_uuid,
             writable: observation.is_writable(),
-            received: received(&observation),
-            heard_source: has_heard(&observation),
+            received: retrieved_gtid_set(&observation),
+            heard_source: has_contacted_source(&observation),
             applier_error: observation
                 .channels
                 .iter()
                 .find_map(|channel| channel.sql_error.clone()),
             executed: observation.gtid_executed,
         },
-        Look::Saturated(detail) | Look::Silent(detail) => SurveyAnswer::Silent { detail },
+        ProbeOutcome::TooManyConnections(detail) | ProbeOutcome::Unresponsive(detail) => {
+            SurveyAnswer::Silent { detail }
+        }
     }
 }
 
 /// Whether a receiver has heard from a source since the server started, as far as the server can tell. Without the
 /// Performance Schema it counts no transactions, and a busy source sends no heartbeats. A server without a channel was
 /// detached after it had applied everything.
-fn has_heard(observation: &ServerObservation) -> bool {
+fn has_contacted_source(observation: &ServerObservation) -> bool {
     let channels = &observation.channels;
     channels.is_empty()
         || channels
@@ -169,11 +174,11 @@ fn has_heard(observation: &ServerObservation) -> bool {
             .any(|channel| channel.source_heard_milliseconds.is_some() || !channel.retrieved_gtid_set.is_empty())
 }
 
-async fn consent<X: Sidecars>(
+async fn request_consent<X: Sidecars>(
     sidecars: &X,
     group: &Group,
     site: &SiteSpec,
-    given: &GivenCommand<SurveyCandidates>,
+    given: &ReceivedCommand<SurveyCandidates>,
 ) -> Consent {
     match site.role {
         SiteRole::DisasterRecovery | SiteRole::ReadOnly => return Consent::NotNeeded,
@@ -181,7 +186,10 @@ async fn consent<X: Sidecars>(
         SiteRole::PrimaryCandidate => {}
     }
 
-    match sidecars.consent(&group.key, site, given.command.lease_epoch).await {
+    match sidecars
+        .request_consent(&group.key, site, given.command.lease_epoch)
+        .await
+    {
         Ok(consented) if consented.epoch >= given.command.lease_epoch => Consent::Given {
             // The sidecar measured the time on its own clock, so add 5% for clock drift.
             promise_left: ConfigDuration::new(consented.promise_runs_for + consented.promise_runs_for / 20),
@@ -198,7 +206,7 @@ async fn consent<X: Sidecars>(
 /// The problem of a sidecar whose server lost the lease right after an emergency failover made it writable. A sidecar
 /// that cannot reach the API server still consents, so without this check its server would be promoted and fenced over
 /// and over.
-async fn would_lose_lease_again<X: Sidecars>(sidecars: &X, group: &Group, site: &SiteSpec) -> Option<SiteProblem> {
+async fn check_repeated_lease_loss<X: Sidecars>(sidecars: &X, group: &Group, site: &SiteSpec) -> Option<SiteProblem> {
     let run = group.status.emergency.as_deref()?;
     if run.cause != EmergencyCause::NoWriter
         || !bloodraven_failover::emergency::was_just_promoted(group, run, &site.name)
@@ -223,8 +231,8 @@ mod tests {
 
     /// A host that is down costs the survey only the server's timeout, not the sidecar's as well.
     #[test]
-    fn a_silent_server_is_not_waited_for_twice() {
-        let silent = Look::Silent("no answer".to_owned());
+    fn an_unresponsive_server_is_not_waited_for_twice() {
+        let silent = ProbeOutcome::Unresponsive("no answer".to_owned());
         let (_, consent) = probe_and_consent(ready(silent), pending()).now_or_never().unwrap();
         assert!(matches!(consent, Consent::Missing { .. }), "{consent:?}");
         assert!(

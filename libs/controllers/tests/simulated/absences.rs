@@ -5,16 +5,16 @@ use std::time::Duration;
 use bloodraven_failover::LogLine;
 use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_sim::setting::{SOURCE, TARGET, run_id};
-use bloodraven_sim::{Event, Kind, Setting, World};
+use bloodraven_sim::{Event, Kind, World, WorldBuilder};
 use bloodraven_types::group::{Condition, PlannedFailoverHold};
 use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, SiteName, WaitReason, annotation};
 
 use crate::common::{assert_took, ending};
-use crate::durability::{SECOND, emitted, play_restarting, written};
-use crate::story::{play, wait_for, wait_for_end, wait_for_phase};
+use crate::durability::{SECOND, annotation_writes, event_times, run_with_restarts};
+use crate::story::{run_scenario, wait_for, wait_for_end, wait_for_phase};
 
 /// Restart intervals of the status writer: never, and periodically.
-const RESTARTS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(37))];
+const RESTART_INTERVALS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(37))];
 
 fn has_released_a_hold(world: &World) -> bool {
     let released = |event: &Event| *event == Event::Logged(LogLine::OrphanHoldReleased);
@@ -24,10 +24,10 @@ fn has_released_a_hold(world: &World) -> bool {
 /// A hold is reported every ten minutes, even across status writer restarts, until an acknowledgement clears it
 /// immediately. spec: PF-HLD-03, PF-HLD-04, PF-HLD-05
 #[test]
-fn a_hold_is_told_until_it_is_acknowledged() {
-    for every in RESTARTS {
-        let world = Setting::new(47).build();
-        let group = play_restarting(&world, every, 3000 * SECOND, async {
+fn a_hold_is_reported_until_it_is_acknowledged() {
+    for every in RESTART_INTERVALS {
+        let world = WorldBuilder::new(47).build();
+        let group = run_with_restarts(&world, every, 3000 * SECOND, async {
             let hold_time = world.wall_clock();
             world.state().edit(|group| {
                 group.status.planned_failover_hold = Some(PlannedFailoverHold {
@@ -46,13 +46,13 @@ fn a_hold_is_told_until_it_is_acknowledged() {
             world.group()
         });
         let journal = world.journal();
-        let told = emitted(&journal, EventReason::PlannedFailoverHoldPersisted);
+        let told = event_times(&journal, EventReason::PlannedFailoverHoldPersisted);
         let minutes: Vec<u64> = told.iter().map(|at| at.as_secs() / 60).collect();
         let in_time = minutes.iter().all(|minute| minute.is_multiple_of(10));
         assert!(!minutes.is_empty() && in_time, "{minutes:?}");
         assert!(every.is_some() || minutes == [10, 20, 30, 40, 50], "{minutes:?}");
         assert_eq!((holder(&group), group.annotations.len()), (Claim::Free, 0));
-        let times = |reason| emitted(&journal, reason).len();
+        let times = |reason| event_times(&journal, reason).len();
         assert_eq!(times(EventReason::PlannedFailoverHoldAcknowledged), 1);
         assert_eq!(times(EventReason::PlannedFailoverHoldAcknowledgmentIgnored), 0);
         assert!(!has_released_a_hold(&world));
@@ -62,9 +62,9 @@ fn a_hold_is_told_until_it_is_acknowledged() {
 /// A condition alone keeps a hold in effect; once nothing on the object records the hold, it is released without a
 /// restart and logged. spec: PF-HLD-03
 #[test]
-fn a_hold_that_nothing_carries_is_released() {
-    let world = Setting::new(48).build();
-    play(&world, async {
+fn a_hold_without_a_record_is_released() {
+    let world = WorldBuilder::new(48).build();
+    run_scenario(&world, async {
         let condition = Condition {
             kind: "AutomaticFailoverHeld".to_owned(),
             status: "True".to_owned(),
@@ -95,17 +95,17 @@ fn a_hold_that_nothing_carries_is_released() {
 /// A controller without a heartbeat only delays the grant: it is named, the source is not fenced, and the run proceeds
 /// once it is back. spec: PF-ADM-12, PF-DUR-13
 #[test]
-fn a_missing_program_delays_the_grant() {
+fn a_missing_controller_delays_the_grant() {
     for name in ["fencer", "lag-watcher", "promoter", "publisher", "topology-manager"] {
-        let world = Setting::new(49).build();
+        let world = WorldBuilder::new(49).build();
         let expected = if name == "topology-manager" {
             WaitReason::ManagerAbsent
         } else {
             WaitReason::ExecutorAbsent
         };
-        let group = play(&world, async {
+        let group = run_scenario(&world, async {
             world.time.sleep(SECOND).await;
-            world.state().post.silent.insert(name);
+            world.state().post.unresponsive.insert(name);
             if name == "topology-manager" {
                 world.state().remove_process("prober", 70 * SECOND);
             }
@@ -117,7 +117,7 @@ fn a_missing_program_delays_the_grant() {
             assert!(is_named || expected == WaitReason::ManagerAbsent, "{name}: {detail:?}");
             world.time.sleep(60 * SECOND).await;
             assert_eq!(world.journal().role_changes(SOURCE), [], "{name}");
-            world.state().post.silent.clear();
+            world.state().post.unresponsive.clear();
             wait_for_end(&world, 60).await
         });
         assert_eq!(ending(&group), (Outcome::Succeeded, None), "{name}");
@@ -128,9 +128,9 @@ fn a_missing_program_delays_the_grant() {
 /// status writer restarts; a run that waits for the claim times out in admission. spec: PF-DUR-09, PF-ADM-04
 #[test]
 fn a_run_without_its_manager_ends() {
-    for every in RESTARTS {
-        let world = Setting::new(50).build();
-        let group = play_restarting(&world, every, 280 * SECOND, async {
+    for every in RESTART_INTERVALS {
+        let world = WorldBuilder::new(50).build();
+        let group = run_with_restarts(&world, every, 280 * SECOND, async {
             let an_hour = ConfigDuration::seconds(3600);
             world
                 .state()
@@ -139,23 +139,23 @@ fn a_run_without_its_manager_ends() {
             wait_for_phase(&world, Phase::Draining).await;
             // Every message is lost from now on, so the run would wait an hour for its target.
             world.state().post.faults.lost = 1000;
-            world.state().post.silent.insert("topology-manager");
+            world.state().post.unresponsive.insert("topology-manager");
             world.time.sleep(400 * SECOND).await;
             world.group()
         });
         let journal = world.journal();
-        let told = emitted(&journal, EventReason::PlannedFailoverStalledManagerAbsent).len();
+        let told = event_times(&journal, EventReason::PlannedFailoverStalledManagerAbsent).len();
         assert!(every.is_some() || told == 1, "{told}");
         let expected = (Outcome::SourceLeftFenced, Some(Reason::ManagerUnavailable));
         assert_eq!(ending(&group), expected, "{}", journal.text());
-        let ended = written(&journal, annotation::MANAGER_ABSENT_SINCE);
+        let ended = annotation_writes(&journal, annotation::MANAGER_ABSENT_SINCE);
         assert_took(ended[1].0 - ended[0].0, 299.0..=303.0, "without a manager");
         assert_eq!(journal.role_changes(SOURCE), [Kind::SetSuperReadOnly]);
     }
-    let world = Setting::new(51).build();
-    let group = play(&world, async {
-        world.state().post.silent.insert("topology-manager");
-        world.state().post.silent.insert("fencer");
+    let world = WorldBuilder::new(51).build();
+    let group = run_scenario(&world, async {
+        world.state().post.unresponsive.insert("topology-manager");
+        world.state().post.unresponsive.insert("fencer");
         world.state().annotate(Some(TARGET));
         wait_for_end(&world, 200).await
     });

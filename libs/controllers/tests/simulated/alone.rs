@@ -10,9 +10,10 @@ use bloodraven_types::fact::PromotionReach::Writable;
 use bloodraven_types::{Outcome, Phase, SiteName, Warning};
 
 use crate::common::{
-    after, after_a_crash, assert_took, carry_out, ending, opened_before, perform, run_in, silent, take_in, timed,
+    after, apply_fact, assert_took, ending, execute, execute_command, hang_server, make_target_writable,
+    redelivered_command, timed, world_in_phase,
 };
-use crate::promote::{failed, promoted, reason};
+use crate::promote::{expect_failed, expect_promoted, reason};
 
 /// A site of any role that became writable after the gate, or a source that accepted a write and was fenced again, is
 /// detected after the promotion: the run ends in a hold that names the writer, and no site is fenced.
@@ -21,9 +22,9 @@ use crate::promote::{failed, promoted, reason};
 fn a_writer_beside_the_target_is_held() {
     type Write = fn(&mut WorldState);
     let cases: [(&str, Write); 4] = [
-        (SOURCE, |state| state.open_by_hand(SOURCE)),
-        (PEER, |state| state.open_by_hand(PEER)),
-        (READER, |state| state.open_by_hand(READER)),
+        (SOURCE, |state| state.make_writable_manually(SOURCE)),
+        (PEER, |state| state.make_writable_manually(PEER)),
+        (READER, |state| state.make_writable_manually(READER)),
         (SOURCE, |state| {
             state.change(SOURCE, Server::open);
             state.client_write(&SiteName::new(SOURCE)).unwrap();
@@ -31,16 +32,16 @@ fn a_writer_beside_the_target_is_held() {
         }),
     ];
     for (writer, write) in cases {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         world.state().expected_writers = 2;
         world.at(after(TARGET, Kind::OpenForWrites), write);
-        let fact = carry_out(&world);
+        let fact = execute(&world);
         assert_eq!(reason(&fact).1, Writable, "{writer}");
         assert!(
-            failed(&fact).ambiguous_sites.contains(&SiteName::new(writer)),
+            expect_failed(&fact).ambiguous_sites.contains(&SiteName::new(writer)),
             "{writer}"
         );
-        let group = take_in(&world, fact);
+        let group = apply_fact(&world, fact);
         assert_eq!(ending(&group), (Outcome::ManualRecoveryRequired, Some(ForeignWritable)));
         let hold = group.status.planned_failover_hold.unwrap();
         assert!(hold.ambiguous_sites.contains(&SiteName::new(writer)), "{hold:?}");
@@ -51,31 +52,31 @@ fn a_writer_beside_the_target_is_held() {
 
 /// A promoter that was paused past its deadline still detects a second writer in its final check. spec: PF-PRO-11
 #[test]
-fn a_writer_found_by_the_last_look_is_held() {
-    let world = run_in(Phase::Promoting);
+fn a_writer_found_by_the_last_probe_is_held() {
+    let world = world_in_phase(Phase::Promoting);
     world.state().expected_writers = 2;
-    let given = after_a_crash(&world);
-    opened_before(&world);
-    world.state().open_by_hand(PEER);
+    let given = redelivered_command(&world);
+    make_target_writable(&world);
+    world.state().make_writable_manually(PEER);
     world.run(world.time.sleep(Duration::from_secs(121))).unwrap();
-    let fact = perform(&world, given).unwrap();
+    let fact = execute_command(&world, given).unwrap();
     assert_eq!(reason(&fact), (ForeignWritable, Writable));
-    assert_eq!(ending(&take_in(&world, fact)).0, Outcome::ManualRecoveryRequired);
+    assert_eq!(ending(&apply_fact(&world, fact)).0, Outcome::ManualRecoveryRequired);
 }
 
 /// A site that was read-only at the gate and is now unresponsive delays publication by at most half a second and
 /// produces a warning. spec: PF-PRO-11, PF-OBS-02
 #[test]
-fn a_site_silent_at_the_confirmation_is_told() {
+fn a_site_unresponsive_at_the_confirmation_is_reported() {
     for site in [SOURCE, PEER, READER] {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         world.at(after(TARGET, Kind::OpenForWrites), move |state| {
-            state.change(site, silent)
+            state.change(site, hang_server)
         });
-        let (fact, took) = timed(&world, || carry_out(&world));
-        assert_eq!(promoted(&fact).unreachable_peers, [SiteName::new(site)]);
+        let (fact, took) = timed(&world, || execute(&world));
+        assert_eq!(expect_promoted(&fact).unreachable_peers, [SiteName::new(site)]);
         assert_took(took, 0.0..=0.9, site);
-        let run = take_in(&world, fact).run().unwrap().clone();
+        let run = apply_fact(&world, fact).run().unwrap().clone();
         assert_eq!(run.promotion.unwrap().warnings, [Warning::UnreachablePeers]);
     }
 }

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use bloodraven_controllers::status_writer::record_writer::Handled;
+use bloodraven_controllers::status_writer::record_writer::InputResult;
 use bloodraven_sim::journal::Entry;
 use bloodraven_sim::processes::SimRecordWriter;
 use bloodraven_sim::random::Random;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, run_id};
-use bloodraven_sim::{Event, FaultPoint, Setting, World, Writer};
+use bloodraven_sim::{Event, FaultPoint, World, WorldBuilder, Writer};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::enums::OnCooldown;
 use bloodraven_types::fact::Requested;
@@ -16,15 +16,15 @@ use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, PlannedFailover, Reason, Revision, RunRef, SiteName};
 
 use crate::common::ending;
-use crate::story::{WRITES_AT_START, play, until_ended};
+use crate::story::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};
 
 const INTERLEAVINGS: u64 = 1_000;
 
 /// Runs `user` against a full deployment and returns the group once it has settled.
-fn until_quiet(world: &World, user: impl Future<Output = ()>) -> Group {
-    play(world, async {
+fn run_until_settled(world: &World, user: impl Future<Output = ()>) -> Group {
+    run_scenario(world, async {
         user.await;
-        until_ended(world, Duration::from_secs(400)).await;
+        wait_until_cleaned_up(world, Duration::from_secs(400)).await;
         // Long enough for a request to be redelivered and handled.
         world.time.sleep(Duration::from_secs(5)).await;
         world.group()
@@ -35,19 +35,19 @@ fn until_quiet(world: &World, user: impl Future<Output = ()>) -> Group {
 /// is in progress. spec: PF-REQ-08, PF-REQ-06; report: B59
 #[test]
 fn a_value_written_meanwhile_survives() {
-    let world = Setting::new(1).build();
+    let world = WorldBuilder::new(1).build();
     // The run's first write starts it, and the second removes the annotation.
-    world.at_later(FaultPoint::BeforeWrite, WRITES_AT_START + 1, |state| {
+    world.at_occurrence(FaultPoint::BeforeWrite, WRITES_AT_START + 1, |state| {
         state.annotate(Some(PEER))
     });
-    let group = until_quiet(&world, async { world.state().annotate(Some(TARGET)) });
+    let group = run_until_settled(&world, async { world.state().annotate(Some(TARGET)) });
     let journal = world.journal();
     assert_eq!(ending(&group), (Outcome::Succeeded, None));
     let told = |value: &str| {
         let fact = Fact::Requested(Requested {
             value: value.to_owned(),
         });
-        journal.position(|event| matches!(event, Event::Told(_, told) if *told == fact))
+        journal.position(|event| matches!(event, Event::FactPublished(_, told) if *told == fact))
     };
     assert!(told(PEER) > told(TARGET));
     let rejected = journal.position(|event| {
@@ -60,9 +60,9 @@ fn a_value_written_meanwhile_survives() {
 /// that explains why.
 #[test]
 fn a_huge_value_is_refused_at_once() {
-    let world = Setting::new(4).build();
+    let world = WorldBuilder::new(4).build();
     let huge = "\u{1}".repeat(200 * 1024);
-    let group = play(&world, async {
+    let group = run_scenario(&world, async {
         world.state().annotate(Some(&huge));
         world.time.sleep(Duration::from_secs(5)).await;
         world.group()
@@ -73,8 +73,8 @@ fn a_huge_value_is_refused_at_once() {
         matches!(event, Event::Emitted(EventReason::PlannedFailoverRejected, message) if message.contains("longer than 512 bytes"))
     });
     assert!(refused.is_some());
-    let told =
-        journal.position(|event| matches!(event, Event::Told(_, Fact::Requested(told)) if told.value.len() > 1024));
+    let told = journal
+        .position(|event| matches!(event, Event::FactPublished(_, Fact::Requested(told)) if told.value.len() > 1024));
     assert_eq!(told, None);
 }
 
@@ -82,16 +82,16 @@ fn a_huge_value_is_refused_at_once() {
 /// spec: PF-REQ-05; report: B59
 #[test]
 fn a_request_that_is_met_is_skipped() {
-    let world = Setting::new(2).build();
-    let group = until_quiet(&world, async {
+    let world = WorldBuilder::new(2).build();
+    let group = run_until_settled(&world, async {
         world.state().annotate(Some(TARGET));
-        until_ended(&world, Duration::from_secs(60)).await;
+        wait_until_cleaned_up(&world, Duration::from_secs(60)).await;
         // The topology manager has seen the new primary by then.
         world.time.sleep(Duration::from_secs(12)).await;
         world.state().annotate(Some(TARGET));
         world.time.sleep(Duration::from_secs(5)).await;
     });
-    let emitted = world.journal().emitted();
+    let emitted = world.journal().emitted_events();
     let count = |reason| emitted.iter().filter(|one| **one == reason).count();
     assert_eq!(count(EventReason::PlannedFailoverSkipped), 1, "{emitted:?}");
     assert_eq!(count(EventReason::PlannedFailoverStarted), 1);
@@ -102,7 +102,7 @@ fn a_request_that_is_met_is_skipped() {
 /// A deferred request is canceled when the user removes its annotation. spec: PF-REQ-07; report: B59
 #[test]
 fn a_deferred_request_is_cancelled() {
-    let world = Setting::new(3).build();
+    let world = WorldBuilder::new(3).build();
     let recorded = world.wall_clock();
     world.state().edit(|group| {
         group.spec.planned_failover.on_cooldown = OnCooldown::Defer;
@@ -112,7 +112,7 @@ fn a_deferred_request_is_cancelled() {
             promotion_gtid_executed: None,
         });
     });
-    let group = until_quiet(&world, async {
+    let group = run_until_settled(&world, async {
         world.state().annotate(Some(TARGET));
         world.time.sleep(Duration::from_secs(3)).await;
         assert_eq!(world.group().run().unwrap().phase, Phase::Deferred);
@@ -126,7 +126,7 @@ fn a_deferred_request_is_cancelled() {
 #[test]
 fn a_thousand_interleavings() {
     for seed in 0..INTERLEAVINGS {
-        let world = Setting::new(seed).build();
+        let world = WorldBuilder::new(seed).build();
         let mut random = Random::new(seed);
         let user = random.fork();
         world
@@ -134,12 +134,12 @@ fn a_thousand_interleavings() {
                 let mut writer = world.writer();
                 let judge = async {
                     for round in 0..20 {
-                        Box::pin(judge_once(&world, &mut writer, &mut random, round)).await;
+                        Box::pin(evaluate_once(&world, &mut writer, &mut random, round)).await;
                     }
                 };
-                futures::join!(judge, meddle(&world, user));
+                futures::join!(judge, change_annotation_randomly(&world, user));
                 for round in 20..24 {
-                    Box::pin(judge_once(&world, &mut writer, &mut random, round)).await;
+                    Box::pin(evaluate_once(&world, &mut writer, &mut random, round)).await;
                 }
             })
             .unwrap();
@@ -153,7 +153,7 @@ fn a_thousand_interleavings() {
 }
 
 /// Reads the annotation, evaluates it after a short delay, and checks which values were removed meanwhile.
-async fn judge_once(world: &World, writer: &mut SimRecordWriter, random: &mut Random, round: u32) {
+async fn evaluate_once(world: &World, writer: &mut SimRecordWriter, random: &mut Random, round: u32) {
     let group = world.group();
     let Some(value) = group.annotation(annotation::PLANNED_FAILOVER).map(str::to_owned) else {
         world.time.sleep(Duration::from_millis(5)).await;
@@ -163,7 +163,7 @@ async fn judge_once(world: &World, writer: &mut SimRecordWriter, random: &mut Ra
     world.time.sleep(pause).await;
     if round >= 20 || random.chance(700) {
         // Otherwise the record writer keeps its stale copy, and the version check on its write detects the change.
-        writer.changed(&world.group());
+        writer.handle_change(&world.group());
     }
     let about = RunRef {
         group: group.key.clone(),
@@ -174,10 +174,10 @@ async fn judge_once(world: &World, writer: &mut SimRecordWriter, random: &mut Ra
     };
     let before = world.journal().entries().len();
     let fact = Fact::Requested(Requested { value: value.clone() });
-    assert_eq!(writer.fact(&about, fact).await, Handled::Done);
+    assert_eq!(writer.handle_fact(&about, fact).await, InputResult::Done);
     let journal = world.journal();
     for removed in removals(&journal.entries()[before..]) {
-        let copy = world.group().run().is_some_and(|run| is_copy(run, removed));
+        let copy = world.group().run().is_some_and(|run| is_duplicate(run, removed));
         let told = journal.text();
         assert!(
             *removed == value || copy,
@@ -203,7 +203,7 @@ fn removals(entries: &[Entry]) -> Vec<&String> {
 }
 
 /// Whether `value` duplicates the run's own request.
-fn is_copy(run: &PlannedFailover, value: &str) -> bool {
+fn is_duplicate(run: &PlannedFailover, value: &str) -> bool {
     PlannedFailoverRequest::parse(value).is_ok_and(|request| {
         let wait = request.max_lag_wait;
         request.target == run.target_site && wait.is_none_or(|wait| wait == run.settings.max_lag_wait)
@@ -215,8 +215,8 @@ fn is_copy(run: &PlannedFailover, value: &str) -> bool {
 #[test]
 fn a_user_beside_whole_runs() {
     for seed in 0..50 {
-        let world = Setting::new(seed).build();
-        let group = until_quiet(&world, meddle(&world, Random::new(seed)));
+        let world = WorldBuilder::new(seed).build();
+        let group = run_until_settled(&world, change_annotation_randomly(&world, Random::new(seed)));
         let (left, told) = (group.annotation(annotation::PLANNED_FAILOVER), world.journal().text());
         assert_eq!(left, None, "seed {seed}: {told}");
         assert_eq!(world.violations(), Vec::<String>::new(), "seed {seed}");
@@ -224,7 +224,7 @@ fn a_user_beside_whole_runs() {
 }
 
 /// Changes the annotation six times within the duration of a run.
-async fn meddle(world: &World, mut random: Random) {
+async fn change_annotation_randomly(world: &World, mut random: Random) {
     for change in 0..6_u64 {
         let value = match random.below(6) {
             0 => None,

@@ -8,23 +8,25 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bloodraven_controllers::CancelFlag;
-use bloodraven_controllers::common::commands::Work as _;
+use bloodraven_controllers::common::commands::CommandHandler as _;
 use bloodraven_controllers::dragonfly_promoter::{CacheContext, CacheReconciler, DragonflyPromoter, check_cache};
 use bloodraven_ports::{CacheLabels, CachePod, CachePublication, Clock as _, PublicationError};
-use bloodraven_sim::cache::{CacheAnswers, SimCacheServer, SimCaches, TakeoverFault};
+use bloodraven_sim::cache::{CacheReachability, SimCacheServer, SimCaches, TakeoverFault};
 use bloodraven_sim::clock::SimClock;
 use bloodraven_sim::database::SimDatabase;
-use bloodraven_sim::processes::EndedAfter;
+use bloodraven_sim::processes::CrashAfter;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET};
 use bloodraven_sim::store::SimStore;
-use bloodraven_sim::{Setting, World};
+use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::cache::{CacheInquiry, CacheSiteRole, StaleReason};
 use bloodraven_types::enums::OnSyncTimeout::{self, Fail, Proceed};
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::record::{OffsetState, Sessions};
 use bloodraven_types::{Fact, Group, Outcome, Phase, Reason, SiteName, Warning};
 
-use crate::common::{after_a_crash, carry_out, ending, first_hand, silence, take_in, to_the_end};
+use crate::common::{
+    apply_fact, ending, execute, first_hand_command, make_unresponsive, redelivered_command, run_to_completion,
+};
 
 /// The cache pods' labels, with injectable lost writes.
 #[derive(Clone)]
@@ -64,15 +66,15 @@ impl CachePublication for Labels {
 type Promoter = DragonflyPromoter<SimCaches, Labels, SimDatabase, SimStore, SimClock>;
 
 /// A world with caches, for testing the cache phases of a run.
-struct Scene {
+struct CacheFixture {
     world: World,
     caches: SimCaches,
     labels: Labels,
 }
 
-impl Scene {
+impl CacheFixture {
     fn new(policy: OnSyncTimeout) -> Self {
-        let world = Setting::new(1).with_cache(policy).build();
+        let world = WorldBuilder::new(1).with_cache(policy).build();
         let caches = SimCaches::of(&world);
         let labels = Labels {
             caches: caches.clone(),
@@ -91,38 +93,38 @@ impl Scene {
             labels: self.labels.clone(),
             ctx: self.world.step_context(),
             gate: Default::default(),
-            memory: Default::default(),
+            takeovers: Default::default(),
         })
     }
 
     /// Executes the record's command. Returns `None` if the process was killed at await point number `awaits`.
-    fn perform(&self, promoter: &Promoter, is_first_hand: bool, awaits: u64) -> Option<Fact> {
+    fn execute_until_killed(&self, promoter: &Promoter, is_first_hand: bool, awaits: u64) -> Option<Fact> {
         let given = if is_first_hand {
-            first_hand(&self.world)
+            first_hand_command(&self.world)
         } else {
-            after_a_crash(&self.world)
+            redelivered_command(&self.world)
         };
         let act = async {
             let about = given.about.clone();
-            let fact = promoter.carry_out(given, CancelFlag::default()).await.unwrap();
-            promoter.afterwards(&about, &fact).await;
+            let fact = promoter.execute(given, CancelFlag::default()).await.unwrap();
+            promoter.follow_up(&about, &fact).await;
             fact
         };
-        self.world.run(EndedAfter::after(awaits, act)).unwrap()
+        self.world.run(CrashAfter::after(awaits, act)).unwrap()
     }
 
     /// Executes the record's command to completion, as the first process to do so.
-    fn carry_out(&self, promoter: &Promoter) -> Fact {
-        self.perform(promoter, true, u64::MAX).unwrap()
+    fn execute(&self, promoter: &Promoter) -> Fact {
+        self.execute_until_killed(promoter, true, u64::MAX).unwrap()
     }
 
     /// A run advanced to its takeover, and the process that captured the offset.
     fn about_to_take_over() -> (Self, Promoter) {
         let scene = Self::new(Proceed);
-        scene.world.bring_to(Phase::WaitingForDragonflySync);
+        scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
         let promoter = scene.promoter();
-        let captured = scene.carry_out(&promoter);
-        let group = take_in(&scene.world, captured);
+        let captured = scene.execute(&promoter);
+        let group = apply_fact(&scene.world, captured);
         assert_eq!(group.run().unwrap().phase, Phase::PromotingDragonfly);
         (scene, promoter)
     }
@@ -132,8 +134,8 @@ impl Scene {
     }
 
     /// The number of takeovers requested.
-    fn asked(&self) -> u32 {
-        self.caches.state().asked.values().sum()
+    fn takeover_count(&self) -> u32 {
+        self.caches.state().takeover_requests.values().sum()
     }
 
     fn wait(&self, seconds: u64) {
@@ -141,7 +143,7 @@ impl Scene {
         self.world.run(pause).unwrap();
     }
 
-    fn tend(&self, passes: u32) {
+    fn run_reconciler(&self, passes: u32) {
         let DragonflyPromoter(ctx) = self.promoter();
         let mut reconciler = CacheReconciler::default();
         for _ in 0..passes {
@@ -159,26 +161,26 @@ impl Scene {
 #[test]
 fn a_takeover_survives_every_crash() {
     for awaits in 0..200 {
-        let (scene, promoter) = Scene::about_to_take_over();
-        let heard = scene.perform(&promoter, true, awaits);
+        let (scene, promoter) = CacheFixture::about_to_take_over();
+        let heard = scene.execute_until_killed(&promoter, true, awaits);
         let is_over = heard.is_some();
-        let fact = heard.unwrap_or_else(|| scene.perform(&scene.promoter(), false, u64::MAX).unwrap());
+        let fact = heard.unwrap_or_else(|| scene.execute_until_killed(&scene.promoter(), false, u64::MAX).unwrap());
         if let Fact::CacheFailed(failed) = &fact {
             assert_eq!(failed.reason, Reason::DragonflyPromotionFailed);
         }
         assert_eq!(matches!(fact, Fact::CacheTakenOver(_)), is_over, "{awaits}: {fact:?}");
-        let run = take_in(&scene.world, fact).run().unwrap().clone();
+        let run = apply_fact(&scene.world, fact).run().unwrap().clone();
         assert_eq!(
             run.dragonfly.unwrap().sessions,
             is_over.then_some(Sessions::Preserved),
             "{awaits}"
         );
         assert_eq!(scene.caches.violations(), Vec::<String>::new(), "{awaits}");
-        assert!(scene.asked() <= 1, "{awaits}");
+        assert!(scene.takeover_count() <= 1, "{awaits}");
         let caches = scene.caches.state();
         if is_over {
             let target = &caches.servers[&SiteName::new(TARGET)];
-            assert!(target.follows.is_none() && target.offset == caches.acknowledged);
+            assert!(target.replica_of.is_none() && target.offset == caches.acknowledged);
             assert!(awaits >= 10, "{awaits}");
             return;
         }
@@ -195,23 +197,23 @@ fn a_takeover_survives_every_crash() {
 /// spec: PF-DFY-01, PF-DFY-02
 #[test]
 fn the_offset_is_captured_and_waited_for() {
-    let scene = Scene::new(Fail);
-    scene.world.bring_to(Phase::WaitingForDragonflySync);
-    scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
-    let fact = scene.carry_out(&scene.promoter());
-    let run = take_in(&scene.world, fact).run().unwrap().clone();
+    let scene = CacheFixture::new(Fail);
+    scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
+    scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
+    let fact = scene.execute(&scene.promoter());
+    let run = apply_fact(&scene.world, fact).run().unwrap().clone();
     assert_eq!(run.phase, Phase::RollingBack);
     let told = run.dragonfly.unwrap().source_offset_state;
     assert_eq!(told, Some(OffsetState::Unavailable));
 
-    let scene = Scene::new(Fail);
-    scene.world.bring_to(Phase::WaitingForDragonflySync);
+    let scene = CacheFixture::new(Fail);
+    scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
     scene.change(TARGET, |server| server.offset = 3);
     let promoter = scene.promoter();
     for expected in ["cache-offset", "cache-failed"] {
-        let fact = scene.carry_out(&promoter);
+        let fact = scene.execute(&promoter);
         assert_eq!(fact.name(), expected);
-        take_in(&scene.world, fact);
+        apply_fact(&scene.world, fact);
     }
     let run = scene.world.group().run().unwrap().clone();
     assert_eq!(run.rollback.unwrap().reason, Reason::DragonflySyncTimeout);
@@ -220,26 +222,26 @@ fn the_offset_is_captured_and_waited_for() {
 /// No cache failure after admission delays MySQL by more than two seconds. spec: PF-DFY-01, PF-DFY-03
 #[test]
 fn a_sick_cache_adds_two_seconds_at_most() {
-    type Trouble = fn(&Scene);
-    let troubles: [Trouble; 7] = [
-        |scene| scene.change(TARGET, |server| server.answers = CacheAnswers::Gone),
-        |scene| scene.change(TARGET, |server| server.answers = CacheAnswers::No),
-        |scene| scene.change(SOURCE, |server| server.answers = CacheAnswers::Gone),
-        |scene| scene.change(SOURCE, |server| server.answers = CacheAnswers::No),
+    type InjectFault = fn(&CacheFixture);
+    let troubles: [InjectFault; 7] = [
+        |scene| scene.change(TARGET, |server| server.reachability = CacheReachability::Gone),
+        |scene| scene.change(TARGET, |server| server.reachability = CacheReachability::Unresponsive),
+        |scene| scene.change(SOURCE, |server| server.reachability = CacheReachability::Gone),
+        |scene| scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive),
         |scene| scene.change(TARGET, |server| server.offset = 3),
         |scene| scene.caches.state().takeover = Some(TakeoverFault::Never),
         |scene| scene.caches.state().takeover = Some(TakeoverFault::Late(Duration::from_secs(20))),
     ];
     for (number, trouble) in troubles.into_iter().enumerate() {
         for steps_before in [0, 1] {
-            let scene = Scene::new(Proceed);
-            scene.world.bring_to(Phase::WaitingForDragonflySync);
+            let scene = CacheFixture::new(Proceed);
+            scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
             let (promoter, began) = (scene.promoter(), scene.world.wall_clock());
             for step in 0.. {
                 if step == steps_before {
                     trouble(&scene);
                 }
-                if take_in(&scene.world, scene.carry_out(&promoter)).run().unwrap().phase == Phase::Promoting {
+                if apply_fact(&scene.world, scene.execute(&promoter)).run().unwrap().phase == Phase::Promoting {
                     break;
                 }
             }
@@ -255,18 +257,18 @@ fn a_sick_cache_adds_two_seconds_at_most() {
 /// A target that keeps making progress is waited for well beyond the timeout for a stalled one. spec: PF-DFY-01
 #[test]
 fn a_target_that_makes_progress_is_waited_for() {
-    let scene = Scene::new(Fail);
-    scene.world.bring_to(Phase::WaitingForDragonflySync);
+    let scene = CacheFixture::new(Fail);
+    scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
     scene.change(TARGET, |server| server.offset = 0);
     let promoter = scene.promoter();
-    take_in(&scene.world, scene.carry_out(&promoter));
+    apply_fact(&scene.world, scene.execute(&promoter));
     let applying = async {
         for _ in 0..10 {
             scene.world.time.sleep(Duration::from_millis(700)).await;
             scene.change(TARGET, |server| server.offset += 1);
         }
     };
-    let waiting = promoter.carry_out(first_hand(&scene.world), CancelFlag::default());
+    let waiting = promoter.execute(first_hand_command(&scene.world), CancelFlag::default());
     let (fact, ()) = scene.world.run(async { futures::join!(waiting, applying) }).unwrap();
     assert_eq!(fact.unwrap().name(), "cache-synced");
 }
@@ -275,17 +277,20 @@ fn a_target_that_makes_progress_is_waited_for() {
 #[test]
 fn sessions_are_lost_only_on_evidence() {
     for (source, expected) in [
-        (CacheAnswers::Yes, None),
-        (CacheAnswers::No, None),
-        (CacheAnswers::Gone, Some(Sessions::Lost)),
+        (CacheReachability::Responsive, None),
+        (CacheReachability::Unresponsive, None),
+        (CacheReachability::Gone, Some(Sessions::Lost)),
     ] {
-        let scene = Scene::new(Proceed);
-        scene.world.bring_to(Phase::WaitingForDragonflySync);
+        let scene = CacheFixture::new(Proceed);
+        scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
         scene.change(TARGET, |server| server.offset = 3);
         let promoter = scene.promoter();
-        take_in(&scene.world, scene.carry_out(&promoter));
-        scene.change(SOURCE, |server| server.answers = source);
-        let run = take_in(&scene.world, scene.carry_out(&promoter)).run().unwrap().clone();
+        apply_fact(&scene.world, scene.execute(&promoter));
+        scene.change(SOURCE, |server| server.reachability = source);
+        let run = apply_fact(&scene.world, scene.execute(&promoter))
+            .run()
+            .unwrap()
+            .clone();
         assert_eq!(
             (run.phase, run.dragonfly.unwrap().sessions),
             (Phase::Promoting, expected)
@@ -297,28 +302,32 @@ fn sessions_are_lost_only_on_evidence() {
 /// offset was captured and emptied its replica, however many writes followed. spec: PF-DFY-05; report: B66
 #[test]
 fn another_master_is_not_taken_over() {
-    type Trouble = fn(&Scene);
-    let follow: Trouble = |scene| scene.change(SOURCE, |source| source.follows = Some(SiteName::new(PEER)));
-    let lead: Trouble = |scene| scene.change(TARGET, |target| target.follows = None);
+    type InjectFault = fn(&CacheFixture);
+    let follow: InjectFault = |scene| scene.change(SOURCE, |source| source.replica_of = Some(SiteName::new(PEER)));
+    let lead: InjectFault = |scene| scene.change(TARGET, |target| target.replica_of = None);
     let cases = [
         ("no master", follow, ""),
         ("no replica", lead, ""),
-        ("started anew", start_anew, "not the server whose offset was captured"),
+        (
+            "started anew",
+            restart_caches,
+            "not the server whose offset was captured",
+        ),
     ];
     for (name, trouble, detail) in cases {
-        let (scene, promoter) = Scene::about_to_take_over();
+        let (scene, promoter) = CacheFixture::about_to_take_over();
         trouble(&scene);
-        let Fact::CacheFailed(failed) = scene.carry_out(&promoter) else {
+        let Fact::CacheFailed(failed) = scene.execute(&promoter) else {
             panic!("{name}")
         };
         assert!(failed.detail.contains(detail), "{name}: {failed:?}");
-        assert_eq!(scene.asked(), 0, "{name}");
+        assert_eq!(scene.takeover_count(), 0, "{name}");
     }
 }
 
-fn start_anew(scene: &Scene) {
+fn restart_caches(scene: &CacheFixture) {
     for site in [SOURCE, TARGET] {
-        scene.change(site, |server| (server.history, server.offset) = (99, 5_000));
+        scene.change(site, |server| (server.replication_id, server.offset) = (99, 5_000));
     }
 }
 
@@ -328,13 +337,13 @@ fn start_anew(scene: &Scene) {
 #[test]
 fn the_copy_of_the_command_does_not_matter_to_the_process_that_synchronised() {
     for (seconds, same, asks) in [(0, true, true), (5, true, false), (0, false, false)] {
-        let (scene, promoter) = Scene::about_to_take_over();
+        let (scene, promoter) = CacheFixture::about_to_take_over();
         scene.wait(seconds);
         let promoter = if same { promoter } else { scene.promoter() };
-        let fact = scene.perform(&promoter, false, u64::MAX).unwrap();
+        let fact = scene.execute_until_killed(&promoter, false, u64::MAX).unwrap();
         let case = format!("after {seconds} s, the same process: {same}: {fact:?}");
         assert_eq!(matches!(fact, Fact::CacheTakenOver(_)), asks, "{case}");
-        assert_eq!(scene.asked(), u32::from(asks), "{case}");
+        assert_eq!(scene.takeover_count(), u32::from(asks), "{case}");
     }
 }
 
@@ -343,10 +352,10 @@ fn the_copy_of_the_command_does_not_matter_to_the_process_that_synchronised() {
 #[test]
 fn no_takeover_is_begun_that_cannot_end_in_time() {
     for (seconds, begun) in [(67, true), (70, false)] {
-        let (scene, promoter) = Scene::about_to_take_over();
+        let (scene, promoter) = CacheFixture::about_to_take_over();
         scene.wait(seconds);
-        let fact = scene.carry_out(&promoter);
-        assert_eq!(scene.asked(), u32::from(begun), "{seconds} s");
+        let fact = scene.execute(&promoter);
+        assert_eq!(scene.takeover_count(), u32::from(begun), "{seconds} s");
         match fact {
             Fact::CacheTakenOver(_) => assert!(begun, "{seconds} s"),
             Fact::CacheFailed(failed) => assert!(failed.deferred && !begun, "{failed:?}"),
@@ -359,7 +368,7 @@ fn no_takeover_is_begun_that_cannot_end_in_time() {
 /// source may restart with stale data. spec: PF-DFY-03, report: B67
 #[test]
 fn the_old_master_loses_its_clients_for_good() {
-    let (scene, promoter) = Scene::about_to_take_over();
+    let (scene, promoter) = CacheFixture::about_to_take_over();
     let shown = CacheLabels {
         role: CacheSiteRole::Master,
         traffic: true,
@@ -367,7 +376,7 @@ fn the_old_master_loses_its_clients_for_good() {
     let source = SiteName::new(SOURCE);
     scene.caches.state().labels.insert(source.clone(), shown);
     scene.labels.lost.store(1, Ordering::Relaxed);
-    assert_eq!(scene.carry_out(&promoter).name(), "cache-taken-over");
+    assert_eq!(scene.execute(&promoter).name(), "cache-taken-over");
     let caches = scene.caches.state();
     assert!(!caches.labels[&source].traffic && caches.labels[&SiteName::new(TARGET)].traffic);
 }
@@ -378,29 +387,29 @@ fn the_old_master_loses_its_clients_for_good() {
 fn a_later_runs_labels_are_left_alone() {
     let slow = Some(TakeoverFault::Slow(Duration::from_secs(5)));
     for (takeover, stands_still) in [(None, 1), (slow, 0)] {
-        let (scene, promoter) = Scene::about_to_take_over();
+        let (scene, promoter) = CacheFixture::about_to_take_over();
         scene.caches.state().takeover = takeover;
-        let given = first_hand(&scene.world);
+        let given = first_hand_command(&scene.world);
         let about = given.about.clone();
-        let taken = promoter.carry_out(given, CancelFlag::default());
+        let taken = promoter.execute(given, CancelFlag::default());
         let fact = scene.world.run(taken).unwrap().unwrap();
         assert_eq!(fact.name(), "cache-taken-over");
         let before = scene.caches.state().labels.clone();
         scene.wait(stands_still);
         scene.world.state().edit(|group| group.status.planned_failover = None);
-        scene.world.run(promoter.afterwards(&about, &fact)).unwrap();
+        scene.world.run(promoter.follow_up(&about, &fact)).unwrap();
         assert_eq!(scene.caches.state().labels, before);
     }
 }
 
 /// A run that moved the cache but not MySQL ends with a warning. spec: PF-DFY-09, PF-OBS-02
 #[test]
-fn a_cache_that_moved_alone_is_told() {
-    let (scene, promoter) = Scene::about_to_take_over();
-    let moved = scene.carry_out(&promoter);
-    assert_eq!(take_in(&scene.world, moved).run().unwrap().phase, Phase::Promoting);
-    silence(&scene.world, PEER);
-    let result = to_the_end(&scene.world);
+fn a_cache_that_moved_alone_is_reported() {
+    let (scene, promoter) = CacheFixture::about_to_take_over();
+    let moved = scene.execute(&promoter);
+    assert_eq!(apply_fact(&scene.world, moved).run().unwrap().phase, Phase::Promoting);
+    make_unresponsive(&scene.world, PEER);
+    let result = run_to_completion(&scene.world);
     assert_eq!(
         ending(&scene.world.group()),
         (Outcome::RolledBack, Some(Reason::PeerUnreadable))

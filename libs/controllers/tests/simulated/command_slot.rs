@@ -2,27 +2,27 @@
 //! process can have started it.
 
 use bloodraven_controllers::common::command_slot::{CommandSlot, Decision};
-use bloodraven_controllers::{CancelFlag, GivenCommand};
-use bloodraven_sim::Setting;
+use bloodraven_controllers::{CancelFlag, ReceivedCommand};
+use bloodraven_sim::WorldBuilder;
 use bloodraven_sim::setting::run_id;
 use bloodraven_types::fact::{Lagging, StepFailed};
 use bloodraven_types::{Command, Fact, Phase, Reason, RunRef};
 
 /// A run in `Fencing` and its command.
 fn fencing() -> (RunRef, Command) {
-    let world = Setting::new(1).build();
-    world.bring_to(Phase::Fencing);
+    let world = WorldBuilder::new(1).build();
+    world.advance_to_phase(Phase::Fencing);
     world.command().unwrap()
 }
 
-fn later(about: &RunRef) -> RunRef {
+fn next_revision(about: &RunRef) -> RunRef {
     RunRef {
         revision: about.revision.next(),
         ..about.clone()
     }
 }
 
-fn started(take: Decision) -> (GivenCommand<Command>, CancelFlag) {
+fn expect_started(take: Decision) -> (ReceivedCommand<Command>, CancelFlag) {
     match take {
         Decision::Start(given, cancel) => (*given, cancel),
         other => panic!("{other:?}"),
@@ -37,35 +37,42 @@ fn only_a_watched_runs_first_copy_is_first_hand() {
     for (watched, repeated, expected) in [(true, false, true), (false, false, false), (true, true, false)] {
         let mut slot = CommandSlot::default();
         if watched {
-            slot.record(&about, true);
+            slot.handle_record(&about, true);
         }
-        let (given, _) = started(slot.command(&about, command.clone(), repeated));
+        let (given, _) = expect_started(slot.handle_command(&about, command.clone(), repeated));
         assert_eq!(given.first_hand, expected, "{watched} {repeated}");
     }
     // A finished run is no longer watched.
     let mut slot = CommandSlot::default();
-    slot.record(&about, true);
-    slot.record(&about, false);
-    assert!(!started(slot.command(&about, command, false)).0.first_hand);
+    slot.handle_record(&about, true);
+    slot.handle_record(&about, false);
+    assert!(!expect_started(slot.handle_command(&about, command, false)).0.first_hand);
 }
 
 /// A second copy does not run concurrently with the first; after the first was refused, another copy runs, but not as
 /// first-hand. report: B50
 #[test]
-fn a_copy_is_not_carried_out_twice_at_a_time() {
+fn a_duplicate_is_not_executed_concurrently() {
     let (about, command) = fencing();
     let mut slot = CommandSlot::default();
-    slot.record(&about, true);
-    assert!(started(slot.command(&about, command.clone(), false)).0.first_hand);
-    assert!(matches!(slot.command(&about, command.clone(), true), Decision::Copy));
-    slot.finished(&about, command.name(), None);
-    assert!(!started(slot.command(&about, command, false)).0.first_hand);
+    slot.handle_record(&about, true);
+    assert!(
+        expect_started(slot.handle_command(&about, command.clone(), false))
+            .0
+            .first_hand
+    );
+    assert!(matches!(
+        slot.handle_command(&about, command.clone(), true),
+        Decision::Duplicate
+    ));
+    slot.record_result(&about, command.name(), None);
+    assert!(!expect_started(slot.handle_command(&about, command, false)).0.first_hand);
 }
 
 /// A copy of a role-changing command gets the earlier result instead of a retry, because the record may be about to act
 /// on that result; a read-only command runs again. spec: PF-PRO-04; report: B26
 #[test]
-fn what_was_told_is_told_again() {
+fn a_completed_command_reports_its_result_again() {
     let (about, command) = fencing();
     let told = Fact::FenceFailed(StepFailed {
         reason: Reason::FenceFailed,
@@ -73,21 +80,21 @@ fn what_was_told_is_told_again() {
         sent: false,
     });
     let mut slot = CommandSlot::default();
-    started(slot.command(&about, command.clone(), false));
-    slot.finished(&about, command.name(), Some(told.clone()));
-    match slot.command(&about, command.clone(), true) {
-        Decision::Told(fact) => assert_eq!(*fact, told),
+    expect_started(slot.handle_command(&about, command.clone(), false));
+    slot.record_result(&about, command.name(), Some(told.clone()));
+    match slot.handle_command(&about, command.clone(), true) {
+        Decision::Completed(fact) => assert_eq!(*fact, told),
         other => panic!("{other:?}"),
     }
-    started(slot.command(&later(&about), command.clone(), false));
+    expect_started(slot.handle_command(&next_revision(&about), command.clone(), false));
 
     let looked = Fact::Lagging(Lagging {
         missing_transactions: 3,
     });
     let mut slot = CommandSlot::default();
-    started(slot.command(&about, command.clone(), false));
-    slot.finished(&about, command.name(), Some(looked));
-    started(slot.command(&about, command, true));
+    expect_started(slot.handle_command(&about, command.clone(), false));
+    slot.record_result(&about, command.name(), Some(looked));
+    expect_started(slot.handle_command(&about, command, true));
 }
 
 /// A stale command is not started, and a running one is canceled when a newer record or command arrives or the run
@@ -96,37 +103,40 @@ fn what_was_told_is_told_again() {
 fn the_record_leaves_commands_behind() {
     let (about, command) = fencing();
     let mut slot = CommandSlot::default();
-    let (_, cancel) = started(slot.command(&about, command.clone(), false));
-    slot.record(&later(&about), true);
+    let (_, cancel) = expect_started(slot.handle_command(&about, command.clone(), false));
+    slot.handle_record(&next_revision(&about), true);
     assert!(cancel.is_set());
-    assert!(matches!(slot.command(&about, command.clone(), true), Decision::Stale));
+    assert!(matches!(
+        slot.handle_command(&about, command.clone(), true),
+        Decision::Stale
+    ));
 
     let mut slot = CommandSlot::default();
-    let (_, cancel) = started(slot.command(&about, command.clone(), false));
-    started(slot.command(&later(&about), command.clone(), false));
+    let (_, cancel) = expect_started(slot.handle_command(&about, command.clone(), false));
+    expect_started(slot.handle_command(&next_revision(&about), command.clone(), false));
     assert!(cancel.is_set());
 
     let mut slot = CommandSlot::default();
-    let (_, cancel) = started(slot.command(&about, command, false));
-    slot.record(&about, false);
+    let (_, cancel) = expect_started(slot.handle_command(&about, command, false));
+    slot.handle_record(&about, false);
     assert!(cancel.is_set(), "the run has ended");
 }
 
 /// A record of the same or an older revision cancels nothing, but a new run's record cancels the running command.
 #[test]
-fn only_news_stops_a_command() {
+fn only_a_newer_record_cancels_a_command() {
     let (about, command) = fencing();
-    let current = later(&about);
+    let current = next_revision(&about);
     let mut slot = CommandSlot::default();
-    let (_, cancel) = started(slot.command(&current, command, false));
-    slot.record(&current, true);
-    slot.record(&about, true);
+    let (_, cancel) = expect_started(slot.handle_command(&current, command, false));
+    slot.handle_record(&current, true);
+    slot.handle_record(&about, true);
     assert!(!cancel.is_set());
     let other = RunRef {
         run_id: run_id(2),
         ..current
     };
-    slot.record(&other, true);
+    slot.handle_record(&other, true);
     assert!(cancel.is_set());
     slot.close();
 }
@@ -141,20 +151,23 @@ fn an_ended_runs_last_words_do_not_stop_the_next_run() {
         ..before.clone()
     };
     let mut slot = CommandSlot::default();
-    started(slot.command(&before, command.clone(), false));
-    slot.finished(&before, command.name(), None);
-    slot.record(&later(&before), false);
-    slot.record(&next, true);
-    let (given, cancel) = started(slot.command(&next, command.clone(), false));
+    expect_started(slot.handle_command(&before, command.clone(), false));
+    slot.record_result(&before, command.name(), None);
+    slot.handle_record(&next_revision(&before), false);
+    slot.handle_record(&next, true);
+    let (given, cancel) = expect_started(slot.handle_command(&next, command.clone(), false));
     assert!(given.first_hand);
-    slot.record(&later(&before), false);
-    slot.record(&before, true);
-    assert!(matches!(slot.command(&before, command.clone(), true), Decision::Stale));
+    slot.handle_record(&next_revision(&before), false);
+    slot.handle_record(&before, true);
+    assert!(matches!(
+        slot.handle_command(&before, command.clone(), true),
+        Decision::Stale
+    ));
     assert!(!cancel.is_set());
 
     let mut slot = CommandSlot::default();
-    let (_, cancel) = started(slot.command(&next, command, false));
-    slot.record(&later(&before), false);
+    let (_, cancel) = expect_started(slot.handle_command(&next, command, false));
+    slot.handle_record(&next_revision(&before), false);
     assert!(!cancel.is_set());
 }
 
@@ -171,16 +184,19 @@ fn a_late_command_of_an_earlier_run_stops_nothing() {
     for watched in [true, false] {
         let mut slot = CommandSlot::default();
         if watched {
-            slot.record(&about, true);
+            slot.handle_record(&about, true);
         }
-        let (_, cancel) = started(slot.command(&about, command.clone(), false));
-        assert!(matches!(slot.command(&late, command.clone(), true), Decision::Stale));
+        let (_, cancel) = expect_started(slot.handle_command(&about, command.clone(), false));
+        assert!(matches!(
+            slot.handle_command(&late, command.clone(), true),
+            Decision::Stale
+        ));
         assert!(!cancel.is_set());
         let next = RunRef {
             epoch: late.epoch.next(),
             ..late.clone()
         };
-        started(slot.command(&next, command.clone(), false));
+        expect_started(slot.handle_command(&next, command.clone(), false));
         assert!(cancel.is_set());
     }
 }

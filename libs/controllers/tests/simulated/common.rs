@@ -5,19 +5,19 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bloodraven_controllers::common::step_context::Refused;
-use bloodraven_controllers::{CancelFlag, GivenCommand};
+use bloodraven_controllers::{CancelFlag, ReceivedCommand};
 use bloodraven_failover::Input;
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession};
 use bloodraven_sim::server::{Application, Link, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
-use bloodraven_sim::{Fault, FaultPoint, Kind, Setting, SimContext, World, WorldState, processes};
+use bloodraven_sim::{Fault, FaultPoint, Kind, SimContext, World, WorldBuilder, WorldState, processes};
 use bloodraven_types::record::RunResult;
 use bloodraven_types::{Command, Fact, Group, Outcome, Phase, Reason, SiteName, SiteRole, Warning};
 use futures::future::{Either, select};
 
 /// A fault that a test injects into a world.
-pub(crate) type Trouble = fn(&World);
+pub(crate) type InjectFault = fn(&World);
 
 /// A change that a test makes to a server.
 pub(crate) type Change = fn(&mut Server);
@@ -26,16 +26,16 @@ pub(crate) type Change = fn(&mut Server);
 pub(crate) type Seconds = RangeInclusive<f64>;
 
 /// A group with a site of each role, and a run advanced to `phase`.
-pub(crate) fn run_in(phase: Phase) -> World {
-    let world = Setting::new(1).with_reader().build();
-    world.bring_to(phase);
+pub(crate) fn world_in_phase(phase: Phase) -> World {
+    let world = WorldBuilder::new(1).with_reader().build();
+    world.advance_to_phase(phase);
     world
 }
 
 /// The record's command, as received by a process that has watched the run and has the first copy.
-pub(crate) fn first_hand(world: &World) -> GivenCommand<Command> {
+pub(crate) fn first_hand_command(world: &World) -> ReceivedCommand<Command> {
     let (about, command) = world.command().unwrap();
-    GivenCommand {
+    ReceivedCommand {
         about,
         command,
         first_hand: true,
@@ -43,37 +43,37 @@ pub(crate) fn first_hand(world: &World) -> GivenCommand<Command> {
 }
 
 /// The record's command, as received by a process that cannot know what its predecessor did.
-pub(crate) fn after_a_crash(world: &World) -> GivenCommand<Command> {
-    GivenCommand {
+pub(crate) fn redelivered_command(world: &World) -> ReceivedCommand<Command> {
+    ReceivedCommand {
         first_hand: false,
-        ..first_hand(world)
+        ..first_hand_command(world)
     }
 }
 
 /// Executes a command in a new process.
-pub(crate) fn perform(world: &World, given: GivenCommand<Command>) -> Result<Fact, Refused> {
+pub(crate) fn execute_command(world: &World, given: ReceivedCommand<Command>) -> Result<Fact, Refused> {
     let ctx = world.step_context();
     world
-        .run(processes::perform(world, &ctx, given, &CancelFlag::default()))
+        .run(processes::execute(world, &ctx, given, &CancelFlag::default()))
         .unwrap()
 }
 
 /// Executes the record's command as the first process to do so.
-pub(crate) fn carry_out(world: &World) -> Fact {
-    perform(world, first_hand(world)).unwrap()
+pub(crate) fn execute(world: &World) -> Fact {
+    execute_command(world, first_hand_command(world)).unwrap()
 }
 
 /// Like `carry_out`, in a process that has probed the servers before.
-pub(crate) fn carry_out_in(world: &World, ctx: &SimContext) -> Fact {
+pub(crate) fn execute_in(world: &World, ctx: &SimContext) -> Fact {
     let cancel = CancelFlag::default();
-    let performed = processes::perform(world, ctx, first_hand(world), &cancel);
+    let performed = processes::execute(world, ctx, first_hand_command(world), &cancel);
     world.run(performed).unwrap().unwrap()
 }
 
 /// Like `carry_out`, while `meanwhile` runs concurrently until the command completes.
-pub(crate) fn carry_out_beside(world: &World, meanwhile: impl Future<Output = ()>) -> Fact {
+pub(crate) fn execute_concurrently(world: &World, meanwhile: impl Future<Output = ()>) -> Fact {
     let (ctx, cancel) = (world.step_context(), CancelFlag::default());
-    let performed = processes::perform(world, &ctx, first_hand(world), &cancel);
+    let performed = processes::execute(world, &ctx, first_hand_command(world), &cancel);
     let meanwhile = async {
         meanwhile.await;
         std::future::pending::<()>().await;
@@ -88,24 +88,24 @@ pub(crate) fn carry_out_beside(world: &World, meanwhile: impl Future<Output = ()
 }
 
 /// Like `carry_out`, with warm sessions to a site that has just started to hang.
-pub(crate) fn carry_out_beside_hung(world: &World, site: &'static str) -> Fact {
+pub(crate) fn execute_with_hung_site(world: &World, site: &'static str) -> Fact {
     let ctx = world.step_context();
     world.run(ctx.sessions.warm(&world.group())).unwrap();
-    silence(world, site);
-    carry_out_in(world, &ctx)
+    make_unresponsive(world, site);
+    execute_in(world, &ctx)
 }
 
 /// Applies a fact to the record.
-pub(crate) fn take_in(world: &World, fact: Fact) -> Group {
+pub(crate) fn apply_fact(world: &World, fact: Fact) -> Group {
     let run_id = world.group().run().unwrap().run_id;
     world.feed(Input::from_fact(run_id, fact).unwrap())
 }
 
 /// Executes the record's commands until there are none left, and returns the run's result.
-pub(crate) fn to_the_end(world: &World) -> RunResult {
+pub(crate) fn run_to_completion(world: &World) -> RunResult {
     while world.command().is_some() {
-        match perform(world, first_hand(world)) {
-            Ok(fact) => take_in(world, fact),
+        match execute_command(world, first_hand_command(world)) {
+            Ok(fact) => apply_fact(world, fact),
             // Only the record decides the result of a step that is past its deadline.
             Err(Refused::NotLive(NotLive::DeadlinePassed { .. })) => world.feed(Input::Tick),
             Err(refused) => panic!("{refused:?}"),
@@ -121,28 +121,28 @@ pub(crate) fn ending(group: &Group) -> (Outcome, Option<Reason>) {
 }
 
 /// Two variants of a case: one where the source can be made writable again, and one where it cannot.
-pub(crate) fn opening_or_not<T: Clone>(case: T) -> [(T, bool); 2] {
+pub(crate) fn with_and_without_unfence<T: Clone>(case: T) -> [(T, bool); 2] {
     [(case.clone(), true), (case, false)]
 }
 
 /// Asserts that `fact` rolls the run back for `reason`. Once every site responds again, the run must end with that
 /// reason and no false warning: with the source writable, or left fenced if it cannot be unfenced or another site is
 /// writable.
-pub(crate) fn assert_goes_back(world: &World, fact: Fact, reason: Reason, opens: bool) {
-    let run = take_in(world, fact).run().unwrap().clone();
+pub(crate) fn assert_rolls_back(world: &World, fact: Fact, reason: Reason, opens: bool) {
+    let run = apply_fact(world, fact).run().unwrap().clone();
     assert_eq!((run.phase, run.rollback.unwrap().reason), (Phase::RollingBack, reason));
     for site in [SOURCE, TARGET, PEER] {
-        world.heal(site);
-        world.state().change(site, up);
+        world.clear_faults(site);
+        world.state().change(site, resume_server);
     }
     if !opens {
         world.state().change(SOURCE, Server::fence);
-        world.faults(SOURCE, Some(Kind::OpenForWrites), 0, u32::MAX, Fault::Refuse(1205));
+        world.inject_faults(SOURCE, Some(Kind::OpenForWrites), 0, u32::MAX, Fault::Refuse(1205));
     } else if matches!(reason, Reason::AuthorityChanged | Reason::SourceUnfenced) {
         // Only an administrator may lift a fence that is not the run's.
-        open_source(world);
+        make_source_writable(world);
     }
-    let result = to_the_end(world);
+    let result = run_to_completion(world);
     let outcome = if opens && reason != Reason::ForeignWritable {
         Outcome::RolledBack
     } else {
@@ -168,22 +168,22 @@ pub(crate) fn after(site: &str, kind: Kind) -> FaultPoint {
 }
 
 /// Makes a site's server unresponsive.
-pub(crate) fn silence(world: &World, site: &'static str) {
-    world.state().change(site, silent);
+pub(crate) fn make_unresponsive(world: &World, site: &'static str) {
+    world.state().change(site, hang_server);
 }
 
 /// Makes the server accept connections but never respond.
-pub(crate) fn silent(server: &mut Server) {
-    server.link = Link::Silent;
+pub(crate) fn hang_server(server: &mut Server) {
+    server.link = Link::Unresponsive;
 }
 
 /// Makes the server respond again.
-pub(crate) fn up(server: &mut Server) {
+pub(crate) fn resume_server(server: &mut Server) {
     server.link = Link::Up;
 }
 
 /// Makes the target writable, as an earlier process would have.
-pub(crate) fn opened_before(world: &World) {
+pub(crate) fn make_target_writable(world: &World) {
     world.state().change(TARGET, |server| {
         server.channels.clear();
         server.open();
@@ -191,7 +191,7 @@ pub(crate) fn opened_before(world: &World) {
 }
 
 /// Makes the source writable again.
-pub(crate) fn open_source(world: &World) {
+pub(crate) fn make_source_writable(world: &World) {
     world.state().change(SOURCE, Server::open);
 }
 
@@ -219,13 +219,13 @@ pub(crate) fn demote_target(state: &mut WorldState) {
 }
 
 /// Makes the target report an unparsable GTID set.
-pub(crate) fn tell_no_set(world: &World) {
-    let tell = |server: &mut Server| server.told_set = Some("no set".to_owned());
+pub(crate) fn report_invalid_gtid_set(world: &World) {
+    let tell = |server: &mut Server| server.gtid_set_override = Some("no set".to_owned());
     world.state().change(TARGET, tell);
 }
 
 /// Makes the recorded fenced set unparsable.
-pub(crate) fn record_no_set(world: &World) {
+pub(crate) fn record_invalid_gtid_set(world: &World) {
     record_fenced_set(world, "no set");
 }
 
@@ -238,7 +238,7 @@ pub(crate) fn record_fenced_set(world: &World, set: &str) {
 }
 
 /// Advances the record's revision as another controller would, which makes all earlier commands stale.
-pub(crate) fn move_record_on(group: &mut Group) {
+pub(crate) fn advance_revision(group: &mut Group) {
     let run = group.status.planned_failover.as_mut().unwrap();
     run.revision = run.revision.next();
 }

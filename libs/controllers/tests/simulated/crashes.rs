@@ -4,31 +4,34 @@
 use bloodraven_controllers::CancelFlag;
 use bloodraven_failover::Input;
 use bloodraven_failover::planned::PromotionFact;
-use bloodraven_sim::processes::{self, EndedAfter};
+use bloodraven_sim::processes::{self, CrashAfter};
 use bloodraven_sim::setting::{SOURCE, TARGET};
-use bloodraven_sim::{Kind, Setting, World};
+use bloodraven_sim::{Kind, World, WorldBuilder};
 use bloodraven_types::fact::{PromotionFailed, PromotionReach};
 use bloodraven_types::{Fact, Phase, Reason};
 
-use crate::common::{after_a_crash, application, carry_out, first_hand, perform, take_in};
+use crate::common::{application, apply_fact, execute, execute_command, first_hand_command, redelivered_command};
 
 /// More await points than any procedure has.
-const AWAITS: u64 = 400;
+const MAX_AWAIT_POINTS: u64 = 400;
 
 /// Kills the procedure at each await point, in a new world each time, and lets a second process finish it. `is_whole`
 /// checks the final state.
-fn at_every_await(prepare: fn(u64) -> World, is_whole: fn(&World, &Fact) -> bool) {
-    for polls in 0..AWAITS {
+fn crash_at_every_await(prepare: fn(u64) -> World, is_whole: fn(&World, &Fact) -> bool) {
+    for polls in 0..MAX_AWAIT_POINTS {
         let world = prepare(polls);
         // The servers notice only some of the killed process's sessions closing.
         world.state().lingering = 500;
         let ctx = world.step_context();
         let cancel = CancelFlag::default();
-        let first = EndedAfter::after(polls, processes::perform(&world, &ctx, first_hand(&world), &cancel));
+        let first = CrashAfter::after(
+            polls,
+            processes::execute(&world, &ctx, first_hand_command(&world), &cancel),
+        );
         let told = world.run(first).unwrap().map(Result::unwrap);
         drop(ctx);
         let is_over = told.is_some();
-        let fact = told.unwrap_or_else(|| perform(&world, after_a_crash(&world)).unwrap());
+        let fact = told.unwrap_or_else(|| execute_command(&world, redelivered_command(&world)).unwrap());
         let case = format!("ended at await {polls}, {fact:?}\n{}", world.journal().text());
         assert!(is_whole(&world, &fact), "{case}");
         assert_eq!(world.violations(), Vec::<String>::new(), "{case}");
@@ -37,12 +40,12 @@ fn at_every_await(prepare: fn(u64) -> World, is_whole: fn(&World, &Fact) -> bool
             return;
         }
     }
-    panic!("a procedure with more than {AWAITS} awaits");
+    panic!("a procedure with more than {MAX_AWAIT_POINTS} awaits");
 }
 
-fn run_in(seed: u64, phase: Phase) -> World {
-    let world = Setting::new(seed).build();
-    world.bring_to(phase);
+fn world_in_phase(seed: u64, phase: Phase) -> World {
+    let world = WorldBuilder::new(seed).build();
+    world.advance_to_phase(phase);
     world
 }
 
@@ -54,8 +57,8 @@ fn is_fenced(world: &World, site: &str) -> bool {
 /// spec: PF-FEN-02, PF-FEN-05; report: B26
 #[test]
 fn a_fence_survives_every_crash() {
-    at_every_await(
-        |seed| run_in(seed, Phase::Fencing),
+    crash_at_every_await(
+        |seed| world_in_phase(seed, Phase::Fencing),
         |world, fact| {
             let left_alone = world.journal().role_changes(TARGET).is_empty();
             matches!(fact, Fact::Fenced(_)) && is_fenced(world, SOURCE) && left_alone
@@ -67,12 +70,12 @@ fn a_fence_survives_every_crash() {
 #[test]
 fn a_drain_survives_every_crash() {
     let busy = |seed| {
-        let world = run_in(seed, Phase::Draining);
+        let world = world_in_phase(seed, Phase::Draining);
         let sessions = (0..5).map(|id| application(1_000 + id, true)).collect();
         world.state().change(SOURCE, |server| server.applications = sessions);
         world
     };
-    at_every_await(busy, |world, fact| {
+    crash_at_every_await(busy, |world, fact| {
         let is_empty = world.state().server(SOURCE).unwrap().applications.is_empty();
         matches!(fact, Fact::Drained(drained) if drained.remaining_connections == Some(0)) && is_empty
     });
@@ -82,19 +85,20 @@ fn a_drain_survives_every_crash() {
 /// spec: PF-PRO-06, PF-PRO-01, X-AUTH-01; report: B26, B22
 #[test]
 fn a_promotion_survives_every_crash() {
-    at_every_await(
-        |seed| run_in(seed, Phase::Promoting),
+    crash_at_every_await(
+        |seed| world_in_phase(seed, Phase::Promoting),
         |world, fact| {
             let target = world.state().server(TARGET).unwrap().clone();
             let journal = world.journal();
-            let once = journal.times(TARGET, Kind::OpenForWrites) == 1 && journal.role_changes(SOURCE).is_empty();
-            matches!(fact, Fact::Promoted(_)) && target.serves_writes() && target.channels.is_empty() && once
+            let once =
+                journal.count_applied(TARGET, Kind::OpenForWrites) == 1 && journal.role_changes(SOURCE).is_empty();
+            matches!(fact, Fact::Promoted(_)) && target.accepts_writes() && target.channels.is_empty() && once
         },
     );
 }
 
-fn going_back(seed: u64) -> World {
-    let world = run_in(seed, Phase::Promoting);
+fn world_rolling_back(seed: u64) -> World {
+    let world = world_in_phase(seed, Phase::Promoting);
     world.state().change(TARGET, |server| {
         server.channels.clear();
         server.super_read_only = false;
@@ -111,7 +115,7 @@ fn going_back(seed: u64) -> World {
 /// After a crash at any point, the restored target ends up fenced and replicating. spec: PF-RBK-03, PF-RBK-07
 #[test]
 fn a_restoration_survives_every_crash() {
-    at_every_await(going_back, |world, fact| {
+    crash_at_every_await(world_rolling_back, |world, fact| {
         matches!(fact, Fact::TargetRestored(target) if target.replicating && target.super_read_only)
             && is_fenced(world, TARGET)
     });
@@ -121,13 +125,13 @@ fn a_restoration_survives_every_crash() {
 #[test]
 fn an_unfence_survives_every_crash() {
     let restored = |seed| {
-        let world = going_back(seed);
-        let fact = carry_out(&world);
-        take_in(&world, fact);
+        let world = world_rolling_back(seed);
+        let fact = execute(&world);
+        apply_fact(&world, fact);
         world
     };
-    at_every_await(restored, |world, fact| {
-        let takes_writes = world.state().server(SOURCE).unwrap().serves_writes();
+    crash_at_every_await(restored, |world, fact| {
+        let takes_writes = world.state().server(SOURCE).unwrap().accepts_writes();
         matches!(fact, Fact::Unfenced(_)) && takes_writes && is_fenced(world, TARGET)
     });
 }

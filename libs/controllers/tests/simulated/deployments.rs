@@ -8,13 +8,13 @@ use bloodraven_ports::GroupStore as _;
 use bloodraven_sim::random::Random;
 use bloodraven_sim::setting::TARGET;
 use bloodraven_sim::story::deployment_hold as hold;
-use bloodraven_sim::{FaultPoint, Setting, World};
+use bloodraven_sim::{FaultPoint, World, WorldBuilder};
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, WaitReason};
 
 use crate::common::ending;
-use crate::story::{WRITES_AT_START, play, until_ended};
+use crate::story::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};
 
 fn deferral(world: &World) -> Option<DeferReason> {
     let group = world.group();
@@ -26,10 +26,10 @@ fn deferral(world: &World) -> Option<DeferReason> {
 /// spec: PF-ADM-07, PF-ADM-03
 #[test]
 fn a_held_request_succeeds_once_the_hold_is_lifted() {
-    let world = Setting::new(41).build();
+    let world = WorldBuilder::new(41).build();
     let group = world.group();
     world.state().api.holds = vec![hold(&group, "1")];
-    let group = play(&world, async {
+    let group = run_scenario(&world, async {
         world.state().annotate(Some(TARGET));
         world.time.sleep(Duration::from_secs(20)).await;
         assert_eq!(deferral(&world), Some(DeferReason::DeploymentHold));
@@ -49,14 +49,14 @@ fn a_held_request_succeeds_once_the_hold_is_lifted() {
         );
         world.state().api.holds.clear();
         let lifted = world.time.now();
-        let group = until_ended(&world, Duration::from_secs(60)).await;
+        let group = wait_until_cleaned_up(&world, Duration::from_secs(60)).await;
         let took = world.time.now() - lifted;
         assert!(took < Duration::from_secs(10), "{took:?}");
         group
     });
     assert_eq!(ending(&group), (Outcome::Succeeded, None));
     assert_eq!(world.violations(), Vec::<String>::new());
-    let emitted = world.journal().emitted();
+    let emitted = world.journal().emitted_events();
     let count = |reason| emitted.iter().filter(|one| **one == reason).count();
     assert_eq!(count(EventReason::PlannedFailoverDeferred), 1);
     assert_eq!(count(EventReason::PlannedFailoverStarted), 1);
@@ -69,12 +69,12 @@ fn no_claim_is_granted_under_a_hold() {
     for number in 0..4 {
         for moment in [FaultPoint::BeforeWrite, FaultPoint::AfterWrite] {
             let case = format!("{moment:?} {number}");
-            let world = Setting::new(43).build();
+            let world = WorldBuilder::new(43).build();
             let group = world.group();
-            world.at_later(moment, WRITES_AT_START + number, move |state| {
+            world.at_occurrence(moment, WRITES_AT_START + number, move |state| {
                 state.api.holds = vec![hold(&group, "1")]
             });
-            let group = play(&world, async {
+            let group = run_scenario(&world, async {
                 world.state().annotate(Some(TARGET));
                 world.time.sleep(Duration::from_secs(60)).await;
                 world.group()
@@ -96,14 +96,14 @@ fn no_claim_is_granted_under_a_hold() {
 /// A run does not start until the holds can be listed. spec: PF-ADM-03
 #[test]
 fn unknown_holds_are_no_free_way() {
-    let world = Setting::new(47).build();
+    let world = WorldBuilder::new(47).build();
     world.state().api.lists_holds = false;
-    let group = play(&world, async {
+    let group = run_scenario(&world, async {
         world.state().annotate(Some(TARGET));
         world.time.sleep(Duration::from_secs(30)).await;
         assert!(world.group().run().is_none(), "nothing is judged without the holds");
         world.state().api.lists_holds = true;
-        until_ended(&world, Duration::from_secs(60)).await
+        wait_until_cleaned_up(&world, Duration::from_secs(60)).await
     });
     assert_eq!(ending(&group), (Outcome::Succeeded, None));
 }
@@ -115,16 +115,16 @@ fn another_claimant_and_a_run_never_both_hold_the_claim() {
     for number in 0..5 {
         for moment in [FaultPoint::BeforeWrite, FaultPoint::AfterWrite] {
             let case = format!("{moment:?} {number}");
-            let world = Setting::new(53).build();
+            let world = WorldBuilder::new(53).build();
             let now = world.wall_clock();
-            world.at_later(moment, WRITES_AT_START + number, move |state| {
+            world.at_occurrence(moment, WRITES_AT_START + number, move |state| {
                 state.edit(|group| {
                     if let Ok(taken) = claimant::take(group, &updater(), now) {
                         group.status = taken.status;
                     }
                 });
             });
-            let group = play(&world, async {
+            let group = run_scenario(&world, async {
                 world.state().annotate(Some(TARGET));
                 world.time.sleep(Duration::from_secs(20)).await;
                 let waiting = world.group();
@@ -135,7 +135,7 @@ fn another_claimant_and_a_run_never_both_hold_the_claim() {
                         group.status = claimant::release(group, ClaimKind::Update, "updater").unwrap();
                     });
                 }
-                until_ended(&world, Duration::from_secs(60)).await
+                wait_until_cleaned_up(&world, Duration::from_secs(60)).await
             });
             assert_eq!(ending(&group), (Outcome::Succeeded, None), "{case}");
             assert_eq!(world.violations(), Vec::<String>::new(), "{case}");
@@ -147,7 +147,7 @@ fn another_claimant_and_a_run_never_both_hold_the_claim() {
 /// waiting run proceed; a renewal that races with the expiry wins. spec: PF-CLM-01; report: B42
 #[test]
 fn a_claim_that_is_not_renewed_lapses() {
-    let world = Setting::new(59).build();
+    let world = WorldBuilder::new(59).build();
     let lasting = Claimant {
         ttl: Some(ConfigDuration::seconds(10)),
         ..updater()
@@ -159,7 +159,7 @@ fn a_claim_that_is_not_renewed_lapses() {
             .edit(|group| group.status = claimant::take(group, &lasting, now).unwrap().status);
     };
     let kind = |world: &World| world.group().status.claim.and_then(|claim| claim.kind);
-    let group = play(&world, async {
+    let group = run_scenario(&world, async {
         take(&world);
         for _ in 0..4 {
             world.time.sleep(Duration::from_secs(9)).await;
@@ -171,26 +171,26 @@ fn a_claim_that_is_not_renewed_lapses() {
         assert_eq!(kind(&world), Some(ClaimKind::Update));
         let run = world.group().run().cloned().unwrap();
         assert_eq!(run.admission.wait_reason, Some(WaitReason::UpdateInFlight));
-        until_ended(&world, Duration::from_secs(60)).await
+        wait_until_cleaned_up(&world, Duration::from_secs(60)).await
     });
     assert_eq!(ending(&group), (Outcome::Succeeded, None));
     assert_eq!(group.epoch().get(), 2, "one taking each; renewals are none");
 
-    let world = Setting::new(61).build();
+    let world = WorldBuilder::new(61).build();
     let mut writer = world.writer();
     take(&world);
     // The record writer has seen the claim expire, but the renewal arrives while its write is in flight.
     let late = lasting.clone();
     let now = world.wall_clock();
-    world.at_later(FaultPoint::BeforeWrite, 0, move |state| {
+    world.at_occurrence(FaultPoint::BeforeWrite, 0, move |state| {
         state.edit(|group| group.status = claimant::take(group, &late, now).unwrap().status);
     });
     world
         .run(async {
-            writer.fresh(bloodraven_failover::Input::Tick).await;
-            writer.lapse_claim().await;
+            writer.handle_input_uncached(bloodraven_failover::Input::Tick).await;
+            writer.expire_claim().await;
             world.time.sleep(Duration::from_secs(11)).await;
-            writer.lapse_claim().await;
+            writer.expire_claim().await;
         })
         .unwrap();
     assert_eq!(kind(&world), Some(ClaimKind::Update));
@@ -210,7 +210,7 @@ pub(crate) fn updater() -> Claimant {
 /// and each acquisition has its own epoch. report: B46; spec: PF-CLM-01
 #[test]
 fn a_thousand_holders_follow_one_another() {
-    let world = Setting::new(67).build();
+    let world = WorldBuilder::new(67).build();
     world.state().api.misfortune = 100;
     let worked = std::cell::RefCell::new(Vec::<(u64, usize, Duration)>::new());
     let tool = |number: usize| {
@@ -221,8 +221,8 @@ fn a_thousand_holders_follow_one_another() {
                 owner: format!("tool-{number}"),
                 ..updater()
             };
-            while changes(&worked.borrow()) < 1_000 {
-                let Some(epoch) = taken_by(world, &claimant).await else {
+            while count_handovers(&worked.borrow()) < 1_000 {
+                let Some(epoch) = try_take_claim(world, &claimant).await else {
                     world
                         .time
                         .sleep(random.duration(&(Duration::ZERO..=Duration::from_millis(20))))
@@ -236,7 +236,7 @@ fn a_thousand_holders_follow_one_another() {
                         .sleep(random.duration(&(Duration::ZERO..=Duration::from_millis(30))))
                         .await;
                 }
-                while !released_by(world, &claimant).await {}
+                while !try_release_claim(world, &claimant).await {}
                 // Give the waiting tools a chance to take the claim.
                 world.time.sleep(Duration::from_millis(30)).await;
             }
@@ -253,17 +253,17 @@ fn a_thousand_holders_follow_one_another() {
             "two holders of one epoch: {pair:?}"
         );
     }
-    assert!(changes(&worked) >= 1_000);
+    assert!(count_handovers(&worked) >= 1_000);
 }
 
 /// How often the claim passed from one tool to another.
-fn changes(worked: &[(u64, usize, Duration)]) -> usize {
+fn count_handovers(worked: &[(u64, usize, Duration)]) -> usize {
     worked.windows(2).filter(|pair| pair[0].1 != pair[1].1).count()
 }
 
 /// Tries once to take the claim and returns its epoch on success. After a lost response, the next attempt reads the
 /// result instead of guessing it.
-async fn taken_by(world: &World, claimant: &Claimant) -> Option<u64> {
+async fn try_take_claim(world: &World, claimant: &Claimant) -> Option<u64> {
     let store = world.store();
     let group = store.get(&world.key()).await.ok()?;
     let taken = claimant::take(&group, claimant, world.wall_clock()).ok()?;
@@ -272,7 +272,7 @@ async fn taken_by(world: &World, claimant: &Claimant) -> Option<u64> {
 }
 
 /// Tries once to release the claim, and returns whether this claimant no longer holds it.
-async fn released_by(world: &World, claimant: &Claimant) -> bool {
+async fn try_release_claim(world: &World, claimant: &Claimant) -> bool {
     let store = world.store();
     let Ok(group) = store.get(&world.key()).await else {
         return false;

@@ -12,13 +12,13 @@ use bloodraven_types::fact::Drained;
 use bloodraven_types::{Fact, Phase, Reason, SiteName};
 
 use crate::common::{
-    Seconds, Trouble, after_a_crash, application, assert_took, carry_out, carry_out_beside, carry_out_in, failure,
-    perform, run_in, silence, take_in, timed, up,
+    InjectFault, Seconds, application, apply_fact, assert_took, execute, execute_command, execute_concurrently,
+    execute_in, failure, make_unresponsive, redelivered_command, resume_server, timed, world_in_phase,
 };
 
 /// A run in `Draining` whose source has these sessions, each given as its ID and whether it can be killed.
-fn draining(sessions: &[(u64, bool)]) -> World {
-    let world = run_in(Phase::Draining);
+fn world_draining(sessions: &[(u64, bool)]) -> World {
+    let world = world_in_phase(Phase::Draining);
     world.state().change(SOURCE, |server| {
         server.applications = sessions
             .iter()
@@ -29,13 +29,13 @@ fn draining(sessions: &[(u64, bool)]) -> World {
 }
 
 /// A process with an open session to each server.
-fn warm(world: &World) -> SimContext {
+fn warm_context(world: &World) -> SimContext {
     let ctx = world.step_context();
-    world.run(ctx.warm(&world.group().key)).unwrap();
+    world.run(ctx.warm_sessions(&world.group().key)).unwrap();
     ctx
 }
 
-fn drained(fact: &Fact) -> &Drained {
+fn expect_drained(fact: &Fact) -> &Drained {
     match fact {
         Fact::Drained(drained) => drained,
         other => panic!("{other:?}"),
@@ -47,22 +47,43 @@ fn drained(fact: &Fact) -> &Drained {
 /// sessions are recorded, the fence stays in effect, and the run continues. spec: PF-DRN-01, PF-DRN-02
 #[test]
 fn what_is_left_does_not_stop_the_run() {
-    const SOON: Seconds = 0.0..=1.0;
-    const LATE: Seconds = 30.0..=39.0;
+    const IMMEDIATE_SECONDS: Seconds = 0.0..=1.0;
+    const TIMEOUT_SECONDS: Seconds = 30.0..=39.0;
     // Expected message, killable sessions, fault, remaining sessions, killed sessions and duration.
-    type Case<'a> = (&'a str, u64, Trouble, Option<u32>, u32, Seconds);
+    type Case<'a> = (&'a str, u64, InjectFault, Option<u32>, u32, Seconds);
     let cases: [Case<'_>; 4] = [
-        ("", 3, |_| {}, Some(0), 3, SOON),
-        ("1002 of orders: from 198.51.100.7", 1, |_| {}, Some(2), 1, SOON),
-        ("\"iad\" and cannot write", 3, refuse_to_kill, Some(2), 1, LATE),
-        ("remaining on \"iad\" are unknown", 3, refuse_to_look, None, 0, LATE),
+        ("", 3, |_| {}, Some(0), 3, IMMEDIATE_SECONDS),
+        (
+            "1002 of orders: from 198.51.100.7",
+            1,
+            |_| {},
+            Some(2),
+            1,
+            IMMEDIATE_SECONDS,
+        ),
+        (
+            "\"iad\" and cannot write",
+            3,
+            refuse_to_kill,
+            Some(2),
+            1,
+            TIMEOUT_SECONDS,
+        ),
+        (
+            "remaining on \"iad\" are unknown",
+            3,
+            fail_session_query,
+            None,
+            0,
+            TIMEOUT_SECONDS,
+        ),
     ];
     for (message, killable, trouble, remaining, killed, seconds) in cases {
         let sessions = [1, 2, 3].map(|id| (1_000 + id, id <= killable));
-        let world = draining(&sessions);
+        let world = world_draining(&sessions);
         trouble(&world);
-        let (fact, took) = timed(&world, || perform(&world, after_a_crash(&world)).unwrap());
-        let told = drained(&fact).clone();
+        let (fact, took) = timed(&world, || execute_command(&world, redelivered_command(&world)).unwrap());
+        let told = expect_drained(&fact).clone();
         assert_eq!(told.remaining_connections, remaining, "{message}");
         assert_eq!(told.killed, killed, "{message}");
         let expected = sessions.iter().filter(|(_, killable)| !killable).map(|(id, _)| *id);
@@ -70,11 +91,11 @@ fn what_is_left_does_not_stop_the_run() {
         assert!(protected.eq(expected), "{told:?}");
         let named = told.error.is_some_and(|error| error.contains("1227"));
         assert_eq!(named, remaining.is_none(), "{message}");
-        let looks = world.journal().times(SOURCE, Kind::Observe);
+        let looks = world.journal().count_applied(SOURCE, Kind::Observe);
         assert!(*seconds.start() < 30.0 || looks >= 30, "{message}: {looks} looks");
         assert_took(took, seconds, message);
         assert!(world.state().server(SOURCE).unwrap().super_read_only);
-        let run = take_in(&world, fact).run().unwrap().clone();
+        let run = apply_fact(&world, fact).run().unwrap().clone();
         assert_eq!(run.phase, Phase::WaitingForLag);
         assert_eq!(run.drain.unwrap().remaining_connections, remaining);
         assert!(run.message.contains(message), "{}", run.message);
@@ -83,18 +104,18 @@ fn what_is_left_does_not_stop_the_run() {
 
 /// Lets the first kill succeed and fails all later ones.
 fn refuse_to_kill(world: &World) {
-    world.faults(SOURCE, Some(Kind::Kill), 1, u32::MAX, Fault::Refuse(1105));
+    world.inject_faults(SOURCE, Some(Kind::Kill), 1, u32::MAX, Fault::Refuse(1105));
 }
 
-fn refuse_to_look(world: &World) {
+fn fail_session_query(world: &World) {
     let query = Some(Kind::ApplicationSessions);
-    world.faults(SOURCE, query, 0, u32::MAX, Fault::Refuse(1227));
+    world.inject_faults(SOURCE, query, 0, u32::MAX, Fault::Refuse(1227));
 }
 
 /// A client that reconnects faster than the fencer can list the sessions does not prolong the drain. spec: PF-DRN-01
 #[test]
 fn a_client_that_always_comes_back_is_not_waited_for() {
-    let world = draining(&[(1_001, true)]);
+    let world = world_draining(&[(1_001, true)]);
     let come_back = async {
         for id in 1_002..=40_000 {
             world.time.sleep(Duration::from_millis(1)).await;
@@ -102,27 +123,27 @@ fn a_client_that_always_comes_back_is_not_waited_for() {
             world.state().change(SOURCE, come);
         }
     };
-    let (fact, took) = timed(&world, || carry_out_beside(&world, come_back));
-    assert_eq!(drained(&fact).remaining_connections, Some(0));
+    let (fact, took) = timed(&world, || execute_concurrently(&world, come_back));
+    assert_eq!(expect_drained(&fact).remaining_connections, Some(0));
     assert_took(took, 0.0..=0.05, "two passes");
 }
 
 /// A source probe that outlasts the concurrent read of the claim is awaited, because an abandoned probe would have to
 /// be killed. spec: PF-DRN-01
 #[test]
-fn a_slow_look_is_not_given_up() {
-    let world = draining(&[]);
-    let ctx = warm(&world);
-    world.faults(SOURCE, Some(Kind::Observe), 0, 1, Fault::Slow(Duration::from_secs(1)));
-    let (fact, took) = timed(&world, || carry_out_in(&world, &ctx));
-    assert_eq!(drained(&fact).remaining_connections, Some(0));
+fn a_slow_probe_is_not_abandoned() {
+    let world = world_draining(&[]);
+    let ctx = warm_context(&world);
+    world.inject_faults(SOURCE, Some(Kind::Observe), 0, 1, Fault::Slow(Duration::from_secs(1)));
+    let (fact, took) = timed(&world, || execute_in(&world, &ctx));
+    assert_eq!(expect_drained(&fact).remaining_connections, Some(0));
     assert_took(took, 1.0..=5.0, "only another look can be over before");
 }
 
 /// Several hung idle sessions cost only one statement timeout before a new session is opened. spec: PF-DRN-01
 #[test]
 fn idle_sessions_that_hang_are_not_asked_in_turn() {
-    let world = draining(&[]);
+    let world = world_draining(&[]);
     let ctx = world.step_context();
     let idle = async {
         let group = world.group();
@@ -131,36 +152,36 @@ fn idle_sessions_that_hang_are_not_asked_in_turn() {
         both.into_iter().for_each(|session| ctx.sessions.put(session.unwrap()));
     };
     world.run(idle).unwrap();
-    world.faults(
+    world.inject_faults(
         SOURCE,
         Some(Kind::Executed),
         0,
         u32::MAX,
         Fault::Killed { applied: false },
     );
-    let (fact, took) = timed(&world, || carry_out_in(&world, &ctx));
-    assert_eq!(drained(&fact).remaining_connections, Some(0));
+    let (fact, took) = timed(&world, || execute_in(&world, &ctx));
+    assert_eq!(expect_drained(&fact).remaining_connections, Some(0));
     assert!(took < STATEMENT_TIMEOUT + Duration::from_secs(1), "{took:?}");
 }
 
 /// An unresponsive source is lost after ten seconds, whether or not the first probe used an idle session; if the site's
 /// address changed, the time counts from the first probe of the new address. spec: PF-LOS-01
 #[test]
-fn a_silent_source_is_lost_after_ten_seconds() {
+fn an_unresponsive_source_is_lost_after_ten_seconds() {
     let lost_after = |prepare: fn(&World) -> SimContext| {
-        let world = draining(&[(1_001, true)]);
+        let world = world_draining(&[(1_001, true)]);
         let ctx = prepare(&world);
-        silence(&world, SOURCE);
-        let (fact, took) = timed(&world, || carry_out_in(&world, &ctx));
+        make_unresponsive(&world, SOURCE);
+        let (fact, took) = timed(&world, || execute_in(&world, &ctx));
         assert_eq!(failure(&fact).0, Reason::SourceLost);
         took
     };
     let cold = lost_after(World::step_context);
     assert_took(cold, 10.0..=19.0, "without a session");
-    let idle = lost_after(warm);
+    let idle = lost_after(warm_context);
     assert!(idle < cold + Duration::from_secs(3), "{idle:?} instead of {cold:?}");
     let moved = lost_after(|world| {
-        let ctx = warm(world);
+        let ctx = warm_context(world);
         world.state().edit(|group| {
             let site = group.spec.sites.iter_mut().find(|site| site.name.as_str() == SOURCE);
             site.unwrap().host = "203.0.113.9".to_owned();
@@ -175,15 +196,15 @@ fn a_silent_source_is_lost_after_ten_seconds() {
 #[test]
 fn a_silence_at_the_end_of_the_drain_counts_on() {
     for (back_after, lost, seconds) in [(3600, true, 35.0..=40.0), (8, false, 33.0..=38.0)] {
-        let world = draining(&[(1_001, true)]);
-        world.faults(SOURCE, Some(Kind::Kill), 0, u32::MAX, Fault::Refuse(1105));
+        let world = world_draining(&[(1_001, true)]);
+        world.inject_faults(SOURCE, Some(Kind::Kill), 0, u32::MAX, Fault::Refuse(1105));
         let falls_silent = async {
             world.time.sleep(Duration::from_secs(25)).await;
-            silence(&world, SOURCE);
+            make_unresponsive(&world, SOURCE);
             world.time.sleep(Duration::from_secs(back_after)).await;
-            world.state().change(SOURCE, up);
+            world.state().change(SOURCE, resume_server);
         };
-        let (fact, took) = timed(&world, || carry_out_beside(&world, falls_silent));
+        let (fact, took) = timed(&world, || execute_concurrently(&world, falls_silent));
         let is_lost = matches!(&fact, Fact::DrainFailed(failed) if failed.reason == Reason::SourceLost);
         assert_eq!(is_lost, lost, "{fact:?}");
         assert_took(took, seconds, "after it fell silent");
@@ -195,9 +216,9 @@ fn a_silence_at_the_end_of_the_drain_counts_on() {
 fn a_source_without_the_fence_is_not_drained() {
     let changes: [fn(&mut Server); 2] = [Server::open, |server| server.replace(uuid_of("new"))];
     for change in changes {
-        let world = draining(&[(1_001, true)]);
+        let world = world_draining(&[(1_001, true)]);
         world.state().change(SOURCE, change);
-        assert_eq!(failure(&carry_out(&world)).0, Reason::SourceUnfenced);
-        assert_eq!(world.journal().times(SOURCE, Kind::Kill), 0);
+        assert_eq!(failure(&execute(&world)).0, Reason::SourceUnfenced);
+        assert_eq!(world.journal().count_applied(SOURCE, Kind::Kill), 0);
     }
 }

@@ -8,20 +8,20 @@ use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::processes::STATUS_WRITER;
 use bloodraven_sim::setting::{SOURCE, TARGET, uuid_of};
-use bloodraven_sim::{Event, FaultPoint, Journal, Kind, Setting, World, Writer};
+use bloodraven_sim::{Event, FaultPoint, Journal, Kind, World, WorldBuilder, Writer};
 use bloodraven_types::fact::Refused;
 use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, Reason, SiteName, TerminalMarker, annotation};
 use futures::future::{Either, select};
 
 use crate::common::{assert_took, before, ending};
-use crate::story::{play, wait_for, wait_for_end, wait_for_phase};
+use crate::story::{run_scenario, wait_for, wait_for_end, wait_for_phase};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// Restart intervals of the status writer: never, and periodically.
-const RESTARTS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(9))];
+const RESTART_INTERVALS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(9))];
 
 /// Runs `story` against a full deployment, restarting the status writer at the interval `every` until `until`.
-pub(crate) fn play_restarting<T>(
+pub(crate) fn run_with_restarts<T>(
     world: &World,
     every: Option<Duration>,
     until: Duration,
@@ -30,12 +30,12 @@ pub(crate) fn play_restarting<T>(
     let ends = async {
         while let Some(every) = every.filter(|_| world.time.now() < until) {
             world.time.sleep(every).await;
-            world.state().end_process(STATUS_WRITER, 7);
+            world.state().crash_process(STATUS_WRITER, 7);
         }
         world.state().release_processes();
         std::future::pending::<()>().await;
     };
-    play(world, async {
+    run_scenario(world, async {
         match select(Box::pin(story), Box::pin(ends)).await {
             Either::Left((output, _)) => output,
             Either::Right(((), _)) => unreachable!("it never ends by itself"),
@@ -44,9 +44,9 @@ pub(crate) fn play_restarting<T>(
 }
 
 /// Runs a failover whose status writes fail for `stalled` once it reaches `phase`.
-fn stall(phase: Phase, stalled: Duration, ended_every: Option<Duration>) -> (World, Group) {
-    let world = Setting::new(30).build();
-    let group = play_restarting(&world, ended_every, 100 * SECOND, async {
+fn run_with_stall(phase: Phase, stalled: Duration, ended_every: Option<Duration>) -> (World, Group) {
+    let world = WorldBuilder::new(30).build();
+    let group = run_with_restarts(&world, ended_every, 100 * SECOND, async {
         world.state().annotate(Some(TARGET));
         wait_for_phase(&world, phase).await;
         world.state().api.forbids_status = Some(403);
@@ -60,7 +60,7 @@ fn stall(phase: Phase, stalled: Duration, ended_every: Option<Duration>) -> (Wor
 }
 
 /// The time and value of each write of the annotation `key`.
-pub(crate) fn written(journal: &Journal, key: &str) -> Vec<(Duration, Option<String>)> {
+pub(crate) fn annotation_writes(journal: &Journal, key: &str) -> Vec<(Duration, Option<String>)> {
     let writes = journal.entries().iter().filter_map(|entry| match &entry.event {
         Event::Wrote { annotations, .. } => Some((entry.at, annotations.get(key)?.1.clone())),
         _ => None,
@@ -85,13 +85,13 @@ fn a_stalled_run_ends_without_its_status() {
         (Phase::Promoting, (Outcome::Succeeded, None), 9.0..=12.0),
     ];
     for (phase, expected, seconds) in cases {
-        for every in RESTARTS {
-            let (world, group) = stall(phase, 150 * SECOND, every);
+        for every in RESTART_INTERVALS {
+            let (world, group) = run_with_stall(phase, 150 * SECOND, every);
             let journal = world.journal();
             let case = format!("{phase}, {every:?}\n{}", journal.text());
             assert_eq!(ending(&group), expected, "{case}");
-            let stalls = written(&journal, annotation::STALL_SINCE);
-            let markers = written(&journal, annotation::TERMINAL);
+            let stalls = annotation_writes(&journal, annotation::STALL_SINCE);
+            let markers = annotation_writes(&journal, annotation::TERMINAL);
             assert_took(markers[0].0 - stalls[0].0, seconds.clone(), &case);
             let begun = stalls.iter().filter(|(_, value)| value.is_some());
             assert_eq!(begun.count(), 1, "never moved: {case}");
@@ -104,7 +104,7 @@ fn a_stalled_run_ends_without_its_status() {
             let left = group.annotations.keys().find(|key| key.contains("/planned-failover"));
             assert_eq!((left, holder(&group)), (None, Claim::Free), "{case}");
             assert_eq!(
-                emitted(&journal, EventReason::PlannedFailoverStatusStalled).len(),
+                event_times(&journal, EventReason::PlannedFailoverStatusStalled).len(),
                 1,
                 "{case}"
             );
@@ -122,7 +122,7 @@ fn a_stalled_run_ends_without_its_status() {
 }
 
 /// The times at which Events with the reason `wanted` were emitted.
-pub(crate) fn emitted(journal: &Journal, wanted: EventReason) -> Vec<Duration> {
+pub(crate) fn event_times(journal: &Journal, wanted: EventReason) -> Vec<Duration> {
     let events = journal.entries().iter().filter_map(|entry| match &entry.event {
         Event::Emitted(reason, _) if *reason == wanted => Some(entry.at),
         _ => None,
@@ -134,12 +134,12 @@ pub(crate) fn emitted(journal: &Journal, wanted: EventReason) -> Vec<Duration> {
 /// the source was never fenced. spec: PF-DUR-04
 #[test]
 fn a_stalled_run_without_a_fence_is_rolled_back() {
-    for every in RESTARTS {
-        let world = Setting::new(43).build();
-        let group = play_restarting(&world, every, 100 * SECOND, async {
+    for every in RESTART_INTERVALS {
+        let world = WorldBuilder::new(43).build();
+        let group = run_with_restarts(&world, every, 100 * SECOND, async {
             world.state().annotate(Some(TARGET));
             // The source is replaced by another server right after the fence intent.
-            world.at(before(SOURCE, Kind::TakeAuthority), |state| {
+            world.at(before(SOURCE, Kind::AcquireRoleLock), |state| {
                 state.change(SOURCE, |server| server.replace(uuid_of("new")));
                 state.api.forbids_status = Some(403);
             });
@@ -162,23 +162,23 @@ fn a_stalled_run_without_a_fence_is_rolled_back() {
 /// spec: PF-DUR-03
 #[test]
 fn a_stall_that_ends_in_time_is_forgotten() {
-    let (world, group) = stall(Phase::Draining, 60 * SECOND, None);
+    let (world, group) = run_with_stall(Phase::Draining, 60 * SECOND, None);
     let journal = world.journal();
     assert_eq!(ending(&group), (Outcome::Succeeded, None), "{}", journal.text());
-    let stalls = written(&journal, annotation::STALL_SINCE);
+    let stalls = annotation_writes(&journal, annotation::STALL_SINCE);
     let begun: Vec<bool> = stalls.iter().map(|(_, value)| value.is_some()).collect();
     assert_eq!(begun, [true, false]);
-    assert!(written(&journal, annotation::TERMINAL).is_empty());
+    assert!(annotation_writes(&journal, annotation::TERMINAL).is_empty());
 }
 
 /// A write counts as failed only if all three attempts of a pass conflict. spec: PF-DUR-03
 #[test]
 fn three_conflicts_in_a_pass_are_a_failure() {
     for (conflicts, fails) in [(2_u32, false), (3, true)] {
-        let world = Setting::new(42).build();
-        world.bring_to(Phase::Admitting);
+        let world = WorldBuilder::new(42).build();
+        world.advance_to_phase(Phase::Admitting);
         for number in 0..conflicts {
-            world.at_later(FaultPoint::BeforeWrite, number, move |state| {
+            world.at_occurrence(FaultPoint::BeforeWrite, number, move |state| {
                 state.edit(|group| _ = group.annotations.insert(format!("example.org/{number}"), String::new()));
             });
         }
@@ -187,7 +187,7 @@ fn three_conflicts_in_a_pass_are_a_failure() {
             detail: "as told".to_owned(),
         });
         let input = Input::from_fact(world.group().run().unwrap().run_id, refused).unwrap();
-        world.run(world.writer().feed(input)).unwrap();
+        world.run(world.writer().handle_input(input)).unwrap();
         let began = world.group().annotation(annotation::STALL_SINCE).is_some();
         assert_eq!(began, fails, "{conflicts}\n{}", world.journal().text());
     }
@@ -197,8 +197,8 @@ fn three_conflicts_in_a_pass_are_a_failure() {
 /// spec: PF-DUR-04, PF-DUR-02
 #[test]
 fn the_marker_fences_late_status_writes() {
-    let world = Setting::new(43).build();
-    let group = play(&world, async {
+    let world = WorldBuilder::new(43).build();
+    let group = run_scenario(&world, async {
         world.state().annotate(Some(TARGET));
         wait_for_phase(&world, Phase::Draining).await;
         let next = world.state().api.writes();
@@ -214,7 +214,7 @@ fn the_marker_fences_late_status_writes() {
     });
     assert_eq!(ending(&group), (Outcome::SourceLeftFenced, Some(Reason::StatusStalled)));
     let journal = world.journal();
-    let marked = written(&journal, annotation::TERMINAL)[0].0;
+    let marked = annotation_writes(&journal, annotation::TERMINAL)[0].0;
     let late = journal.entries().iter().find(|entry| {
         let moved = |phase: &Option<Phase>| !matches!(phase, Some(Phase::Draining | Phase::Failed));
         entry.at > marked
@@ -228,7 +228,7 @@ fn the_marker_fences_late_status_writes() {
 /// spec: PF-DUR-04, PF-DUR-07, PF-OBS-04
 #[test]
 fn nothing_can_be_written_at_all() {
-    let world = Setting::new(44).build();
+    let world = WorldBuilder::new(44).build();
     let story = async {
         world.state().annotate(Some(TARGET));
         wait_for_phase(&world, Phase::Draining).await;
@@ -250,7 +250,7 @@ fn nothing_can_be_written_at_all() {
         world.time.sleep(100 * SECOND).await;
         world.state().api.writes() - before
     };
-    let attempts = play(&world, story);
+    let attempts = run_scenario(&world, story);
     // The group's conditions are refused too, and are retried at the same rate.
     assert!((18..=22).contains(&attempts), "{attempts}");
 }
@@ -259,9 +259,9 @@ fn nothing_can_be_written_at_all() {
 /// written. spec: PF-DUR-07
 #[test]
 fn a_removed_marker_still_gets_its_record() {
-    for every in RESTARTS {
-        let world = Setting::new(45).build();
-        let group = play_restarting(&world, every, 300 * SECOND, async {
+    for every in RESTART_INTERVALS {
+        let world = WorldBuilder::new(45).build();
+        let group = run_with_restarts(&world, every, 300 * SECOND, async {
             world.state().annotate(Some(TARGET));
             wait_for_phase(&world, Phase::WaitingForLag).await;
             world.state().api.forbids_status = Some(422);

@@ -8,7 +8,7 @@ use bloodraven_ports::{Bus, LeaseStore};
 use bloodraven_sim::network::Node;
 use bloodraven_sim::server::{Link, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, run_id, uuid_of};
-use bloodraven_sim::{Event, Setting, Work, World};
+use bloodraven_sim::{Event, Work, World, WorldBuilder};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimStatus, FailoverRecord, PlannedFailoverHold, SidecarSpec};
@@ -19,20 +19,20 @@ use bloodraven_types::{
 };
 
 use crate::common::assert_took;
-use crate::story::{play, play_repaired, wait_for};
+use crate::story::{run_scenario, run_scenario_with_repairs, wait_for};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Longer than any scenario here.
-const FOR_GOOD: Duration = Duration::from_secs(3_600);
+const FOREVER: Duration = Duration::from_secs(3_600);
 
-fn leased(seed: u64) -> World {
-    Setting::new(seed).with_lease(SidecarSpec::default()).build()
+fn world_with_lease(seed: u64) -> World {
+    WorldBuilder::new(seed).with_lease(SidecarSpec::default()).build()
 }
 
 /// The site that accepts writes, if any.
-fn writer(world: &World) -> Option<SiteName> {
+fn writable_site(world: &World) -> Option<SiteName> {
     let state = world.state();
-    let open = state.servers.values().find(|server| server.serves_writes());
+    let open = state.servers.values().find(|server| server.accepts_writes());
     open.map(|server| server.site.clone())
 }
 
@@ -51,7 +51,7 @@ fn outcome(group: &Group) -> Option<(EmergencyCause, EmergencyOutcome)> {
 }
 
 /// Fences the server, as a restart would, and makes it refuse connections.
-fn lose(world: &World, site: &str) {
+fn crash_server(world: &World, site: &str) {
     world.state().change(site, |server| {
         server.fence();
         server.disconnect();
@@ -60,7 +60,7 @@ fn lose(world: &World, site: &str) {
 }
 
 /// Records a failover to the source at the current time.
-fn has_just_failed_over(world: &World) {
+fn record_recent_failover(world: &World) {
     let time = world.wall_clock();
     world.state().edit(|group| {
         group.status.last_failover = Some(FailoverRecord {
@@ -74,21 +74,21 @@ fn has_just_failed_over(world: &World) {
 /// Removes the primary's sidecar permanently, so that the guard fences a server that still responds. A failover is
 /// recorded just before, to show that the cooldown does not apply.
 async fn lose_sidecar(world: &World) {
-    has_just_failed_over(world);
-    world.state().remove_process("sidecar-iad", FOR_GOOD);
-    wait_for(world, 60, |_| writer(world).is_none()).await;
+    record_recent_failover(world);
+    world.state().remove_process("sidecar-iad", FOREVER);
+    wait_for(world, 60, |_| writable_site(world).is_none()).await;
 }
 
 /// Loses the primary while a backup on the only other candidate blocks stopping its applier. No controller may wait for
 /// the backup.
 fn lose_primary_under_backup(world: &World) {
-    world.state().begin_work(TARGET, Work::BacksUp, FOR_GOOD).unwrap();
-    lose(world, SOURCE);
+    world.state().begin_work(TARGET, Work::Backup, FOREVER).unwrap();
+    crash_server(world, SOURCE);
 }
 
 /// Simulates a power cut, after which every server except a non-promotable one restarts read-only.
 async fn cut_power(world: &World) {
-    [SOURCE, TARGET, PEER].iter().for_each(|site| lose(world, site));
+    [SOURCE, TARGET, PEER].iter().for_each(|site| crash_server(world, site));
     world.time.sleep(20 * SECOND).await;
     let now = world.time.now();
     let restart = |server: &mut Server| {
@@ -116,17 +116,17 @@ fn a_group_without_a_writer_gets_one() {
     ];
     for (name, loss, seconds) in cases {
         for seed in 0..10 {
-            let world = leased(seed);
-            let site = play(&world, async {
+            let world = world_with_lease(seed);
+            let site = run_scenario(&world, async {
                 lease(&world).await;
                 world.time.sleep(12 * SECOND).await;
                 let last = world.state().commit(SOURCE).unwrap();
                 world.time.sleep(SECOND).await;
                 loss(&world).await;
-                wait_for(&world, seconds, |_| writer(&world).is_some()).await;
-                let site = writer(&world).unwrap();
+                wait_for(&world, seconds, |_| writable_site(&world).is_some()).await;
+                let site = writable_site(&world).unwrap();
                 assert!(
-                    world.state().server(site.as_str()).unwrap().has(last),
+                    world.state().server(site.as_str()).unwrap().has_executed(last),
                     "{name}, seed {seed}"
                 );
                 world.time.sleep(20 * SECOND).await;
@@ -147,10 +147,10 @@ fn a_group_without_a_writer_gets_one() {
 /// revoke. Once the site responds, the run releases the claim so that the site can be made writable. spec: X-NOW-01
 #[test]
 fn an_emergency_of_a_group_that_was_never_opened_ends() {
-    let world = leased(5);
-    lose(&world, SOURCE);
-    has_just_failed_over(&world);
-    play_repaired(&world, async {
+    let world = world_with_lease(5);
+    crash_server(&world, SOURCE);
+    record_recent_failover(&world);
+    run_scenario_with_repairs(&world, async {
         world.time.sleep(5 * SECOND).await;
         let group = world.group();
         let about = RunRef {
@@ -169,7 +169,7 @@ fn an_emergency_of_a_group_that_was_never_opened_ends() {
             detail: "it does not answer".to_owned(),
             commits_blocked: false,
         };
-        world.bus().tell(&about, Fact::PrimaryLost(lost)).await.unwrap();
+        world.bus().report_fact(&about, Fact::PrimaryLost(lost)).await.unwrap();
         let waits = |group: &Group| {
             let run = group.status.emergency.as_deref();
             run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::LeaseUnreachable))
@@ -181,7 +181,7 @@ fn an_emergency_of_a_group_that_was_never_opened_ends() {
             server.link = Link::Up;
         });
         wait_for(&world, 30, |group| outcome(group).is_some()).await;
-        let is_open = |group: &Group| writer(&world).is_some() && claim::holder(group) == Claim::Free;
+        let is_open = |group: &Group| writable_site(&world).is_some() && claim::holder(group) == Claim::Free;
         wait_for(&world, 15, is_open).await;
     });
     let expected = (EmergencyCause::PrimaryUnreachable, EmergencyOutcome::NotNeeded);
@@ -195,11 +195,11 @@ fn an_emergency_of_a_group_that_was_never_opened_ends() {
 #[test]
 fn a_primary_that_never_had_a_lease_is_opened_again() {
     for seed in 0..5 {
-        let world = leased(seed);
+        let world = world_with_lease(seed);
         world.state().change(SOURCE, |server| server.restart(Duration::ZERO));
-        has_just_failed_over(&world);
-        let held = play_repaired(&world, async {
-            wait_for(&world, 15, |_| writer(&world).is_some()).await;
+        record_recent_failover(&world);
+        let held = run_scenario_with_repairs(&world, async {
+            wait_for(&world, 15, |_| writable_site(&world).is_some()).await;
             // Long enough for an unrenewed lease to expire.
             world.time.sleep(30 * SECOND).await;
             lease(&world).await
@@ -209,7 +209,7 @@ fn a_primary_that_never_had_a_lease_is_opened_again() {
             (LeaseState::Held, SiteName::new(SOURCE)),
             "seed {seed}"
         );
-        assert_eq!(writer(&world), Some(SiteName::new(SOURCE)), "seed {seed}");
+        assert_eq!(writable_site(&world), Some(SiteName::new(SOURCE)), "seed {seed}");
         assert_eq!(world.group().status.emergency, None, "seed {seed}");
         assert_eq!(world.violations(), Vec::<String>::new(), "seed {seed}");
     }
@@ -220,15 +220,15 @@ fn a_primary_that_never_had_a_lease_is_opened_again() {
 #[test]
 fn a_primary_that_hangs_in_the_cooldown_is_replaced() {
     for seed in 0..10 {
-        let world = leased(seed);
-        play(&world, async {
+        let world = world_with_lease(seed);
+        run_scenario(&world, async {
             lease(&world).await;
             world.time.sleep(12 * SECOND).await;
-            has_just_failed_over(&world);
+            record_recent_failover(&world);
             world.state().change(SOURCE, |server| server.frozen = true);
             world.time.sleep(SECOND).await;
             // Two lease durations, the debounce, and the time for an emergency failover.
-            wait_for(&world, 45, |_| writer(&world).is_some()).await;
+            wait_for(&world, 45, |_| writable_site(&world).is_some()).await;
         });
         assert_eq!(world.violations(), Vec::<String>::new(), "seed {seed}");
     }
@@ -238,8 +238,8 @@ fn a_primary_that_hangs_in_the_cooldown_is_replaced() {
 /// than the grace period. spec: X-FEN-04, X-NOW-01
 #[test]
 fn a_prepared_transaction_is_named_and_not_waited_for() {
-    let world = leased(5);
-    play(&world, async {
+    let world = world_with_lease(5);
+    run_scenario(&world, async {
         lease(&world).await;
         world.time.sleep(12 * SECOND).await;
         let prepared = Some(vec!["order-9".to_owned()]);
@@ -247,17 +247,17 @@ fn a_prepared_transaction_is_named_and_not_waited_for() {
             .state()
             .change(SOURCE, |server| server.examination.prepared = prepared);
         lose_sidecar(&world).await;
-        wait_for(&world, 27, |_| writer(&world).is_some()).await;
+        wait_for(&world, 27, |_| writable_site(&world).is_some()).await;
     });
-    assert_eq!(writer(&world), Some(SiteName::new(TARGET)));
+    assert_eq!(writable_site(&world), Some(SiteName::new(TARGET)));
     let named = |event: &Event| matches!(event, Event::Emitted(EventReason::DataLossDetected, message) if message.contains("order-9"));
     assert!(world.journal().position(named).is_some(), "{}", world.journal().text());
 }
 
 /// Reports a healthy primary as lost, as any bus client could. Asserts that the lease keeps its epoch, and returns its
 /// state.
-fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> (World, LeaseState) {
-    let world = leased(200);
+fn report_false_loss(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> (World, LeaseState) {
+    let world = world_with_lease(200);
     let story = async {
         lease(&world).await;
         world.time.sleep(5 * SECOND).await;
@@ -284,7 +284,7 @@ fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> 
             detail: "another client says so".to_owned(),
             commits_blocked: false,
         };
-        world.bus().tell(&about, Fact::PrimaryLost(lost)).await.unwrap();
+        world.bus().report_fact(&about, Fact::PrimaryLost(lost)).await.unwrap();
         world.time.sleep(30 * SECOND).await;
         let after = lease(&world).await;
         assert_eq!(
@@ -295,7 +295,7 @@ fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> 
         );
         after.state
     };
-    let state = play(&world, story);
+    let state = run_scenario(&world, story);
     (world, state)
 }
 
@@ -305,13 +305,13 @@ fn told(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> 
 #[test]
 fn a_loss_that_is_not_true_costs_nothing() {
     for source in [None, Some(SOURCE), Some(TARGET), Some("sjc")] {
-        let (world, state) = told(source.map(|site| (site, uuid_of(site))), Group::epoch);
+        let (world, state) = report_false_loss(source.map(|site| (site, uuid_of(site))), Group::epoch);
         assert_eq!(state, LeaseState::Held, "{source:?}");
         let expected = (EmergencyCause::PrimaryUnreachable, EmergencyOutcome::NotNeeded);
         assert_eq!(outcome(&world.group()), Some(expected), "{source:?}");
-        assert!(world.state().server(SOURCE).unwrap().serves_writes(), "{source:?}");
+        assert!(world.state().server(SOURCE).unwrap().accepts_writes(), "{source:?}");
     }
-    let (world, _) = told(None, |_| Epoch::new(2));
+    let (world, _) = report_false_loss(None, |_| Epoch::new(2));
     assert_eq!(world.group().status.emergency, None);
 }
 
@@ -320,8 +320,8 @@ fn a_loss_that_is_not_true_costs_nothing() {
 /// next loss gets a new ID.
 #[test]
 fn a_lasting_loss_is_one_emergency() {
-    let world = leased(300);
-    let ended = play(&world, async {
+    let world = world_with_lease(300);
+    let ended = run_scenario(&world, async {
         lease(&world).await;
         world.time.sleep(12 * SECOND).await;
         let hold_time = world.wall_clock();
@@ -335,7 +335,7 @@ fn a_lasting_loss_is_one_emergency() {
                 hold_time,
             });
         });
-        lose(&world, SOURCE);
+        crash_server(&world, SOURCE);
         world.time.sleep(60 * SECOND).await;
         let (key, value) = (annotation::ACKNOWLEDGE_HOLD.to_owned(), run_id(7).to_string());
         world.state().edit(|group| _ = group.annotations.insert(key, value));
@@ -343,7 +343,7 @@ fn a_lasting_loss_is_one_emergency() {
         let first = world.group().status.emergency.unwrap().run_id;
         world.state().change(SOURCE, |server| server.link = Link::Up);
         world.time.sleep(30 * SECOND).await;
-        lose(&world, TARGET);
+        crash_server(&world, TARGET);
         wait_for(&world, 60, |group| {
             group.status.emergency.as_deref().unwrap().run_id != first
         })
@@ -354,7 +354,7 @@ fn a_lasting_loss_is_one_emergency() {
     let mut told: Vec<(RunId, &PrimaryLost)> = Vec::new();
     let mut times = 0;
     for entry in journal.entries() {
-        let Event::Told(about, Fact::PrimaryLost(lost)) = &entry.event else {
+        let Event::FactPublished(about, Fact::PrimaryLost(lost)) = &entry.event else {
             continue;
         };
         times += 1;
@@ -374,11 +374,11 @@ fn a_lasting_loss_is_one_emergency() {
 fn a_lease_that_has_run_out_is_not_waited_for_again() {
     for seed in 0..10 {
         for (was_silent, answers_late) in [(false, false), (true, false), (false, true)] {
-            let world = leased(seed);
-            let took = play(&world, async {
+            let world = world_with_lease(seed);
+            let took = run_scenario(&world, async {
                 lease(&world).await;
                 world.time.sleep(12 * SECOND).await;
-                isolate_but_for_one(&world);
+                isolate_except_one_replica(&world);
                 let began = world.time.now();
                 if answers_late {
                     world.state().api.lease_late = Duration::from_millis(700);
@@ -390,10 +390,10 @@ fn a_lease_that_has_run_out_is_not_waited_for_again() {
                     }
                     world.time.sleep(SECOND).await;
                     for program in ["prober", "topology-manager"] {
-                        world.state().network.mend(Node::Process(program), Node::Api);
+                        world.state().network.restore(Node::Process(program), Node::Api);
                     }
                 }
-                wait_for(&world, 60, |_| world.state().server(TARGET).unwrap().serves_writes()).await;
+                wait_for(&world, 60, |_| world.state().server(TARGET).unwrap().accepts_writes()).await;
                 world.time.now() - began
             });
             // The lease duration, its margin, a probe and a revocation, plus the time in which the lease was
@@ -412,17 +412,17 @@ fn a_lease_that_has_run_out_is_not_waited_for_again() {
 /// Replicas without the group's data are still recognized after the primary is lost, and are promoted only if an
 /// administrator names one. report: B14
 #[test]
-fn a_site_without_the_data_is_not_promoted_by_itself() {
-    let world = leased(3);
+fn a_site_without_the_data_is_not_promoted_automatically() {
+    let world = world_with_lease(3);
     for site in [TARGET, PEER] {
         world.state().change(site, |server| server.has_tables = false);
     }
-    let group = play_repaired(&world, async {
+    let group = run_scenario_with_repairs(&world, async {
         lease(&world).await;
         world.time.sleep(15 * SECOND).await;
-        lose(&world, SOURCE);
+        crash_server(&world, SOURCE);
         world.time.sleep(60 * SECOND).await;
-        assert_eq!(writer(&world), None, "{}", world.journal().text());
+        assert_eq!(writable_site(&world), None, "{}", world.journal().text());
         let group = world.group();
         let run_id = group.status.emergency.as_ref().unwrap().run_id;
         let choice = format!("{run_id}:site={TARGET}");
@@ -431,16 +431,16 @@ fn a_site_without_the_data_is_not_promoted_by_itself() {
                 .annotations
                 .insert(annotation::EMERGENCY_CHOICE.to_owned(), choice);
         });
-        wait_for(&world, 60, |_| writer(&world).is_some()).await;
+        wait_for(&world, 60, |_| writable_site(&world).is_some()).await;
         group
     });
     let reason = group.status.emergency.unwrap().wait_reason;
     assert_eq!(reason, Some(EmergencyWaitReason::IncomparableCandidates));
-    assert_eq!(writer(&world), Some(TARGET.into()));
+    assert_eq!(writable_site(&world), Some(TARGET.into()));
 }
 
 /// Partitions the primary so that it reaches only its clients and one replica.
-fn isolate_but_for_one(world: &World) {
+fn isolate_except_one_replica(world: &World) {
     let site = Node::Site(SiteName::new(SOURCE));
     let sidecar = Node::Process("sidecar-iad");
     let controllers = ["prober", "promoter", "topology-manager", "lag-watcher"];
@@ -461,8 +461,8 @@ fn isolate_but_for_one(world: &World) {
 /// site can be tried, because the usual ten seconds are too long during a write outage. spec: X-NOW-01
 #[test]
 fn an_unopened_target_is_given_up_soon() {
-    let world = leased(70);
-    let took = play(&world, async {
+    let world = world_with_lease(70);
+    let took = run_scenario(&world, async {
         lease(&world).await;
         world.time.sleep(5 * SECOND).await;
         let (promoter, target) = (Node::Process("promoter"), Node::Site(SiteName::new(TARGET)));
@@ -485,13 +485,13 @@ fn an_unopened_target_is_given_up_soon() {
 /// A lost primary that returns during a promotion and sends its extra transactions leaves no replica ahead of the new
 /// primary, which that replica could then not follow. spec: PF-TOP-01, PF-TOP-04
 #[test]
-fn a_primary_that_comes_back_parts_no_follower() {
+fn a_returning_primary_makes_no_replica_diverge() {
     for delay in (0..100).step_by(5).map(Duration::from_millis) {
-        let world = leased(400);
-        let tail = play_repaired(&world, async {
+        let world = world_with_lease(400);
+        let tail = run_scenario_with_repairs(&world, async {
             lease(&world).await;
             world.time.sleep(12 * SECOND).await;
-            lose(&world, SOURCE);
+            crash_server(&world, SOURCE);
             let mut tail = None;
             let now = world.time.now();
             world.state().change(SOURCE, |server| tail = Some(server.commit(now)));
@@ -506,7 +506,7 @@ fn a_primary_that_comes_back_parts_no_follower() {
             world.time.sleep(10 * SECOND).await;
             tail.unwrap()
         });
-        let has = |site| world.state().server(site).unwrap().has(tail);
+        let has = |site| world.state().server(site).unwrap().has_executed(tail);
         assert!(!has(PEER) || has(TARGET), "{delay:?}\n{}", world.journal().text());
     }
 }
@@ -515,14 +515,14 @@ fn a_primary_that_comes_back_parts_no_follower() {
 /// spec: X-NOW-01
 #[test]
 fn a_site_without_data_holds_no_promotion_up() {
-    let lease_of_group = Setting::new(500).with_lease(SidecarSpec::default());
+    let lease_of_group = WorldBuilder::new(500).with_lease(SidecarSpec::default());
     let world = lease_of_group.with_three_candidates().build();
-    play(&world, async {
+    run_scenario(&world, async {
         lease(&world).await;
         world.time.sleep(12 * SECOND).await;
         world.state().change(PEER, |server| server.preload(GIVEN_UP, 1));
-        lose(&world, SOURCE);
-        wait_for(&world, 60, |_| writer(&world).is_some()).await;
+        crash_server(&world, SOURCE);
+        wait_for(&world, 60, |_| writable_site(&world).is_some()).await;
     });
-    assert_eq!(writer(&world), Some(SiteName::new(TARGET)));
+    assert_eq!(writable_site(&world), Some(SiteName::new(TARGET)));
 }

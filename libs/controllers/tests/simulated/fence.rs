@@ -5,23 +5,24 @@ use std::time::Duration;
 use bloodraven_ports::{BlockerKind, Database as _, DatabaseSession as _, SemiSyncSource, ServerAddress};
 use bloodraven_sim::server::Server;
 use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, uuid_of};
-use bloodraven_sim::{Event, Fault, Kind, Setting, Work, World, WorldState, processes};
+use bloodraven_sim::{Event, Fault, Kind, Work, World, WorldBuilder, WorldState, processes};
 use bloodraven_types::Reason::{self, AuthorityChanged, FenceFailed, ForeignWritable, SourceLost};
 use bloodraven_types::fact::Fenced;
 use bloodraven_types::{Fact, Outcome, Phase, SiteName, Warning};
 
 use crate::common::{
-    Seconds, Trouble, after, after_a_crash, application, assert_goes_back, assert_took, before, blocker, carry_out,
-    carry_out_beside_hung, carry_out_in, ending, failure, first_hand, opening_or_not, perform, replace_source, run_in,
-    silence, statements, take_in, timed, to_the_end, up,
+    InjectFault, Seconds, after, application, apply_fact, assert_rolls_back, assert_took, before, blocker, ending,
+    execute, execute_command, execute_in, execute_with_hung_site, failure, first_hand_command, make_unresponsive,
+    redelivered_command, replace_source, resume_server, run_to_completion, statements, timed, with_and_without_unfence,
+    world_in_phase,
 };
-use crate::story::play_run;
+use crate::story::run_planned_failover;
 
-fn fencing() -> World {
-    run_in(Phase::Fencing)
+fn world_fencing() -> World {
+    world_in_phase(Phase::Fencing)
 }
 
-fn fenced(fact: Fact) -> Fenced {
+fn expect_fenced(fact: Fact) -> Fenced {
     match fact {
         Fact::Fenced(fenced) => fenced,
         other => panic!("{other:?}"),
@@ -32,20 +33,20 @@ fn fenced(fact: Fact) -> Fenced {
 /// fence. spec: PF-FEN-02, PF-FEN-04
 #[test]
 fn the_statements_come_in_order() {
-    let world = fencing();
-    let fenced = fenced(carry_out(&world));
+    let world = world_fencing();
+    let fenced = expect_fenced(execute(&world));
     assert_eq!(fenced.source_server_uuid, uuid_of(SOURCE));
     assert_eq!(fenced.gtid_set, format!("{}:1-100", uuid_of(SOURCE)));
     assert!(fenced.unreachable_peers.is_empty());
     assert_eq!(
         statements(&world, SOURCE),
         [
-            Kind::TakeAuthority,
+            Kind::AcquireRoleLock,
             Kind::Observe,
             Kind::SetSuperReadOnly,
             Kind::Observe,
             Kind::Examine,
-            Kind::ReleaseAuthority
+            Kind::ReleaseRoleLock
         ]
     );
     let journal = world.journal();
@@ -66,17 +67,20 @@ fn the_statements_come_in_order() {
 /// empty. spec: PF-FEN-04; report: B23
 #[test]
 fn the_set_is_read_after_the_fence() {
-    let world = fencing();
+    let world = world_fencing();
     world.at(before(SOURCE, Kind::SetSuperReadOnly), |state| _ = state.commit(SOURCE));
-    assert_eq!(fenced(carry_out(&world)).gtid_set, format!("{}:1-101", uuid_of(SOURCE)));
+    assert_eq!(
+        expect_fenced(execute(&world)).gtid_set,
+        format!("{}:1-101", uuid_of(SOURCE))
+    );
 
-    let world = fencing();
+    let world = world_fencing();
     world
         .state()
-        .change(SOURCE, |server| server.told_set = Some(String::new()));
-    let fact = carry_out(&world);
-    assert_eq!(fenced(fact.clone()).gtid_set, "");
-    assert_eq!(take_in(&world, fact).run().unwrap().phase, Phase::Draining);
+        .change(SOURCE, |server| server.gtid_set_override = Some(String::new()));
+    let fact = execute(&world);
+    assert_eq!(expect_fenced(fact.clone()).gtid_set, "");
+    assert_eq!(apply_fact(&world, fact).run().unwrap().phase, Phase::Draining);
 }
 
 /// An XA transaction prepared after admission rolls the run back and is named, because no fence stops `XA COMMIT`; one
@@ -87,49 +91,52 @@ fn a_prepared_transaction_turns_the_run_back() {
         let prepared = Some(vec!["order-9".to_owned()]);
         state.change(SOURCE, |server| server.examination.prepared = prepared);
     };
-    let world = fencing();
+    let world = world_fencing();
     world.at(before(SOURCE, Kind::SetSuperReadOnly), prepare);
-    let fact = carry_out(&world);
+    let fact = execute(&world);
     assert_eq!(failure(&fact), (FenceFailed, true));
-    let run = take_in(&world, fact).run().unwrap().clone();
+    let run = apply_fact(&world, fact).run().unwrap().clone();
     assert!(run.rollback.unwrap().detail.contains("order-9"));
-    to_the_end(&world);
+    run_to_completion(&world);
     assert_eq!(ending(&world.group()), (Outcome::RolledBack, Some(FenceFailed)));
-    assert!(world.state().server(SOURCE).unwrap().serves_writes());
+    assert!(world.state().server(SOURCE).unwrap().accepts_writes());
     assert!(world.journal().role_changes(TARGET).is_empty());
 
-    let world = fencing();
+    let world = world_fencing();
     world.at(before(SOURCE, Kind::SetSuperReadOnly), prepare);
-    world.at_later(before(SOURCE, Kind::Examine), 5, |state| {
+    world.at_occurrence(before(SOURCE, Kind::Examine), 5, |state| {
         state.change(SOURCE, |server| server.examination.prepared = Some(Vec::new()));
         state.commit(SOURCE);
     });
-    assert_eq!(fenced(carry_out(&world)).gtid_set, format!("{}:1-101", uuid_of(SOURCE)));
+    assert_eq!(
+        expect_fenced(execute(&world)).gtid_set,
+        format!("{}:1-101", uuid_of(SOURCE))
+    );
 }
 
 /// If the claim was recorded long after the probes passed, they are repeated before fencing, so a target lost meanwhile
 /// causes no outage. spec: PF-ADM-11; report: B28
 #[test]
-fn an_old_grant_is_looked_at_again() {
+fn a_stale_grant_is_rechecked() {
     for (seconds, is_sent) in [(2, true), (20, false)] {
-        let world = fencing();
+        let world = world_fencing();
         world.run(world.time.sleep(Duration::from_secs(seconds))).unwrap();
-        silence(&world, TARGET);
-        let fact = carry_out(&world);
-        let fences = world.journal().times(SOURCE, Kind::SetSuperReadOnly);
+        make_unresponsive(&world, TARGET);
+        let fact = execute(&world);
+        let fences = world.journal().count_applied(SOURCE, Kind::SetSuperReadOnly);
         assert_eq!(fences > 0, is_sent, "{seconds}s: {fact:?}");
         if !is_sent {
             assert_eq!(failure(&fact), (FenceFailed, false));
-            world.state().change(TARGET, up);
-            take_in(&world, fact);
-            to_the_end(&world);
+            world.state().change(TARGET, resume_server);
+            apply_fact(&world, fact);
+            run_to_completion(&world);
             assert_eq!(ending(&world.group()), (Outcome::RolledBack, Some(FenceFailed)));
-            assert_eq!(world.journal().times(SOURCE, Kind::SetSuperReadOnly), 0);
+            assert_eq!(world.journal().count_applied(SOURCE, Kind::SetSuperReadOnly), 0);
         }
     }
-    let world = fencing();
+    let world = world_fencing();
     world.run(world.time.sleep(Duration::from_secs(20))).unwrap();
-    fenced(carry_out(&world));
+    expect_fenced(execute(&world));
 }
 
 /// Each fence failure is reported in its own time, says whether the fence was sent, and rolls the run back without
@@ -138,20 +145,45 @@ fn an_old_grant_is_looked_at_again() {
 /// spec: PF-FEN-02, PF-FEN-03, PF-FEN-05, PF-LOS-01; report: B18
 #[test]
 fn what_fails_a_fence() {
-    let cases: [(&str, Trouble, Reason, Seconds); 8] = [
+    let cases: [(&str, InjectFault, Reason, Seconds); 8] = [
         ("read-only", fence_source, AuthorityChanged, 0.0..=1.0),
         ("replaced", replace_source, AuthorityChanged, 0.0..=1.0),
-        ("silent", |world| silence(world, SOURCE), SourceLost, 10.0..=19.0),
+        (
+            "silent",
+            |world| make_unresponsive(world, SOURCE),
+            SourceLost,
+            10.0..=19.0,
+        ),
         ("refusing", refuse_fences, FenceFailed, 28.0..=30.0),
-        ("silent peer", |world| silence(world, PEER), FenceFailed, 28.0..=34.0),
-        ("open target", |world| open(world, TARGET), ForeignWritable, 0.0..=5.0),
-        ("open peer", |world| open(world, PEER), ForeignWritable, 0.0..=5.0),
-        ("open reader", |world| open(world, READER), ForeignWritable, 0.0..=5.0),
+        (
+            "silent peer",
+            |world| make_unresponsive(world, PEER),
+            FenceFailed,
+            28.0..=34.0,
+        ),
+        (
+            "open target",
+            |world| make_writable(world, TARGET),
+            ForeignWritable,
+            0.0..=5.0,
+        ),
+        (
+            "open peer",
+            |world| make_writable(world, PEER),
+            ForeignWritable,
+            0.0..=5.0,
+        ),
+        (
+            "open reader",
+            |world| make_writable(world, READER),
+            ForeignWritable,
+            0.0..=5.0,
+        ),
     ];
-    for ((name, trouble, reason, seconds), opens) in cases.into_iter().flat_map(opening_or_not) {
-        let world = fencing();
+    for ((name, trouble, reason, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence) {
+        let world = world_fencing();
         trouble(&world);
-        let (fact, took) = timed(&world, || carry_out(&world));
+        let (fact, took) = timed(&world, || execute(&world));
         let sent = matches!(reason, FenceFailed | ForeignWritable);
         assert_eq!(failure(&fact), (reason, sent), "{name}");
         assert_took(took, seconds, name);
@@ -159,7 +191,7 @@ fn what_fails_a_fence() {
         for peer in [TARGET, PEER, READER] {
             assert!(world.journal().role_changes(peer).is_empty(), "{name}: {peer}");
         }
-        assert_goes_back(&world, fact, reason, opens);
+        assert_rolls_back(&world, fact, reason, opens);
     }
 }
 
@@ -167,14 +199,14 @@ fn what_fails_a_fence() {
 /// fenced it, so the run fences it as usual. spec: PF-FEN-02, X-NOW-01
 #[test]
 fn a_source_that_was_restarted_is_fenced_like_any_other() {
-    let world = fencing();
+    let world = world_fencing();
     let now = world.time.now();
     world.state().change(SOURCE, |server| server.restart(now));
     assert!(
         world.state().server(SOURCE).unwrap().super_read_only,
         "it boots read-only"
     );
-    let told = fenced(carry_out(&world));
+    let told = expect_fenced(execute(&world));
     assert_eq!(told.source_server_uuid, uuid_of(SOURCE));
 }
 
@@ -183,10 +215,10 @@ fn a_source_that_was_restarted_is_fenced_like_any_other() {
 #[test]
 fn a_source_that_its_guard_has_fenced_is_fenced_like_any_other() {
     for leased in [true, false] {
-        let world = fencing();
+        let world = world_fencing();
         world.state().edit(|group| group.spec.write_lease.enabled = leased);
         fence_source(&world);
-        let fact = carry_out(&world);
+        let fact = execute(&world);
         assert_eq!(matches!(fact, Fact::Fenced(_)), leased, "{fact:?}");
     }
 }
@@ -196,10 +228,10 @@ fn fence_source(world: &World) {
 }
 
 fn refuse_fences(world: &World) {
-    world.faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, u32::MAX, Fault::Refuse(1205));
+    world.inject_faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, u32::MAX, Fault::Refuse(1205));
 }
 
-fn open(world: &World, site: &str) {
+fn make_writable(world: &World, site: &str) {
     world.state().expected_writers = 2;
     world.state().change(site, Server::open);
 }
@@ -215,27 +247,27 @@ fn a_fence_is_sent_until_it_is_proven() {
         ("a short silence", None, Fault::Unreachable, 3, 1),
     ];
     for (name, kind, fault, faults, sent) in cases {
-        let world = fencing();
-        world.faults(SOURCE, kind, 0, faults, fault);
-        fenced(carry_out(&world));
+        let world = world_fencing();
+        world.inject_faults(SOURCE, kind, 0, faults, fault);
+        expect_fenced(execute(&world));
         let expected = vec![Kind::SetSuperReadOnly; sent];
         assert_eq!(world.journal().role_changes(SOURCE), expected, "{name}");
     }
-    let world = fencing();
+    let world = world_fencing();
     world.at(after(SOURCE, Kind::SetSuperReadOnly), |state| {
         state.change(SOURCE, |server| server.super_read_only = false);
     });
-    fenced(carry_out(&world));
-    assert_eq!(world.journal().times(SOURCE, Kind::SetSuperReadOnly), 2);
+    expect_fenced(execute(&world));
+    assert_eq!(world.journal().count_applied(SOURCE, Kind::SetSuperReadOnly), 2);
 }
 
 /// A process that takes over after a crash recognizes and verifies the run's own fence without resending it.
 /// spec: PF-FEN-05, PF-FEN-02; report: B26
 #[test]
 fn an_earlier_processes_fence_is_recognised() {
-    let world = fencing();
+    let world = world_fencing();
     fence_source(&world);
-    fenced(perform(&world, after_a_crash(&world)).unwrap());
+    expect_fenced(execute_command(&world, redelivered_command(&world)).unwrap());
     assert!(world.journal().role_changes(SOURCE).is_empty());
 }
 
@@ -244,38 +276,43 @@ fn an_earlier_processes_fence_is_recognised() {
 /// spec: PF-FEN-02, PF-FEN-03; report: B34
 #[test]
 fn a_silence_beside_the_fence_is_a_warning() {
-    let world = fencing();
-    silence(&world, PEER);
-    world.at_later(after(TARGET, Kind::Observe), 2, |state| state.change(PEER, up));
-    let fact = carry_out(&world);
-    assert_eq!(fenced(fact.clone()).unreachable_peers, [SiteName::new(PEER)]);
-    let run = take_in(&world, fact).run().unwrap().clone();
+    let world = world_fencing();
+    make_unresponsive(&world, PEER);
+    world.at_occurrence(after(TARGET, Kind::Observe), 2, |state| {
+        state.change(PEER, resume_server)
+    });
+    let fact = execute(&world);
+    assert_eq!(expect_fenced(fact.clone()).unreachable_peers, [SiteName::new(PEER)]);
+    let run = apply_fact(&world, fact).run().unwrap().clone();
     assert_eq!(run.fence.unwrap().warnings, [Warning::UnreachablePeers]);
 
-    let world = fencing();
-    silence(&world, READER);
-    assert_eq!(fenced(carry_out(&world)).unreachable_peers, [SiteName::new(READER)]);
+    let world = world_fencing();
+    make_unresponsive(&world, READER);
+    assert_eq!(
+        expect_fenced(execute(&world)).unreachable_peers,
+        [SiteName::new(READER)]
+    );
 
-    let world = fencing();
-    let (fact, took) = timed(&world, || carry_out_beside_hung(&world, READER));
-    assert_eq!(fenced(fact).unreachable_peers, [SiteName::new(READER)]);
+    let world = world_fencing();
+    let (fact, took) = timed(&world, || execute_with_hung_site(&world, READER));
+    assert_eq!(expect_fenced(fact).unreachable_peers, [SiteName::new(READER)]);
     assert_took(took, 0.0..=2.5, "a hung reader");
 }
 
 /// An older session that still holds the role lock is killed and can no longer make the source writable.
 /// spec: X-AUTH-01; report: B28
 #[test]
-fn an_older_authority_is_ended() {
-    let world = fencing();
+fn an_earlier_role_lock_holder_is_killed() {
+    let world = world_fencing();
     let story = async {
         let group = world.group();
         let address = ServerAddress::administrative(group.site(&SiteName::new(SOURCE)).unwrap());
         let mut old = world.database().open(&address).await.unwrap();
-        old.take_authority().await.unwrap();
+        old.acquire_role_lock().await.unwrap();
         let ctx = world.step_context();
-        let fact = processes::perform(&world, &ctx, first_hand(&world), &Default::default()).await;
-        fenced(fact.unwrap());
-        old.open_for_writes().await.unwrap_err();
+        let fact = processes::execute(&world, &ctx, first_hand_command(&world), &Default::default()).await;
+        expect_fenced(fact.unwrap());
+        old.make_writable().await.unwrap_err();
     };
     world.run(story).unwrap();
     assert!(world.state().server(SOURCE).unwrap().super_read_only);
@@ -286,7 +323,7 @@ fn an_older_authority_is_ended() {
 #[test]
 fn warm_sessions_are_used_and_replaced() {
     for cut in [false, true] {
-        let world = fencing();
+        let world = world_fencing();
         let ctx = world.step_context();
         world.run(ctx.sessions.warm(&world.group())).unwrap();
         for site in [SOURCE, PEER] {
@@ -294,10 +331,10 @@ fn warm_sessions_are_used_and_replaced() {
                 world.state().change(site, Server::disconnect);
             } else {
                 // New connections are refused, but open sessions still work.
-                world.faults(site, Some(Kind::Open), 0, u32::MAX, Fault::Refuse(1040));
+                world.inject_faults(site, Some(Kind::Open), 0, u32::MAX, Fault::Refuse(1040));
             }
         }
-        let fenced = fenced(carry_out_in(&world, &ctx));
+        let fenced = expect_fenced(execute_in(&world, &ctx));
         assert!(fenced.unreachable_peers.is_empty(), "{fenced:?}");
     }
 }
@@ -306,21 +343,21 @@ fn warm_sessions_are_used_and_replaced() {
 /// fence fails at its deadline and names the session. spec: X-FEN-01; report: B16
 #[test]
 fn what_holds_the_fence_up_is_ended_after_its_grace() {
-    let world = fencing();
-    hold_up(&world, BlockerKind::Statement, true);
-    world.faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, 30, Fault::Refuse(1205));
-    let (fact, took) = timed(&world, || carry_out(&world));
+    let world = world_fencing();
+    add_blocker(&world, BlockerKind::Statement, true);
+    world.inject_faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, 30, Fault::Refuse(1205));
+    let (fact, took) = timed(&world, || execute(&world));
     assert_took(took, 2.0..=5.0, "the grace");
-    let told = fenced(fact.clone());
+    let told = expect_fenced(fact.clone());
     assert_eq!(told.ended_sessions[0].to_string(), "session 77 of batch: UPDATE orders");
-    let fence = take_in(&world, fact).run().unwrap().fence.clone().unwrap();
+    let fence = apply_fact(&world, fact).run().unwrap().fence.clone().unwrap();
     assert_eq!(fence.ended_sessions, told.ended_sessions);
     assert_eq!(fence.warnings, [Warning::FenceBlockersEnded]);
 
-    let world = fencing();
-    hold_up(&world, BlockerKind::Statement, false);
+    let world = world_fencing();
+    add_blocker(&world, BlockerKind::Statement, false);
     refuse_fences(&world);
-    let (fact, took) = timed(&world, || carry_out(&world));
+    let (fact, took) = timed(&world, || execute(&world));
     assert_took(took, 0.0..=31.0, "the deadline");
     assert_eq!(failure(&fact).0, FenceFailed);
     let told = format!("{fact:?}");
@@ -335,17 +372,17 @@ fn what_holds_the_fence_up_is_ended_after_its_grace() {
 /// disconnected first so that it is never told that the commit is durable. spec: X-FEN-01; report: B19
 #[test]
 fn a_commit_without_acknowledgement_is_let_go() {
-    let world = fencing();
-    hold_up(&world, BlockerKind::SemiSyncAck, true);
-    world.faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, 30, Fault::Refuse(1205));
+    let world = world_fencing();
+    add_blocker(&world, BlockerKind::SemiSyncAck, true);
+    world.inject_faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, 30, Fault::Refuse(1205));
     world
         .state()
         .change(SOURCE, |server| server.examination.semi_sync = Some(UNACKNOWLEDGED));
-    let told = fenced(carry_out(&world));
+    let told = expect_fenced(execute(&world));
     assert_eq!(told.ended_sessions.len(), 1);
     let journal = world.journal();
-    assert!(journal.times(SOURCE, Kind::Kill) >= 1);
-    assert!(journal.times(SOURCE, Kind::FenceUnacknowledged) >= 1);
+    assert!(journal.count_applied(SOURCE, Kind::Kill) >= 1);
+    assert!(journal.count_applied(SOURCE, Kind::FenceUnacknowledged) >= 1);
     let semi_sync = world.state().server(SOURCE).unwrap().examination.semi_sync.unwrap();
     assert!(semi_sync.enabled);
 }
@@ -354,7 +391,7 @@ fn a_commit_without_acknowledgement_is_let_go() {
 /// its successor lets the clients back in, so that the former primary can serve reads. spec: X-OFF-01
 #[test]
 fn clients_that_were_shut_out_are_let_in_again() {
-    let world = Setting::new(91).build();
+    let world = WorldBuilder::new(91).build();
     world.at(before(SOURCE, Kind::SetSuperReadOnly), |state| {
         state.begin_work(SOURCE, Work::AdminWrites, Duration::from_secs(60));
         state.change(SOURCE, |server| {
@@ -364,16 +401,20 @@ fn clients_that_were_shut_out_are_let_in_again() {
                 .push(bloodraven_ports::BlockingSession { kind, ..blocker() });
         });
     });
-    world.fault(SOURCE, Kind::FenceUnacknowledged, Fault::Refuse(1205));
+    world.inject_fault(SOURCE, Kind::FenceUnacknowledged, Fault::Refuse(1205));
     world.at(after(SOURCE, Kind::FenceUnacknowledged), |state| {
         assert!(state.server(SOURCE).unwrap().offline_mode);
         state.change(SOURCE, |server| server.blockers.clear());
-        state.end_process(processes::FENCER, 0);
+        state.crash_process(processes::FENCER, 0);
     });
-    let group = play_run(&world);
+    let group = run_planned_failover(&world);
     let told = world.journal().text();
     assert_eq!(ending(&group), (Outcome::Succeeded, None), "{told}");
-    assert_eq!(world.journal().times(SOURCE, Kind::LetIn), 1, "{told}");
+    assert_eq!(
+        world.journal().count_applied(SOURCE, Kind::DisableOfflineMode),
+        1,
+        "{told}"
+    );
     assert!(!world.state().server(SOURCE).unwrap().offline_mode, "{told}");
     assert_eq!(world.violations(), Vec::<String>::new(), "{told}");
 }
@@ -389,7 +430,7 @@ pub(crate) const UNACKNOWLEDGED: SemiSyncSource = SemiSyncSource {
 };
 
 /// Adds a session that blocks the fence on the source.
-fn hold_up(world: &World, kind: BlockerKind, killable: bool) {
+fn add_blocker(world: &World, kind: BlockerKind, killable: bool) {
     world.state().change(SOURCE, |server| {
         let blocker = blocker();
         server.applications = vec![application(blocker.id, killable)];

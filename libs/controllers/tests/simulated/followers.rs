@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
-use bloodraven_controllers::publisher::publish::follow_record;
-use bloodraven_controllers::topology_manager::converge::{Converged, converge, repoint_replicas};
+use bloodraven_controllers::publisher::publish::reconcile_dns_record;
+use bloodraven_controllers::topology_manager::converge::{ConvergenceResult, converge, repoint_replicas};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::PublicationError;
 use bloodraven_sim::server::{Link, Replica, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
-use bloodraven_sim::{Fault, Kind, Plan, Processes, Setting, World};
+use bloodraven_sim::{Fault, Kind, Plan, Processes, World, WorldBuilder};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Epoch, EventReason, Group, Outcome, Phase, Revision, RunRef, SiteName, StepState, Warning};
 
-use crate::common::{after, before, silent};
-use crate::story::{play, play_run, until_ended, wait_for};
+use crate::common::{after, before, hang_server};
+use crate::story::{run_planned_failover, run_scenario, wait_for, wait_until_cleaned_up};
 
 /// A world in which the peer replicates from the target instead of the primary.
-fn chained() -> World {
-    let world = Setting::new(1).build();
+fn world_with_chained_replica() -> World {
+    let world = WorldBuilder::new(1).build();
     world.state().change(PEER, |server| {
         server.channels = vec![Replica::running(address(TARGET), Duration::from_millis(5))];
     });
@@ -25,19 +25,19 @@ fn chained() -> World {
 }
 
 /// Runs one convergence pass for the peer, concurrently with `meanwhile`.
-fn pass_beside(world: &World, meanwhile: impl Future<Output = ()>) -> Option<Converged> {
+fn run_pass_concurrently(world: &World, meanwhile: impl Future<Output = ()>) -> Option<ConvergenceResult> {
     let (group, ctx) = (world.group(), world.step_context());
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
     let pass = converge(&ctx, &group.key, site(SOURCE), site(PEER));
     world.run(async { futures::join!(pass, meanwhile).0 }).unwrap()
 }
 
-fn pass(world: &World) -> Option<Converged> {
-    pass_beside(world, async {})
+fn run_pass(world: &World) -> Option<ConvergenceResult> {
+    run_pass_concurrently(world, async {})
 }
 
 fn verdict(world: &World) -> (ConvergenceState, ConvergenceReason) {
-    let converged = pass(world).unwrap();
+    let converged = run_pass(world).unwrap();
     (converged.state, converged.reason)
 }
 
@@ -51,8 +51,8 @@ const REPOINT: [Kind; 3] = [Kind::StopReplica, Kind::ChangeSource, Kind::StartRe
 /// A replica with every transaction but none of the primary's tables lacks the data that predates GTIDs and needs a
 /// clone, unless the primary has no tables either. spec: PF-TOP-04; report: B14
 #[test]
-fn a_follower_without_the_data_is_not_converged() {
-    let world = Setting::new(1).build();
+fn a_replica_without_the_data_is_not_converged() {
+    let world = WorldBuilder::new(1).build();
     let converged = (ConvergenceState::Converged, ConvergenceReason::DirectSource);
     assert_eq!(verdict(&world), converged);
     world.state().change(PEER, |server| server.has_tables = false);
@@ -65,8 +65,8 @@ fn a_follower_without_the_data_is_not_converged() {
 /// A replica of another server is repointed to the primary without losing its replication metadata, and converges.
 /// spec: PF-TOP-04
 #[test]
-fn a_follower_is_repointed() {
-    let world = chained();
+fn a_replica_is_repointed() {
+    let world = world_with_chained_replica();
     assert_eq!(
         verdict(&world),
         (ConvergenceState::Pending, ConvergenceReason::SourceMismatch)
@@ -85,8 +85,8 @@ fn a_follower_is_repointed() {
 /// Right after an emergency failover, every replica is repointed regardless of durability, so that a returning primary
 /// cannot send it transactions that no other site has. spec: PF-TOP-04
 #[test]
-fn an_emergency_leaves_no_follower_at_the_lost_primary() {
-    let world = Setting::new(1).build();
+fn an_emergency_leaves_no_replica_at_the_lost_primary() {
+    let world = WorldBuilder::new(1).build();
     let run_id = run_id(9);
     world.state().change(SOURCE, |server| server.link = Link::Refusing);
     world.state().change(TARGET, |server| {
@@ -117,7 +117,7 @@ fn an_emergency_leaves_no_follower_at_the_lost_primary() {
 /// otherwise block for a minute. spec: PF-TOP-04
 #[test]
 fn half_a_transaction_is_forgotten_first() {
-    let world = chained();
+    let world = world_with_chained_replica();
     world.state().half_sent = true;
     world.state().change(TARGET, |server| server.link = Link::Refusing);
     let (state, _) = verdict(&world);
@@ -131,7 +131,7 @@ fn half_a_transaction_is_forgotten_first() {
 /// start clears the error.
 #[test]
 fn an_error_that_comes_back_stays_visible() {
-    let world = Setting::new(16).build();
+    let world = WorldBuilder::new(16).build();
     let (group, ctx) = (world.group(), world.step_context());
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
     for _ in 0..120 {
@@ -156,7 +156,7 @@ fn an_error_that_comes_back_stays_visible() {
 /// a slow link. spec: PF-TOP-04
 #[test]
 fn a_slow_connection_comes_about() {
-    let world = chained();
+    let world = world_with_chained_replica();
     let (group, ctx) = (world.group(), world.step_context());
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
     let mut starts = 0;
@@ -183,15 +183,15 @@ fn a_slow_connection_comes_about() {
 /// A diverged replica is left as it was and its errant transactions are named; if they arrived just before
 /// `STOP REPLICA`, its threads are restarted. spec: PF-TOP-04
 #[test]
-fn a_divergent_follower_is_left_alone() {
-    let world = chained();
+fn a_divergent_replica_is_left_alone() {
+    let world = world_with_chained_replica();
     world.state().commit(PEER);
-    let converged = pass(&world).unwrap();
+    let converged = run_pass(&world).unwrap();
     assert_eq!((converged.state, converged.reason), DIVERGED);
     assert_eq!(converged.divergent.unwrap().to_string(), format!("{}:1", uuid_of(PEER)));
     assert!(world.journal().role_changes(PEER).is_empty());
 
-    let world = chained();
+    let world = world_with_chained_replica();
     world.at(before(PEER, Kind::StopReplica), |state| {
         state.commit(PEER);
     });
@@ -207,15 +207,15 @@ fn a_divergent_follower_is_left_alone() {
 /// A replica that missed a promotion and alone received some transactions is not repointed, which would discard its
 /// relay log. The set is reported and applied, because a restart would lose it. spec: X-LAST-01
 #[test]
-fn what_only_a_follower_has_received_is_kept() {
-    let world = chained();
+fn what_only_a_replica_has_received_is_kept() {
+    let world = world_with_chained_replica();
     let only = format!("{}:1-3", uuid_of("lost"));
     let received = only.parse().unwrap();
     world.state().change(PEER, |server| {
         server.channels[0].received = received;
         server.channels[0].sql_started = false;
     });
-    let converged = pass(&world).unwrap();
+    let converged = run_pass(&world).unwrap();
     assert_eq!((converged.state, converged.reason), DIVERGED);
     assert_eq!(converged.divergent.unwrap().to_string(), only);
     assert_eq!(world.journal().role_changes(PEER), [Kind::ApplyRelayLog]);
@@ -230,18 +230,18 @@ fn what_only_a_follower_has_received_is_kept() {
 #[test]
 fn a_transaction_on_its_way_is_no_divergence() {
     for seed in 0..50 {
-        let world = Setting::new(seed).lag(Duration::ZERO).build();
+        let world = WorldBuilder::new(seed).lag(Duration::ZERO).build();
         let busy = async {
             for _ in 0..40 {
                 world.state().commit(SOURCE);
                 world.time.sleep(Duration::from_micros(150)).await;
             }
         };
-        let converged = pass_beside(&world, busy).unwrap();
+        let converged = run_pass_concurrently(&world, busy).unwrap();
         assert_eq!(converged.state, ConvergenceState::Converged, "seed {seed}");
     }
 
-    let world = Setting::new(3).build();
+    let world = WorldBuilder::new(3).build();
     let in_progress = world.state().server(SOURCE).unwrap().clone().commit(Duration::ZERO);
     let apply = |server: &mut Server| server.apply(in_progress, Duration::ZERO);
     world.state().change(PEER, apply);
@@ -249,45 +249,45 @@ fn a_transaction_on_its_way_is_no_divergence() {
         world.time.sleep(Duration::from_millis(300)).await;
         assert_eq!(world.state().commit(SOURCE), Some(in_progress));
     };
-    let converged = pass_beside(&world, committed).unwrap();
+    let converged = run_pass_concurrently(&world, committed).unwrap();
     assert_eq!(converged.state, ConvergenceState::Converged);
 }
 
 /// A replica is left alone while a run holds the claim, or if the primary changes, even after the role lock was taken.
 /// spec: PF-CLM-02, PF-CLM-04
 #[test]
-fn a_claim_leaves_the_followers_alone() {
-    let world = chained();
-    world.bring_to(Phase::Fencing);
-    assert_eq!(pass(&world), None);
+fn a_claim_leaves_the_replicas_alone() {
+    let world = world_with_chained_replica();
+    world.advance_to_phase(Phase::Fencing);
+    assert_eq!(run_pass(&world), None);
     assert!(world.journal().role_changes(PEER).is_empty());
 
-    let world = chained();
-    world.at(after(PEER, Kind::TakeAuthority), |state| {
+    let world = world_with_chained_replica();
+    world.at(after(PEER, Kind::AcquireRoleLock), |state| {
         state.edit(|group| group.status.active_site = Some(SiteName::new(TARGET)));
     });
-    assert_eq!(pass(&world), None);
+    assert_eq!(run_pass(&world), None);
     assert!(world.journal().role_changes(PEER).is_empty());
 }
 
 /// A writable replica is not repointed, an unresponsive one is retried later, and a failed statement is reported.
 /// spec: PF-TOP-04
 #[test]
-fn a_follower_that_cannot_be_repointed_says_why() {
-    let world = chained();
+fn a_replica_that_cannot_be_repointed_reports_why() {
+    let world = world_with_chained_replica();
     world.state().change(PEER, Server::open);
     assert_eq!(verdict(&world).0, ConvergenceState::Blocked);
     assert!(world.journal().role_changes(PEER).is_empty());
 
-    let world = chained();
-    world.state().change(PEER, silent);
+    let world = world_with_chained_replica();
+    world.state().change(PEER, hang_server);
     assert_eq!(
         verdict(&world),
         (ConvergenceState::Pending, ConvergenceReason::ProbeFailed)
     );
 
-    let world = chained();
-    world.fault(PEER, Kind::ChangeSource, Fault::Refuse(3021));
+    let world = world_with_chained_replica();
+    world.inject_fault(PEER, Kind::ChangeSource, Fault::Refuse(3021));
     assert_eq!(
         verdict(&world),
         (ConvergenceState::Pending, ConvergenceReason::MutationFailed)
@@ -298,9 +298,9 @@ fn a_follower_that_cannot_be_repointed_says_why() {
 /// spec: PF-PUB-02; report: B62
 #[test]
 fn a_failed_record_is_a_warning() {
-    let world = Setting::new(9).build();
+    let world = WorldBuilder::new(9).build();
     world.state().published.dns_fails = true;
-    let group = play_run(&world);
+    let group = run_planned_failover(&world);
     let run = group.run().unwrap();
     let result = run.result.as_ref().unwrap();
     assert_eq!(
@@ -310,31 +310,31 @@ fn a_failed_record_is_a_warning() {
     let dns = run.dns.as_ref().unwrap();
     assert_eq!(dns.state, StepState::Failed);
     assert!(dns.last_error.is_some());
-    let emitted = world.journal().emitted();
+    let emitted = world.journal().emitted_events();
     assert!(emitted.contains(&EventReason::PlannedFailoverDNSUpdateFailed));
 
     world.state().published.dns_fails = false;
     let target = Some(SiteName::new(TARGET));
     world.state().edit(|group| group.status.active_site = target.clone());
-    let moved = point_record(&world, &world.group()).unwrap();
+    let moved = reconcile_dns(&world, &world.group()).unwrap();
     assert_eq!(moved, target);
     assert_eq!(world.state().published.dns, Some(SiteName::new(TARGET)));
 }
 
 /// Points the DNS record at the primary according to `group`, and returns any error as its message.
-fn point_record(world: &World, group: &Group) -> Result<Option<SiteName>, PublicationError> {
+fn reconcile_dns(world: &World, group: &Group) -> Result<Option<SiteName>, PublicationError> {
     let (store, publication) = (world.store(), world.publication());
-    world.run(follow_record(&store, &publication, group)).unwrap()
+    world.run(reconcile_dns_record(&store, &publication, group)).unwrap()
 }
 
 /// A publisher that was paused during a run does not point the DNS record back to the old primary. spec: PF-CLM-02
 #[test]
 fn an_old_decision_points_no_record() {
-    let world = Setting::new(11).build();
+    let world = WorldBuilder::new(11).build();
     let before = world.group();
-    world.bring_to(Phase::Publishing);
+    world.advance_to_phase(Phase::Publishing);
     world.state().published.dns = Some(SiteName::new(TARGET));
-    let told = point_record(&world, &before).unwrap_err().to_string();
+    let told = reconcile_dns(&world, &before).unwrap_err().to_string();
     assert!(told.contains("the group has changed, and"), "{told}");
     assert_eq!(world.state().published.dns, Some(SiteName::new(TARGET)));
 }
@@ -343,11 +343,11 @@ fn an_old_decision_points_no_record() {
 /// status. spec: PF-PUB-01; report: B62
 #[test]
 fn failed_labels_are_moved_later() {
-    let world = Setting::new(10).without_dns().build();
+    let world = WorldBuilder::new(10).without_dns().build();
     world.state().published.labels_fail = true;
-    let group = play(&world, async {
+    let group = run_scenario(&world, async {
         world.state().annotate(Some(TARGET));
-        let group = until_ended(&world, Duration::from_secs(60)).await;
+        let group = wait_until_cleaned_up(&world, Duration::from_secs(60)).await;
         world.state().published.labels_fail = false;
         world.time.sleep(Duration::from_secs(15)).await;
         group
@@ -364,9 +364,9 @@ fn failed_labels_are_moved_later() {
 /// A replica is repointed as soon as the object names a new primary, not at the next poll, so that a returning former
 /// primary cannot send it transactions that the new one lacks. spec: PF-TOP-04
 #[test]
-fn followers_are_repointed_without_waiting_for_a_poll() {
+fn replicas_are_repointed_without_waiting_for_a_poll() {
     for seed in 60..66 {
-        let world = Setting::new(seed).build();
+        let world = WorldBuilder::new(seed).build();
         let plan = Plan {
             converges: true,
             ..Plan::default()
@@ -382,7 +382,7 @@ fn followers_are_repointed_without_waiting_for_a_poll() {
             wait_for(&world, 60, |_| source_of_peer(&world) == address(TARGET)).await;
             world.time.now() - named
         };
-        let took = world.run(processes.play(story)).unwrap();
+        let took = world.run(processes.run_until(story)).unwrap();
         assert!(took < Duration::from_millis(300), "seed {seed}: {took:?}");
     }
 }

@@ -14,27 +14,28 @@ use bloodraven_types::fact::PromotionReach::NothingWritten;
 use bloodraven_types::{Phase, SiteName};
 
 use crate::common::{
-    Change, Seconds, Trouble, after, after_a_crash, assert_goes_back, assert_took, before, carry_out, carry_out_beside,
-    commit_on_target, demote_target, first_hand, opening_or_not, perform, record_fenced_set, record_no_set,
-    replace_target, run_in, silence, silent, tell_no_set, timed, up,
+    Change, InjectFault, Seconds, after, assert_rolls_back, assert_took, before, commit_on_target, demote_target,
+    execute, execute_command, execute_concurrently, first_hand_command, hang_server, make_unresponsive,
+    record_fenced_set, record_invalid_gtid_set, redelivered_command, replace_target, report_invalid_gtid_set,
+    resume_server, timed, with_and_without_unfence, world_in_phase,
 };
-use crate::promote::{failed, promoted, reason};
+use crate::promote::{expect_failed, expect_promoted, reason};
 
 /// A target that was replaced, or lacks or exceeds the fenced set, is left unchanged, and is not even queried if the
 /// recorded set is unparsable. spec: PF-PRO-02, PF-PRO-06, PF-LAG-02; report: B08
 #[test]
 fn another_target_is_not_touched() {
-    let cases: [(&str, Trouble, Reason); 5] = [
+    let cases: [(&str, InjectFault, Reason); 5] = [
         ("replaced", replace_target, TargetChanged),
-        ("behind", record_one_more, TargetChanged),
+        ("behind", record_extra_transaction, TargetChanged),
         ("ahead", commit_on_target, DivergentTarget),
-        ("unreadable", tell_no_set, InvalidGTID),
-        ("unreadable record", record_no_set, InvalidGTID),
+        ("unreadable", report_invalid_gtid_set, InvalidGTID),
+        ("unreadable record", record_invalid_gtid_set, InvalidGTID),
     ];
     for (name, trouble, expected) in cases {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         trouble(&world);
-        let fact = carry_out(&world);
+        let fact = execute(&world);
         assert_eq!(reason(&fact), (expected, NothingWritten), "{name}");
         let journal = world.journal();
         assert!(journal.role_changes(TARGET).is_empty(), "{name}");
@@ -43,11 +44,11 @@ fn another_target_is_not_touched() {
             name == "unreadable record",
             "{name}"
         );
-        assert_goes_back(&world, fact, expected, true);
+        assert_rolls_back(&world, fact, expected, true);
     }
 }
 
-fn record_one_more(world: &World) {
+fn record_extra_transaction(world: &World) {
     record_fenced_set(world, &format!("{}:1-101", uuid_of(SOURCE)));
 }
 
@@ -56,18 +57,18 @@ fn record_one_more(world: &World) {
 #[test]
 fn a_role_change_stops_the_promotion() {
     for (moment, touched) in [
-        (before(TARGET, Kind::TakeAuthority), false),
-        (after(TARGET, Kind::TakeAuthority), false),
+        (before(TARGET, Kind::AcquireRoleLock), false),
+        (after(TARGET, Kind::AcquireRoleLock), false),
         (after(TARGET, Kind::ResetReplicaAll), true),
     ] {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         world.at(moment.clone(), demote_target);
-        let fact = carry_out(&world);
+        let fact = execute(&world);
         assert_eq!(reason(&fact), (TargetNotPromotable, NothingWritten), "{moment:?}");
         let journal = world.journal();
         assert_eq!(!journal.role_changes(TARGET).is_empty(), touched, "{moment:?}");
-        assert_eq!(journal.times(TARGET, Kind::OpenForWrites), 0, "{moment:?}");
-        assert_goes_back(&world, fact, TargetNotPromotable, true);
+        assert_eq!(journal.count_applied(TARGET, Kind::OpenForWrites), 0, "{moment:?}");
+        assert_rolls_back(&world, fact, TargetNotPromotable, true);
     }
 }
 
@@ -76,29 +77,79 @@ fn a_role_change_stops_the_promotion() {
 /// and if either server is unresponsive for ten seconds. spec: PF-PRO-02, PF-PRO-03, PF-LOS-01, PF-LOS-02; report: B29
 #[test]
 fn what_keeps_the_gate_shut() {
-    const AT_ONCE: Seconds = 0.0..=1.0;
-    const LOST: Seconds = 10.0..=19.0;
+    const IMMEDIATE_SECONDS: Seconds = 0.0..=1.0;
+    const LOSS_WINDOW_SECONDS: Seconds = 10.0..=19.0;
     const GATE: Kind = Kind::ResetReplicaAll;
     type Case<'a> = (&'a str, Kind, &'static str, Change, Reason, Seconds);
     let cases: [Case<'_>; 9] = [
-        ("early write", Kind::Observe, TARGET, write, DivergentTarget, AT_ONCE),
-        ("late write", GATE, TARGET, write, DivergentTarget, AT_ONCE),
-        ("channel", GATE, TARGET, follow_peer, TargetChanged, AT_ONCE),
-        ("named channel", GATE, TARGET, follow_by_name, TargetChanged, AT_ONCE),
-        ("silent target", GATE, TARGET, silent, TargetLost, LOST),
-        ("silent source", GATE, SOURCE, silent, SourceLost, LOST),
-        ("replaced source", GATE, SOURCE, replace, AuthorityChanged, AT_ONCE),
-        ("open source", GATE, SOURCE, Server::open, SourceUnfenced, AT_ONCE),
-        ("source ahead", GATE, SOURCE, write, AuthorityChanged, AT_ONCE),
+        (
+            "early write",
+            Kind::Observe,
+            TARGET,
+            write,
+            DivergentTarget,
+            IMMEDIATE_SECONDS,
+        ),
+        ("late write", GATE, TARGET, write, DivergentTarget, IMMEDIATE_SECONDS),
+        (
+            "channel",
+            GATE,
+            TARGET,
+            replicate_from_peer,
+            TargetChanged,
+            IMMEDIATE_SECONDS,
+        ),
+        (
+            "named channel",
+            GATE,
+            TARGET,
+            add_named_channel,
+            TargetChanged,
+            IMMEDIATE_SECONDS,
+        ),
+        (
+            "silent target",
+            GATE,
+            TARGET,
+            hang_server,
+            TargetLost,
+            LOSS_WINDOW_SECONDS,
+        ),
+        (
+            "silent source",
+            GATE,
+            SOURCE,
+            hang_server,
+            SourceLost,
+            LOSS_WINDOW_SECONDS,
+        ),
+        (
+            "replaced source",
+            GATE,
+            SOURCE,
+            replace,
+            AuthorityChanged,
+            IMMEDIATE_SECONDS,
+        ),
+        (
+            "open source",
+            GATE,
+            SOURCE,
+            Server::open,
+            SourceUnfenced,
+            IMMEDIATE_SECONDS,
+        ),
+        ("source ahead", GATE, SOURCE, write, AuthorityChanged, IMMEDIATE_SECONDS),
     ];
-    for ((name, moment, site, change, expected, seconds), opens) in cases.into_iter().flat_map(opening_or_not) {
-        let world = run_in(Phase::Promoting);
+    for ((name, moment, site, change, expected, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence)
+    {
+        let world = world_in_phase(Phase::Promoting);
         world.at(after(TARGET, moment), move |state| state.change(site, change));
-        let (fact, took) = timed(&world, || carry_out(&world));
+        let (fact, took) = timed(&world, || execute(&world));
         assert_eq!(reason(&fact), (expected, NothingWritten), "{name}");
         assert_took(took, seconds, name);
-        assert_eq!(world.journal().times(TARGET, Kind::OpenForWrites), 0, "{name}");
-        assert_goes_back(&world, fact, expected, opens);
+        assert_eq!(world.journal().count_applied(TARGET, Kind::OpenForWrites), 0, "{name}");
+        assert_rolls_back(&world, fact, expected, opens);
     }
 }
 
@@ -110,14 +161,14 @@ fn replace(server: &mut Server) {
     server.replace(uuid_of("new"));
 }
 
-fn follow_peer(server: &mut Server) {
+fn replicate_from_peer(server: &mut Server) {
     let mut channel = Replica::running(address(PEER), Duration::ZERO);
     channel.stop();
     server.channels.push(channel);
 }
 
-fn follow_by_name(server: &mut Server) {
-    follow_peer(server);
+fn add_named_channel(server: &mut Server) {
+    replicate_from_peer(server);
     server.channels[0].name = "other".to_owned();
 }
 
@@ -128,45 +179,52 @@ fn a_peer_keeps_the_gate_shut() {
     let cases: [(&str, Change, Reason); 3] = [
         (PEER, Server::open, ForeignWritable),
         (READER, Server::open, ForeignWritable),
-        (PEER, silent, PeerUnreadable),
+        (PEER, hang_server, PeerUnreadable),
     ];
     for (peer, change, expected) in cases {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         world.state().change(peer, change);
-        let fact = carry_out(&world);
+        let fact = execute(&world);
         assert_eq!(reason(&fact), (expected, NothingWritten), "{peer}");
-        assert_eq!(failed(&fact).ambiguous_sites, [SiteName::new(peer)]);
-        assert_eq!(world.journal().times(TARGET, Kind::OpenForWrites), 0);
-        assert_goes_back(&world, fact, expected, true);
+        assert_eq!(expect_failed(&fact).ambiguous_sites, [SiteName::new(peer)]);
+        assert_eq!(world.journal().count_applied(TARGET, Kind::OpenForWrites), 0);
+        assert_rolls_back(&world, fact, expected, true);
     }
-    let world = run_in(Phase::Promoting);
-    silence(&world, READER);
-    assert_eq!(promoted(&carry_out(&world)).unreachable_peers, [SiteName::new(READER)]);
+    let world = world_in_phase(Phase::Promoting);
+    make_unresponsive(&world, READER);
+    assert_eq!(
+        expect_promoted(&execute(&world)).unreachable_peers,
+        [SiteName::new(READER)]
+    );
 }
 
 /// A briefly unresponsive source does not keep the gate closed. spec: PF-PRO-03
 #[test]
 fn a_short_silence_of_the_source_is_waited_out() {
-    let world = run_in(Phase::Promoting);
-    silence(&world, SOURCE);
-    world.at_later(after(TARGET, Kind::Observe), 3, |state| state.change(SOURCE, up));
-    promoted(&carry_out(&world));
+    let world = world_in_phase(Phase::Promoting);
+    make_unresponsive(&world, SOURCE);
+    world.at_occurrence(after(TARGET, Kind::Observe), 3, |state| {
+        state.change(SOURCE, resume_server)
+    });
+    expect_promoted(&execute(&world));
 }
 
 /// If the API server stalls right before the write, the stale probes are repeated, and a peer that became writable
 /// meanwhile keeps the gate closed. spec: PF-PRO-02, PF-CLM-04
 #[test]
 fn evidence_that_grew_old_is_taken_again() {
-    let world = run_in(Phase::Promoting);
-    world.at(after(TARGET, Kind::ResetReplicaAll), |state| state.api.answers = false);
-    let fact = carry_out_beside(&world, async {
+    let world = world_in_phase(Phase::Promoting);
+    world.at(after(TARGET, Kind::ResetReplicaAll), |state| {
+        state.api.is_reachable = false
+    });
+    let fact = execute_concurrently(&world, async {
         world.time.sleep(Duration::from_secs(6)).await;
         let mut state = world.state();
-        state.open_by_hand(PEER);
-        state.api.answers = true;
+        state.make_writable_manually(PEER);
+        state.api.is_reachable = true;
     });
     assert_eq!(reason(&fact), (ForeignWritable, NothingWritten));
-    assert_eq!(world.journal().times(TARGET, Kind::OpenForWrites), 0);
+    assert_eq!(world.journal().count_applied(TARGET, Kind::OpenForWrites), 0);
 }
 
 /// Statements that keep failing or hanging on the target are retried for two minutes, and then the run rolls back with
@@ -185,25 +243,25 @@ fn failing_statements_have_two_minutes() {
     ];
     for (kind, fault, second) in cases {
         let case = format!("{kind:?}, {fault:?}, second process: {second}");
-        let world = run_in(Phase::Promoting);
-        world.faults(TARGET, Some(kind), 0, u32::MAX, fault.clone());
+        let world = world_in_phase(Phase::Promoting);
+        world.inject_faults(TARGET, Some(kind), 0, u32::MAX, fault.clone());
         let given = if second {
-            after_a_crash(&world)
+            redelivered_command(&world)
         } else {
-            first_hand(&world)
+            first_hand_command(&world)
         };
-        let (fact, took) = timed(&world, || perform(&world, given).unwrap());
+        let (fact, took) = timed(&world, || execute_command(&world, given).unwrap());
         assert_eq!(reason(&fact), (PromotionAborted, NothingWritten), "{case}");
         // A hanging attempt may start just before the deadline.
         let latest = if *fault == hung { 125.0 } else { 120.0 };
         assert_took(took, 118.0..=latest, &case);
-        assert_goes_back(&world, fact, PromotionAborted, !second);
+        assert_rolls_back(&world, fact, PromotionAborted, !second);
     }
 
-    let world = run_in(Phase::Promoting);
-    let given = after_a_crash(&world);
+    let world = world_in_phase(Phase::Promoting);
+    let given = redelivered_command(&world);
     world.run(world.time.sleep(Duration::from_secs(121))).unwrap();
-    let fact = perform(&world, given).unwrap();
+    let fact = execute_command(&world, given).unwrap();
     assert_eq!(reason(&fact), (PromotionAborted, NothingWritten));
     assert!(world.journal().role_changes(TARGET).is_empty());
 }

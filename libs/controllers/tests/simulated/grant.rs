@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_controllers::CancelFlag;
-use bloodraven_controllers::common::commands::Work as _;
+use bloodraven_controllers::common::commands::CommandHandler as _;
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::topology_manager::TopologyManager;
 use bloodraven_controllers::topology_manager::dry_run::dry_run;
@@ -12,7 +12,7 @@ use bloodraven_controllers::topology_manager::steps::Steps;
 use bloodraven_ports::{BlockerKind, BlockingSession, EventStatus, ScheduledEvent};
 use bloodraven_sim::server::{Replica, Server};
 use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, address, uuid_of};
-use bloodraven_sim::{Event, Fault, Kind, Setting, World, processes};
+use bloodraven_sim::{Event, Fault, Kind, World, WorldBuilder, processes};
 use bloodraven_types::WaitReason::{
     self, AuthorityUnsettled, FenceWouldBlock, ManagerRetiring, PeerUnreadable, PredecessorBusy, PreflightFailed,
     TargetLagging, TargetNotReady,
@@ -24,17 +24,17 @@ use bloodraven_types::preflight::Rights;
 use bloodraven_types::{Command, EventReason, Fact, Outcome, Phase, SiteName, SiteRole, Warning};
 
 use crate::common::{
-    Change, assert_took, blocker, carry_out, carry_out_beside, ending, first_hand, perform, run_in, silence, silent,
-    take_in, timed, to_the_end, up,
+    Change, apply_fact, assert_took, blocker, ending, execute, execute_command, execute_concurrently,
+    first_hand_command, hang_server, make_unresponsive, resume_server, run_to_completion, timed, world_in_phase,
 };
 use crate::fence::UNACKNOWLEDGED;
-use crate::story::{play, play_repaired, until_ended, wait_for_end};
+use crate::story::{run_scenario, run_scenario_with_repairs, wait_for_end, wait_until_cleaned_up};
 
-fn admitting() -> World {
-    run_in(Phase::Admitting)
+fn world_admitting() -> World {
+    world_in_phase(Phase::Admitting)
 }
 
-fn granted(fact: Fact) -> Granted {
+fn expect_granted(fact: Fact) -> Granted {
     match fact {
         Fact::Granted(granted) => granted,
         other => panic!("{other:?}"),
@@ -42,7 +42,7 @@ fn granted(fact: Fact) -> Granted {
 }
 
 /// The waits that the probes have reported.
-fn told(world: &World) -> Vec<Waiting> {
+fn reported_waits(world: &World) -> Vec<Waiting> {
     let journal = world.journal();
     let waits = journal.facts().into_iter().filter_map(|fact| match fact {
         Fact::Waiting(waiting) => Some(waiting.clone()),
@@ -52,18 +52,21 @@ fn told(world: &World) -> Vec<Waiting> {
 }
 
 fn reasons(world: &World) -> Vec<WaitReason> {
-    told(world).into_iter().map(|waiting| waiting.reason).collect()
+    reported_waits(world)
+        .into_iter()
+        .map(|waiting| waiting.reason)
+        .collect()
 }
 
 /// Probes while an obstacle lasts for five seconds, and asserts that the wait is reported once and the grant follows.
 #[track_caller]
 fn assert_waits(world: &World, site: &'static str, hinder: Change, heal: Change, reason: WaitReason, detail: &str) {
     world.state().change(site, hinder);
-    granted(carry_out_beside(world, async {
+    expect_granted(execute_concurrently(world, async {
         world.time.sleep(Duration::from_secs(5)).await;
         world.state().change(site, heal);
     }));
-    let waits = told(world);
+    let waits = reported_waits(world);
     assert_eq!(reasons(world), [reason], "{site}: {waits:?}");
     assert!(waits[0].detail.contains(detail), "{site}: {waits:?}");
 }
@@ -71,12 +74,12 @@ fn assert_waits(world: &World, site: &'static str, hinder: Change, heal: Change,
 /// In a healthy group, the first probe grants the claim, names the servers and changes nothing. spec: PF-ADM-11
 #[test]
 fn the_claim_is_granted() {
-    let world = admitting();
-    let granted = granted(carry_out(&world));
+    let world = world_admitting();
+    let granted = expect_granted(execute(&world));
     assert_eq!(granted.source, SiteName::new(SOURCE));
     let servers = (granted.source_server_uuid, granted.target_server_uuid);
     assert_eq!(servers, (uuid_of(SOURCE), uuid_of(TARGET)));
-    assert!(told(&world).is_empty());
+    assert!(reported_waits(&world).is_empty());
     for site in [SOURCE, TARGET, PEER, READER] {
         assert!(world.journal().role_changes(site).is_empty());
     }
@@ -85,16 +88,16 @@ fn the_claim_is_granted() {
 /// A source whose guard is not running, or whose prepared transactions cannot be read, does not block the run but is
 /// reported in the grant's Event. spec: X-LEASE-03, X-FEN-04, X-PRE-01
 #[test]
-fn what_the_source_lacks_is_said_by_the_run() {
-    let world = Setting::new(1).with_lease(SidecarSpec::default()).build();
-    let group = play(&world, async {
+fn the_run_reports_what_the_source_lacks() {
+    let world = WorldBuilder::new(1).with_lease(SidecarSpec::default()).build();
+    let group = run_scenario(&world, async {
         world.time.sleep(Duration::from_secs(5)).await;
         world.state().change(SOURCE, |server| {
             server.event_scheduler = false;
             server.examination.prepared = None;
         });
         world.state().annotate(Some(TARGET));
-        until_ended(&world, Duration::from_secs(300)).await
+        wait_until_cleaned_up(&world, Duration::from_secs(300)).await
     });
     assert_eq!(ending(&group), (Outcome::Succeeded, None));
     for words in ["event scheduler is off", "XA_RECOVER_ADMIN"] {
@@ -112,67 +115,115 @@ fn what_the_source_lacks_is_said_by_the_run() {
 /// lacks a privilege is never a target.
 /// spec: PF-ADM-11, PF-ADM-12, PF-ADM-14, X-PRE-01, X-LAG-01; report: B14, B16, B19, B24, B25, B27, B28, B33, B71
 #[test]
-fn each_wait_is_told_once() {
+fn each_wait_is_reported_once() {
     let cases: [(&'static str, Change, Change, WaitReason, &str); 18] = [
         (SOURCE, Server::fence, Server::open, AuthorityUnsettled, ""),
-        (SOURCE, silent, up, PeerUnreadable, ""),
-        (SOURCE, block, mend, FenceWouldBlock, "77 of batch: UPDATE orders"),
-        (SOURCE, prepare, mend, FenceWouldBlock, "XA transactions: order-9"),
-        (SOURCE, unacknowledged, mend, FenceWouldBlock, "SemiSyncAckMissing"),
-        (PEER, silent, up, PeerUnreadable, ""),
+        (SOURCE, hang_server, resume_server, PeerUnreadable, ""),
+        (
+            SOURCE,
+            add_blocker,
+            repair_server,
+            FenceWouldBlock,
+            "77 of batch: UPDATE orders",
+        ),
+        (
+            SOURCE,
+            prepare_xa,
+            repair_server,
+            FenceWouldBlock,
+            "XA transactions: order-9",
+        ),
+        (
+            SOURCE,
+            set_unacknowledged_semi_sync,
+            repair_server,
+            FenceWouldBlock,
+            "SemiSyncAckMissing",
+        ),
+        (PEER, hang_server, resume_server, PeerUnreadable, ""),
         (PEER, Server::open, Server::fence, AuthorityUnsettled, ""),
         (READER, Server::open, Server::fence, AuthorityUnsettled, ""),
-        (TARGET, silent, up, TargetNotReady, ""),
-        (TARGET, stop_io, follow, TargetNotReady, ""),
-        (TARGET, break_applier, follow, TargetNotReady, ""),
-        (TARGET, double_channel, follow, TargetNotReady, ""),
-        (TARGET, |server| server.channels.clear(), follow, TargetNotReady, ""),
-        (TARGET, follow_peer, follow, TargetNotReady, "not the source"),
-        (TARGET, lag, follow, TargetLagging, "10s"),
-        (TARGET, back_up, mend, FenceWouldBlock, "BackupLockHeld on \"pdx\""),
-        (TARGET, log_nothing, mend, PreflightFailed, "BinaryLogUnusable"),
-        (TARGET, lose_rights, mend, PreflightFailed, "SYSTEM_VARIABLES_ADMIN"),
+        (TARGET, hang_server, resume_server, TargetNotReady, ""),
+        (TARGET, stop_io, replicate_from_source, TargetNotReady, ""),
+        (TARGET, break_applier, replicate_from_source, TargetNotReady, ""),
+        (TARGET, add_second_channel, replicate_from_source, TargetNotReady, ""),
+        (
+            TARGET,
+            |server| server.channels.clear(),
+            replicate_from_source,
+            TargetNotReady,
+            "",
+        ),
+        (
+            TARGET,
+            replicate_from_peer,
+            replicate_from_source,
+            TargetNotReady,
+            "not the source",
+        ),
+        (TARGET, add_lag, replicate_from_source, TargetLagging, "10s"),
+        (
+            TARGET,
+            hold_backup_lock,
+            repair_server,
+            FenceWouldBlock,
+            "BackupLockHeld on \"pdx\"",
+        ),
+        (
+            TARGET,
+            disable_log_replica_updates,
+            repair_server,
+            PreflightFailed,
+            "BinaryLogUnusable",
+        ),
+        (
+            TARGET,
+            revoke_privileges,
+            repair_server,
+            PreflightFailed,
+            "SYSTEM_VARIABLES_ADMIN",
+        ),
     ];
     for (site, hinder, heal, reason, detail) in cases {
-        let world = admitting();
+        let world = world_admitting();
         world.state().expected_writers = 2;
         world.state().commit(SOURCE);
         assert_waits(&world, site, hinder, heal, reason, detail);
     }
-    let world = admitting();
-    world.faults(TARGET, Some(Kind::ReplicationLogin), 0, 8, Fault::Refuse(1045));
+    let world = world_admitting();
+    world.inject_faults(TARGET, Some(Kind::ReplicationLogin), 0, 8, Fault::Refuse(1045));
     let detail = "ReplicationLoginFails on \"pdx\"";
     assert_waits(&world, TARGET, |_| {}, |_| {}, PreflightFailed, detail);
 }
 
-fn mend(server: &mut Server) {
+fn repair_server(server: &mut Server) {
     let fresh = Server::new(server.site.clone(), server.address.clone(), server.uuid);
     server.examination = fresh.examination;
     server.blockers.clear();
 }
 
-fn block(server: &mut Server) {
+fn add_blocker(server: &mut Server) {
     server.blockers = vec![blocker()];
 }
 
-fn back_up(server: &mut Server) {
+fn hold_backup_lock(server: &mut Server) {
     let kind = BlockerKind::BackupLock;
     server.blockers = vec![BlockingSession { kind, ..blocker() }];
 }
 
-fn prepare(server: &mut Server) {
+fn prepare_xa(server: &mut Server) {
     server.examination.prepared = Some(vec!["order-9".to_owned()]);
 }
 
-fn unacknowledged(server: &mut Server) {
+fn set_unacknowledged_semi_sync(server: &mut Server) {
     server.examination.semi_sync = Some(UNACKNOWLEDGED);
 }
 
-fn log_nothing(server: &mut Server) {
+fn disable_log_replica_updates(server: &mut Server) {
     server.examination.log_replica_updates = false;
 }
 
-fn lose_rights(server: &mut Server) {
+fn revoke_privileges(server: &mut Server) {
     server.examination.grants = vec!["GRANT PROCESS ON *.* TO `bloodraven`@`%`".to_owned()];
 }
 
@@ -184,21 +235,21 @@ fn break_applier(server: &mut Server) {
     server.channels[0].sql_error = Some("1062: duplicate entry".to_owned());
 }
 
-fn double_channel(server: &mut Server) {
+fn add_second_channel(server: &mut Server) {
     let mut second = server.channels[0].clone();
     second.name = "other".to_owned();
     server.channels.push(second);
 }
 
-fn lag(server: &mut Server) {
+fn add_lag(server: &mut Server) {
     server.channels[0].lag = Duration::from_secs(3600);
 }
 
-fn follow_peer(server: &mut Server) {
+fn replicate_from_peer(server: &mut Server) {
     server.channels[0].source = address(PEER);
 }
 
-fn follow(server: &mut Server) {
+fn replicate_from_source(server: &mut Server) {
     server.channels = vec![Replica::running(address(SOURCE), Duration::ZERO)];
 }
 
@@ -207,61 +258,61 @@ fn follow(server: &mut Server) {
 /// spec: PF-ADM-13, X-PRE-01, X-BUSY-01; report: B24
 #[test]
 fn what_does_not_matter_is_no_wait() {
-    let world = admitting();
-    silence(&world, READER);
-    let granted_anyway = granted(carry_out(&world));
+    let world = world_admitting();
+    make_unresponsive(&world, READER);
+    let granted_anyway = expect_granted(execute(&world));
     assert_eq!(granted_anyway.unreachable_readers, [SiteName::new(READER)]);
-    take_in(&world, Fact::Granted(granted_anyway));
-    assert_eq!(to_the_end(&world).warnings, [Warning::UnreachablePeers]);
+    apply_fact(&world, Fact::Granted(granted_anyway));
+    assert_eq!(run_to_completion(&world).warnings, [Warning::UnreachablePeers]);
 
-    let world = admitting();
+    let world = world_admitting();
     let blockers = vec![BlockingSession {
         seconds: 0,
         ..blocker()
     }];
     world.state().change(SOURCE, |server| server.blockers = blockers);
-    granted(carry_out(&world));
+    expect_granted(execute(&world));
 
-    let world = admitting();
-    world.state().change(SOURCE, block);
-    let mut given = first_hand(&world);
+    let world = world_admitting();
+    world.state().change(SOURCE, add_blocker);
+    let mut given = first_hand_command(&world);
     if let Command::ProbeGrant(command) = &mut given.command {
         command.end_blockers = true;
     }
-    let granted = granted(perform(&world, given).unwrap());
+    let granted = expect_granted(execute_command(&world, given).unwrap());
     assert!(granted.remarks[0].contains("session 77 of batch"), "{granted:?}");
 }
 
 /// A process that takes over does not report a wait that is already recorded. spec: PF-ADM-12
 #[test]
-fn a_recorded_wait_is_not_told_again() {
-    let world = admitting();
-    assert_waits(&world, SOURCE, block, mend, FenceWouldBlock, "");
-    let waiting = told(&world).remove(0);
-    let world = admitting();
-    take_in(&world, Fact::Waiting(waiting));
-    world.state().change(SOURCE, block);
-    granted(carry_out_beside(&world, async {
+fn a_recorded_wait_is_not_reported_again() {
+    let world = world_admitting();
+    assert_waits(&world, SOURCE, add_blocker, repair_server, FenceWouldBlock, "");
+    let waiting = reported_waits(&world).remove(0);
+    let world = world_admitting();
+    apply_fact(&world, Fact::Waiting(waiting));
+    world.state().change(SOURCE, add_blocker);
+    expect_granted(execute_concurrently(&world, async {
         world.time.sleep(Duration::from_secs(5)).await;
-        world.state().change(SOURCE, mend);
+        world.state().change(SOURCE, repair_server);
     }));
-    assert!(told(&world).is_empty());
+    assert!(reported_waits(&world).is_empty());
 }
 
 /// The probes stop without a grant at the request's deadline, or when the topology manager shuts down, which it
 /// reports. spec: PF-ADM-04, PF-ADM-12
 #[test]
 fn the_probes_end_with_the_request_or_the_manager() {
-    let world = admitting();
-    silence(&world, PEER);
-    let (outcome, took) = timed(&world, || perform(&world, first_hand(&world)));
+    let world = world_admitting();
+    make_unresponsive(&world, PEER);
+    let (outcome, took) = timed(&world, || execute_command(&world, first_hand_command(&world)));
     assert!(matches!(outcome, Err(Refused::Cancelled)), "{outcome:?}");
     assert_took(took, 119.0..=130.0, "the request's time");
 
-    let world = admitting();
-    silence(&world, PEER);
+    let world = world_admitting();
+    make_unresponsive(&world, PEER);
     let (ctx, cancel) = (world.step_context(), CancelFlag::default());
-    let probes = processes::perform(&world, &ctx, first_hand(&world), &cancel);
+    let probes = processes::execute(&world, &ctx, first_hand_command(&world), &cancel);
     let ends = async {
         world.time.sleep(Duration::from_secs(5)).await;
         cancel.set_for_shutdown();
@@ -274,26 +325,26 @@ fn the_probes_end_with_the_request_or_the_manager() {
 /// A superseded probe reports no wait, because on slow servers two probes with different findings would keep
 /// overwriting each other's record. spec: PF-ADM-12
 #[test]
-fn a_look_that_was_left_behind_tells_nothing() {
-    let world = admitting();
-    silence(&world, PEER);
+fn a_superseded_probe_reports_nothing() {
+    let world = world_admitting();
+    make_unresponsive(&world, PEER);
     let (ctx, cancel) = (world.step_context(), CancelFlag::default());
-    let probes = processes::perform(&world, &ctx, first_hand(&world), &cancel);
+    let probes = processes::execute(&world, &ctx, first_hand_command(&world), &cancel);
     let moves_on = async {
         world.time.sleep(Duration::from_millis(500)).await;
         cancel.set();
     };
     let (outcome, ()) = world.run(async { futures::join!(probes, moves_on) }).unwrap();
     assert!(matches!(outcome, Err(Refused::Cancelled)), "{outcome:?}");
-    assert!(told(&world).is_empty());
+    assert!(reported_waits(&world).is_empty());
 }
 
 /// The next command waits for the probe in progress before it grants, so that slow servers handle only one probe at a
 /// time. spec: PF-ADM-12
 #[test]
-fn looks_come_one_after_the_other() {
-    let world = admitting();
-    world.faults(
+fn probes_run_sequentially() {
+    let world = world_admitting();
+    world.inject_faults(
         PEER,
         Some(Kind::Observe),
         0,
@@ -301,27 +352,27 @@ fn looks_come_one_after_the_other() {
         Fault::Slow(Duration::from_millis(1500)),
     );
     let (ctx, cancel) = (world.step_context(), CancelFlag::default());
-    let first = processes::perform(&world, &ctx, first_hand(&world), &cancel);
+    let first = processes::execute(&world, &ctx, first_hand_command(&world), &cancel);
     let next = CancelFlag::default();
     let second = async {
         world.time.sleep(Duration::from_millis(100)).await;
         cancel.set();
         let began = world.time.now();
-        let fact = processes::perform(&world, &ctx, first_hand(&world), &next).await;
+        let fact = processes::execute(&world, &ctx, first_hand_command(&world), &next).await;
         (fact, world.time.now() - began)
     };
     let (before, (after, took)) = world.run(async { futures::join!(first, second) }).unwrap();
-    granted(before.unwrap());
-    granted(after.unwrap());
+    expect_granted(before.unwrap());
+    expect_granted(after.unwrap());
     assert!(took > Duration::from_millis(1300), "{took:?}");
 }
 
 /// Slow server responses do not count as replication lag. spec: X-LAG-01
 #[test]
 fn slow_answers_are_no_lag() {
-    let world = admitting();
+    let world = world_admitting();
     for site in [SOURCE, TARGET] {
-        world.faults(
+        world.inject_faults(
             site,
             Some(Kind::Executed),
             0,
@@ -329,18 +380,18 @@ fn slow_answers_are_no_lag() {
             Fault::Slow(Duration::from_millis(600)),
         );
     }
-    granted(carry_out(&world));
-    assert!(told(&world).is_empty(), "{:?}", told(&world));
+    expect_granted(execute(&world));
+    assert!(reported_waits(&world).is_empty(), "{:?}", reported_waits(&world));
 }
 
 /// With servers that take 0.7 seconds per response, the claim is still granted, with few record writes. spec: PF-ADM-12
 #[test]
 fn slow_servers_are_no_reason_to_wait() {
-    let world = Setting::new(1).with_reader().build();
-    let group = play(&world, async {
+    let world = WorldBuilder::new(1).with_reader().build();
+    let group = run_scenario(&world, async {
         world.time.sleep(Duration::from_secs(5)).await;
         for site in [SOURCE, TARGET, PEER, READER] {
-            world.faults(site, None, 0, u32::MAX, Fault::Slow(Duration::from_millis(700)));
+            world.inject_faults(site, None, 0, u32::MAX, Fault::Slow(Duration::from_millis(700)));
         }
         world.state().annotate(Some(TARGET));
         let phases = async {
@@ -359,12 +410,12 @@ fn slow_servers_are_no_reason_to_wait() {
 /// Replica convergence pauses for a requested claim only, so every replica follows the new primary soon after the run.
 /// spec: PF-TOP-04
 #[test]
-fn followers_are_brought_over_after_a_run() {
+fn replicas_are_repointed_after_a_run() {
     for seed in 0..6 {
-        let world = Setting::new(seed).with_reader().build();
-        let took = play_repaired(&world, async {
+        let world = WorldBuilder::new(seed).with_reader().build();
+        let took = run_scenario_with_repairs(&world, async {
             world.time.sleep(Duration::from_secs(5)).await;
-            world.faults(READER, None, 0, u32::MAX, Fault::Slow(Duration::from_millis(300)));
+            world.inject_faults(READER, None, 0, u32::MAX, Fault::Slow(Duration::from_millis(300)));
             world.state().annotate(Some(TARGET));
             wait_for_end(&world, 120).await;
             let ended = world.time.now();
@@ -386,8 +437,8 @@ fn followers_are_brought_over_after_a_run() {
 /// spec: PF-ADM-12
 #[test]
 fn the_probes_go_by_the_present_sites() {
-    let world = admitting();
-    silence(&world, PEER);
+    let world = world_admitting();
+    make_unresponsive(&world, PEER);
     let demoted = async {
         world.time.sleep(Duration::from_secs(5)).await;
         world.state().edit(|group| {
@@ -395,8 +446,8 @@ fn the_probes_go_by_the_present_sites() {
             peer.unwrap().role = SiteRole::ReadOnly;
         });
     };
-    let (fact, took) = timed(&world, || carry_out_beside(&world, demoted));
-    assert_eq!(granted(fact).unreachable_readers, [SiteName::new(PEER)]);
+    let (fact, took) = timed(&world, || execute_concurrently(&world, demoted));
+    assert_eq!(expect_granted(fact).unreachable_readers, [SiteName::new(PEER)]);
     assert_took(took, 5.0..=12.0, "until it is a reader");
 }
 
@@ -404,11 +455,11 @@ fn the_probes_go_by_the_present_sites() {
 /// spec: PF-ADM-12
 #[test]
 fn a_replaced_managers_step_is_waited_for() {
-    let world = admitting();
+    let world = world_admitting();
     let steps = Steps::default();
     let key = world.key();
-    let step = steps.generation(&key).begin(&SOURCE.into());
-    steps.generation(&key);
+    let step = steps.start_generation(&key).begin(&SOURCE.into());
+    steps.start_generation(&key);
     let manager = TopologyManager::new(
         world.step_context(),
         world.bus(),
@@ -420,9 +471,9 @@ fn a_replaced_managers_step_is_waited_for() {
         world.time.sleep(Duration::from_secs(3)).await;
         drop(step);
     };
-    let probes = manager.carry_out(first_hand(&world), CancelFlag::default());
+    let probes = manager.execute(first_hand_command(&world), CancelFlag::default());
     let (outcome, took) = timed(&world, || world.run(async { futures::join!(probes, done).0 }).unwrap());
-    granted(outcome.unwrap());
+    expect_granted(outcome.unwrap());
     assert_took(took, 3.0..=9.0, "until it is done");
     assert_eq!(reasons(&world), [PredecessorBusy]);
 }
@@ -431,7 +482,7 @@ fn a_replaced_managers_step_is_waited_for() {
 /// replay happens before the fence. spec: X-DDL-01
 #[test]
 fn a_long_transaction_is_applied_before_the_fence() {
-    let world = admitting();
+    let world = world_admitting();
     let kind = BlockerKind::TableLock;
     let blockers = vec![BlockingSession { kind, ..blocker() }];
     world.state().change(SOURCE, |server| server.blockers = blockers);
@@ -442,8 +493,8 @@ fn a_long_transaction_is_applied_before_the_fence() {
         state.change(SOURCE, |server| server.blockers.clear());
         state.commit(SOURCE);
     };
-    let (fact, took) = timed(&world, || carry_out_beside(&world, committed));
-    granted(fact);
+    let (fact, took) = timed(&world, || execute_concurrently(&world, committed));
+    expect_granted(fact);
     assert_took(took, 25.0..=27.0, "the statement and its replay");
     assert_eq!(reasons(&world), [FenceWouldBlock, TargetLagging]);
 }
@@ -452,7 +503,7 @@ fn a_long_transaction_is_applied_before_the_fence() {
 /// long as the lag. spec: X-LAG-01
 #[test]
 fn a_target_beyond_the_limit_is_waited_for() {
-    let world = admitting();
+    let world = world_admitting();
     let lag = |seconds| move |server: &mut Server| server.channels[0].lag = Duration::from_secs(seconds);
     world.state().change(TARGET, lag(20));
     let written = async {
@@ -464,8 +515,8 @@ fn a_target_beyond_the_limit_is_waited_for() {
             world.time.sleep(Duration::from_secs(1)).await;
         }
     };
-    let (fact, took) = timed(&world, || carry_out_beside(&world, written));
-    granted(fact);
+    let (fact, took) = timed(&world, || execute_concurrently(&world, written));
+    expect_granted(fact);
     assert_took(took, 60.0..=90.0, "until it is near enough");
     assert_eq!(reasons(&world), [TargetLagging]);
 }
@@ -474,7 +525,7 @@ fn a_target_beyond_the_limit_is_waited_for() {
 /// its grant. spec: X-BUSY-01
 #[test]
 fn a_busy_source_gets_its_turn() {
-    let world = admitting();
+    let world = world_admitting();
     let busy = async {
         // Three sessions run long statements back to back, so every probe finds at least one.
         for second in 0_u64.. {
@@ -491,10 +542,10 @@ fn a_busy_source_gets_its_turn() {
             world.time.sleep(Duration::from_secs(1)).await;
         }
     };
-    let (fact, took) = timed(&world, || carry_out_beside(&world, busy));
-    granted(fact);
+    let (fact, took) = timed(&world, || execute_concurrently(&world, busy));
+    expect_granted(fact);
     assert_took(took, 1.0..=15.0, "not as long as the load lasts");
-    assert_eq!(told(&world).len(), 1, "{:?}", told(&world));
+    assert_eq!(reported_waits(&world).len(), 1, "{:?}", reported_waits(&world));
 }
 
 /// A request waits while a controller's clock is skewed, which would make it misjudge deadlines, and the controller and
@@ -502,16 +553,16 @@ fn a_busy_source_gets_its_turn() {
 #[test]
 fn clocks_that_differ_are_named() {
     for (step, told_as) in [(30_000, "fencer is 30s ahead of"), (-30_000, "fencer is 30s behind")] {
-        let world = Setting::new(18).with_reader().build();
+        let world = WorldBuilder::new(18).with_reader().build();
         // A simulated clock cannot be set back before the world's start.
         world.run(world.time.sleep(Duration::from_secs(60))).unwrap();
-        world.bring_to(Phase::Admitting);
+        world.advance_to_phase(Phase::Admitting);
         world.state().step_clock(processes::FENCER, step);
-        granted(carry_out_beside(&world, async {
+        expect_granted(execute_concurrently(&world, async {
             world.time.sleep(Duration::from_secs(5)).await;
             world.state().step_clock(processes::FENCER, -step);
         }));
-        let waits = told(&world);
+        let waits = reported_waits(&world);
         assert_eq!(waits.len(), 1, "{waits:?}");
         assert!(waits[0].detail.contains(told_as), "{waits:?}");
     }
@@ -520,8 +571,8 @@ fn clocks_that_differ_are_named() {
 /// A replica that would need a reclone and scheduled events that would stay disabled do not block the run, but are
 /// reported with the grant and recorded as warnings. spec: X-PRE-01; report: B74, B75
 #[test]
-fn warnings_are_told_with_the_grant() {
-    let world = admitting();
+fn warnings_are_reported_with_the_grant() {
+    let world = world_admitting();
     world.state().change(TARGET, |server| {
         server.examination.gtid_purged = format!("{}:1-100", uuid_of(SOURCE));
         server.examination.grants =
@@ -534,15 +585,15 @@ fn warnings_are_told_with_the_grant() {
         }];
     });
     let behind = Some(format!("{}:1-90", uuid_of(SOURCE)));
-    world.state().change(PEER, |server| server.told_set = behind);
-    let granted = granted(carry_out(&world));
+    world.state().change(PEER, |server| server.gtid_set_override = behind);
+    let granted = expect_granted(execute(&world));
     let expected = [Warning::EventsDisabled, Warning::FollowersNeedReclone];
     assert_eq!(granted.warnings, expected);
     for words in ["app.nightly", "10 transactions"] {
         let told = granted.remarks.iter().any(|remark| remark.contains(words));
         assert!(told, "{words}: {granted:?}");
     }
-    let group = take_in(&world, Fact::Granted(granted));
+    let group = apply_fact(&world, Fact::Granted(granted));
     assert_eq!(group.run().unwrap().fence.clone().unwrap().warnings, expected);
 }
 
@@ -551,8 +602,8 @@ fn warnings_are_told_with_the_grant() {
 #[test]
 fn a_dry_run_finds_what_a_request_would_wait_for() {
     let asked = DryRunRequest::parse("pdx:id=1").unwrap();
-    let without_lease = Setting::new(31);
-    let with_lease = Setting::new(31).with_lease(SidecarSpec::default());
+    let without_lease = WorldBuilder::new(31);
+    let with_lease = WorldBuilder::new(31).with_lease(SidecarSpec::default());
     for (setting, waits) in [(without_lease, false), (with_lease, true)] {
         let world = setting.build();
         let (ctx, group) = (world.step_context(), world.group());

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bloodraven_controllers::common::leading::{Terms, lead};
+use bloodraven_controllers::common::leading::{TermCallbacks, run_leader_election};
 use bloodraven_controllers::common::time::timeout;
-use bloodraven_failover::ownership::leadership::{Candidate, request_limit};
+use bloodraven_failover::ownership::leadership::{Candidate, request_timeout};
 use bloodraven_ports::{Clock, LeaderError, LeaderStore};
 use bloodraven_sim::random::Random;
 use bloodraven_sim::time::VirtualTime;
@@ -21,24 +21,24 @@ use futures::future::{BoxFuture, Either, pending, ready, select};
 use futures::stream::FuturesUnordered;
 
 /// The interval at which the invariant is checked and faults are injected.
-const STEP: Duration = Duration::from_millis(20);
-/// How long faults are injected. A replica must then lead within `RECOVERY` plus two Lease durations.
-const TROUBLE: Duration = Duration::from_secs(30);
-const RECOVERY: Duration = Duration::from_secs(5);
+const STEP_INTERVAL: Duration = Duration::from_millis(20);
+/// How long faults are injected. A replica must then lead within `RECOVERY_TIMEOUT` plus two Lease durations.
+const FAULT_PERIOD: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 const WORLDS: u64 = 1_000;
 /// The most worlds to search for a mutant. One mutant shows only if a slow response comes right before the leader is
 /// cut off.
-const MOST_WORLDS: u64 = 20_000;
+const MAX_WORLDS: u64 = 20_000;
 
 /// A deliberate bug that the simulation must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutant {
     /// The deadline counts from the response instead of the request.
-    FromTheAnswer,
+    DeadlineFromResponse,
     /// The Lease is released while work is still in flight.
     ReleaseFirst,
     /// A process does not recheck its leadership after a pause.
-    NeverAskAgain,
+    NoRecheckAfterPause,
     /// A read that shows the replica's own name counts as a renewal.
     ReadAsProof,
 }
@@ -88,7 +88,7 @@ struct Process {
 }
 
 /// A process's future. After a pause, it resumes where it stopped and finds everything that arrived meanwhile.
-struct Life {
+struct ProcessFuture {
     process: Process,
     future: BoxFuture<'static, ()>,
 }
@@ -98,16 +98,17 @@ impl Deployment {
         self.state.lock().unwrap()
     }
 
-    fn errs(&self, mutant: Mutant) -> bool {
+    fn has_mutant(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
     }
 
     /// The replicas that would act as leader now.
-    fn acting(&self) -> Vec<usize> {
+    fn acting_leaders(&self) -> Vec<usize> {
         let now = self.time.now();
         let state = self.state();
         let acts = |replica: &Replica| {
-            let in_time = own_time(now, replica.rate) < replica.until || self.errs(Mutant::NeverAskAgain);
+            let in_time =
+                drifted_time(now, replica.rate) < replica.until || self.has_mutant(Mutant::NoRecheckAfterPause);
             replica.until > Duration::ZERO && in_time && now >= replica.paused_until
         };
         (0..state.replicas.len())
@@ -116,18 +117,18 @@ impl Deployment {
     }
 
     /// Randomly pauses, partitions, kills or stops a replica.
-    fn disturb(&self, number: usize) {
+    fn inject_fault(&self, number: usize) {
         let now = self.time.now();
-        if now >= TROUBLE {
+        if now >= FAULT_PERIOD {
             return;
         }
         let state = &mut *self.state();
         let (random, replica) = (&mut state.random, &mut state.replicas[number]);
         if random.below(700) == 0 {
-            replica.paused_until = TROUBLE.min(now + Duration::from_millis(random.below(15_000)));
+            replica.paused_until = FAULT_PERIOD.min(now + Duration::from_millis(random.below(15_000)));
         }
         if random.below(700) == 0 {
-            replica.cut_until = TROUBLE.min(now + Duration::from_millis(random.below(25_000)));
+            replica.cut_until = FAULT_PERIOD.min(now + Duration::from_millis(random.below(25_000)));
         }
         if random.below(1_200) == 0
             && let Some(kill) = replica.kill.take()
@@ -143,9 +144,9 @@ impl Deployment {
     }
 
     /// Runs a replica, restarting its process whenever it exits.
-    async fn live(self, number: usize) {
+    async fn run_replica(self, number: usize) {
         loop {
-            let (killed, life) = self.begin(number);
+            let (killed, life) = self.start_process(number);
             select(killed, life).await;
             let pause = {
                 let state = &mut *self.state();
@@ -157,7 +158,7 @@ impl Deployment {
         }
     }
 
-    fn begin(&self, number: usize) -> (oneshot::Receiver<()>, Life) {
+    fn start_process(&self, number: usize) -> (oneshot::Receiver<()>, ProcessFuture) {
         let (hints, hinted) = mpsc::unbounded();
         let (stop, stopped) = oneshot::channel();
         let (kill, killed) = oneshot::channel();
@@ -177,21 +178,21 @@ impl Deployment {
         let future = async move {
             let candidate = Candidate::new(identity, own.deployment.duration);
             let watch = own.clone();
-            let changes = hinted.then(move |()| watch.clone().connected());
+            let changes = hinted.then(move |()| watch.clone().wait_until_connected());
             let stopped = async {
                 let _ = stopped.await;
             };
-            lead(own.clone(), own.clone(), candidate, own.clone(), changes, stopped).await;
+            run_leader_election(own.clone(), own.clone(), candidate, own.clone(), changes, stopped).await;
             // Only a mutant still has work in flight here.
-            own.ends().await;
+            own.wait_until_stopped().await;
         };
         let future = Box::pin(future);
-        (killed, Life { process, future })
+        (killed, ProcessFuture { process, future })
     }
 }
 
 /// The reading of a clock with drift `rate` at the real time `now`.
-fn own_time(now: Duration, rate: i32) -> Duration {
+fn drifted_time(now: Duration, rate: i32) -> Duration {
     now * u32::try_from(1_000 + rate).unwrap() / 1_000
 }
 
@@ -200,13 +201,13 @@ impl Process {
         look(&mut self.deployment.state().replicas[self.number])
     }
 
-    async fn connected(self) {
+    async fn wait_until_connected(self) {
         let until = self.replica(|replica| replica.cut_until);
         self.deployment.time.sleep_until(until).await;
     }
 
     /// Waits until the process's work has completed after a stop request.
-    async fn ends(&self) {
+    async fn wait_until_stopped(&self) {
         match self.replica(|replica| replica.ends_at) {
             Some(at) => self.deployment.time.sleep_until(at).await,
             None => pending().await,
@@ -224,7 +225,7 @@ impl Process {
         let now = deployment.time.now();
         let (there, back) = {
             let state = &mut *deployment.state();
-            let trouble = now < TROUBLE;
+            let trouble = now < FAULT_PERIOD;
             let slow = if trouble && state.random.below(3) == 0 {
                 1_800
             } else {
@@ -248,7 +249,7 @@ impl Process {
             };
             self.deployment.requests.unbounded_send(Box::pin(served)).unwrap();
         }
-        match timeout(self, request_limit(self.deployment.duration), answered).await {
+        match timeout(self, request_timeout(self.deployment.duration), answered).await {
             Some(Ok(answer)) => answer,
             Some(Err(_)) | None => Err(LeaderError::Failed {
                 lease: "r".to_owned(),
@@ -264,7 +265,7 @@ impl Clock for Process {
     }
 
     fn monotonic(&self) -> Duration {
-        own_time(self.deployment.time.now(), self.replica(|replica| replica.rate))
+        drifted_time(self.deployment.time.now(), self.replica(|replica| replica.rate))
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send {
@@ -275,11 +276,11 @@ impl Clock for Process {
 }
 
 impl LeaderStore for Process {
-    async fn read_leader(&self) -> Result<Option<LeaderLease>, LeaderError> {
+    async fn read_leader_lease(&self) -> Result<Option<LeaderLease>, LeaderError> {
         self.send(|state| Ok(state.lease.clone())).await
     }
 
-    async fn write_leader(
+    async fn write_leader_lease(
         &self,
         over: Option<&LeaderLease>,
         content: &LeaderContent,
@@ -287,7 +288,7 @@ impl LeaderStore for Process {
         let (over, content) = (over.cloned(), content.clone());
         let renews =
             content.holder.is_some() && over.as_ref().is_some_and(|over| over.content.holder == content.holder);
-        let only_reads = renews && self.deployment.errs(Mutant::ReadAsProof);
+        let only_reads = renews && self.deployment.has_mutant(Mutant::ReadAsProof);
         self.send(move |state| state.write(over.as_ref(), content, only_reads))
             .await
     }
@@ -325,46 +326,52 @@ impl State {
     }
 }
 
-impl Terms for Process {
-    fn beat(&mut self) {}
+impl TermCallbacks for Process {
+    fn heartbeat(&mut self) {}
 
-    fn lasts(&mut self, until: Duration) {
+    fn set_term_end(&mut self, until: Duration) {
         let counted = match self.deployment.mutant {
             // These mutants keep acting for a while.
-            Some(Mutant::FromTheAnswer | Mutant::NeverAskAgain | Mutant::ReleaseFirst) if until.is_zero() => return,
-            Some(Mutant::FromTheAnswer) if until <= self.moved_to => return,
-            Some(Mutant::FromTheAnswer) => self.monotonic() + self.deployment.duration.get() * 9 / 10,
+            Some(Mutant::DeadlineFromResponse | Mutant::NoRecheckAfterPause | Mutant::ReleaseFirst)
+                if until.is_zero() =>
+            {
+                return;
+            }
+            Some(Mutant::DeadlineFromResponse) if until <= self.moved_to => return,
+            Some(Mutant::DeadlineFromResponse) => self.monotonic() + self.deployment.duration.get() * 9 / 10,
             Some(_) | None => until,
         };
         self.moved_to = until;
         self.replica(|replica| replica.until = counted);
     }
 
-    fn begin(&mut self) {}
+    fn begin_term(&mut self) {}
 
-    async fn abandon(&mut self) {
+    async fn abort_term(&mut self) {
         let goes_on = match self.deployment.mutant {
-            Some(Mutant::FromTheAnswer) => self.replica(|replica| replica.until).saturating_sub(self.monotonic()),
-            Some(Mutant::NeverAskAgain) => STEP * 20,
+            Some(Mutant::DeadlineFromResponse) => {
+                self.replica(|replica| replica.until).saturating_sub(self.monotonic())
+            }
+            Some(Mutant::NoRecheckAfterPause) => STEP_INTERVAL * 20,
             Some(_) | None => Duration::ZERO,
         };
         self.sleep(goes_on).await;
         self.replica(|replica| replica.until = Duration::ZERO);
     }
 
-    async fn ended(&mut self) {
-        if !self.deployment.errs(Mutant::ReleaseFirst) {
-            self.ends().await;
+    async fn wait_for_work(&mut self) {
+        if !self.deployment.has_mutant(Mutant::ReleaseFirst) {
+            self.wait_until_stopped().await;
             self.replica(|replica| replica.until = Duration::ZERO);
         }
     }
 
-    fn follow(&mut self, _: &ReplicaIdentity) {}
+    fn on_other_leader(&mut self, _: &ReplicaIdentity) {}
 
-    fn unknown(&mut self, _: &LeaderError) {}
+    fn on_leader_unknown(&mut self, _: &LeaderError) {}
 }
 
-impl Future for Life {
+impl Future for ProcessFuture {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -379,7 +386,7 @@ impl Future for Life {
 }
 
 /// Returns the number of leader changes, or the violation: two replicas acted at once, or none leads at the end.
-fn play(seed: u64, mutant: Option<Mutant>) -> Result<u32, String> {
+fn run_simulation(seed: u64, mutant: Option<Mutant>) -> Result<u32, String> {
     let mut random = Random::new(seed);
     let duration = LeaseDuration::seconds([3, 5, 10][usize::try_from(random.below(3)).unwrap()]);
     let replicas = (0..3).map(|_| Replica {
@@ -402,22 +409,22 @@ fn play(seed: u64, mutant: Option<Mutant>) -> Result<u32, String> {
         requests,
     };
     let server = served.for_each_concurrent(None, |request| request);
-    let lives: FuturesUnordered<_> = (0..3).map(|number| deployment.clone().live(number)).collect();
+    let lives: FuturesUnordered<_> = (0..3).map(|number| deployment.clone().run_replica(number)).collect();
     let everything = async { futures::join!(server, lives.for_each(|()| ready(()))) };
     // The judge is polled first, because a resumed process sends its pending work before it receives anything.
-    let story = select(Box::pin(judge(&deployment)), Box::pin(everything));
-    match deployment.time.run(TROUBLE * 10, story).unwrap() {
+    let story = select(Box::pin(check_invariants(&deployment)), Box::pin(everything));
+    match deployment.time.run(FAULT_PERIOD * 10, story).unwrap() {
         Either::Left((judgement, _)) => judgement,
         Either::Right(_) => unreachable!("replicas begin again for ever"),
     }
 }
 
-async fn judge(deployment: &Deployment) -> Result<u32, String> {
+async fn check_invariants(deployment: &Deployment) -> Result<u32, String> {
     let (mut last, mut changes) = (None, 0);
-    let end = TROUBLE + RECOVERY + deployment.duration.get() * 2;
+    let end = FAULT_PERIOD + RECOVERY_TIMEOUT + deployment.duration.get() * 2;
     while deployment.time.now() < end {
-        (0..3).for_each(|number| deployment.disturb(number));
-        let acting = deployment.acting();
+        (0..3).for_each(|number| deployment.inject_fault(number));
+        let acting = deployment.acting_leaders();
         if acting.len() > 1 {
             return Err(format!("at {:?} {acting:?} act", deployment.time.now()));
         }
@@ -426,9 +433,9 @@ async fn judge(deployment: &Deployment) -> Result<u32, String> {
         {
             changes += 1;
         }
-        deployment.time.sleep(STEP).await;
+        deployment.time.sleep(STEP_INTERVAL).await;
     }
-    if deployment.acting().is_empty() {
+    if deployment.acting_leaders().is_empty() {
         return Err("no replica leads in the end".to_owned());
     }
     Ok(changes)
@@ -440,7 +447,7 @@ async fn judge(deployment: &Deployment) -> Result<u32, String> {
 fn one_acts_at_a_time() {
     let mut changes = 0;
     for seed in 0..WORLDS {
-        match play(seed, None) {
+        match run_simulation(seed, None) {
             Ok(seen) => changes += u64::from(seen),
             Err(violation) => panic!("seed {seed}: {violation}"),
         }
@@ -452,12 +459,12 @@ fn one_acts_at_a_time() {
 #[test]
 fn every_shortcut_is_found() {
     for mutant in [
-        Mutant::FromTheAnswer,
+        Mutant::DeadlineFromResponse,
         Mutant::ReleaseFirst,
-        Mutant::NeverAskAgain,
+        Mutant::NoRecheckAfterPause,
         Mutant::ReadAsProof,
     ] {
-        let found = (0..MOST_WORLDS).any(|seed| play(seed, Some(mutant)).is_err());
+        let found = (0..MAX_WORLDS).any(|seed| run_simulation(seed, Some(mutant)).is_err());
         assert!(found, "{mutant:?} is not found");
     }
 }

@@ -9,17 +9,20 @@ use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::{Group, Phase, Reason, SiteName};
 
-use crate::common::{after, before, first_hand, move_record_on, perform, run_in};
-use crate::rollback::{from_the_gate, from_the_lag_wait};
+use crate::common::{advance_revision, after, before, execute_command, first_hand_command, world_in_phase};
+use crate::rollback::{rollback_from_gate, rollback_from_lag_wait};
 
 /// A stale command is not started and sends no statement. spec: PF-CLM-04, PF-ADM-04; report: B30
 #[test]
 fn a_stale_command_is_not_begun() {
     for phase in [Phase::Admitting, Phase::Fencing, Phase::WaitingForLag] {
-        let world = run_in(phase);
-        let given = first_hand(&world);
-        world.state().edit(move_record_on);
-        assert!(matches!(perform(&world, given), Err(Refused::NotLive(_))), "{phase}");
+        let world = world_in_phase(phase);
+        let given = first_hand_command(&world);
+        world.state().edit(advance_revision);
+        assert!(
+            matches!(execute_command(&world, given), Err(Refused::NotLive(_))),
+            "{phase}"
+        );
         let statement = world
             .journal()
             .position(|event| matches!(event, Event::Statement { .. }));
@@ -29,10 +32,10 @@ fn a_stale_command_is_not_begun() {
 
 /// Applies `change` to the group at `moment`, asserts that the step is refused, and returns the role changes sent to
 /// `site`.
-fn sent_until(world: &World, moment: FaultPoint, change: fn(&mut Group), site: &str) -> Vec<Kind> {
+fn statements_sent_until(world: &World, moment: FaultPoint, change: fn(&mut Group), site: &str) -> Vec<Kind> {
     let case = format!("{moment:?}");
     world.at(moment, move |state| state.edit(change));
-    let outcome = perform(world, first_hand(world));
+    let outcome = execute_command(world, first_hand_command(world));
     assert!(matches!(outcome, Err(Refused::NotLive(_))), "{case}: {outcome:?}");
     world.journal().role_changes(site)
 }
@@ -41,22 +44,28 @@ fn sent_until(world: &World, moment: FaultPoint, change: fn(&mut Group), site: &
 /// nor the target is touched, even behind a slow site. spec: PF-CLM-04, X-AUTH-01; report: B30
 #[test]
 fn the_source_is_neither_fenced_nor_opened() {
-    for moment in [before(SOURCE, Kind::TakeAuthority), after(SOURCE, Kind::TakeAuthority)] {
-        let world = run_in(Phase::Fencing);
-        assert_eq!(sent_until(&world, moment, move_record_on, SOURCE), []);
+    for moment in [
+        before(SOURCE, Kind::AcquireRoleLock),
+        after(SOURCE, Kind::AcquireRoleLock),
+    ] {
+        let world = world_in_phase(Phase::Fencing);
+        assert_eq!(statements_sent_until(&world, moment, advance_revision, SOURCE), []);
     }
     for (site, kind) in [
-        (SOURCE, Kind::TakeAuthority),
+        (SOURCE, Kind::AcquireRoleLock),
         (SOURCE, Kind::Observe),
         (PEER, Kind::Observe),
     ] {
-        let world = from_the_lag_wait(Reason::LagTimeout);
-        answer_slowly(&world, PEER);
-        assert_eq!(sent_until(&world, before(site, kind), move_record_on, SOURCE), []);
+        let world = rollback_from_lag_wait(Reason::LagTimeout);
+        delay_responses(&world, PEER);
+        assert_eq!(
+            statements_sent_until(&world, before(site, kind), advance_revision, SOURCE),
+            []
+        );
     }
-    let world = from_the_gate(Reason::PromotionAborted);
+    let world = rollback_from_gate(Reason::PromotionAborted);
     assert_eq!(
-        sent_until(&world, before(SOURCE, Kind::Observe), move_record_on, TARGET),
+        statements_sent_until(&world, before(SOURCE, Kind::Observe), advance_revision, TARGET),
         []
     );
 }
@@ -66,27 +75,27 @@ fn the_source_is_neither_fenced_nor_opened() {
 /// spec: PF-CLM-04, PF-CLM-05, PF-CLM-08; report: B30
 #[test]
 fn the_target_is_not_opened() {
-    let others: [fn(&mut Group); 4] = [move_record_on, record_a_failover, release_the_claim, make_it_again];
+    let others: [fn(&mut Group); 4] = [advance_revision, record_a_failover, release_the_claim, recreate_group];
     for other in others {
         for moment in [
-            before(TARGET, Kind::TakeAuthority),
-            after(TARGET, Kind::TakeAuthority),
+            before(TARGET, Kind::AcquireRoleLock),
+            after(TARGET, Kind::AcquireRoleLock),
             after(TARGET, Kind::StopReplica),
             after(TARGET, Kind::ResetReplicaAll),
         ] {
-            let world = run_in(Phase::Promoting);
-            let sent = sent_until(&world, moment, other, TARGET);
+            let world = world_in_phase(Phase::Promoting);
+            let sent = statements_sent_until(&world, moment, other, TARGET);
             assert!(!sent.contains(&Kind::OpenForWrites), "{sent:?}");
         }
     }
-    let world = run_in(Phase::Promoting);
-    answer_slowly(&world, PEER);
-    let sent = sent_until(&world, before(PEER, Kind::Observe), move_record_on, TARGET);
+    let world = world_in_phase(Phase::Promoting);
+    delay_responses(&world, PEER);
+    let sent = statements_sent_until(&world, before(PEER, Kind::Observe), advance_revision, TARGET);
     assert!(!sent.contains(&Kind::OpenForWrites), "{sent:?}");
 }
 
-fn answer_slowly(world: &World, site: &str) {
-    world.fault(site, Kind::Observe, Fault::Slow(Duration::from_millis(800)));
+fn delay_responses(world: &World, site: &str) {
+    world.inject_fault(site, Kind::Observe, Fault::Slow(Duration::from_millis(800)));
 }
 
 fn record_a_failover(group: &mut Group) {
@@ -108,6 +117,6 @@ fn release_the_claim(group: &mut Group) {
         .insert(annotation::CONFIRMED.to_owned(), confirmed.to_string());
 }
 
-fn make_it_again(group: &mut Group) {
+fn recreate_group(group: &mut Group) {
     group.uid = "uid-2".into();
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_controllers::GivenCommand;
+use bloodraven_controllers::ReceivedCommand;
 use bloodraven_failover::status::history;
 use bloodraven_sim::server::{Replica, Server, Transaction};
 use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, uuid_of};
@@ -16,20 +16,21 @@ use bloodraven_types::fact::{Promoted, PromotionFailed};
 use bloodraven_types::{Fact, Outcome, Phase, RunRef, SiteName};
 
 use crate::common::{
-    Seconds, Trouble, after, after_a_crash, assert_took, before, carry_out, demote_target, ending, first_hand,
-    open_source, opened_before, perform, replace_target, run_in, silence, silent, statements, take_in, timed,
+    InjectFault, Seconds, after, apply_fact, assert_took, before, demote_target, ending, execute, execute_command,
+    first_hand_command, hang_server, make_source_writable, make_target_writable, make_unresponsive,
+    redelivered_command, replace_target, statements, timed, world_in_phase,
 };
 
 const ALL: [Kind; 3] = [Kind::StopReplica, Kind::ResetReplicaAll, Kind::OpenForWrites];
 
-pub(crate) fn promoted(fact: &Fact) -> &Promoted {
+pub(crate) fn expect_promoted(fact: &Fact) -> &Promoted {
     match fact {
         Fact::Promoted(promoted) if promoted.target_server_uuid == uuid_of(TARGET) => promoted,
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) fn failed(fact: &Fact) -> &PromotionFailed {
+pub(crate) fn expect_failed(fact: &Fact) -> &PromotionFailed {
     match fact {
         Fact::PromotionFailed(failed) => failed,
         other => panic!("{other:?}"),
@@ -37,7 +38,7 @@ pub(crate) fn failed(fact: &Fact) -> &PromotionFailed {
 }
 
 pub(crate) fn reason(fact: &Fact) -> (Reason, PromotionReach) {
-    let failed = failed(fact);
+    let failed = expect_failed(fact);
     (failed.reason, failed.reached)
 }
 
@@ -45,27 +46,27 @@ pub(crate) fn reason(fact: &Fact) -> (Reason, PromotionReach) {
 /// probes to confirm. spec: PF-PRO-01, PF-PRO-02
 #[test]
 fn the_statements_come_in_order() {
-    let world = run_in(Phase::Promoting);
-    promoted(&carry_out(&world));
+    let world = world_in_phase(Phase::Promoting);
+    expect_promoted(&execute(&world));
     assert_eq!(
         statements(&world, TARGET),
         [
-            Kind::TakeAuthority,
+            Kind::AcquireRoleLock,
             Kind::Observe,
             Kind::StopReplica,
             Kind::ResetReplicaAll,
             Kind::Observe,
             Kind::OpenForWrites,
             Kind::Observe,
-            Kind::ReleaseAuthority
+            Kind::ReleaseRoleLock
         ]
     );
     for site in [SOURCE, PEER, READER] {
         assert!(world.journal().role_changes(site).is_empty(), "{site}");
-        assert!(world.journal().times(site, Kind::Observe) >= 1, "{site}");
+        assert!(world.journal().count_applied(site, Kind::Observe) >= 1, "{site}");
     }
     let target = world.state().server(TARGET).unwrap().clone();
-    assert!(target.serves_writes() && target.channels.is_empty());
+    assert!(target.accepts_writes() && target.channels.is_empty());
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
@@ -74,17 +75,17 @@ fn the_statements_come_in_order() {
 /// spec: PF-PRO-02, PF-PRO-06; report: B26, B27
 #[test]
 fn a_second_process_goes_on_where_the_first_one_ended() {
-    let cases: [(&str, Trouble, &[Kind]); 5] = [
+    let cases: [(&str, InjectFault, &[Kind]); 5] = [
         ("stopped", stop_target, &ALL),
         ("detached", detach_target, &ALL[2..]),
-        ("opened", opened_before, &[]),
+        ("opened", make_target_writable, &[]),
         ("written to", |world| _ = write_to_target(world), &[]),
-        ("written to and followed", write_and_follow, &[]),
+        ("written to and followed", write_and_replicate_to_source, &[]),
     ];
     for (name, trouble, left) in cases {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         trouble(&world);
-        promoted(&perform(&world, after_a_crash(&world)).unwrap());
+        expect_promoted(&execute_command(&world, redelivered_command(&world)).unwrap());
         assert_eq!(world.journal().role_changes(TARGET), left, "{name}");
         assert_eq!(world.violations(), Vec::<String>::new(), "{name}");
     }
@@ -100,11 +101,11 @@ fn detach_target(world: &World) {
 }
 
 fn write_to_target(world: &World) -> Transaction {
-    opened_before(world);
+    make_target_writable(world);
     world.state().client_write(&SiteName::new(TARGET)).unwrap()
 }
 
-fn write_and_follow(world: &World) {
+fn write_and_replicate_to_source(world: &World) {
     let own = write_to_target(world);
     world.state().change(SOURCE, |server| server.apply(own, Duration::ZERO));
 }
@@ -114,25 +115,25 @@ fn write_and_follow(world: &World) {
 /// the promoter was paused. spec: PF-PRO-06, PF-PRO-09
 #[test]
 fn an_unexplained_target_is_held() {
-    let cases: [(&str, bool, Trouble); 4] = [
-        ("with a channel", true, open_target),
-        ("with others' writes", true, open_with_foreign_writes),
+    let cases: [(&str, bool, InjectFault); 4] = [
+        ("with a channel", true, unfence_target),
+        ("with others' writes", true, make_writable_with_foreign_writes),
         ("before STOP", false, |world| {
-            open_by_hand_at(world, before(TARGET, Kind::StopReplica))
+            make_writable_manually_at(world, before(TARGET, Kind::StopReplica))
         }),
         ("after RESET", false, |world| {
-            open_by_hand_at(world, after(TARGET, Kind::ResetReplicaAll))
+            make_writable_manually_at(world, after(TARGET, Kind::ResetReplicaAll))
         }),
     ];
     for (name, second, trouble) in cases {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         world.state().expected_writers = 2;
         trouble(&world);
-        let fact = perform(
+        let fact = execute_command(
             &world,
-            GivenCommand {
+            ReceivedCommand {
                 first_hand: !second,
-                ..first_hand(&world)
+                ..first_hand_command(&world)
             },
         )
         .unwrap();
@@ -142,7 +143,7 @@ fn an_unexplained_target_is_held() {
             !sent.contains(&Kind::OpenForWrites) && (sent.is_empty() || !second),
             "{name}: {sent:?}"
         );
-        let group = take_in(&world, fact);
+        let group = apply_fact(&world, fact);
         assert_eq!(
             ending(&group),
             (Outcome::ManualRecoveryRequired, Some(ExecuteFailed)),
@@ -152,19 +153,19 @@ fn an_unexplained_target_is_held() {
     }
 }
 
-fn open_target(world: &World) {
+fn unfence_target(world: &World) {
     world.state().change(TARGET, Server::open);
 }
 
-fn open_with_foreign_writes(world: &World) {
-    opened_before(world);
+fn make_writable_with_foreign_writes(world: &World) {
+    make_target_writable(world);
     let foreign = world.state().commit(PEER).unwrap();
     world
         .state()
         .change(TARGET, |server| server.apply(foreign, Duration::ZERO));
 }
 
-fn open_by_hand_at(world: &World, moment: FaultPoint) {
+fn make_writable_manually_at(world: &World, moment: FaultPoint) {
     world.at(moment, |state| {
         state.change(TARGET, Server::open);
         state.client_write(&SiteName::new(TARGET)).unwrap();
@@ -177,29 +178,53 @@ fn open_by_hand_at(world: &World, moment: FaultPoint) {
 /// spec: PF-PRO-03, PF-PRO-04, PF-PRO-06, PF-PRO-08, PF-RBK-02, PF-OBS-01; report: B22
 #[test]
 fn a_possible_write_is_not_denied() {
-    const AT_ONCE: Seconds = 0.0..=5.0;
-    const LOST: Seconds = 10.0..=19.0;
-    type Case<'a> = (&'a str, Trouble, Reason, PromotionReach, Seconds);
+    const IMMEDIATE_SECONDS: Seconds = 0.0..=5.0;
+    const LOSS_WINDOW_SECONDS: Seconds = 10.0..=19.0;
+    type Case<'a> = (&'a str, InjectFault, Reason, PromotionReach, Seconds);
     let cases: [Case<'_>; 6] = [
-        ("before", lose_before_the_write, TargetLost, MayBeWritable, LOST),
-        ("after", lose_after_the_write, TargetLost, MayBeWritable, LOST),
-        ("shut", shut_out, PromotionUnconfirmed, MayBeWritable, 118.0..=121.0),
-        ("second", lose_opened_target, TargetLost, MayBeWritable, LOST),
-        ("source", lose_source, SourceLost, Writable, AT_ONCE),
-        ("peer", lose_peer, PeerUnreadable, Writable, AT_ONCE),
+        (
+            "before",
+            lose_before_the_write,
+            TargetLost,
+            MayBeWritable,
+            LOSS_WINDOW_SECONDS,
+        ),
+        (
+            "after",
+            lose_after_the_write,
+            TargetLost,
+            MayBeWritable,
+            LOSS_WINDOW_SECONDS,
+        ),
+        (
+            "shut",
+            force_offline_mode,
+            PromotionUnconfirmed,
+            MayBeWritable,
+            118.0..=121.0,
+        ),
+        (
+            "second",
+            lose_writable_target,
+            TargetLost,
+            MayBeWritable,
+            LOSS_WINDOW_SECONDS,
+        ),
+        ("source", lose_source, SourceLost, Writable, IMMEDIATE_SECONDS),
+        ("peer", lose_peer, PeerUnreadable, Writable, IMMEDIATE_SECONDS),
     ];
     for (name, trouble, expected, reach, seconds) in cases {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         trouble(&world);
-        let second = world.state().server(TARGET).unwrap().serves_writes();
-        let given = GivenCommand {
+        let second = world.state().server(TARGET).unwrap().accepts_writes();
+        let given = ReceivedCommand {
             first_hand: !second,
-            ..first_hand(&world)
+            ..first_hand_command(&world)
         };
-        let (fact, took) = timed(&world, || perform(&world, given).unwrap());
+        let (fact, took) = timed(&world, || execute_command(&world, given).unwrap());
         assert_eq!(reason(&fact), (expected, reach), "{name}");
         assert_took(took, seconds, name);
-        let ended = ending(&take_in(&world, fact));
+        let ended = ending(&apply_fact(&world, fact));
         assert_eq!(ended, (Outcome::PromotedUnconfirmed, Some(expected)), "{name}");
         assert!(world.state().server(SOURCE).unwrap().super_read_only, "{name}");
         assert_eq!(world.violations(), Vec::<String>::new(), "{name}");
@@ -208,37 +233,39 @@ fn a_possible_write_is_not_denied() {
 
 fn lose_before_the_write(world: &World) {
     world.at(before(TARGET, Kind::OpenForWrites), |state| {
-        state.change(TARGET, silent)
+        state.change(TARGET, hang_server)
     });
 }
 
 fn lose_after_the_write(world: &World) {
-    world.at(after(TARGET, Kind::OpenForWrites), |state| state.change(TARGET, silent));
+    world.at(after(TARGET, Kind::OpenForWrites), |state| {
+        state.change(TARGET, hang_server)
+    });
 }
 
 /// Enables offline mode whenever the target is made writable, so that applications cannot write regardless of the
 /// read-only flags.
-fn shut_out(world: &World) {
+fn force_offline_mode(world: &World) {
     for opened_before in 0..1_000 {
-        world.at_later(after(TARGET, Kind::OpenForWrites), opened_before, |state| {
+        world.at_occurrence(after(TARGET, Kind::OpenForWrites), opened_before, |state| {
             state.change(TARGET, |server| server.offline_mode = true);
         });
     }
 }
 
-fn lose_opened_target(world: &World) {
-    opened_before(world);
-    silence(world, TARGET);
+fn lose_writable_target(world: &World) {
+    make_target_writable(world);
+    make_unresponsive(world, TARGET);
 }
 
 fn lose_source(world: &World) {
-    opened_before(world);
-    silence(world, SOURCE);
+    make_target_writable(world);
+    make_unresponsive(world, SOURCE);
 }
 
 fn lose_peer(world: &World) {
-    opened_before(world);
-    silence(world, PEER);
+    make_target_writable(world);
+    make_unresponsive(world, PEER);
 }
 
 /// A second process that finds the target replaced rolls back only if it can prove that the source is intact and fenced
@@ -246,21 +273,26 @@ fn lose_peer(world: &World) {
 /// spec: PF-PRO-05, PF-PRO-06, PF-PRO-10; report: B08
 #[test]
 fn a_second_process_goes_back_on_proof_alone() {
-    let cases: [(&str, Trouble, Reason, PromotionReach); 4] = [
+    let cases: [(&str, InjectFault, Reason, PromotionReach); 4] = [
         ("intact", replace_target, TargetChanged, NothingWritten),
-        ("silent", |world| silence(world, SOURCE), TargetChanged, MayBeWritable),
-        ("unfenced", open_source, TargetChanged, MayBeWritable),
-        ("demoted", opened_before, TargetNotPromotable, Writable),
+        (
+            "silent",
+            |world| make_unresponsive(world, SOURCE),
+            TargetChanged,
+            MayBeWritable,
+        ),
+        ("unfenced", make_source_writable, TargetChanged, MayBeWritable),
+        ("demoted", make_target_writable, TargetNotPromotable, Writable),
     ];
     for (name, trouble, expected, reach) in cases {
-        let world = run_in(Phase::Promoting);
+        let world = world_in_phase(Phase::Promoting);
         trouble(&world);
         if expected == TargetChanged {
             replace_target(&world);
         } else {
             demote_target(&mut world.state());
         }
-        let fact = perform(&world, after_a_crash(&world)).unwrap();
+        let fact = execute_command(&world, redelivered_command(&world)).unwrap();
         assert_eq!(reason(&fact), (expected, reach), "{name}");
         assert!(world.journal().role_changes(TARGET).is_empty(), "{name}");
     }
@@ -269,18 +301,22 @@ fn a_second_process_goes_back_on_proof_alone() {
 /// After a lost response, the next probe settles whether the write took effect, and it is resent only if not; a late
 /// write dies with its session. spec: PF-PRO-06, X-AUTH-01
 #[test]
-fn a_write_without_an_answer_is_settled_by_a_look() {
+fn a_write_without_a_response_is_resolved_by_a_probe() {
     for fault in [
         Fault::Killed { applied: true },
         Fault::Killed { applied: false },
         Fault::Unsettled(Applied::Before),
         Fault::Unsettled(Applied::Later(Duration::from_secs(2))),
     ] {
-        let world = run_in(Phase::Promoting);
-        world.fault(TARGET, Kind::OpenForWrites, fault.clone());
-        promoted(&carry_out(&world));
+        let world = world_in_phase(Phase::Promoting);
+        world.inject_fault(TARGET, Kind::OpenForWrites, fault.clone());
+        expect_promoted(&execute(&world));
         world.run(world.time.sleep(Duration::from_secs(20))).unwrap();
-        assert_eq!(world.journal().times(TARGET, Kind::OpenForWrites), 1, "{fault:?}");
+        assert_eq!(
+            world.journal().count_applied(TARGET, Kind::OpenForWrites),
+            1,
+            "{fault:?}"
+        );
     }
 }
 
@@ -288,14 +324,14 @@ fn a_write_without_an_answer_is_settled_by_a_look() {
 /// than thirty, and the record write that follows still gets its own timeout. spec: PF-DUR-11
 #[test]
 fn a_hanging_server_has_its_bounds() {
-    let world = run_in(Phase::Promoting);
+    let world = world_in_phase(Phase::Promoting);
     for kind in ALL {
-        world.fault(TARGET, kind, Fault::Killed { applied: true });
+        world.inject_fault(TARGET, kind, Fault::Killed { applied: true });
     }
-    let (fact, took) = timed(&world, || carry_out(&world));
+    let (fact, took) = timed(&world, || execute(&world));
     assert_took(took, 0.0..=30.0, "a pass");
     let about = RunRef::of(&world.group()).unwrap();
-    world.run(world.writer().fact(&about, fact)).unwrap();
+    world.run(world.writer().handle_fact(&about, fact)).unwrap();
     let record = history::failover_record(&world.group()).unwrap().unwrap();
     assert_eq!(record.target, SiteName::new(TARGET));
 }

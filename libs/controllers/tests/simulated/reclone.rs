@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bloodraven_controllers::topology_manager::converge::converge;
-use bloodraven_controllers::topology_manager::repair::reclone::{Advanced, advance, begin};
+use bloodraven_controllers::topology_manager::repair::reclone::{RecloneProgress, advance, begin};
 use bloodraven_failover::ownership::claim::{Claim, holder};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
-use bloodraven_sim::{Fault, Kind, Setting, World};
+use bloodraven_sim::{Fault, Kind, World, WorldBuilder};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, Condition, FailoverRecord, HELD_CONDITION};
@@ -15,11 +15,11 @@ use bloodraven_types::{EventReason, Group, Reclone, SiteName};
 const OWNER: &str = "topology-manager 1";
 
 /// A world in which the peer has an errant transaction and its reclone is requested.
-fn diverged(seed: u64) -> World {
-    diverged_in(Setting::new(seed))
+fn diverged_world(seed: u64) -> World {
+    diverged_world_with(WorldBuilder::new(seed))
 }
 
-fn diverged_in(setting: Setting) -> World {
+fn diverged_world_with(setting: WorldBuilder) -> World {
     let world = setting.build();
     world.state().commit(PEER);
     let own = format!("{}:1", uuid_of(PEER));
@@ -32,18 +32,18 @@ fn diverged_in(setting: Setting) -> World {
     world
 }
 
-fn ask(world: &World) {
+fn begin_reclone(world: &World) {
     let (ctx, key) = (world.step_context(), world.key());
     world.run(begin(&ctx, &key, OWNER)).unwrap().unwrap();
 }
 
-fn step(world: &World) -> Option<Advanced> {
+fn step(world: &World) -> Option<RecloneProgress> {
     let (ctx, key) = (world.step_context(), world.key());
     world.run(advance(&ctx, &key, OWNER)).unwrap().ok()
 }
 
 /// Advances the reclone until it ends, with convergence passes while the site rejoins.
-fn carry_out(world: &World) -> Reclone {
+fn run_to_completion(world: &World) -> Reclone {
     for _ in 0..60 {
         step(world);
         let group = world.group();
@@ -69,10 +69,10 @@ fn executed(world: &World, site: &str) -> bloodraven_gtid::GtidSet {
 /// no other site changes role. spec: PF-TOP-03
 #[test]
 fn a_diverged_site_follows_again() {
-    let world = diverged(1);
-    ask(&world);
+    let world = diverged_world(1);
+    begin_reclone(&world);
     assert_eq!(world.group().annotation(RECLONE_SITE), None);
-    let reclone = carry_out(&world);
+    let reclone = run_to_completion(&world);
     assert_eq!(reclone.phase, ReclonePhase::Succeeded, "{reclone:#?}");
     assert_eq!(reclone.donor, Some(SiteName::new(TARGET)));
     assert_eq!(reclone.discarded_gtid, Some(format!("{}:1", uuid_of(PEER))));
@@ -81,7 +81,7 @@ fn a_diverged_site_follows_again() {
     assert_eq!(holder(&world.group()), Claim::Free);
     assert!(world.journal().role_changes(SOURCE).is_empty());
     assert!(world.journal().role_changes(TARGET).is_empty());
-    let emitted = world.journal().emitted();
+    let emitted = world.journal().emitted_events();
     assert!(emitted.contains(&EventReason::RecloneRequested) && emitted.contains(&EventReason::RecoveryComplete));
     assert_eq!(world.violations(), Vec::<String>::new());
 }
@@ -89,7 +89,7 @@ fn a_diverged_site_follows_again() {
 /// A request is not lost if another controller writes the status right after the annotation is removed. spec: PF-TOP-03
 #[test]
 fn a_request_outlives_another_write() {
-    let world = diverged(20);
+    let world = diverged_world(20);
     let (ctx, key) = (world.step_context(), world.key());
     let write_over = async {
         for _ in 0..3 {
@@ -109,16 +109,16 @@ fn a_request_outlives_another_write() {
 
 /// A refused clone leaves the site fenced, and is retried from the record. report: B42
 #[test]
-fn a_refused_copy_is_tried_again() {
-    let world = diverged(2);
-    ask(&world);
-    world.fault(PEER, Kind::CloneFrom, Fault::Refuse(3862));
+fn a_refused_clone_is_retried() {
+    let world = diverged_world(2);
+    begin_reclone(&world);
+    world.inject_fault(PEER, Kind::CloneFrom, Fault::Refuse(3862));
     assert_eq!(step(&world), None);
     assert!(
         world.state().server(PEER).unwrap().super_read_only,
         "it is fenced again"
     );
-    let reclone = carry_out(&world);
+    let reclone = run_to_completion(&world);
     assert_eq!((reclone.phase, reclone.attempts), (ReclonePhase::Succeeded, 2));
     assert_eq!(world.violations(), Vec::<String>::new());
 }
@@ -126,8 +126,8 @@ fn a_refused_copy_is_tried_again() {
 /// If an emergency failover promotes a site after its clone, the reclone succeeds and the site stays writable.
 #[test]
 fn a_promoted_site_is_recloned_no_longer() {
-    let world = diverged(4);
-    ask(&world);
+    let world = diverged_world(4);
+    begin_reclone(&world);
     let reclone = || world.group().status.reclone.unwrap();
     while reclone().phase != ReclonePhase::Rejoining {
         step(&world);
@@ -151,7 +151,7 @@ fn a_promoted_site_is_recloned_no_longer() {
 /// A site promoted before its data was replaced is never fenced by the clone timeout, whether the promotion is in
 /// progress, unobserved or known; the reclone fails once the promotion is known.
 #[test]
-fn a_site_that_is_promoted_before_its_copy_stays_open() {
+fn a_site_promoted_before_its_clone_stays_writable() {
     type Case = (&'static str, fn(&mut Group), ReclonePhase);
     let cases: [Case; 4] = [
         ("no program has told of it yet", |_| {}, ReclonePhase::Failed),
@@ -184,8 +184,8 @@ fn a_site_that_is_promoted_before_its_copy_stays_open() {
         ),
     ];
     for (name, change, phase) in cases {
-        let world = diverged_in(Setting::new(5).with_three_candidates());
-        ask(&world);
+        let world = diverged_world_with(WorldBuilder::new(5).with_three_candidates());
+        begin_reclone(&world);
         world.state().change(SOURCE, |server| server.super_read_only = true);
         world.state().change(PEER, |server| {
             server.read_only = false;
@@ -203,9 +203,9 @@ fn a_site_that_is_promoted_before_its_copy_stays_open() {
 /// An automation hold may last for days, so an overdue clone still fails during one, and its site is fenced again and
 /// reopened to readers.
 #[test]
-fn a_hold_keeps_no_copy_alive() {
-    let world = diverged_in(Setting::new(6).with_three_candidates());
-    ask(&world);
+fn a_hold_keeps_no_clone_running() {
+    let world = diverged_world_with(WorldBuilder::new(6).with_three_candidates());
+    begin_reclone(&world);
     world.state().edit(|group| {
         let since = group.status.reclone.as_ref().unwrap().start_time;
         group.status.conditions.push(Condition {
@@ -238,13 +238,13 @@ fn a_hold_keeps_no_copy_alive() {
 /// A request to reclone the primary is rejected with an Event, and no role-changing statement is sent.
 #[test]
 fn the_primarys_data_is_never_replaced() {
-    let world = Setting::new(3).build();
+    let world = WorldBuilder::new(3).build();
     world.state().edit(|group| {
         let value = format!("{SOURCE}:confirm={}", group.key.name);
         group.annotations.insert(RECLONE_SITE.to_owned(), value);
     });
-    ask(&world);
-    assert!(world.journal().emitted().contains(&EventReason::RecloneRejected));
+    begin_reclone(&world);
+    assert!(world.journal().emitted_events().contains(&EventReason::RecloneRejected));
     assert_eq!(
         (world.group().annotation(RECLONE_SITE), world.group().status.reclone),
         (None, None)

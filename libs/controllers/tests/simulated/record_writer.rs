@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bloodraven_controllers::GivenCommand;
-use bloodraven_controllers::status_writer::record_writer::{Handled, PendingFacts};
+use bloodraven_controllers::ReceivedCommand;
+use bloodraven_controllers::status_writer::record_writer::{InputResult, PendingFacts};
 use bloodraven_failover::Input;
 use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::setting::{SOURCE, TARGET, run_id, uuid_of};
-use bloodraven_sim::{Event, Fault, FaultPoint, Journal, Kind, Setting, World, Writer};
+use bloodraven_sim::{Event, Fault, FaultPoint, Journal, Kind, World, WorldBuilder, Writer};
 use bloodraven_types::fact::{CaughtUp, Drained, Fenced, Requested};
 use bloodraven_types::{
     Command, Epoch, EventReason, Fact, Group, ObjectUid, Outcome, Phase, Reason, Revision, RunRef, SiteName, SiteState,
@@ -17,21 +17,21 @@ use bloodraven_types::{
 };
 use futures::FutureExt as _;
 
-use crate::common::{assert_took, ending, perform, timed, to_the_end};
-use crate::durability::written;
-use crate::rollback::from_the_lag_wait;
-use crate::story::{play, play_run, until_ended};
+use crate::common::{assert_took, ending, execute_command, run_to_completion, timed};
+use crate::durability::annotation_writes;
+use crate::rollback::rollback_from_lag_wait;
+use crate::story::{run_planned_failover, run_scenario, wait_until_cleaned_up};
 
 /// Asserts that the run succeeded, each step ran once, and nothing was done before it was recorded.
-fn succeeded_once(world: &World, group: &Group, case: &str) {
+fn assert_succeeded_once(world: &World, group: &Group, case: &str) {
     let journal = world.journal();
     assert_eq!(ending(group), (Outcome::Succeeded, None), "{case}\n{}", journal.text());
     assert_eq!(journal.role_changes(SOURCE), [Kind::SetSuperReadOnly], "{case}");
     let steps = [Kind::StopReplica, Kind::ResetReplicaAll, Kind::OpenForWrites];
     assert_eq!(journal.role_changes(TARGET), steps, "{case}");
     assert_eq!(world.violations(), Vec::<String>::new(), "{case}");
-    spoken_after_the_commit(&journal, case);
-    let emitted = journal.emitted();
+    assert_sent_after_commit(&journal, case);
+    let emitted = journal.emitted_events();
     for reason in [
         EventReason::PlannedFailoverStarted,
         EventReason::PlannedFailoverClaimGranted,
@@ -45,12 +45,12 @@ fn succeeded_once(world: &World, group: &Group, case: &str) {
 }
 
 /// Asserts that each command, announcement and Event comes after the write that it refers to.
-fn spoken_after_the_commit(journal: &Journal, case: &str) {
+fn assert_sent_after_commit(journal: &Journal, case: &str) {
     let mut committed = 0;
     for entry in journal.entries() {
         match &entry.event {
             Event::Wrote { revision, .. } => committed = *revision,
-            Event::Commanded { about, .. } | Event::Announced(about, _) => {
+            Event::CommandSent { about, .. } | Event::Announced(about, _) => {
                 assert!(about.revision.get() <= committed, "{case}: {entry:?} before its commit");
             }
             _ => {}
@@ -71,16 +71,16 @@ fn spoken_after_the_commit(journal: &Journal, case: &str) {
 
 /// The tokens of the status fence, in order.
 fn tokens(journal: &Journal) -> Vec<i128> {
-    let written = written(journal, annotation::STATUS_FENCE).into_iter();
+    let written = annotation_writes(journal, annotation::STATUS_FENCE).into_iter();
     written.filter_map(|(_, token)| token?.parse().ok()).collect()
 }
 
 /// The number of commands, announcements and Events so far.
-fn said(world: &World) -> usize {
+fn count_messages(world: &World) -> usize {
     let is_said = |event: &Event| {
         matches!(
             event,
-            Event::Commanded { .. } | Event::Announced(..) | Event::Emitted(..)
+            Event::CommandSent { .. } | Event::Announced(..) | Event::Emitted(..)
         )
     };
     let journal = world.journal();
@@ -88,9 +88,9 @@ fn said(world: &World) -> usize {
 }
 
 /// The commands issued so far, each with its attempt number.
-fn ordered(journal: &Journal) -> Vec<(RunRef, u64, Command)> {
+fn issued_commands(journal: &Journal) -> Vec<(RunRef, u64, Command)> {
     let ordered = journal.entries().iter().filter_map(|entry| match &entry.event {
-        Event::Commanded {
+        Event::CommandSent {
             about,
             attempt,
             command,
@@ -102,9 +102,9 @@ fn ordered(journal: &Journal) -> Vec<(RunRef, u64, Command)> {
 
 /// The number of durable writes in a run.
 fn writes_of_a_run() -> u32 {
-    let world = Setting::new(1).build();
-    let group = play_run(&world);
-    succeeded_once(&world, &group, "nothing goes wrong");
+    let world = WorldBuilder::new(1).build();
+    let group = run_planned_failover(&world);
+    assert_succeeded_once(&world, &group, "nothing goes wrong");
     let writes = world.state().api.writes();
     assert!(writes >= 9, "{writes}");
     writes
@@ -112,19 +112,25 @@ fn writes_of_a_run() -> u32 {
 
 /// A write that the API server refuses is followed by no command, announcement or Event. spec: PF-DUR-01
 #[test]
-fn nothing_is_said_without_a_commit() {
-    let world = Setting::new(2).build();
-    world.bring_to(Phase::Fencing);
+fn nothing_is_sent_without_a_commit() {
+    let world = WorldBuilder::new(2).build();
+    world.advance_to_phase(Phase::Fencing);
     world.state().api.forbids_status = Some(403);
     let about = world.command().unwrap().0;
     let mut writer = world.writer();
-    let handled = world.run(writer.fact(&about, fenced())).unwrap();
-    assert!(matches!(handled, Handled::Later(_)), "{handled:?}");
-    assert_eq!(said(&world), 0);
+    let handled = world.run(writer.handle_fact(&about, fenced())).unwrap();
+    assert!(matches!(handled, InputResult::Retry(_)), "{handled:?}");
+    assert_eq!(count_messages(&world), 0);
     world.state().api.forbids_status = None;
-    assert_eq!(world.run(writer.fact(&about, fenced())).unwrap(), Handled::Done);
-    assert!(said(&world) >= 3, "the command, the announcement and the Event");
-    spoken_after_the_commit(&world.journal(), "after the permission came back");
+    assert_eq!(
+        world.run(writer.handle_fact(&about, fenced())).unwrap(),
+        InputResult::Done
+    );
+    assert!(
+        count_messages(&world) >= 3,
+        "the command, the announcement and the Event"
+    );
+    assert_sent_after_commit(&world.journal(), "after the permission came back");
 }
 
 /// A drain that left no session.
@@ -164,11 +170,11 @@ fn every_ambiguous_write_is_settled() {
     faults.extend([90, 110, 5_000].map(|late| WriteFault::LateCommit(millis(late))));
     for number in 0..writes_of_a_run() {
         for fault in &faults {
-            let world = Setting::new(3).build();
+            let world = WorldBuilder::new(3).build();
             world.state().api.faults.insert(number, *fault);
-            let group = play_run(&world);
+            let group = run_planned_failover(&world);
             let case = format!("write {number}, {fault:?}");
-            succeeded_once(&world, &group, &case);
+            assert_succeeded_once(&world, &group, &case);
             let tokens = tokens(&world.journal());
             assert!(
                 tokens.is_sorted_by(|earlier, later| earlier < later),
@@ -182,14 +188,14 @@ fn every_ambiguous_write_is_settled() {
 #[test]
 fn the_token_moves_past_the_stored_one() {
     let stored = i128::from(u64::MAX);
-    let world = Setting::new(4).build();
+    let world = WorldBuilder::new(4).build();
     let (key, value) = (annotation::STATUS_FENCE.to_owned(), stored.to_string());
     world.state().edit(|group| _ = group.annotations.insert(key, value));
     for number in [3, 6] {
         world.state().api.faults.insert(number, WriteFault::LostRequest);
     }
-    let group = play_run(&world);
-    succeeded_once(&world, &group, "a clock that is behind");
+    let group = run_planned_failover(&world);
+    assert_succeeded_once(&world, &group, "a clock that is behind");
     assert_eq!(
         tokens(&world.journal()),
         [stored, stored + 1, stored + 2],
@@ -203,22 +209,22 @@ fn the_token_moves_past_the_stored_one() {
 #[test]
 fn another_writer_on_every_write() {
     let intrude = |world: &World, number: u32| {
-        world.at_later(FaultPoint::BeforeWrite, number, move |state| {
+        world.at_occurrence(FaultPoint::BeforeWrite, number, move |state| {
             state.edit(|group| _ = group.annotations.insert(format!("example.org/{number}"), String::new()));
         });
     };
     let writes = writes_of_a_run();
     for number in 0..writes {
-        let world = Setting::new(5).build();
+        let world = WorldBuilder::new(5).build();
         intrude(&world, number);
-        let group = play_run(&world);
-        succeeded_once(&world, &group, &format!("another writer before write {number}"));
+        let group = run_planned_failover(&world);
+        assert_succeeded_once(&world, &group, &format!("another writer before write {number}"));
     }
-    let world = Setting::new(6).build();
+    let world = WorldBuilder::new(6).build();
     // Each write now takes two attempts.
     (0..writes).for_each(|number| intrude(&world, number * 2));
-    let group = play_run(&world);
-    succeeded_once(&world, &group, "another writer before every write");
+    let group = run_planned_failover(&world);
+    assert_succeeded_once(&world, &group, "another writer before every write");
     let theirs = group
         .annotations
         .keys()
@@ -234,8 +240,8 @@ fn another_writer_on_every_write() {
 /// fact from an earlier revision is evaluated against the current phase. spec: PF-CLM-08; report: B49
 #[test]
 fn facts_about_something_else_are_dropped() {
-    let world = Setting::new(7).build();
-    world.bring_to(Phase::Fencing);
+    let world = WorldBuilder::new(7).build();
+    world.advance_to_phase(Phase::Fencing);
     let about = world.command().unwrap().0;
     let changes: [fn(&mut RunRef); 5] = [
         |about| about.uid = ObjectUid::new("uid-0"),
@@ -249,14 +255,23 @@ fn facts_about_something_else_are_dropped() {
     for change in changes {
         let mut other = about.clone();
         change(&mut other);
-        assert_eq!(world.run(writer.fact(&other, fenced())).unwrap(), Handled::Done);
+        assert_eq!(
+            world.run(writer.handle_fact(&other, fenced())).unwrap(),
+            InputResult::Done
+        );
         assert_eq!(world.group(), before, "{other:?}");
     }
-    assert_eq!(world.run(writer.fact(&about, fenced())).unwrap(), Handled::Done);
+    assert_eq!(
+        world.run(writer.handle_fact(&about, fenced())).unwrap(),
+        InputResult::Done
+    );
     let draining = world.group();
     assert_eq!(draining.run().unwrap().phase, Phase::Draining);
     // The same fact is ignored when it is redelivered in the next phase.
-    assert_eq!(world.run(writer.fact(&about, fenced())).unwrap(), Handled::Done);
+    assert_eq!(
+        world.run(writer.handle_fact(&about, fenced())).unwrap(),
+        InputResult::Done
+    );
     assert_eq!(world.group(), draining);
 }
 
@@ -264,19 +279,19 @@ fn facts_about_something_else_are_dropped() {
 /// change the object. spec: PF-CLM-04; report: B52, B30
 #[test]
 fn a_finished_run_cannot_be_replayed() {
-    let world = Setting::new(8).build();
-    play_run(&world);
-    let orders = ordered(&world.journal());
+    let world = WorldBuilder::new(8).build();
+    run_planned_failover(&world);
+    let orders = issued_commands(&world.journal());
     assert!(orders.len() >= 6, "{orders:?}");
     let before = (world.group(), world.journal().entries().len());
     for (about, _, command) in orders.iter().chain(orders.iter().rev()) {
         for first_hand in [true, false] {
-            let given = GivenCommand {
+            let given = ReceivedCommand {
                 about: about.clone(),
                 command: command.clone(),
                 first_hand,
             };
-            perform(&world, given).unwrap_err();
+            execute_command(&world, given).unwrap_err();
         }
     }
     assert_eq!(world.group(), before.0);
@@ -287,23 +302,23 @@ fn a_finished_run_cannot_be_replayed() {
 /// Unanswered commands are reissued no earlier than the interval, each time with a higher attempt number.
 #[test]
 fn a_reminder_has_a_higher_attempt() {
-    let world = Setting::new(9).build();
-    world.bring_to(Phase::Fencing);
+    let world = WorldBuilder::new(9).build();
+    world.advance_to_phase(Phase::Fencing);
     let about = world.command().unwrap().0;
     let mut writer = world.writer();
-    world.run(writer.fact(&about, fenced())).unwrap();
+    world.run(writer.handle_fact(&about, fenced())).unwrap();
     let interval = Duration::from_secs(2);
     world
         .run(async {
             for _ in 0..3 {
-                writer.remind(interval).await;
+                writer.resend_commands(interval).await;
                 world.time.sleep(Duration::from_millis(1_900)).await;
-                writer.remind(interval).await;
+                writer.resend_commands(interval).await;
                 world.time.sleep(Duration::from_millis(200)).await;
             }
         })
         .unwrap();
-    let orders = ordered(&world.journal());
+    let orders = issued_commands(&world.journal());
     let names: Vec<_> = orders.iter().map(|(_, _, command)| command.name()).collect();
     assert_eq!(names, ["drain", "await-catch-up"].repeat(3));
     let numbers: Vec<_> = orders.iter().step_by(2).map(|(_, attempt, _)| *attempt).collect();
@@ -316,23 +331,23 @@ fn a_reminder_has_a_higher_attempt() {
 /// spec: PF-DUR-12, PF-FEN-05
 #[test]
 fn a_successors_reminders_are_no_copies() {
-    let world = Setting::new(13).build();
-    world.bring_to(Phase::Fencing);
+    let world = WorldBuilder::new(13).build();
+    world.advance_to_phase(Phase::Fencing);
     let interval = Duration::from_secs(2);
     for _ in 0..3 {
         let mut writer = world.writer();
         world
             .run(async {
-                writer.feed(Input::Tick).await;
+                writer.handle_input(Input::Tick).await;
                 for _ in 0..3 {
-                    writer.remind(interval).await;
+                    writer.resend_commands(interval).await;
                     world.time.sleep(interval).await;
                 }
             })
             .unwrap();
     }
     let mut given = BTreeSet::new();
-    for (about, attempt, command) in ordered(&world.journal()) {
+    for (about, attempt, command) in issued_commands(&world.journal()) {
         let id = (about.revision, command.name(), attempt);
         assert!(attempt > 1 && given.insert(id), "{id:?} was used before");
     }
@@ -342,9 +357,9 @@ fn a_successors_reminders_are_no_copies() {
 /// A fact that arrived during the previous write is used without issuing its command again, and changes nothing when it
 /// is later delivered normally.
 #[test]
-fn what_was_told_meanwhile_is_not_asked_for() {
-    let world = Setting::new(12).build();
-    let draining = world.bring_to(Phase::Draining);
+fn a_prefetched_result_is_not_requested() {
+    let world = WorldBuilder::new(12).build();
+    let draining = world.advance_to_phase(Phase::Draining);
     let about = world.command().unwrap().0;
     let fence = draining.run().and_then(|run| run.fence.clone()).unwrap();
     let caught_up = Fact::CaughtUp(CaughtUp {
@@ -352,15 +367,18 @@ fn what_was_told_meanwhile_is_not_asked_for() {
         gtid_executed: fence.gtid_set.unwrap(),
     });
     let pending = PendingFacts::default();
-    pending.note(&about, &caught_up, world.time.now());
+    pending.push(&about, &caught_up, world.time.now());
     let mut writer = world.writer().with_pending_facts(pending);
-    world.run(writer.fact(&about, drained())).unwrap();
+    world.run(writer.handle_fact(&about, drained())).unwrap();
     let promoting = world.group();
     assert_eq!(promoting.run().unwrap().phase, Phase::Promoting);
-    let orders = ordered(&world.journal());
+    let orders = issued_commands(&world.journal());
     let asked = |name| orders.iter().filter(|(_, _, command)| command.name() == name).count();
     assert_eq!((asked("await-catch-up"), asked("promote")), (0, 1));
-    assert_eq!(world.run(writer.fact(&about, caught_up)).unwrap(), Handled::Done);
+    assert_eq!(
+        world.run(writer.handle_fact(&about, caught_up)).unwrap(),
+        InputResult::Done
+    );
     assert_eq!(world.group(), promoting);
 }
 
@@ -368,41 +386,41 @@ fn what_was_told_meanwhile_is_not_asked_for() {
 /// finished run, and sends no command or Event. report: B58
 #[test]
 fn a_view_older_than_the_last_write_repeats_nothing() {
-    let world = Setting::new(11).build();
-    world.bring_to(Phase::Fencing);
+    let world = WorldBuilder::new(11).build();
+    world.advance_to_phase(Phase::Fencing);
     let (old, about) = (world.group(), world.command().unwrap().0);
     let mut late = world.writer();
-    world.run(late.feed(Input::Tick)).unwrap();
-    let ended = play(&world, until_ended(&world, Duration::from_secs(300)));
+    world.run(late.handle_input(Input::Tick)).unwrap();
+    let ended = run_scenario(&world, wait_until_cleaned_up(&world, Duration::from_secs(300)));
     assert_eq!(ended.run().unwrap().phase, Phase::Succeeded);
     let before = world.group();
-    let words = said(&world);
+    let words = count_messages(&world);
     world
         .run(async {
             for _ in 0..2 {
-                assert_eq!(late.fact(&about, fenced()).await, Handled::Done);
-                late.changed(&old);
-                assert_eq!(late.feed(Input::Tick).await, Handled::Done);
-                late.remind(Duration::ZERO).await;
+                assert_eq!(late.handle_fact(&about, fenced()).await, InputResult::Done);
+                late.handle_change(&old);
+                assert_eq!(late.handle_input(Input::Tick).await, InputResult::Done);
+                late.resend_commands(Duration::ZERO).await;
             }
         })
         .unwrap();
     assert_eq!(world.group(), before);
-    assert_eq!(said(&world), words, "{}", world.journal().text());
+    assert_eq!(count_messages(&world), words, "{}", world.journal().text());
 }
 
 /// A live probe, not the status, decides whether an earlier run's fence has healed: a read-only source rejects the
 /// request and keeps the old run, a writable one admits it, and an unresponsive one makes it wait. spec: PF-ADM-16
 #[test]
-fn a_fence_has_healed_when_its_server_says_so() {
+fn a_fence_counts_as_lifted_when_a_probe_shows_it() {
     for (told, found, begins) in [
         (SiteState::Writable, SiteState::ReadOnly, false),
         (SiteState::Writable, SiteState::Unknown, false),
         (SiteState::ReadOnly, SiteState::Writable, true),
     ] {
-        let world = from_the_lag_wait(Reason::LagTimeout);
-        world.faults(SOURCE, Some(Kind::OpenForWrites), 0, u32::MAX, Fault::Refuse(1205));
-        assert_eq!(to_the_end(&world).outcome, Outcome::SourceLeftFenced);
+        let world = rollback_from_lag_wait(Reason::LagTimeout);
+        world.inject_faults(SOURCE, Some(Kind::OpenForWrites), 0, u32::MAX, Fault::Refuse(1205));
+        assert_eq!(run_to_completion(&world).outcome, Outcome::SourceLeftFenced);
         let ended = world.group().run().unwrap().run_id;
         world.state().edit(|group| {
             let source = group.status.sites.iter_mut().find(|site| site.name == SOURCE);
@@ -419,13 +437,13 @@ fn a_fence_has_healed_when_its_server_says_so() {
             run_id: run_id(2),
             value: TARGET.to_owned(),
         };
-        world.run(writer.feed(input)).unwrap();
+        world.run(writer.handle_input(input)).unwrap();
         assert_eq!(*asked.lock().unwrap(), [SiteName::new(SOURCE)]);
         let group = world.group();
         assert_eq!(group.run().unwrap().run_id != ended, begins, "{found}");
         let known = group.status.sites.iter().find(|site| site.name == SOURCE).unwrap();
         assert_eq!(known.state, told, "the sites are the topology manager's to write");
-        let emitted = world.journal().emitted();
+        let emitted = world.journal().emitted_events();
         let refused = emitted.contains(&EventReason::PlannedFailoverRejected);
         assert_eq!(refused, found == SiteState::ReadOnly, "{found}");
     }
@@ -435,10 +453,10 @@ fn a_fence_has_healed_when_its_server_says_so() {
 /// writer's cached copy has it. spec: PF-ADM-03, PF-REQ-07
 #[test]
 fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
-    let world = Setting::new(14).build();
+    let world = WorldBuilder::new(14).build();
     let mut writer = world.writer();
-    world.run(writer.feed(Input::Tick)).unwrap();
-    assert!(writer.known().is_some());
+    world.run(writer.handle_input(Input::Tick)).unwrap();
+    assert!(writer.cached_group().is_some());
     world.state().annotate(Some(TARGET));
     let group = world.group();
     let about = RunRef {
@@ -451,7 +469,7 @@ fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
     let requested = Fact::Requested(Requested {
         value: TARGET.to_owned(),
     });
-    world.run(writer.fact(&about, requested)).unwrap();
+    world.run(writer.handle_fact(&about, requested)).unwrap();
     let phase = world.group().run().map(|run| run.phase);
     assert_eq!(phase, Some(Phase::Admitting), "{}", world.journal().text());
 }
@@ -459,18 +477,21 @@ fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
 /// An unresponsive API server blocks the record writer for at most one pass, one write and its settlement, and the same
 /// fact is recorded once it responds again. spec: PF-DUR-11
 #[test]
-fn a_pass_ends_although_the_api_server_is_silent() {
-    let world = Setting::new(15).build();
-    world.bring_to(Phase::Draining);
+fn a_pass_ends_although_the_api_server_is_unresponsive() {
+    let world = WorldBuilder::new(15).build();
+    world.advance_to_phase(Phase::Draining);
     let about = world.command().unwrap().0;
     let next = world.state().api.writes();
     world.state().api.faults.insert(next, WriteFault::LostReply);
-    world.at(FaultPoint::AfterWrite, |state| state.api.answers = false);
+    world.at(FaultPoint::AfterWrite, |state| state.api.is_reachable = false);
     let mut writer = world.writer();
-    let (handled, took) = timed(&world, || world.run(writer.fact(&about, drained())).unwrap());
-    assert!(matches!(handled, Handled::Later(_)), "{handled:?}");
+    let (handled, took) = timed(&world, || world.run(writer.handle_fact(&about, drained())).unwrap());
+    assert!(matches!(handled, InputResult::Retry(_)), "{handled:?}");
     assert_took(took, 0.0..=50.0, "a pass, a write and its settling");
-    world.state().api.answers = true;
-    assert_eq!(world.run(writer.fact(&about, drained())).unwrap(), Handled::Done);
+    world.state().api.is_reachable = true;
+    assert_eq!(
+        world.run(writer.handle_fact(&about, drained())).unwrap(),
+        InputResult::Done
+    );
     assert_eq!(world.group().run().unwrap().phase, Phase::WaitingForLag);
 }

@@ -14,8 +14,8 @@ use bloodraven_types::fact::{PromotionFailed, PromotionReach, StepFailed};
 use bloodraven_types::{Outcome, Phase, SiteName, Warning};
 
 use crate::common::{
-    Trouble, assert_took, commit_on_target, open_source, replace_source, replace_target, run_in, silence, timed,
-    to_the_end,
+    InjectFault, assert_took, commit_on_target, make_source_writable, make_unresponsive, replace_source,
+    replace_target, run_to_completion, timed, world_in_phase,
 };
 
 const NO_CHANNEL: Warning = Warning::TargetReplicationNotRestored;
@@ -31,15 +31,15 @@ fn step_failed(reason: Reason) -> StepFailed {
 }
 
 /// A run that rolls back from the lag wait, before any promotion intent.
-pub(crate) fn from_the_lag_wait(reason: Reason) -> World {
-    let world = run_in(Phase::WaitingForLag);
+pub(crate) fn rollback_from_lag_wait(reason: Reason) -> World {
+    let world = world_in_phase(Phase::WaitingForLag);
     world.feed(Input::CatchUp(CatchUpFact::Failed(step_failed(reason))));
     world
 }
 
 /// A run that rolls back from the gate, after the promoter removed the target's channel but before any write.
-pub(crate) fn from_the_gate(reason: Reason) -> World {
-    let world = run_in(Phase::Promoting);
+pub(crate) fn rollback_from_gate(reason: Reason) -> World {
+    let world = world_in_phase(Phase::Promoting);
     world.state().change(TARGET, |server| server.channels.clear());
     world.feed(Input::Promotion(PromotionFact::Failed(PromotionFailed {
         reason,
@@ -54,8 +54,8 @@ pub(crate) fn from_the_gate(reason: Reason) -> World {
 /// peer nor a source that must stay fenced.
 #[track_caller]
 fn assert_ends(world: &World, outcome: Outcome, reason: Reason, warnings: &[Warning], to_target: &[Kind]) {
-    let writable = is_open(world, SOURCE);
-    let result = to_the_end(world);
+    let writable = is_writable(world, SOURCE);
+    let result = run_to_completion(world);
     assert_eq!((result.outcome, result.reason.unwrap()), (outcome, reason));
     assert_eq!(result.warnings, warnings);
     let journal = world.journal();
@@ -65,27 +65,27 @@ fn assert_ends(world: &World, outcome: Outcome, reason: Reason, warnings: &[Warn
         journal.role_changes(SOURCE),
         vec![Kind::OpenForWrites; usize::from(opened)]
     );
-    assert_eq!(is_open(world, SOURCE), opened || writable);
+    assert_eq!(is_writable(world, SOURCE), opened || writable);
     for site in [PEER, READER] {
         assert!(journal.role_changes(site).is_empty(), "{site}");
     }
 }
 
-fn is_open(world: &World, site: &str) -> bool {
-    world.state().server(site).unwrap().serves_writes()
+fn is_writable(world: &World, site: &str) -> bool {
+    world.state().server(site).unwrap().accepts_writes()
 }
 
-fn half_open_target(world: &World) {
+fn clear_target_super_read_only(world: &World) {
     world.state().change(TARGET, |server| server.super_read_only = false);
 }
 
-fn open_target(world: &World) {
+fn make_target_writable(world: &World) {
     world.state().change(TARGET, Server::open);
 }
 
 /// Makes every attempt to fence the target fail.
 fn refuse_to_fence(world: &World) {
-    world.faults(TARGET, Some(Kind::SetSuperReadOnly), 0, u32::MAX, Fault::Refuse(1205));
+    world.inject_faults(TARGET, Some(Kind::SetSuperReadOnly), 0, u32::MAX, Fault::Refuse(1205));
 }
 
 /// A rollback makes the source writable and verifies it. The target is untouched if no promotion was intended;
@@ -95,13 +95,18 @@ fn refuse_to_fence(world: &World) {
 fn a_run_goes_back() {
     let made_again = &[Kind::ChangeSource, Kind::StartReplica];
     type Start = fn(Reason) -> World;
-    let cases: [(Start, Trouble, Reason, &[Kind]); 6] = [
-        (from_the_lag_wait, |_| {}, LagTimeout, &[]),
-        (from_the_gate, |_| {}, PromotionAborted, made_again),
-        (from_the_gate, |_| {}, PeerUnreadable, made_again),
-        (from_the_gate, |_| {}, TargetNotPromotable, made_again),
-        (from_the_gate, commit_on_target, DivergentTarget, made_again),
-        (from_the_gate, only_stopped, PromotionAborted, &[Kind::StartReplica]),
+    let cases: [(Start, InjectFault, Reason, &[Kind]); 6] = [
+        (rollback_from_lag_wait, |_| {}, LagTimeout, &[]),
+        (rollback_from_gate, |_| {}, PromotionAborted, made_again),
+        (rollback_from_gate, |_| {}, PeerUnreadable, made_again),
+        (rollback_from_gate, |_| {}, TargetNotPromotable, made_again),
+        (rollback_from_gate, commit_on_target, DivergentTarget, made_again),
+        (
+            rollback_from_gate,
+            restore_stopped_channel,
+            PromotionAborted,
+            &[Kind::StartReplica],
+        ),
     ];
     for (back, trouble, reason, to_target) in cases {
         let world = back(reason);
@@ -114,7 +119,7 @@ fn a_run_goes_back() {
     }
 }
 
-fn only_stopped(world: &World) {
+fn restore_stopped_channel(world: &World) {
     let channels = world.state().server(PEER).unwrap().channels.clone();
     world.state().change(TARGET, |server| {
         server.channels = channels;
@@ -126,8 +131,8 @@ fn only_stopped(world: &World) {
 /// spec: PF-RBK-02
 #[test]
 fn an_open_target_with_other_transactions_is_held() {
-    let world = from_the_gate(PromotionAborted);
-    open_target(&world);
+    let world = rollback_from_gate(PromotionAborted);
+    make_target_writable(&world);
     commit_on_target(&world);
     assert_ends(&world, ManualRecoveryRequired, ExecuteFailed, &[], &[]);
     assert!(world.group().status.planned_failover_hold.is_some());
@@ -137,19 +142,19 @@ fn an_open_target_with_other_transactions_is_held() {
 /// target that cannot be fenced or read produces warnings, but no hold, and gets no channel. spec: PF-RBK-03
 #[test]
 fn a_writable_source_is_not_unfenced() {
-    let world = from_the_gate(SourceUnfenced);
-    open_source(&world);
-    half_open_target(&world);
+    let world = rollback_from_gate(SourceUnfenced);
+    make_source_writable(&world);
+    clear_target_super_read_only(&world);
     let set_back = [Kind::SetSuperReadOnly, Kind::ChangeSource, Kind::StartReplica];
     assert_ends(&world, RolledBack, SourceUnfenced, &[], &set_back);
 
-    let troubles: [Trouble; 2] = [refuse_to_fence, |world| silence(world, TARGET)];
+    let troubles: [InjectFault; 2] = [refuse_to_fence, |world| make_unresponsive(world, TARGET)];
     for trouble in troubles {
-        let world = from_the_gate(SourceUnfenced);
-        open_source(&world);
-        half_open_target(&world);
+        let world = rollback_from_gate(SourceUnfenced);
+        make_source_writable(&world);
+        clear_target_super_read_only(&world);
         trouble(&world);
-        let result = to_the_end(&world);
+        let result = run_to_completion(&world);
         assert_eq!((result.outcome, result.reason), (RolledBack, Some(SourceUnfenced)));
         assert_eq!(result.warnings, [NO_CHANNEL, Warning::TargetSuperReadOnlyNotRestored]);
         assert!(world.group().status.planned_failover_hold.is_none());
@@ -161,15 +166,15 @@ fn a_writable_source_is_not_unfenced() {
 /// does not. spec: PF-RBK-04, PF-RBK-09
 #[test]
 fn two_writers_are_held() {
-    let world = from_the_gate(SourceUnfenced);
-    open_source(&world);
-    open_target(&world);
+    let world = rollback_from_gate(SourceUnfenced);
+    make_source_writable(&world);
+    make_target_writable(&world);
     assert_ends(&world, ManualRecoveryRequired, ForeignWritable, &[], &[]);
     let hold = world.group().status.planned_failover_hold.unwrap();
     assert_eq!(hold.ambiguous_sites, [SiteName::new(SOURCE), SiteName::new(TARGET)]);
 
-    let world = from_the_lag_wait(SourceUnfenced);
-    open_source(&world);
+    let world = rollback_from_lag_wait(SourceUnfenced);
+    make_source_writable(&world);
     world.state().change(PEER, Server::open);
     assert_ends(&world, RolledBack, SourceUnfenced, &[], &[]);
 }
@@ -180,20 +185,20 @@ fn two_writers_are_held() {
 #[test]
 fn a_writable_site_keeps_the_source_fenced() {
     for site in [PEER, READER, TARGET] {
-        let world = from_the_lag_wait(LagTimeout);
+        let world = rollback_from_lag_wait(LagTimeout);
         world.state().change(site, Server::open);
         assert_ends(&world, SourceLeftFenced, ForeignWritable, &[], &[]);
         assert_eq!(world.violations(), Vec::<String>::new());
 
-        let world = from_the_lag_wait(LagTimeout);
-        silence(&world, site);
+        let world = rollback_from_lag_wait(LagTimeout);
+        make_unresponsive(&world, site);
         assert_ends(&world, RolledBack, LagTimeout, &[], &[]);
     }
-    let world = from_the_gate(PromotionAborted);
-    open_target(&world);
+    let world = rollback_from_gate(PromotionAborted);
+    make_target_writable(&world);
     assert_ends(&world, SourceLeftFenced, ForeignWritable, &[NO_CHANNEL], &[]);
 
-    let world = from_the_lag_wait(LagTimeout);
+    let world = rollback_from_lag_wait(LagTimeout);
     let stop = |server: &mut Server| server.channels.iter_mut().for_each(Replica::stop);
     world.state().change(TARGET, stop);
     world.state().change(PEER, Server::open);
@@ -204,13 +209,13 @@ fn a_writable_site_keeps_the_source_fenced() {
 /// would reuse their GTIDs. spec: PF-RBK-02
 #[test]
 fn a_source_that_has_lost_its_tail_stays_fenced() {
-    let world = from_the_lag_wait(LagTimeout);
+    let world = rollback_from_lag_wait(LagTimeout);
     world
         .state()
         .change(PEER, |server| server.preload(uuid_of(SOURCE), 1000));
-    let result = to_the_end(&world);
+    let result = run_to_completion(&world);
     assert_eq!(result.outcome, SourceLeftFenced);
-    assert!(!is_open(&world, SOURCE));
+    assert!(!is_writable(&world, SOURCE));
     assert!(world.journal().role_changes(SOURCE).is_empty());
 }
 
@@ -218,17 +223,17 @@ fn a_source_that_has_lost_its_tail_stays_fenced() {
 /// reason, an unresponsive source is retried. spec: PF-LOS-01, PF-RBK-02
 #[test]
 fn a_lost_source_is_left_at_once() {
-    let world = from_the_lag_wait(SourceLost);
-    silence(&world, SOURCE);
+    let world = rollback_from_lag_wait(SourceLost);
+    make_unresponsive(&world, SOURCE);
     let ((), took) = timed(&world, || assert_ends(&world, SourceLeftFenced, SourceLost, &[], &[]));
     assert_took(took, 0.0..=6.0, "one look");
 
-    let world = from_the_lag_wait(SourceLost);
-    open_source(&world);
+    let world = rollback_from_lag_wait(SourceLost);
+    make_source_writable(&world);
     assert_ends(&world, RolledBack, SourceLost, &[], &[]);
 
-    let world = from_the_lag_wait(LagTimeout);
-    world.faults(SOURCE, None, 0, 2, Fault::Unreachable);
+    let world = rollback_from_lag_wait(LagTimeout);
+    world.inject_faults(SOURCE, None, 0, 2, Fault::Unreachable);
     assert_ends(&world, RolledBack, LagTimeout, &[], &[]);
 }
 
@@ -237,16 +242,16 @@ fn a_lost_source_is_left_at_once() {
 /// `RolledBack` with a warning. spec: PF-RBK-06, PF-RBK-07, PF-RBK-08, PF-FEN-05
 #[test]
 fn a_fence_of_others_is_never_lifted() {
-    let world = run_in(Phase::Fencing);
+    let world = world_in_phase(Phase::Fencing);
     world.state().change(SOURCE, Server::fence);
     world.feed(Input::Fence(FenceFact::Failed(step_failed(AuthorityChanged))));
     assert_ends(&world, SourceLeftFenced, AuthorityChanged, &[NOT_OURS], &[]);
 
-    let world = from_the_lag_wait(LagTimeout);
+    let world = rollback_from_lag_wait(LagTimeout);
     replace_source(&world);
     assert_ends(&world, SourceLeftFenced, LagTimeout, &[NOT_OURS, REPLACED], &[]);
 
-    let world = from_the_gate(AuthorityChanged);
+    let world = rollback_from_gate(AuthorityChanged);
     replace_source(&world);
     assert_ends(
         &world,
@@ -256,9 +261,9 @@ fn a_fence_of_others_is_never_lifted() {
         &[],
     );
 
-    let world = from_the_gate(AuthorityChanged);
+    let world = rollback_from_gate(AuthorityChanged);
     replace_source(&world);
-    open_source(&world);
+    make_source_writable(&world);
     assert_ends(&world, RolledBack, AuthorityChanged, &[NO_CHANNEL, REPLACED], &[]);
 }
 
@@ -266,19 +271,19 @@ fn a_fence_of_others_is_never_lifted() {
 /// keeps failing, the source is left fenced at the 30-second deadline. spec: PF-RBK-01, PF-RBK-02; report: B21, B22
 #[test]
 fn the_way_back_has_thirty_seconds() {
-    let world = from_the_gate(PromotionAborted);
-    half_open_target(&world);
+    let world = rollback_from_gate(PromotionAborted);
+    clear_target_super_read_only(&world);
     let set_back = [Kind::SetSuperReadOnly, Kind::ChangeSource, Kind::StartReplica];
     assert_ends(&world, RolledBack, PromotionAborted, &[], &set_back);
     assert_eq!(world.violations(), Vec::<String>::new());
 
-    let shut = from_the_gate(PromotionAborted);
-    half_open_target(&shut);
+    let shut = rollback_from_gate(PromotionAborted);
+    clear_target_super_read_only(&shut);
     refuse_to_fence(&shut);
-    let fenced = from_the_lag_wait(LagTimeout);
-    fenced.faults(SOURCE, Some(Kind::OpenForWrites), 0, u32::MAX, Fault::Refuse(1205));
+    let fenced = rollback_from_lag_wait(LagTimeout);
+    fenced.inject_faults(SOURCE, Some(Kind::OpenForWrites), 0, u32::MAX, Fault::Refuse(1205));
     for (world, reason) in [(shut, PromotionAborted), (fenced, LagTimeout)] {
-        let (result, took) = timed(&world, || to_the_end(&world));
+        let (result, took) = timed(&world, || run_to_completion(&world));
         assert_eq!((result.outcome, result.reason), (SourceLeftFenced, Some(reason)));
         assert_eq!(result.warnings.contains(&NO_CHANNEL), reason == PromotionAborted);
         assert_took(took, 28.0..=31.0, "until the deadline");
@@ -291,13 +296,13 @@ fn the_way_back_has_thirty_seconds() {
 /// own. spec: PF-RBK-02, PF-RBK-03, PF-LOS-02, PF-PRO-10
 #[test]
 fn a_target_that_is_gone_does_not_keep_the_source_fenced() {
-    let cases: [(Trouble, Reason); 3] = [
+    let cases: [(InjectFault, Reason); 3] = [
         (replace_target, TargetChanged),
-        (|world| silence(world, TARGET), TargetLost),
-        (lose_answer, TargetLost),
+        (|world| make_unresponsive(world, TARGET), TargetLost),
+        (lose_unfence_response, TargetLost),
     ];
     for (trouble, reason) in cases {
-        let world = from_the_gate(reason);
+        let world = rollback_from_gate(reason);
         trouble(&world);
         assert_ends(&world, RolledBack, reason, &[NO_CHANNEL], &[]);
     }
@@ -306,17 +311,17 @@ fn a_target_that_is_gone_does_not_keep_the_source_fenced() {
 /// If the target's channel cannot be restored, the record shows its last observed state: fenced and not replicating.
 /// spec: PF-RBK-03
 #[test]
-fn a_target_is_told_as_it_read_last() {
-    let world = from_the_gate(PromotionAborted);
-    world.faults(TARGET, Some(Kind::ChangeSource), 0, u32::MAX, Fault::Refuse(1205));
-    to_the_end(&world);
+fn a_target_is_reported_as_last_read() {
+    let world = rollback_from_gate(PromotionAborted);
+    world.inject_faults(TARGET, Some(Kind::ChangeSource), 0, u32::MAX, Fault::Refuse(1205));
+    run_to_completion(&world);
     let group = world.group();
     let rollback = group.run().and_then(|run| run.rollback.as_ref());
     let target = rollback.and_then(|rollback| rollback.target.as_ref()).unwrap();
     assert!(target.super_read_only && !target.replicating, "{target:?}");
 }
 
-fn lose_answer(world: &World) {
-    silence(world, TARGET);
-    world.fault(SOURCE, Kind::OpenForWrites, Fault::Killed { applied: true });
+fn lose_unfence_response(world: &World) {
+    make_unresponsive(world, TARGET);
+    world.inject_fault(SOURCE, Kind::OpenForWrites, Fault::Killed { applied: true });
 }

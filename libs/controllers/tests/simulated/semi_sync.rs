@@ -4,20 +4,20 @@ use bloodraven_controllers::topology_manager::converge::converge;
 use bloodraven_controllers::topology_manager::semi_sync::{SemiSyncError, reconcile};
 use bloodraven_sim::server::{Replica, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, uuid_of};
-use bloodraven_sim::{FaultPoint, Kind, Setting, World};
+use bloodraven_sim::{FaultPoint, Kind, World, WorldBuilder};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{Epoch, SiteName};
 
-fn pass(world: &World, site: &str) -> Result<Option<String>, SemiSyncError> {
+fn run_pass(world: &World, site: &str) -> Result<Option<String>, SemiSyncError> {
     let (group, ctx) = (world.group(), world.step_context());
     let of = |name: &str| group.site(&SiteName::new(name)).unwrap();
     world.run(reconcile(&ctx, &group, of(SOURCE), of(site))).unwrap()
 }
 
 /// A world with both semi-sync plugins loaded but not enabled.
-fn bare(wait_count: u32) -> World {
-    let world = Setting::new(5).with_semi_sync(wait_count).build();
+fn world_with_plugins(wait_count: u32) -> World {
+    let world = WorldBuilder::new(5).with_semi_sync(wait_count).build();
     for site in [SOURCE, TARGET, PEER] {
         world.state().change(site, |server| {
             server.semi_sync_replica = Some(false);
@@ -33,7 +33,7 @@ fn bare(wait_count: u32) -> World {
     world
 }
 
-fn waits(world: &World) -> bool {
+fn is_source_waiting_for_acks(world: &World) -> bool {
     let state = world.state();
     let source = state.servers[&SiteName::new(SOURCE)].examination.semi_sync.unwrap();
     source.enabled && source.lossless
@@ -43,11 +43,11 @@ fn waits(world: &World) -> bool {
 /// primary after. spec: SB-05
 #[test]
 fn writes_wait_once_enough_sites_acknowledge() {
-    let world = bare(2);
+    let world = world_with_plugins(2);
     for site in [TARGET, PEER] {
-        let told = pass(&world, SOURCE).unwrap().unwrap();
+        let told = run_pass(&world, SOURCE).unwrap().unwrap();
         assert!(told.contains("spec.semiSync.waitCount is 2"), "{told}");
-        assert!(!waits(&world));
+        assert!(!is_source_waiting_for_acks(&world));
         world.at(
             FaultPoint::Before(SiteName::new(site), Kind::SetSemiSyncReplica),
             move |state| {
@@ -55,19 +55,19 @@ fn writes_wait_once_enough_sites_acknowledge() {
                 assert!(status.ackers.contains(&SiteName::new(site)), "{status:?}");
             },
         );
-        assert_eq!(pass(&world, site).unwrap(), None);
+        assert_eq!(run_pass(&world, site).unwrap(), None);
         world
             .run(world.time.sleep(std::time::Duration::from_millis(50)))
             .unwrap();
     }
-    assert_eq!(pass(&world, SOURCE).unwrap(), None);
-    assert!(waits(&world));
+    assert_eq!(run_pass(&world, SOURCE).unwrap(), None);
+    assert!(is_source_waiting_for_acks(&world));
     assert_eq!(
         world.group().status.semi_sync.unwrap().in_force,
         None,
         "it was not seen yet"
     );
-    assert_eq!(pass(&world, SOURCE).unwrap(), None);
+    assert_eq!(run_pass(&world, SOURCE).unwrap(), None);
     let in_force = world.group().status.semi_sync.unwrap().in_force.unwrap();
     assert_eq!((in_force.server_uuid, in_force.wait_count), (uuid_of(SOURCE), 2));
 }
@@ -76,7 +76,7 @@ fn writes_wait_once_enough_sites_acknowledge() {
 /// emergency failover relies on it.
 #[test]
 fn what_was_set_up_is_undone() {
-    let world = Setting::new(6).with_semi_sync(1).build();
+    let world = WorldBuilder::new(6).with_semi_sync(1).build();
     world.state().edit(|group| group.spec.durability = Durability::Async);
     world.at(
         FaultPoint::Before(SiteName::new(SOURCE), Kind::SetSemiSyncSource),
@@ -86,10 +86,10 @@ fn what_was_set_up_is_undone() {
     );
     for _ in 0..2 {
         for site in [SOURCE, TARGET, PEER] {
-            assert_eq!(pass(&world, site).unwrap(), None);
+            assert_eq!(run_pass(&world, site).unwrap(), None);
         }
     }
-    assert!(!waits(&world));
+    assert!(!is_source_waiting_for_acks(&world));
     assert_eq!(
         world.state().servers[&SiteName::new(TARGET)].semi_sync_replica,
         Some(false)
@@ -99,10 +99,10 @@ fn what_was_set_up_is_undone() {
 
 /// A missing plugin is reported with the fix, and nothing is changed while another actor holds the claim.
 #[test]
-fn what_cannot_be_set_is_said() {
-    let world = bare(1);
+fn a_setting_that_cannot_be_applied_is_reported() {
+    let world = world_with_plugins(1);
     world.state().change(TARGET, |server| server.semi_sync_replica = None);
-    let told = pass(&world, TARGET).unwrap().unwrap();
+    let told = run_pass(&world, TARGET).unwrap().unwrap();
     assert!(told.contains("plugin_load_add=semisync_replica.so"), "{told}");
 
     world.state().edit(|group| {
@@ -113,15 +113,15 @@ fn what_cannot_be_set_is_said() {
             ..ClaimStatus::default()
         });
     });
-    assert!(matches!(pass(&world, PEER), Err(SemiSyncError::Busy)));
-    assert_eq!(world.journal().times(PEER, Kind::SetSemiSyncReplica), 0);
+    assert!(matches!(run_pass(&world, PEER), Err(SemiSyncError::Busy)));
+    assert_eq!(world.journal().count_applied(PEER, Kind::SetSemiSyncReplica), 0);
 }
 
 /// If the primary lacks its plugin, the replicas' receivers are restarted only occasionally, not on every poll, and the
 /// missing plugin is reported.
 #[test]
 fn a_primary_without_its_plugin_is_not_hammered() {
-    let world = bare(1);
+    let world = world_with_plugins(1);
     world
         .state()
         .change(SOURCE, |server| server.examination.semi_sync = None);
@@ -137,9 +137,9 @@ fn a_primary_without_its_plugin_is_not_hammered() {
     };
     let told = world.run(looks).unwrap().unwrap();
     assert!(told.contains("has not requested"), "{told}");
-    let restarts = world.journal().times(TARGET, Kind::StopReceiver);
+    let restarts = world.journal().count_applied(TARGET, Kind::StopReceiver);
     assert!((2..10).contains(&restarts), "{restarts}");
-    let told = pass(&world, SOURCE).unwrap().unwrap();
+    let told = run_pass(&world, SOURCE).unwrap().unwrap();
     assert!(told.contains("semisync_source"), "{told}");
 }
 
@@ -147,7 +147,7 @@ fn a_primary_without_its_plugin_is_not_hammered() {
 /// applier only afterwards, because no site acknowledges an applier's commits.
 #[test]
 fn a_former_primary_stops_waiting_before_it_applies() {
-    let world = Setting::new(7).with_semi_sync(1).build();
+    let world = WorldBuilder::new(7).with_semi_sync(1).build();
     world.state().change(PEER, |server: &mut Server| {
         server.channels = vec![Replica::running(address(TARGET), std::time::Duration::from_millis(5))];
         server.examination.semi_sync.as_mut().unwrap().enabled = true;
@@ -176,7 +176,7 @@ fn a_former_primary_stops_waiting_before_it_applies() {
 /// is durable. spec: SB-05
 #[test]
 fn an_unfenced_former_primary_keeps_waiting() {
-    let world = Setting::new(8).with_semi_sync(1).build();
+    let world = WorldBuilder::new(8).with_semi_sync(1).build();
     let still_waits = || {
         let state = world.state();
         state.servers[&SiteName::new(PEER)]
@@ -192,10 +192,10 @@ fn an_unfenced_former_primary_keeps_waiting() {
         });
     };
     fenced(false);
-    let told = pass(&world, PEER).unwrap().unwrap();
+    let told = run_pass(&world, PEER).unwrap().unwrap();
     assert!(told.contains("is still writable"), "{told}");
     assert!(still_waits());
     fenced(true);
-    assert_eq!(pass(&world, PEER).unwrap(), None);
+    assert_eq!(run_pass(&world, PEER).unwrap(), None);
     assert!(!still_waits());
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_ports::PodRole;
 use bloodraven_sim::setting::{SOURCE, TARGET};
-use bloodraven_sim::{Event, Kind, Plan, Processes, Setting, World, Writer};
+use bloodraven_sim::{Event, Kind, Plan, Processes, World, WorldBuilder, Writer};
 use bloodraven_types::{Group, Outcome, Phase, SiteName, annotation};
 
 use crate::common::ending;
@@ -13,28 +13,28 @@ use crate::common::ending;
 pub(crate) const WRITES_AT_START: u32 = 1;
 
 /// Runs `story` concurrently with every process of a deployment.
-pub(crate) fn play<T>(world: &World, story: impl Future<Output = T>) -> T {
+pub(crate) fn run_scenario<T>(world: &World, story: impl Future<Output = T>) -> T {
     let processes = Processes::new(world, Plan::default());
-    world.run(processes.play(story)).unwrap()
+    world.run(processes.run_until(story)).unwrap()
 }
 
 /// Like `play`, with a topology manager that also makes automatic repairs as in production, such as making a read-only
 /// primary writable.
-pub(crate) fn play_repaired<T>(world: &World, story: impl Future<Output = T>) -> T {
+pub(crate) fn run_scenario_with_repairs<T>(world: &World, story: impl Future<Output = T>) -> T {
     let plan = Plan {
         converges: true,
         ..Plan::default()
     };
-    world.run(Processes::new(world, plan).play(story)).unwrap()
+    world.run(Processes::new(world, plan).run_until(story)).unwrap()
 }
 
 /// Runs a planned failover from its annotation to its end.
-pub(crate) fn play_run(world: &World) -> Group {
-    play(world, async {
+pub(crate) fn run_planned_failover(world: &World) -> Group {
+    run_scenario(world, async {
         // By then every process has opened its sessions.
         world.time.sleep(Duration::from_secs(5)).await;
         world.state().annotate(Some(TARGET));
-        until_ended(world, Duration::from_secs(300)).await
+        wait_until_cleaned_up(world, Duration::from_secs(300)).await
     })
 }
 
@@ -60,15 +60,15 @@ pub(crate) async fn wait_for_end(world: &World, seconds: u32) -> Group {
 }
 
 /// Waits until the run has ended and its annotations are gone, at most for `limit`.
-pub(crate) async fn until_ended(world: &World, limit: Duration) -> Group {
+pub(crate) async fn wait_until_cleaned_up(world: &World, limit: Duration) -> Group {
     let end = world.time.now() + limit;
-    while world.time.now() < end && !is_over(world) {
+    while world.time.now() < end && !has_ended(world) {
         world.time.sleep(Duration::from_millis(50)).await;
     }
     world.group()
 }
 
-fn is_over(world: &World) -> bool {
+fn has_ended(world: &World) -> bool {
     let state = world.state();
     let group = state.api.group();
     let tidy = [annotation::PLANNED_FAILOVER, annotation::CONFIRMED]
@@ -83,8 +83,8 @@ fn is_over(world: &World) -> bool {
 #[test]
 fn a_run_succeeds() {
     for seed in 0..50 {
-        let world = Setting::new(seed).build();
-        let group = play_run(&world);
+        let world = WorldBuilder::new(seed).build();
+        let group = run_planned_failover(&world);
         let journal = world.journal();
         let told = format!("seed {seed}\n{}", journal.text());
         assert_eq!(ending(&group), (Outcome::Succeeded, None), "{told}");
@@ -104,7 +104,7 @@ fn a_run_succeeds() {
         let target = SiteName::new(TARGET);
         let labelled =
             place(&|event| matches!(event, Event::Labelled(roles) if roles.get(&target) == Some(&PodRole::Primary)));
-        let pointed = place(&|event| *event == Event::Pointed(target.clone()));
+        let pointed = place(&|event| *event == Event::DnsUpdated(target.clone()));
         let given = [
             committed(Phase::Admitting),
             committed(Phase::Fencing),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_dns::DnsUpdates;
 use bloodraven_lab::ProcessName;
-use bloodraven_ports::{StaleDecision, stands};
+use bloodraven_ports::{StaleDecision, always_valid};
 use bloodraven_service::SystemClock;
 use futures::FutureExt as _;
 use serde_json::json;
@@ -44,7 +44,7 @@ async fn the_record_follows_the_primary_and_the_spec() {
 
 /// Any manual change of the record is repaired, and other names are untouched.
 #[tokio::test]
-async fn a_record_changed_by_hand_is_put_right() {
+async fn a_manually_changed_record_is_repaired() {
     let site = Site::up("by-hand").await;
     assert!(site.point("iad").await.unwrap());
     for change in [
@@ -52,7 +52,7 @@ async fn a_record_changed_by_hand_is_put_right() {
         ["zone-set", "orders 60 A 198.51.100.1"],
         ["zone-set", "orders 60 AAAA 2001:db8::bad"],
     ] {
-        site.by_hand(change);
+        site.edit_zone(change);
         assert_ne!(site.records("orders"), ["60 A 192.0.2.10"], "{change:?}");
         assert!(site.point("iad").await.unwrap(), "{change:?}");
         assert_eq!(site.records("orders"), ["60 A 192.0.2.10"], "{change:?}");
@@ -64,7 +64,7 @@ async fn a_record_changed_by_hand_is_put_right() {
 #[tokio::test]
 async fn a_wildcard_is_no_record_of_the_name() {
     let site = Site::up("wildcard").await;
-    site.by_hand(["zone-set", "* 60 A 198.51.100.1"]);
+    site.edit_zone(["zone-set", "* 60 A 198.51.100.1"]);
     assert!(site.point("iad").await.unwrap());
     assert_eq!(site.records("orders"), ["60 A 192.0.2.10"]);
     assert_eq!(site.records("*"), ["60 A 198.51.100.1"]);
@@ -77,7 +77,7 @@ async fn the_record_never_names_two_sites() {
     let other = DnsUpdates::new(site.key(), SystemClock::new());
     let (group, second) = (site.group(json!({})), "pdx".into());
     for _ in 0..20 {
-        let (one, two) = tokio::join!(site.point("iad"), other.point(&group, &second, &stands));
+        let (one, two) = tokio::join!(site.point("iad"), other.point_to_site(&group, &second, &always_valid));
         assert!(one.is_ok() || two.is_ok(), "{one:?} {two:?}");
         let records = site.records("orders");
         assert!(
@@ -93,24 +93,24 @@ async fn an_old_decision_changes_no_record() {
     let site = Site::up("old-decision").await;
     assert!(site.point("iad").await.unwrap());
     let moved_on = || async { Err(StaleDecision::RunNotLive("the run has moved on".into())) }.boxed();
-    let told = site.point_late("pdx", &moved_on).await.unwrap_err().to_string();
+    let told = site.point_with_check("pdx", &moved_on).await.unwrap_err().to_string();
     assert!(told.contains("the run has moved on"), "{told}");
     assert_eq!(site.records("orders"), ["60 A 192.0.2.10"]);
 }
 
 /// A rejected key changes nothing and is reported by name, never with its secret.
 #[tokio::test]
-async fn a_wrong_key_is_told_without_its_secret() {
+async fn a_wrong_key_is_reported_without_its_secret() {
     let site = Site::up("keys").await;
     let other = "c29tZWJvZHkgZWxzZSdzIGtleQ==";
-    let wrong_secret = site.point_as(other, json!({})).await;
+    let wrong_secret = site.point_error_with_key(other, json!({})).await;
     assert!(wrong_secret.contains("BADSIG"), "{wrong_secret}");
-    let wrong_name = site.point_as(other, json!({ "keyName": "stranger" })).await;
+    let wrong_name = site.point_error_with_key(other, json!({ "keyName": "stranger" })).await;
     assert!(
         wrong_name.contains("stranger") && wrong_name.contains("NOTAUTH"),
         "{wrong_name}"
     );
-    let no_key = site.point_as("not base64!", json!({})).await;
+    let no_key = site.point_error_with_key("not base64!", json!({})).await;
     assert!(no_key.contains("not a base64-encoded TSIG key"), "{no_key}");
     for told in [wrong_secret, wrong_name, no_key] {
         assert!(!told.contains(other) && !told.contains("not base64!"), "{told}");
@@ -120,7 +120,7 @@ async fn a_wrong_key_is_told_without_its_secret() {
 
 /// A zone that rejects updates, an unknown zone and an alias produce different errors.
 #[tokio::test]
-async fn refusals_are_told_apart() {
+async fn refusals_are_distinguished() {
     let site = Site::up("refusals").await;
     let of = |hostname: &str, zone: &str| {
         let dns = json!({ "hostname": hostname, "rfc2136": site.update(json!({ "zone": zone })) });

@@ -3,7 +3,7 @@
 use bloodraven_crd::read;
 use bloodraven_dns::DnsUpdates;
 use bloodraven_lab::{Lab, LabOptions};
-use bloodraven_ports::{DnsKeys, PublicationError, StillStands, stands};
+use bloodraven_ports::{DnsKeys, PublicationError, ValidityCheck, always_valid};
 use bloodraven_service::SystemClock;
 use bloodraven_types::Group;
 use bloodraven_types::group::DnsUpdateSpec;
@@ -49,7 +49,7 @@ impl Site {
             "keyName": self.lab.credentials().knot.user,
             "secretName": "orders-dns",
         });
-        merged(update, changes)
+        merge(update, changes)
     }
 
     /// The group, with some fields of `spec.dns` changed.
@@ -64,7 +64,7 @@ impl Site {
                     { "name": "iad", "role": "PrimaryCandidate", "host": "a", "lbIP": "192.0.2.10" },
                     { "name": "pdx", "role": "PrimaryCandidate", "host": "b", "lbIP": "2001:db8::20" },
                 ],
-                "dns": merged(dns, changes),
+                "dns": merge(dns, changes),
             },
         }))
         .unwrap()
@@ -75,23 +75,30 @@ impl Site {
     }
 
     /// Updates the record with a custom check of whether the decision is still current.
-    pub(crate) async fn point_late<'a>(
+    pub(crate) async fn point_with_check<'a>(
         &self,
         site: &str,
-        still: &'a StillStands<'a>,
+        still: &'a ValidityCheck<'a>,
     ) -> Result<bool, PublicationError> {
-        self.updates.point(&self.group(json!({})), &site.into(), still).await
+        self.updates
+            .point_to_site(&self.group(json!({})), &site.into(), still)
+            .await
     }
 
     pub(crate) async fn point_with(&self, site: &str, changes: Value) -> Result<bool, PublicationError> {
-        self.updates.point(&self.group(changes), &site.into(), &stands).await
+        self.updates
+            .point_to_site(&self.group(changes), &site.into(), &always_valid)
+            .await
     }
 
     /// Returns the error of an update with this key.
-    pub(crate) async fn point_as(&self, secret: &str, changes: Value) -> String {
+    pub(crate) async fn point_error_with_key(&self, secret: &str, changes: Value) -> String {
         let updates = DnsUpdates::new(Key(secret.to_owned().into()), SystemClock::new());
         let group = self.group(json!({ "rfc2136": self.update(changes) }));
-        let error = updates.point(&group, &"iad".into(), &stands).await.unwrap_err();
+        let error = updates
+            .point_to_site(&group, &"iad".into(), &always_valid)
+            .await
+            .unwrap_err();
         format!("{error} {error:?}")
     }
 
@@ -104,7 +111,7 @@ impl Site {
     }
 
     /// Changes the zone as its administrator would.
-    pub(crate) fn by_hand(&self, [verb, record]: [&str; 2]) {
+    pub(crate) fn edit_zone(&self, [verb, record]: [&str; 2]) {
         let words = [verb, "example.com"].into_iter().chain(record.split(' '));
         self.lab.knotc(&["zone-begin", "example.com"]).unwrap();
         self.lab.knotc(&words.collect::<Vec<_>>()).unwrap();
@@ -112,7 +119,7 @@ impl Site {
     }
 }
 
-fn merged(mut into: Value, changes: Value) -> Value {
+fn merge(mut into: Value, changes: Value) -> Value {
     if let (Value::Object(fields), Value::Object(changes)) = (&mut into, changes) {
         fields.extend(changes);
     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::{EventReason, SiteName};
 
-use super::holdings::{self, best_replica, fullest_restarted};
-use super::leader::Leader;
+use super::holdings::{self, best_replica, restarted_replica_with_most_keys};
+use super::leader::MasterState;
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheProbe, CachePromotionCause, CacheTopology, is_ready_replica};
 use super::roles::is_replica_of;
-use super::takeover::move_to_primary;
+use super::takeover::plan_move_to_primary_site;
 use super::view::View;
 use super::warnings::{self, is_attachable};
 
@@ -18,34 +18,36 @@ use super::warnings::{self, is_attachable};
 const MASTER_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sets the plan's phase and action.
-pub(super) fn decide(topology: &mut CacheTopology, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
+pub(super) fn decide_action(topology: &mut CacheTopology, view: &View<'_>, leader: &MasterState, plan: &mut CachePlan) {
     plan.status.phase = CachePhase::Degraded;
     match leader {
-        Leader::Serving { site, .. } => {
+        MasterState::Serving { site, .. } => {
             topology
-                .counts
+                .anomaly_counts
                 .retain(|(anomaly, _), _| *anomaly != Anomaly::MasterUnavailable);
             topology.rearm_event(EventReason::DragonflyPromotionDeferred, site);
             plan.status.message.clear();
-            plan.action = move_to_primary(topology, view, site, plan);
+            plan.action = plan_move_to_primary_site(topology, view, site, plan);
             if plan.action.is_some() {
                 plan.status.phase = CachePhase::Promoting;
             } else {
-                attach(topology, view, site, plan);
+                plan_attachment(topology, view, site, plan);
                 warnings::report_not_rejoined(topology, view, site, plan);
             }
         }
-        Leader::Away { site } => handle_unavailable_master(topology, view, site, plan),
-        Leader::Rewound { site, by } => promote(Some(site), by, CachePromotionCause::Rewound, plan),
-        Leader::Headless { before } => handle_no_master(topology, view, before.as_ref(), plan),
-        Leader::Unknown(why) => (*why).clone_into(&mut plan.status.message),
+        MasterState::Unavailable { site } => handle_unavailable_master(topology, view, site, plan),
+        MasterState::RestartedWithDataLoss { site, by } => {
+            plan_promotion(Some(site), by, CachePromotionCause::RestartedWithDataLoss, plan)
+        }
+        MasterState::NoMaster { before } => handle_no_master(topology, view, before.as_ref(), plan),
+        MasterState::Unknown(why) => (*why).clone_into(&mut plan.status.message),
     }
 }
 
-fn promote(source: Option<&SiteName>, target: &SiteName, cause: CachePromotionCause, plan: &mut CachePlan) {
+fn plan_promotion(source: Option<&SiteName>, target: &SiteName, cause: CachePromotionCause, plan: &mut CachePlan) {
     plan.status.phase = CachePhase::Promoting;
     plan.status.message = format!("promoting the cache at \"{target}\" because {}", cause.describe());
-    plan.action = Some(CacheAction::Lead {
+    plan.action = Some(CacheAction::Promote {
         source: source.filter(|source| *source != target).cloned(),
         target: target.clone(),
         cause,
@@ -66,7 +68,7 @@ fn handle_no_master(topology: &mut CacheTopology, view: &View<'_>, before: Optio
         return;
     }
     match holdings::choose_master(view, &replicas) {
-        Some(target) => promote(before, &target, CachePromotionCause::NoMaster, plan),
+        Some(target) => plan_promotion(before, &target, CachePromotionCause::NoMaster, plan),
         None => {
             let message = "no cache is a master, and no promotable cache has the data of all the others; choose one and promote it with REPLICAOF NO ONE";
             message.clone_into(&mut plan.status.message);
@@ -76,7 +78,7 @@ fn handle_no_master(topology: &mut CacheTopology, view: &View<'_>, before: Optio
 }
 
 /// Attaches the caches that do not replicate from the master, one per poll.
-fn attach(topology: &mut CacheTopology, view: &View<'_>, master: &SiteName, plan: &mut CachePlan) {
+fn plan_attachment(topology: &mut CacheTopology, view: &View<'_>, master: &SiteName, plan: &mut CachePlan) {
     let mut wrong = None;
     for (site, probe) in view.probes.iter().filter(|(site, _)| *site != master) {
         let id = plan.status.master_replication_id.as_ref();
@@ -98,14 +100,14 @@ fn attach(topology: &mut CacheTopology, view: &View<'_>, master: &SiteName, plan
         let is_outdated = following.is_none() && view.stale.contains_key(site);
         if (topology.count_anomaly(Anomaly::NotReplicating, site) >= 2 || is_outdated) && is_next(topology, site, plan)
         {
-            plan.action = Some(CacheAction::Follow {
+            plan.action = Some(CacheAction::Attach {
                 site: site.clone(),
                 master: master.clone(),
             });
         }
     }
     plan.status.phase = match (&plan.action, wrong) {
-        (Some(CacheAction::Follow { site, .. }), _) => {
+        (Some(CacheAction::Attach { site, .. }), _) => {
             topology.clear_anomaly(Anomaly::NotReplicating, site);
             plan.status.message = format!("configuring the cache at \"{site}\" to replicate from \"{master}\"");
             CachePhase::ConfiguringReplication
@@ -120,10 +122,10 @@ fn attach(topology: &mut CacheTopology, view: &View<'_>, master: &SiteName, plan
 
 /// The cache that has waited longest goes first, so that one that cannot be attached does not block the others.
 fn is_next(topology: &CacheTopology, site: &SiteName, plan: &CachePlan) -> bool {
-    let Some(CacheAction::Follow { site: chosen, .. }) = &plan.action else {
+    let Some(CacheAction::Attach { site: chosen, .. }) = &plan.action else {
         return true;
     };
-    let waited = |site: &SiteName| topology.counts.get(&(Anomaly::NotReplicating, site.clone()));
+    let waited = |site: &SiteName| topology.anomaly_counts.get(&(Anomaly::NotReplicating, site.clone()));
     waited(site) > waited(chosen)
 }
 
@@ -134,8 +136,9 @@ fn handle_unavailable_master(topology: &mut CacheTopology, view: &View<'_>, away
     let probe = view.probes.get(away);
     let cause = match probe {
         Some(CacheProbe::Gone) => Some(CachePromotionCause::Gone),
-        Some(CacheProbe::Silent(_)) if site_is_fenced(view, away) => Some(CachePromotionCause::SiteFenced),
-        Some(CacheProbe::Silent(_) | CacheProbe::Seen(_) | CacheProbe::Loading | CacheProbe::Refused(_)) | None => None,
+        Some(CacheProbe::Unresponsive(_)) if is_site_fenced(view, away) => Some(CachePromotionCause::SiteFenced),
+        Some(CacheProbe::Unresponsive(_) | CacheProbe::Responded(_) | CacheProbe::Loading | CacheProbe::Refused(_))
+        | None => None,
     };
     let polls = topology.count_anomaly(Anomaly::MasterUnavailable, away);
     let Some(cause) = cause else {
@@ -157,17 +160,19 @@ fn handle_unavailable_master(topology: &mut CacheTopology, view: &View<'_>, away
         return;
     }
     let replica = best_replica(view, away).filter(|(site, _)| view.is_promotable(site));
-    let restarted =
-        || fullest_restarted(view, away).filter(|_| spec.poll_interval.get() * polls >= MASTER_RESTART_TIMEOUT);
+    let restarted = || {
+        restarted_replica_with_most_keys(view, away)
+            .filter(|_| spec.poll_interval.get() * polls >= MASTER_RESTART_TIMEOUT)
+    };
     match replica.or_else(restarted) {
-        Some((target, _)) => promote(Some(away), target, cause, plan),
+        Some((target, _)) => plan_promotion(Some(away), target, cause, plan),
         None => plan.status.message = format!("the master at \"{away}\" is down, and no complete replica responds"),
     }
 }
 
 /// Whether a recorded failover has moved the MySQL primary away from the site. Its lease has then expired, and no
 /// clients are routed there.
-fn site_is_fenced(view: &View<'_>, site: &SiteName) -> bool {
+fn is_site_fenced(view: &View<'_>, site: &SiteName) -> bool {
     let status = &view.group.status;
     let moved = status.active_site.as_ref().is_some_and(|active| active != site);
     let failover = status.last_failover.as_ref();

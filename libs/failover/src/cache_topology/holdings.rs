@@ -10,7 +10,7 @@ use super::plan::{CacheProbe, is_empty};
 use super::view::View;
 
 /// Whether `one` has more than twice as many keys as `other`. Two snapshots of the same cache differ by less.
-pub(super) fn has_far_more(one: &CacheObservation, other: &CacheObservation) -> bool {
+pub(super) fn has_far_more_keys(one: &CacheObservation, other: &CacheObservation) -> bool {
     one.keys
         .zip(other.keys)
         .is_none_or(|(one, other)| one > other.saturating_mul(2))
@@ -19,7 +19,10 @@ pub(super) fn has_far_more(one: &CacheObservation, other: &CacheObservation) -> 
 /// The most up-to-date complete replica of the recorded master at `master`. Promotable sites rank first. Ties go to the
 /// primary's site, then to the first site in the spec.
 pub(super) fn best_replica<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
-    let (current, former) = (&view.known.master_replication_id, &view.known.former_replication_id);
+    let (current, former) = (
+        &view.recorded_status.master_replication_id,
+        &view.recorded_status.former_replication_id,
+    );
     let ranked = in_reverse_order(view, master).filter_map(|(site, seen)| {
         let is_current = current.is_none() || seen.replication_id == *current;
         // A master may fail before the replicas of its predecessor are attached to it.
@@ -35,7 +38,10 @@ pub(super) fn best_replica<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'
 }
 
 /// Of the promotable replicas of `master` that have restarted as masters, the one with the most keys.
-pub(super) fn fullest_restarted<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
+pub(super) fn restarted_replica_with_most_keys<'a>(
+    view: &View<'a>,
+    master: &SiteName,
+) -> Option<(&'a SiteName, &'a CacheReport)> {
     let restarted = in_reverse_order(view, master).filter(|(site, seen)| {
         seen.is_master() && view.is_promotable(site) && view.stale.get(site) == Some(&StaleReason::Restarted)
     });
@@ -53,7 +59,7 @@ fn in_reverse_order<'a>(view: &View<'a>, but: &SiteName) -> impl Iterator<Item =
 
 /// Whether `follower` may hold data that `leading` lacks. `former` is the replication ID that `leading` had before its
 /// promotion.
-pub(super) fn would_lose(follower: &CacheObservation, leading: &CacheObservation, former: Option<&String>) -> bool {
+pub(super) fn may_lose_data(follower: &CacheObservation, leading: &CacheObservation, former: Option<&String>) -> bool {
     if is_empty(follower) {
         return false;
     }
@@ -71,7 +77,10 @@ pub(super) fn would_lose(follower: &CacheObservation, leading: &CacheObservation
 /// is gone. A cache that is gone is ignored unless it may have been the master.
 pub(super) fn masterless_replicas<'a>(view: &View<'a>) -> Option<Vec<(&'a SiteName, &'a CacheObservation)>> {
     let View {
-        group, known, probes, ..
+        group,
+        recorded_status: known,
+        probes,
+        ..
     } = view;
     let mut replicas = Vec::new();
     for spec in &group.spec.sites {
@@ -80,7 +89,7 @@ pub(super) fn masterless_replicas<'a>(view: &View<'a>) -> Option<Vec<(&'a SiteNa
         }
         let led_elsewhere = known.active_site.as_ref().is_some_and(|leads| *leads != spec.name);
         match probes.get_key_value(&spec.name)? {
-            (site, CacheProbe::Seen(seen)) if !seen.is_master() => replicas.push((site, &seen.observation)),
+            (site, CacheProbe::Responded(seen)) if !seen.is_master() => replicas.push((site, &seen.observation)),
             (_, CacheProbe::Gone) if led_elsewhere => {}
             (_, _) => return None,
         }
@@ -110,7 +119,11 @@ fn has_external_master(group: &Group, seen: &CacheObservation, replicas: &[(&Sit
 /// Chooses the promotable replica to make the master: the highest offset under the last master's replication ID,
 /// otherwise the most keys. Returns `None` if that choice would lose another cache's data.
 pub(super) fn choose_master(view: &View<'_>, replicas: &[(&SiteName, &CacheObservation)]) -> Option<SiteName> {
-    let View { group, known, .. } = view;
+    let View {
+        group,
+        recorded_status: known,
+        ..
+    } = view;
     let history = known.master_replication_id.as_ref();
     let rank = |site: &SiteName, seen: &CacheObservation| {
         let of_history = history.is_some() && seen.replication_id.as_ref() == history && !is_empty(seen);
@@ -138,6 +151,6 @@ pub(super) fn choose_master(view: &View<'_>, replicas: &[(&SiteName, &CacheObser
     }
     let ((of_history, ..), target, leading) = best?;
     // Data under the last master's replication ID takes precedence, because any other data is older.
-    let loses = !of_history && replicas.iter().any(|(_, seen)| would_lose(seen, leading, None));
+    let loses = !of_history && replicas.iter().any(|(_, seen)| may_lose_data(seen, leading, None));
     (!loses).then(|| target.clone())
 }

@@ -3,13 +3,15 @@
 use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CacheReport};
 
-use super::holdings::{best_replica, fullest_restarted, has_far_more, masterless_replicas, would_lose};
+use super::holdings::{
+    best_replica, has_far_more_keys, masterless_replicas, may_lose_data, restarted_replica_with_most_keys,
+};
 use super::plan::is_empty;
 use super::view::View;
 
 /// The state of the master.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Leader {
+pub(super) enum MasterState {
     /// The master is serving clients.
     Serving {
         /// The site.
@@ -20,19 +22,19 @@ pub(super) enum Leader {
         is_complete: bool,
     },
     /// The recorded master does not serve clients.
-    Away {
+    Unavailable {
         /// The site.
         site: SiteName,
     },
     /// The recorded master has restarted without data that another cache has (report B66).
-    Rewound {
+    RestartedWithDataLoss {
         /// The site.
         site: SiteName,
         /// The cache that has the data.
         by: SiteName,
     },
     /// All caches respond, and all are replicas.
-    Headless {
+    NoMaster {
         /// The recorded master.
         before: Option<SiteName>,
     },
@@ -41,30 +43,30 @@ pub(super) enum Leader {
 }
 
 /// Finds the master: the recorded one if it is still the same process, otherwise the cache that has its data.
-pub(super) fn leader(view: &View<'_>) -> Leader {
-    let recorded = view.known.active_site.as_ref();
+pub(super) fn find_master(view: &View<'_>) -> MasterState {
+    let recorded = view.recorded_status.active_site.as_ref();
     if masterless_replicas(view).is_some() {
         let before = recorded.cloned();
-        return Leader::Headless { before };
+        return MasterState::NoMaster { before };
     }
     let Some(before) = recorded else {
         return initial_master(view);
     };
-    let away = || Leader::Away { site: before.clone() };
+    let away = || MasterState::Unavailable { site: before.clone() };
     match view.report(before) {
-        Some(seen) if is_replaced(view, before, seen) => after_restart(view, before, seen),
+        Some(seen) if is_replaced(view, before, seen) => find_master_after_restart(view, before, seen),
         Some(seen) if seen.is_master() => serving(before, seen, true),
         // The recorded master was demoted by a takeover or by an administrator, who may choose any new master.
-        Some(_) => promoted(view, before)
-            .or_else(|| only(view.masters().filter(|(site, seen)| can_be_master(view, site, seen))))
+        Some(_) => find_promoted_replica(view, before)
+            .or_else(|| exactly_one(view.masters().filter(|(site, seen)| can_be_master(view, site, seen))))
             .map_or_else(away, |(site, seen)| serving(site, seen, true)),
-        None => promoted(view, before).map_or_else(away, |(site, seen)| serving(site, seen, true)),
+        None => find_promoted_replica(view, before).map_or_else(away, |(site, seen)| serving(site, seen, true)),
     }
 }
 
 /// The recorded master, if it has restarted as a master with data, and the replica to compare its keys with.
 pub(super) fn sites_to_compare(view: &View<'_>) -> Option<(SiteName, SiteName)> {
-    let site = view.known.active_site.as_ref()?;
+    let site = view.recorded_status.active_site.as_ref()?;
     let seen = view.report(site).filter(|seen| seen.is_master() && !is_empty(seen))?;
     let (replica, _) = best_replica(view, site).filter(|_| is_replaced(view, site, seen))?;
     Some((site.clone(), replica.clone()))
@@ -72,39 +74,39 @@ pub(super) fn sites_to_compare(view: &View<'_>) -> Option<(SiteName, SiteName)> 
 
 /// Chooses a master when none is recorded: the only master, else the only one with data, else the empty one at the
 /// primary's site.
-fn initial_master(view: &View<'_>) -> Leader {
+fn initial_master(view: &View<'_>) -> MasterState {
     let masters: Vec<_> = view.masters().collect();
     let with_data: Vec<_> = masters.iter().filter(|(_, seen)| !is_empty(seen)).collect();
     match (masters.as_slice(), with_data.as_slice()) {
-        ([], _) => Leader::Unknown("no cache is a master"),
+        ([], _) => MasterState::Unknown("no cache is a master"),
         ([(site, seen)], _) if can_be_master(view, site, seen) => serving(site, seen, true),
         (_, [(site, seen)]) => serving(site, seen, true),
         ([(site, seen), ..], []) if !can_be_master(view, site, seen) => {
-            Leader::Unknown("all masters are empty, but a replica holds data; promote that replica")
+            MasterState::Unknown("all masters are empty, but a replica holds data; promote that replica")
         }
         (_, []) => {
             let active = view.group.status.active_site.as_ref();
             match masters.iter().find(|(site, _)| Some(*site) == active) {
                 Some((site, seen)) => serving(site, seen, true),
-                None => Leader::Unknown("several empty caches are masters, and none is at the primary's site"),
+                None => MasterState::Unknown("several empty caches are masters, and none is at the primary's site"),
             }
         }
-        (_, [_, _, ..]) => Leader::Unknown(SEVERAL_MASTERS),
+        (_, [_, _, ..]) => MasterState::Unknown(SEVERAL_MASTERS_MESSAGE),
     }
 }
 
-const SEVERAL_MASTERS: &str =
+const SEVERAL_MASTERS_MESSAGE: &str =
     "several caches are masters and hold data; choose one and make the others its replicas with REPLICAOF";
 
-fn serving(site: &SiteName, seen: &CacheReport, is_complete: bool) -> Leader {
-    Leader::Serving {
+fn serving(site: &SiteName, seen: &CacheReport, is_complete: bool) -> MasterState {
+    MasterState::Serving {
         site: site.clone(),
         replication_id: seen.replication_id.clone(),
         is_complete,
     }
 }
 
-fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+fn exactly_one<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }
 
@@ -116,13 +118,16 @@ fn current_masters<'a>(view: &View<'a>, before: &SiteName) -> impl Iterator<Item
 }
 
 /// The replica that was promoted by an unconfirmed takeover or by an administrator.
-fn promoted<'a>(view: &View<'a>, before: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
-    only(current_masters(view, before))
+fn find_promoted_replica<'a>(view: &View<'a>, before: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
+    exactly_one(current_masters(view, before))
 }
 
 /// An empty cache must not be the master while another cache has data, because replication would erase that data.
 fn can_be_master(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
-    !is_empty(seen) || view.seen().all(|(other, seen)| other == site || is_empty(seen))
+    !is_empty(seen)
+        || view
+            .responding_caches()
+            .all(|(other, seen)| other == site || is_empty(seen))
 }
 
 /// Whether a different process has replaced the recorded master.
@@ -131,12 +136,12 @@ fn is_replaced(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
     if !seen.is_master() {
         return has_restarted;
     }
-    match (&seen.replication_id, &view.known.master_replication_id) {
+    match (&seen.replication_id, &view.recorded_status.master_replication_id) {
         (Some(id), Some(recorded)) if id == recorded => false,
         // Valkey and Redis also change the ID when they create their backlog and when they abort a failover.
         (Some(_), Some(_)) => {
             let is_timed = view
-                .recorded(site)
+                .recorded_site(site)
                 .is_some_and(|recorded| recorded.start_time.is_some());
             seen.engine == CacheEngine::Dragonfly || has_restarted || !is_timed
         }
@@ -146,16 +151,16 @@ fn is_replaced(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
 
 /// Finds the master after the recorded one has restarted. It keeps its role unless another cache has data that it
 /// lacks.
-fn after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> Leader {
+fn find_master_after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> MasterState {
     let others: Vec<_> = current_masters(view, before)
         .filter(|(_, seen)| !is_empty(seen))
         .collect();
     match others.as_slice() {
         [] => {}
         [(site, other)] => return serving(site, other, true),
-        [..] => return Leader::Unknown(SEVERAL_MASTERS),
+        [..] => return MasterState::Unknown(SEVERAL_MASTERS_MESSAGE),
     }
-    let rewound = |by: &SiteName| Leader::Rewound {
+    let rewound = |by: &SiteName| MasterState::RestartedWithDataLoss {
         site: before.clone(),
         by: by.clone(),
     };
@@ -163,25 +168,27 @@ fn after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> Lead
         // Offsets do not help here, because they are not comparable across replication IDs.
         let has_data = seen
             .has_replica_keys
-            .unwrap_or_else(|| !would_lose(replica, seen, None));
+            .unwrap_or_else(|| !may_lose_data(replica, seen, None));
         return match (seen.is_master() && has_data, view.is_promotable(site)) {
             (true, _) => serving(before, seen, true),
             (false, true) => rewound(site),
-            (false, false) => Leader::Unknown(
+            (false, false) => MasterState::Unknown(
                 "the master lost data in a restart, and only a non-promotable site still has that data; choose one cache and make the others its replicas with REPLICAOF",
             ),
         };
     }
-    if let Some((site, _)) = fullest_restarted(view, before).filter(|(_, other)| has_far_more(other, seen)) {
+    if let Some((site, _)) =
+        restarted_replica_with_most_keys(view, before).filter(|(_, other)| has_far_more_keys(other, seen))
+    {
         return rewound(site);
     }
     let master = if seen.is_master() {
         Some((before, seen))
     } else {
-        only(view.masters())
+        exactly_one(view.masters())
     };
     match master.filter(|(site, seen)| can_be_master(view, site, seen)) {
         Some((site, seen)) => serving(site, seen, false),
-        None => Leader::Away { site: before.clone() },
+        None => MasterState::Unavailable { site: before.clone() },
     }
 }

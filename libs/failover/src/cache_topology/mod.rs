@@ -23,8 +23,8 @@ mod warnings;
 use bloodraven_types::cache::{CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
 use bloodraven_types::{Group, SiteName, Timestamp};
 
-use leader::Leader;
-pub use pairing::{Pairing, pairing};
+use leader::MasterState;
+pub use pairing::{Pairing, evaluate_pairing};
 pub use plan::{CacheAction, CachePlan, CacheProbe, CacheProbes, CachePromotionCause, CacheTopology};
 pub use roles::is_attached;
 pub use staleness::{record_candidate, record_master};
@@ -48,36 +48,36 @@ impl CacheTopology {
     /// Builds a plan from one poll of all caches.
     pub fn evaluate(&mut self, group: &Group, probes: &CacheProbes, now: Timestamp) -> CachePlan {
         let mut view = View::new(group, probes, now);
-        let leader = leader::leader(&view);
+        let leader = leader::find_master(&view);
         view.stale = staleness::stale_sites(&view, &leader);
         let mut plan = CachePlan {
-            status: status(&view, &leader),
+            status: updated_status(&view, &leader),
             labels: None,
             action: None,
-            cut: Vec::new(),
+            disconnect_sites: Vec::new(),
             events: Vec::new(),
             lost_sessions: false,
         };
         let holder = claim::holder(group);
         if !matches!(holder, Claim::Planned { .. }) {
-            warnings::after_restart(self, &view, &leader, &mut plan);
+            warnings::report_restart_data_loss(self, &view, &leader, &mut plan);
         }
         if holder != Claim::Free {
             // Anomalies counted before or during another controller's claim must not trigger an action after it.
-            self.counts.clear();
+            self.anomaly_counts.clear();
             plan.status.phase = CachePhase::Reconciling;
             "paused while a planned failover, a hold or another topology change is in progress"
                 .clone_into(&mut plan.status.message);
             return plan;
         }
-        if let Some(problem) = support::other_manager(probes) {
+        if let Some(problem) = support::describe_manager_conflict(probes) {
             plan.status.phase = CachePhase::Degraded;
             plan.status.message = problem;
         } else {
-            action::decide(self, &view, &leader, &mut plan);
+            action::decide_action(self, &view, &leader, &mut plan);
             warnings::report_stale_masters(self, &view, &leader, &mut plan);
             self.disconnect_former_masters(&view, &leader, &mut plan);
-            if let Leader::Serving { site, .. } = &leader {
+            if let MasterState::Serving { site, .. } = &leader {
                 support::check_engines(probes, site, &mut plan.status);
             }
             support::check_versions(probes, &mut plan.status);
@@ -88,12 +88,12 @@ impl CacheTopology {
 
     /// Clients left on a former master write sessions that no other client sees, or get errors indefinitely
     /// (report B67).
-    fn disconnect_former_masters(&mut self, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
-        let Leader::Serving { site: master, .. } = leader else {
+    fn disconnect_former_masters(&mut self, view: &View<'_>, leader: &MasterState, plan: &mut CachePlan) {
+        let MasterState::Serving { site: master, .. } = leader else {
             return;
         };
         let before = self.last_master.replace(master.clone());
-        for (site, seen) in view.seen().filter(|(site, _)| *site != master) {
+        for (site, seen) in view.responding_caches().filter(|(site, _)| *site != master) {
             let is_outdated = view
                 .stale
                 .get(site)
@@ -103,7 +103,7 @@ impl CacheTopology {
             }
             if let Some(left) = self.disconnections.get_mut(site).filter(|left| **left > 0) {
                 *left -= 1;
-                plan.cut.push(site.clone());
+                plan.disconnect_sites.push(site.clone());
             }
         }
         self.disconnections.remove(master);
@@ -111,14 +111,14 @@ impl CacheTopology {
 }
 
 /// The recorded status, updated with the current master and sites.
-fn status(view: &View<'_>, leader: &Leader) -> DragonflyStatus {
-    let known = &view.known;
+fn updated_status(view: &View<'_>, leader: &MasterState) -> DragonflyStatus {
+    let known = &view.recorded_status;
     let mut status = DragonflyStatus {
         enabled: true,
-        sites: roles::sites(view, leader),
+        sites: roles::site_statuses(view, leader),
         ..known.clone()
     };
-    if let Leader::Serving {
+    if let MasterState::Serving {
         site,
         replication_id,
         is_complete,

@@ -7,7 +7,7 @@ use bloodraven_types::{Group, SiteName, Timestamp};
 use super::plan::{CacheProbe, CacheProbes, is_ready_replica};
 use super::roles::{is_attached, is_replica_of};
 use super::staleness::may_attach;
-use super::support::other_manager;
+use super::support::describe_manager_conflict;
 use super::view::View;
 use crate::checks::SitePair;
 
@@ -28,23 +28,23 @@ pub enum Pairing {
 }
 
 /// Evaluates one poll of the caches at `source` and `target`.
-pub fn pairing(group: &Group, sites: SitePair<'_>, probes: &CacheProbes, now: Timestamp) -> Pairing {
+pub fn evaluate_pairing(group: &Group, sites: SitePair<'_>, probes: &CacheProbes, now: Timestamp) -> Pairing {
     let SitePair { source, target } = sites;
     let view = View::new(group, probes, now);
-    pair(&view, source, target).unwrap_or_else(Pairing::Obstructed)
+    try_pair(&view, source, target).unwrap_or_else(Pairing::Obstructed)
 }
 
-fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing, CacheObstacle> {
+fn try_pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing, CacheObstacle> {
     let is_recorded = |site: &SiteName, seen: &CacheReport| {
-        let id = view.known.master_replication_id.as_ref();
+        let id = view.recorded_status.master_replication_id.as_ref();
         seen.is_master()
-            && view.known.active_site.as_ref() == Some(site)
+            && view.recorded_status.active_site.as_ref() == Some(site)
             && id.is_none_or(|id| seen.replication_id.as_ref() == Some(id))
     };
     if view.report(target).is_some_and(|seen| is_recorded(target, seen)) {
         return Err(obstacle(AtTarget, target, "is already the master"));
     }
-    if let Some(problem) = other_manager(view.probes) {
+    if let Some(problem) = describe_manager_conflict(view.probes) {
         return Err(CacheObstacle::new(Lasting, problem));
     }
     let (replica, master) = (require_report(view, target)?, require_report(view, source)?);
@@ -79,7 +79,12 @@ fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing
         return Err(obstacle(Temporary, source, "is not yet confirmed as the master"));
     }
     let reason = view.stale.get(target).copied();
-    if may_attach(replica, reason, master, view.known.former_replication_id.as_ref()) {
+    if may_attach(
+        replica,
+        reason,
+        master,
+        view.recorded_status.former_replication_id.as_ref(),
+    ) {
         return Ok(Pairing::Attachable);
     }
     let problem = "holds data that the master may lack; to discard that data, make it a replica with REPLICAOF";
@@ -89,14 +94,14 @@ fn pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pairing
 /// The site's report, or why there is none.
 fn require_report<'a>(view: &View<'a>, site: &SiteName) -> Result<&'a CacheReport, CacheObstacle> {
     match view.probes.get(site) {
-        Some(CacheProbe::Seen(seen)) => Ok(seen),
+        Some(CacheProbe::Responded(seen)) => Ok(seen),
         Some(CacheProbe::Loading) => Err(obstacle(Temporary, site, "is loading data")),
         // A restarting cache may hang or be unreachable instead of refusing connections.
-        Some(CacheProbe::Gone | CacheProbe::Silent(_)) if is_restarting(view, site) => {
+        Some(CacheProbe::Gone | CacheProbe::Unresponsive(_)) if is_restarting(view, site) => {
             Err(obstacle(Temporary, site, "is restarting after its takeover"))
         }
         Some(CacheProbe::Gone) => Err(obstacle(Lasting, site, "is not running")),
-        Some(CacheProbe::Silent(detail) | CacheProbe::Refused(detail)) => {
+        Some(CacheProbe::Unresponsive(detail) | CacheProbe::Refused(detail)) => {
             Err(CacheObstacle::new(Lasting, detail.clone()))
         }
         None => Err(CacheObstacle::new(
@@ -116,8 +121,8 @@ fn is_restarting(view: &View<'_>, site: &SiteName) -> bool {
         .as_ref()
         .map(|cache| cache.planned_failover.max_sync_wait.get());
     let failover = view.group.status.last_failover.as_ref().map(|record| record.time);
-    let moved = failover.max(view.known.last_promotion_time);
-    let was_dragonfly = view.recorded(site).is_some_and(|site| {
+    let moved = failover.max(view.recorded_status.last_promotion_time);
+    let was_dragonfly = view.recorded_site(site).is_some_and(|site| {
         site.stale_reason == Some(StaleReason::Superseded) && site.engine == Some(CacheEngine::Dragonfly)
     });
     was_dragonfly

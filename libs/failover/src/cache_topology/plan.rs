@@ -10,11 +10,11 @@ use bloodraven_types::{EventReason, SiteName};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheProbe {
     /// The cache responded.
-    Seen(Box<CacheReport>),
+    Responded(Box<CacheReport>),
     /// The process is gone: its address refuses connections, or its pod was deleted.
     Gone,
     /// No response. The cache may be frozen, or partitioned and still serving other clients.
-    Silent(String),
+    Unresponsive(String),
     /// The cache is loading data, or is locked by a takeover.
     Loading,
     /// The cache rejected the probe, for example because of a wrong password.
@@ -25,8 +25,8 @@ impl CacheProbe {
     /// The cache's report, if it responded.
     pub fn report(&self) -> Option<&CacheReport> {
         match self {
-            Self::Seen(seen) => Some(seen),
-            Self::Gone | Self::Silent(_) | Self::Loading | Self::Refused(_) => None,
+            Self::Responded(seen) => Some(seen),
+            Self::Gone | Self::Unresponsive(_) | Self::Loading | Self::Refused(_) => None,
         }
     }
 }
@@ -38,15 +38,15 @@ pub type CacheProbes = BTreeMap<SiteName, CacheProbe>;
 #[derive(Clone, Debug, Default)]
 pub struct CacheTopology {
     /// The number of consecutive polls that showed each anomaly.
-    pub(super) counts: BTreeMap<(Anomaly, SiteName), u32>,
+    pub(super) anomaly_counts: BTreeMap<(Anomaly, SiteName), u32>,
     /// The Events already emitted for conditions that still hold.
-    pub(super) emitted: BTreeSet<(EventReason, SiteName)>,
+    pub(super) emitted_events: BTreeSet<(EventReason, SiteName)>,
     /// The master at the last poll, whose clients must be disconnected if it is demoted.
     pub(super) last_master: Option<SiteName>,
     /// The number of remaining polls in which each former master's clients are disconnected.
     pub(super) disconnections: BTreeMap<SiteName, u32>,
     /// The master's key count when it last responded.
-    pub(super) keys: Option<u64>,
+    pub(super) master_key_count: Option<u64>,
 }
 
 /// A condition that must persist for several polls before it triggers an action.
@@ -73,7 +73,7 @@ pub struct CachePlan {
     /// The role change to make, if any.
     pub action: Option<CacheAction>,
     /// The sites whose application clients must be disconnected.
-    pub cut: Vec<SiteName>,
+    pub disconnect_sites: Vec<SiteName>,
     /// The Events to emit.
     pub events: Vec<(EventReason, String)>,
     /// Whether the master has restarted and lost sessions that no replica has kept.
@@ -84,7 +84,7 @@ pub struct CachePlan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CacheAction {
     /// Make a cache a replica of the master.
-    Follow {
+    Attach {
         /// The future replica.
         site: SiteName,
         /// The master.
@@ -102,7 +102,7 @@ pub enum CacheAction {
         timeout_seconds: u64,
     },
     /// Promote a replica with its current data, because its master is gone or fenced.
-    Lead {
+    Promote {
         /// The old master.
         source: Option<SiteName>,
         /// The replica.
@@ -121,7 +121,7 @@ pub enum CachePromotionCause {
     /// to it.
     SiteFenced,
     /// The old master restarted with less data than the replica has.
-    Rewound,
+    RestartedWithDataLoss,
     /// All caches respond, and all are replicas.
     NoMaster,
 }
@@ -132,7 +132,7 @@ impl CachePromotionCause {
         match self {
             Self::Gone => "the old master is down",
             Self::SiteFenced => "the old master is unresponsive and its site has lost the MySQL primary role",
-            Self::Rewound => "the old master lost data in a restart",
+            Self::RestartedWithDataLoss => "the old master lost data in a restart",
             Self::NoMaster => "no cache is a master",
         }
     }
@@ -150,14 +150,14 @@ pub(super) fn is_empty(seen: &CacheObservation) -> bool {
 impl CacheTopology {
     /// Counts the anomaly for this poll and returns the number of consecutive polls that showed it.
     pub(super) fn count_anomaly(&mut self, anomaly: Anomaly, site: &SiteName) -> u32 {
-        let count = self.counts.entry((anomaly, site.clone())).or_default();
+        let count = self.anomaly_counts.entry((anomaly, site.clone())).or_default();
         *count = count.saturating_add(1);
         *count
     }
 
     /// Resets the anomaly's count.
     pub(super) fn clear_anomaly(&mut self, anomaly: Anomaly, site: &SiteName) {
-        self.counts.remove(&(anomaly, site.clone()));
+        self.anomaly_counts.remove(&(anomaly, site.clone()));
     }
 
     /// Emits an Event unless it was already emitted since the last `rearm_event`. Returns whether it was emitted now.
@@ -168,7 +168,7 @@ impl CacheTopology {
         message: String,
         plan: &mut CachePlan,
     ) -> bool {
-        let is_new = self.emitted.insert((reason, site.clone()));
+        let is_new = self.emitted_events.insert((reason, site.clone()));
         if is_new {
             plan.events.push((reason, message));
         }
@@ -177,6 +177,6 @@ impl CacheTopology {
 
     /// Allows the Event to be emitted again if its condition recurs.
     pub(super) fn rearm_event(&mut self, reason: EventReason, site: &SiteName) {
-        self.emitted.remove(&(reason, site.clone()));
+        self.emitted_events.remove(&(reason, site.clone()));
     }
 }

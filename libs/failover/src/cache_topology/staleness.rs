@@ -8,10 +8,10 @@ use std::time::Duration;
 use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheObservation, CacheSiteRole, DragonflyStatus, StaleReason};
 
-use super::holdings::{has_far_more, would_lose};
-use super::leader::Leader;
+use super::holdings::{has_far_more_keys, may_lose_data};
+use super::leader::MasterState;
 use super::plan::is_empty;
-use super::takeover::unconfirmed_attempt;
+use super::takeover::unconfirmed_attempt_time;
 use super::view::{StaleSites, View};
 
 /// How long an unconfirmed takeover may still complete and make its target a master.
@@ -48,9 +48,9 @@ pub fn record_candidate(status: &mut DragonflyStatus, site: &SiteName) {
 }
 
 /// The stale sites once the master is known.
-pub(super) fn stale_sites(view: &View<'_>, leader: &Leader) -> StaleSites {
+pub(super) fn stale_sites(view: &View<'_>, leader: &MasterState) -> StaleSites {
     let mut stale = view.stale.clone();
-    let Leader::Serving {
+    let MasterState::Serving {
         site: master,
         replication_id,
         is_complete,
@@ -58,7 +58,7 @@ pub(super) fn stale_sites(view: &View<'_>, leader: &Leader) -> StaleSites {
     else {
         return stale;
     };
-    if let Some(before) = &view.known.active_site {
+    if let Some(before) = &view.recorded_status.active_site {
         stale.insert(before.clone(), StaleReason::Superseded);
     }
     stale.remove(master);
@@ -67,16 +67,17 @@ pub(super) fn stale_sites(view: &View<'_>, leader: &Leader) -> StaleSites {
         let superseded = stale.values_mut().filter(|reason| **reason == StaleReason::Superseded);
         superseded.for_each(|reason| *reason = StaleReason::Restarted);
     }
-    for (site, seen) in view.seen().filter(|(site, _)| *site != master) {
+    for (site, seen) in view.responding_caches().filter(|(site, _)| *site != master) {
         if seen.is_complete_replica() && seen.replication_id == *replication_id {
             stale.remove(site);
         }
         // The caches are not read atomically, so a single poll during a takeover can show two masters.
         let was_second_master = view
-            .recorded(site)
+            .recorded_site(site)
             .is_some_and(|one| one.role == CacheSiteRole::StaleMaster);
         if seen.is_master() && was_second_master && !stale.contains_key(site) {
-            let is_late = unconfirmed_attempt(view, site).is_some_and(|at| view.now.since(at) < LATE_TAKEOVER_WINDOW);
+            let is_late =
+                unconfirmed_attempt_time(view, site).is_some_and(|at| view.now.since(at) < LATE_TAKEOVER_WINDOW);
             let reason = if is_late {
                 StaleReason::Superseded
             } else {
@@ -97,6 +98,6 @@ pub(super) fn may_attach(
 ) -> bool {
     is_empty(seen)
         || (reason == Some(StaleReason::Superseded) && !is_empty(master))
-        || (reason == Some(StaleReason::Restarted) && !has_far_more(seen, master))
-        || (!seen.is_master() && !would_lose(seen, master, former))
+        || (reason == Some(StaleReason::Restarted) && !has_far_more_keys(seen, master))
+        || (!seen.is_master() && !may_lose_data(seen, master, former))
 }

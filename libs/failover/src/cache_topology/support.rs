@@ -7,7 +7,7 @@ use super::plan::CacheProbes;
 
 /// Describes the problem if this engine version is too old. An unparsable version, such as that of a custom build, is
 /// accepted.
-pub(super) fn unsupported_version(engine: CacheEngine, version: &str) -> Option<String> {
+pub(super) fn describe_unsupported_version(engine: CacheEngine, version: &str) -> Option<String> {
     let (minimum, consequence) = match engine {
         CacheEngine::Dragonfly => ((1, 37), "its replicas cannot replace a failed master"),
         CacheEngine::Redis => ((6, 2), "it has no FAILOVER command"),
@@ -27,7 +27,8 @@ pub(super) fn unsupported_version(engine: CacheEngine, version: &str) -> Option<
 /// Caches that are otherwise ready are degraded if one of them is too old.
 pub(super) fn check_versions(probes: &CacheProbes, status: &mut DragonflyStatus) {
     let mut reports = probes.iter().filter_map(|(site, probe)| Some((site, probe.report()?)));
-    let too_old = reports.find_map(|(site, seen)| Some((site, unsupported_version(seen.engine, &seen.version)?)));
+    let too_old =
+        reports.find_map(|(site, seen)| Some((site, describe_unsupported_version(seen.engine, &seen.version)?)));
     if let Some((site, problem)) = too_old.filter(|_| status.phase == CachePhase::Ready) {
         status.phase = CachePhase::Degraded;
         status.message = format!("the cache at \"{site}\": {problem}");
@@ -54,7 +55,7 @@ pub(super) fn check_engines(probes: &CacheProbes, master: &SiteName, status: &mu
 
 /// Describes the conflict if another tool manages a cache. Two managers undo each other's promotions, and each reversal
 /// erases a master's data.
-pub(super) fn other_manager(probes: &CacheProbes) -> Option<String> {
+pub(super) fn describe_manager_conflict(probes: &CacheProbes) -> Option<String> {
     probes.iter().find_map(|(site, probe)| {
         let manager = probe.report()?.manager.as_ref()?;
         Some(format!(
@@ -80,7 +81,11 @@ mod tests {
             (CacheEngine::Redis, "6.2.0", false),
             (CacheEngine::Valkey, "7.2.5", false),
         ] {
-            assert_eq!(unsupported_version(engine, version).is_some(), is_too_old, "{version}");
+            assert_eq!(
+                describe_unsupported_version(engine, version).is_some(),
+                is_too_old,
+                "{version}"
+            );
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn timeout_seconds(wanted: Duration, max_sync_wait: ConfigDuration) -
 }
 
 /// Plans a takeover by the cache at the primary's site, once that cache has been ready for `failureThreshold` polls.
-pub(super) fn move_to_primary(
+pub(super) fn plan_move_to_primary_site(
     topology: &mut CacheTopology,
     view: &View<'_>,
     master: &SiteName,
@@ -36,7 +36,7 @@ pub(super) fn move_to_primary(
         topology.clear_anomaly(Anomaly::MasterNotAtPrimary, master);
         return None;
     };
-    let failed = unconfirmed_attempt(view, target);
+    let failed = unconfirmed_attempt_time(view, target);
     if let Some(retry) = failed.map(|at| retry_time(view, at)).filter(|retry| view.now < *retry) {
         plan.status.message = format!(
             "the master is at \"{master}\" but the MySQL primary is at \"{target}\"; the takeover failed and will be retried at {}",
@@ -49,7 +49,7 @@ pub(super) fn move_to_primary(
         return None;
     }
     topology.clear_anomaly(Anomaly::MasterNotAtPrimary, master);
-    let wanted = failed.map_or(deadlines::CACHE_TAKEOVER, |_| RETRY_TIMEOUT);
+    let wanted = failed.map_or(deadlines::CACHE_TAKEOVER_TIMEOUT, |_| RETRY_TIMEOUT);
     Some(CacheAction::TakeOver {
         source: master.clone(),
         target: target.clone(),
@@ -59,10 +59,14 @@ pub(super) fn move_to_primary(
 }
 
 /// The time of the last takeover attempt by `target`, if that attempt was not confirmed.
-pub(super) fn unconfirmed_attempt(view: &View<'_>, target: &SiteName) -> Option<Timestamp> {
+pub(super) fn unconfirmed_attempt_time(view: &View<'_>, target: &SiteName) -> Option<Timestamp> {
     let run = view.group.run().filter(|run| run.target_site == *target);
     let of_run = run.and_then(|run| run.dragonfly.as_ref()?.takeover.as_ref());
-    let promotion = view.known.promotion.as_ref().filter(|one| one.target == *target);
+    let promotion = view
+        .recorded_status
+        .promotion
+        .as_ref()
+        .filter(|one| one.target == *target);
     let attempts = [
         of_run.map(|one| (one.intent_time, one.state)),
         promotion.map(|one| (one.intent_time, one.state)),

@@ -17,7 +17,7 @@ pub(super) type StaleSites = BTreeMap<SiteName, StaleReason>;
 /// The recorded status and one poll of the caches.
 pub(super) struct View<'a> {
     pub(super) group: &'a Group,
-    pub(super) known: DragonflyStatus,
+    pub(super) recorded_status: DragonflyStatus,
     pub(super) probes: &'a CacheProbes,
     pub(super) stale: StaleSites,
     pub(super) now: Timestamp,
@@ -27,14 +27,15 @@ impl<'a> View<'a> {
     pub(super) fn new(group: &'a Group, probes: &'a CacheProbes, now: Timestamp) -> Self {
         let mut view = Self {
             group,
-            known: group.status.dragonfly.as_deref().cloned().unwrap_or_default(),
+            recorded_status: group.status.dragonfly.as_deref().cloned().unwrap_or_default(),
             probes,
             stale: StaleSites::new(),
             now,
         };
         let reason = |site: &SiteName| {
-            let is_restarted_replica = view.known.active_site.as_ref() != Some(site) && view.has_restarted(site);
-            let recorded = view.recorded(site).and_then(|recorded| recorded.stale_reason);
+            let is_restarted_replica =
+                view.recorded_status.active_site.as_ref() != Some(site) && view.has_restarted(site);
+            let recorded = view.recorded_site(site).and_then(|recorded| recorded.stale_reason);
             recorded.or(is_restarted_replica.then_some(StaleReason::Restarted))
         };
         let sites = group.spec.sites.iter().map(|site| &site.name);
@@ -43,8 +44,8 @@ impl<'a> View<'a> {
     }
 
     /// The site's recorded status.
-    pub(super) fn recorded(&self, site: &SiteName) -> Option<&CacheSiteStatus> {
-        self.known.sites.iter().find(|one| one.name == site.as_str())
+    pub(super) fn recorded_site(&self, site: &SiteName) -> Option<&CacheSiteStatus> {
+        self.recorded_status.sites.iter().find(|one| one.name == site.as_str())
     }
 
     /// The report of the site's cache, if it responded.
@@ -53,7 +54,7 @@ impl<'a> View<'a> {
     }
 
     /// The caches that responded.
-    pub(super) fn seen(&self) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> + use<'a> {
+    pub(super) fn responding_caches(&self) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> + use<'a> {
         self.probes
             .iter()
             .filter_map(|(site, probe)| Some((site, probe.report()?)))
@@ -61,7 +62,7 @@ impl<'a> View<'a> {
 
     /// The caches that accept writes.
     pub(super) fn masters(&self) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> + use<'a> {
-        self.seen().filter(|(_, seen)| seen.is_master())
+        self.responding_caches().filter(|(_, seen)| seen.is_master())
     }
 
     /// Whether the site's cache process has exited.
@@ -77,7 +78,7 @@ impl<'a> View<'a> {
 
     /// Whether the site's process started after the recorded one.
     pub(super) fn has_restarted(&self, site: &SiteName) -> bool {
-        let recorded = self.recorded(site).and_then(|recorded| recorded.start_time);
+        let recorded = self.recorded_site(site).and_then(|recorded| recorded.start_time);
         let seen = self.report(site).and_then(|seen| seen.start_time);
         recorded
             .zip(seen)
@@ -86,7 +87,7 @@ impl<'a> View<'a> {
 
     /// The start time to record. It changes only on a restart, so that an idle group causes no status writes.
     pub(super) fn start_time(&self, site: &SiteName) -> Option<Timestamp> {
-        let recorded = self.recorded(site).and_then(|recorded| recorded.start_time);
+        let recorded = self.recorded_site(site).and_then(|recorded| recorded.start_time);
         let Some(seen) = self.report(site).and_then(|seen| seen.start_time) else {
             return recorded;
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole};
 use bloodraven_types::{EventReason, SiteName};
 
-use super::leader::Leader;
+use super::leader::MasterState;
 use super::plan::{Anomaly, CachePlan, CacheProbe, CacheTopology};
 use super::staleness::may_attach;
 use super::view::View;
@@ -14,20 +14,25 @@ use super::view::View;
 /// and its supervisor needs time to restart it.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The share of its keys, in percent, that a master may lose to expiry while it restarts.
-const EXPIRED_PERCENT: u64 = 2;
+const MAX_EXPIRED_KEYS_PERCENT: u64 = 2;
 
 /// Reports the data lost in a master restart when no replica preserved it (report B66).
-pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leader: &Leader, plan: &mut CachePlan) {
-    let Leader::Serving { site, is_complete, .. } = leader else {
+pub(super) fn report_restart_data_loss(
+    topology: &mut CacheTopology,
+    view: &View<'_>,
+    leader: &MasterState,
+    plan: &mut CachePlan,
+) {
+    let MasterState::Serving { site, is_complete, .. } = leader else {
         return;
     };
     let Some(master) = view.report(site) else { return };
-    let before = std::mem::replace(&mut topology.keys, master.keys);
+    let before = std::mem::replace(&mut topology.master_key_count, master.keys);
     if *is_complete {
         return;
     }
     if let Some((before, now)) = before.zip(master.keys)
-        && before.saturating_sub(now) > before * EXPIRED_PERCENT / 100
+        && before.saturating_sub(now) > before * MAX_EXPIRED_KEYS_PERCENT / 100
     {
         let message = format!(
             "the master restarted and no replica preserved its data: the cache at \"{site}\" has {now} keys, down from {before}"
@@ -37,12 +42,19 @@ pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leade
     }
     // Dragonfly does not report `--break_replication_on_master_restart`, but only a replica without that flag
     // reconnects to a restarted master.
-    for (replica, seen) in view.seen().filter(|(_, seen)| seen.engine == CacheEngine::Dragonfly) {
+    for (replica, seen) in view
+        .responding_caches()
+        .filter(|(_, seen)| seen.engine == CacheEngine::Dragonfly)
+    {
         let was_replica = view
-            .recorded(replica)
+            .recorded_site(replica)
             .is_some_and(|one| one.role == CacheSiteRole::Replica && one.engine == Some(seen.engine));
         let has_copied = !seen.is_master() && seen.replication_id == master.replication_id;
-        if was_replica && has_copied && !view.has_restarted(replica) && view.known.active_site.as_ref() == Some(site) {
+        if was_replica
+            && has_copied
+            && !view.has_restarted(replica)
+            && view.recorded_status.active_site.as_ref() == Some(site)
+        {
             let message = format!(
                 "the cache at \"{replica}\" overwrote its data by resynchronising from a restarted master; start it with --break_replication_on_master_restart=true"
             );
@@ -56,7 +68,7 @@ pub(super) fn after_restart(topology: &mut CacheTopology, view: &View<'_>, leade
 pub(super) fn report_stale_masters(
     topology: &mut CacheTopology,
     view: &View<'_>,
-    leader: &Leader,
+    leader: &MasterState,
     plan: &mut CachePlan,
 ) {
     let reason = EventReason::DragonflyStaleMasterDetected;
@@ -64,13 +76,16 @@ pub(super) fn report_stale_masters(
         let status = plan.status.sites.iter().find(|one| one.name == site.as_str());
         let is_stale = status.is_some_and(|one| one.role == CacheSiteRole::StaleMaster);
         let beside = match leader {
-            Leader::Serving { site: master, .. }
+            MasterState::Serving { site: master, .. }
                 if view.stale.contains_key(site) && !is_attachable(view, site, master, plan) =>
             {
                 Some(format!("the master is at \"{master}\""))
             }
-            Leader::Unknown(_) => Some("the current master is unknown".to_owned()),
-            Leader::Serving { .. } | Leader::Away { .. } | Leader::Rewound { .. } | Leader::Headless { .. } => None,
+            MasterState::Unknown(_) => Some("the current master is unknown".to_owned()),
+            MasterState::Serving { .. }
+            | MasterState::Unavailable { .. }
+            | MasterState::RestartedWithDataLoss { .. }
+            | MasterState::NoMaster { .. } => None,
         };
         let Some(beside) = beside.filter(|_| is_stale) else {
             topology.rearm_event(reason, site);
@@ -80,7 +95,7 @@ pub(super) fn report_stale_masters(
             "the cache at \"{site}\" accepts writes and holds data, but {beside}; to discard its data, make it a replica with REPLICAOF"
         );
         if topology.emit_once(reason, site, message, plan) {
-            plan.cut.push(site.clone());
+            plan.disconnect_sites.push(site.clone());
         }
     }
 }
@@ -93,7 +108,7 @@ pub(super) fn report_not_rejoined(
     plan: &mut CachePlan,
 ) {
     for (site, probe) in view.probes.iter().filter(|(site, _)| *site != master) {
-        let Some(advice) = advice(probe, is_attachable(view, site, master, plan)) else {
+        let Some(advice) = suggest_fix(probe, is_attachable(view, site, master, plan)) else {
             topology.clear_anomaly(Anomaly::NotRejoined, site);
             topology.rearm_event(EventReason::CacheNotRejoined, site);
             continue;
@@ -116,19 +131,19 @@ pub(super) fn is_attachable(view: &View<'_>, site: &SiteName, master: &SiteName,
 
 /// The suggested fix for a cache that is not replicating. A second master with data gets none, because it has its own
 /// Event.
-fn advice(probe: &CacheProbe, is_attachable: bool) -> Option<String> {
+fn suggest_fix(probe: &CacheProbe, is_attachable: bool) -> Option<String> {
     let advice = match probe {
         CacheProbe::Gone => "no server is listening at its address; start it",
         CacheProbe::Loading => {
             "it reports LOADING; unless it is loading a snapshot, it is stuck in a takeover, so restart it"
         }
-        CacheProbe::Silent(detail) => {
+        CacheProbe::Unresponsive(detail) => {
             return Some(format!(
                 "{detail}; if this persists and the host is reachable, restart it"
             ));
         }
         CacheProbe::Refused(detail) => return Some(format!("{detail}; check its password and ACL")),
-        CacheProbe::Seen(seen) => match (seen.link(), is_attachable) {
+        CacheProbe::Responded(seen) => match (seen.link(), is_attachable) {
             (Some(link), _) if link.up || link.syncing => return None,
             (Some(_), true) => {
                 "its replication link is still down; check its log, and that the master accepts the password in the Secret"

@@ -34,40 +34,42 @@ pub struct BlockerWait {
 
 impl BlockerWait {
     /// Filters the blockers found on the source at `now`, keeping only those to wait for.
-    pub fn judge(&mut self, now: Duration, grace: Duration, source: &mut ServerExamination) {
-        source.blockers.retain(|blocker| self.waits_for(now, grace, blocker));
+    pub fn filter_source_blockers(&mut self, now: Duration, grace: Duration, source: &mut ServerExamination) {
+        source
+            .blockers
+            .retain(|blocker| self.should_wait_for(now, grace, blocker));
         if let Some(prepared) = &mut source.prepared {
-            self.judge_prepared(now, grace, prepared);
+            self.filter_prepared_xa(now, grace, prepared);
         }
     }
 
     /// Filters the blockers on the target. The fencer kills no sessions there, so the run waits for every long-running
     /// one.
-    pub fn judge_target(&mut self, now: Duration, target: &mut ServerExamination) {
+    pub fn filter_target_blockers(&mut self, now: Duration, target: &mut ServerExamination) {
         target.blockers.retain(|blocker| match blocker.kind {
-            BlockerKind::TableLock => is_long_running(blocker) || self.may_last(now, blocker),
+            BlockerKind::TableLock => is_long_running(blocker) || self.may_become_long_running(now, blocker),
             BlockerKind::Statement | BlockerKind::SchemaChange | BlockerKind::SemiSyncAck | BlockerKind::BackupLock => {
                 true
             }
         });
     }
 
-    fn waits_for(&mut self, now: Duration, grace: Duration, blocker: &BlockingSession) -> bool {
+    fn should_wait_for(&mut self, now: Duration, grace: Duration, blocker: &BlockingSession) -> bool {
         let is_long = Duration::from_secs(blocker.seconds) >= grace;
         match blocker.kind {
-            BlockerKind::Statement => is_long && self.is_first(now, blocker),
+            BlockerKind::Statement => is_long && self.is_first_in_session(now, blocker),
             BlockerKind::SemiSyncAck => is_long,
-            BlockerKind::TableLock if is_long_running(blocker) => self.is_first(now, blocker),
+            BlockerKind::TableLock if is_long_running(blocker) => self.is_first_in_session(now, blocker),
             // The target starts a schema change only after it completes on the source, and would replay all of it with
             // the source fenced.
             BlockerKind::SchemaChange if is_long_running(blocker) => true,
-            BlockerKind::TableLock | BlockerKind::SchemaChange => self.may_last(now, blocker),
+            BlockerKind::TableLock | BlockerKind::SchemaChange => self.may_become_long_running(now, blocker),
             BlockerKind::BackupLock => true,
         }
     }
 
     /// Whether the blocker is the first statement or lock seen in its session.
-    fn is_first(&mut self, now: Duration, blocker: &BlockingSession) -> bool {
+    fn is_first_in_session(&mut self, now: Duration, blocker: &BlockingSession) -> bool {
         let began = now.saturating_sub(Duration::from_secs(blocker.seconds));
         let first = *self.statements.entry(blocker.id).or_insert(began);
         began.saturating_sub(first) < START_TIME_TOLERANCE
@@ -76,7 +78,7 @@ impl BlockerWait {
     /// Whether a recent lock or schema change may still turn out to be long-running. That becomes clear within seconds.
     /// If the session's blocker is still recent after that, it is a new one and presumably as short as the earlier
     /// ones.
-    fn may_last(&mut self, now: Duration, blocker: &BlockingSession) -> bool {
+    fn may_become_long_running(&mut self, now: Duration, blocker: &BlockingSession) -> bool {
         let is_new = !self.young.contains_key(&blocker.id);
         if is_new && self.young.len() >= MAX_RECENT_SESSIONS {
             return false;
@@ -86,7 +88,7 @@ impl BlockerWait {
     }
 
     /// Keeps only the XA transactions that stay prepared. A working coordinator commits each one within moments.
-    fn judge_prepared(&mut self, now: Duration, grace: Duration, prepared: &mut Vec<String>) {
+    fn filter_prepared_xa(&mut self, now: Duration, grace: Duration, prepared: &mut Vec<String>) {
         let since = |id: &String| match &self.prepared {
             Some(known) => known.get(id).copied().unwrap_or(Some(now)),
             None => None,
@@ -135,7 +137,7 @@ mod tests {
         for now in (2_500..60_000).step_by(250) {
             for worker in 0..5 {
                 let began = now - (now - worker * 500) % 2_500;
-                if wait.waits_for(at(now), SECOND * 2, &statement(worker, began, now)) {
+                if wait.should_wait_for(at(now), SECOND * 2, &statement(worker, began, now)) {
                     waited = now;
                 }
             }
@@ -149,7 +151,7 @@ mod tests {
     #[test]
     fn each_session_is_waited_for_once() {
         let mut wait = BlockerWait::default();
-        let mut blocks = |id, began, now| wait.waits_for(at(now), SECOND * 2, &statement(id, began, now));
+        let mut blocks = |id, began, now| wait.should_wait_for(at(now), SECOND * 2, &statement(id, began, now));
         assert!(!blocks(7, 900, 1_900));
         for now in (3_000..90_000).step_by(333) {
             assert!(blocks(7, 900, now), "{now}");
@@ -169,7 +171,7 @@ mod tests {
                     kind,
                     ..statement(9, 700, now)
                 };
-                wait.waits_for(at(now), SECOND * 2, &held)
+                wait.should_wait_for(at(now), SECOND * 2, &held)
             });
             assert!(waits.all(|waits| waits), "{kind:?}");
         }
@@ -191,10 +193,10 @@ mod tests {
             let (mut waited, mut waited_anew) = (0, 0);
             for now in (0..60_000).step_by(500) {
                 for worker in 0..5 {
-                    if pooled.waits_for(at(now), SECOND * 2, &of(worker, now, now)) {
+                    if pooled.should_wait_for(at(now), SECOND * 2, &of(worker, now, now)) {
                         waited = now;
                     }
-                    if anew.waits_for(at(now), SECOND * 2, &of(now * 5 + worker, now, now)) {
+                    if anew.should_wait_for(at(now), SECOND * 2, &of(now * 5 + worker, now, now)) {
                         waited_anew = now;
                     }
                 }
@@ -204,12 +206,12 @@ mod tests {
                 "{kind:?}: {waited} {waited_anew} ms"
             );
             assert!(
-                pooled.waits_for(at(60_000), SECOND * 2, &of(9, 60_000, 60_000)),
+                pooled.should_wait_for(at(60_000), SECOND * 2, &of(9, 60_000, 60_000)),
                 "{kind:?}"
             );
             let mut lasting = (62_000..99_000).step_by(500);
             assert!(
-                lasting.all(|now| pooled.waits_for(at(now), SECOND * 2, &of(3, 60_000, now))),
+                lasting.all(|now| pooled.should_wait_for(at(now), SECOND * 2, &of(3, 60_000, now))),
                 "{kind:?}"
             );
         }
@@ -223,7 +225,7 @@ mod tests {
                 blockers: vec![blocker],
                 ..examination()
             };
-            wait.judge_target(at(now), &mut target);
+            wait.filter_target_blockers(at(now), &mut target);
             target.blockers.len()
         };
         assert_eq!((left(0, lock(0)), left(5_000, lock(5_000))), (1, 0));
@@ -259,7 +261,7 @@ mod tests {
         let mut wait = BlockerWait::default();
         let mut left = |now, ids: &[&str]| {
             let mut prepared: Vec<String> = ids.iter().map(ToString::to_string).collect();
-            wait.judge_prepared(at(now), SECOND * 2, &mut prepared);
+            wait.filter_prepared_xa(at(now), SECOND * 2, &mut prepared);
             prepared
         };
         assert_eq!(left(0, &["old"]), ["old"]);

@@ -4,7 +4,7 @@ use bloodraven_types::tls::{ChannelTls, TlsMode};
 
 /// Describes the protection that this replica has and the configured settings lack, and how to fix that. Returns `None`
 /// if nothing would be lost. Encryption alone is never lost, because every server provides it on request.
-pub fn lost(now: &ChannelTls, configured: &ChannelTls) -> Option<String> {
+pub fn describe_tls_downgrade(now: &ChannelTls, configured: &ChannelTls) -> Option<String> {
     if now.mode.verifies() && now.mode > configured.mode {
         return Some(format!(
             "currently {now}, but {configured} is configured; set mysql.replication-tls.mode = \"{}\" and mysql.replication-tls.ca-file (its path on \
@@ -22,8 +22,8 @@ pub fn lost(now: &ChannelTls, configured: &ChannelTls) -> Option<String> {
 
 /// Returns a steady-state note for a replica: the protection that the next failover would lose, or an earlier one has
 /// lost.
-pub fn remark(now: &ChannelTls, configured: &ChannelTls) -> Option<String> {
-    if let Some(lost) = lost(now, configured) {
+pub fn tls_status_note(now: &ChannelTls, configured: &ChannelTls) -> Option<String> {
+    if let Some(lost) = describe_tls_downgrade(now, configured) {
         return Some(format!(
             "planned failovers are blocked because replication would lose TLS protection: {lost}"
         ));
@@ -74,10 +74,10 @@ mod tests {
             (Disabled, Required, false, false),
         ] {
             let (now, configured) = (channel(now), channel(configured));
-            let message = lost(&now, &configured);
+            let message = describe_tls_downgrade(&now, &configured);
             assert_eq!(message.is_some(), is_lost, "{now} {configured}");
             assert!(message.is_none_or(|message| message.contains(&format!("mode = \"{}\"", now.mode))));
-            let message = remark(&now, &configured).unwrap_or_default();
+            let message = tls_status_note(&now, &configured).unwrap_or_default();
             assert_eq!(
                 message.contains("SOURCE_SSL_CA='/etc/mysql/ca.pem'"),
                 is_missing,
@@ -96,10 +96,10 @@ mod tests {
             key: "/k.pem".to_owned(),
         });
         assert!(
-            lost(&now, &channel(TlsMode::VerifyIdentity))
+            describe_tls_downgrade(&now, &channel(TlsMode::VerifyIdentity))
                 .unwrap()
                 .contains("mysql.replication-tls.cert-file")
         );
-        assert_eq!(lost(&now, &now), None);
+        assert_eq!(describe_tls_downgrade(&now, &now), None);
     }
 }

@@ -12,12 +12,12 @@ use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, Reason, ServerUuid, SiteName, SiteRole, WaitReason};
 
 use crate::checks::SitePair;
-use crate::checks::answers::{answered, silent_readers};
 use crate::checks::gtids;
+use crate::checks::probe_results::{find_unresponsive_readers, observation_of};
 use crate::fitness::annotations::pause_advice;
 use crate::fitness::must_respond;
 
-pub use crate::checks::answers::{Answer, Answers, Peers, ProbeError, peers};
+pub use crate::checks::probe_results::{Peers, ProbeError, ProbeResult, ProbeResults, classify_peers};
 
 /// The result of the admission probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,16 +29,16 @@ pub enum Grant {
 }
 
 /// Evaluates the admission probes (PF-ADM-11, PF-ADM-13, PF-ADM-14).
-pub fn grant(group: &Group, target: &SiteName, answers: &Answers) -> Grant {
+pub fn evaluate_admission(group: &Group, target: &SiteName, answers: &ProbeResults) -> Grant {
     match try_grant(group, target, answers) {
         Ok(granted) => Grant::Granted(granted),
         Err((reason, detail)) => Grant::Waiting(Waiting { reason, detail }),
     }
 }
 
-fn try_grant(group: &Group, target: &SiteName, answers: &Answers) -> Result<Granted, (WaitReason, String)> {
+fn try_grant(group: &Group, target: &SiteName, answers: &ProbeResults) -> Result<Granted, (WaitReason, String)> {
     // Check `gtid_mode` first, because it causes other problems: a replica stops at the first anonymous transaction.
-    if let Some(problem) = gtids::problem_of(answers) {
+    if let Some(problem) = gtids::check_gtid_modes(answers) {
         return Err((WaitReason::PreflightFailed, problem));
     }
     let (source, source_answer) = check_source(group, target, answers)?;
@@ -61,7 +61,7 @@ fn try_grant(group: &Group, target: &SiteName, answers: &Answers) -> Result<Gran
         source: source.name.clone(),
         source_server_uuid: source_answer.server_uuid,
         target_server_uuid: target_answer.server_uuid,
-        unreachable_readers: silent_readers(group, answers),
+        unreachable_readers: find_unresponsive_readers(group, answers),
         warnings: Vec::new(),
         remarks: Vec::new(),
         time: None,
@@ -73,16 +73,16 @@ fn try_grant(group: &Group, target: &SiteName, answers: &Answers) -> Result<Gran
 fn check_source<'a>(
     group: &'a Group,
     target: &SiteName,
-    answers: &'a Answers,
+    answers: &'a ProbeResults,
 ) -> Result<(&'a SiteSpec, &'a ServerObservation), (WaitReason, String)> {
     let writable: Vec<&SiteSpec> = group
         .spec
         .sites
         .iter()
-        .filter(|site| answered(answers, &site.name).is_some_and(ServerObservation::is_writable))
+        .filter(|site| observation_of(answers, &site.name).is_some_and(ServerObservation::is_writable))
         .collect();
     let source = match writable.as_slice() {
-        [] => return Err(no_source(group, target, answers)),
+        [] => return Err(describe_missing_source(group, target, answers)),
         [only] if only.name == *target => {
             return Err((
                 WaitReason::AuthorityUnsettled,
@@ -106,8 +106,8 @@ fn check_source<'a>(
         let detail = format!("the writable site \"{}\" is not a PrimaryCandidate", source.name);
         return Err((WaitReason::AuthorityUnsettled, detail));
     }
-    let Some(source_answer) = answered(answers, &source.name) else {
-        return Err(no_source(group, target, answers));
+    let Some(source_answer) = observation_of(answers, &source.name) else {
+        return Err(describe_missing_source(group, target, answers));
     };
     if !source_answer.serves_writes() {
         let detail = format!("the source \"{}\" refuses application writes", source.name);
@@ -116,7 +116,7 @@ fn check_source<'a>(
     Ok((source, source_answer))
 }
 
-fn no_source(group: &Group, target: &SiteName, answers: &Answers) -> (WaitReason, String) {
+fn describe_missing_source(group: &Group, target: &SiteName, answers: &ProbeResults) -> (WaitReason, String) {
     let silent = group.spec.sites.iter().find(|site| {
         site.role.must_answer() && site.name != *target && answers.get(&site.name).is_some_and(Result::is_err)
     });
@@ -133,7 +133,7 @@ fn no_source(group: &Group, target: &SiteName, answers: &Answers) -> (WaitReason
 /// reports B27, B28, B33).
 fn check_target<'a>(
     target: &SiteName,
-    answers: &'a Answers,
+    answers: &'a ProbeResults,
     source: &ServerObservation,
 ) -> Result<&'a ServerObservation, (WaitReason, String)> {
     let not_ready = |detail: String| (WaitReason::TargetNotReady, format!("target \"{target}\" {detail}"));
@@ -182,7 +182,7 @@ fn check_target<'a>(
 }
 
 /// Checks that all server UUIDs differ. Two sites with the same UUID are indistinguishable (report B73).
-fn check_distinct_servers(answers: &Answers) -> Result<(), (WaitReason, String)> {
+fn check_distinct_servers(answers: &ProbeResults) -> Result<(), (WaitReason, String)> {
     let mut seen: BTreeMap<ServerUuid, &SiteName> = BTreeMap::new();
     for (site, answer) in answers {
         let Ok(answer) = answer else { continue };
@@ -199,7 +199,7 @@ fn check_distinct_servers(answers: &Answers) -> Result<(), (WaitReason, String)>
 
 /// The servers and the GTID set that a promotion is pinned to.
 #[derive(Clone, Copy, Debug)]
-pub struct Bound<'a> {
+pub struct PromotionBinding<'a> {
     /// The fenced server.
     pub source_server_uuid: ServerUuid,
     /// The server to promote.
@@ -223,16 +223,16 @@ pub enum TargetState {
     /// Read-only, without a channel, holding exactly the fenced set: the gate is next.
     Detached,
     /// Writable without a channel, holding the fenced set and nothing but its own transactions beyond it.
-    Opened,
+    Writable,
     /// Writable in a way that the run cannot explain.
-    Unexplained {
+    UnexpectedlyWritable {
         /// A description of the state.
         detail: String,
     },
 }
 
 /// Classifies the target from one live read.
-pub fn target_state(target: &ServerObservation, bound: Bound<'_>) -> TargetState {
+pub fn classify_target(target: &ServerObservation, bound: PromotionBinding<'_>) -> TargetState {
     if target.server_uuid != bound.target_server_uuid {
         return TargetState::Changed {
             reason: Reason::TargetChanged,
@@ -250,7 +250,7 @@ pub fn target_state(target: &ServerObservation, bound: Bound<'_>) -> TargetState
         };
     };
     if target.is_writable() {
-        return writable_state(target, &executed, bound);
+        return classify_writable_target(target, &executed, bound);
     }
     if !executed.contains(bound.fenced) {
         let missing = bound.fenced.subtract(&executed);
@@ -281,14 +281,18 @@ pub fn target_state(target: &ServerObservation, bound: Bound<'_>) -> TargetState
     }
 }
 
-fn writable_state(target: &ServerObservation, executed: &GtidSet, bound: Bound<'_>) -> TargetState {
+fn classify_writable_target(
+    target: &ServerObservation,
+    executed: &GtidSet,
+    bound: PromotionBinding<'_>,
+) -> TargetState {
     if !target.channels.is_empty() {
-        return TargetState::Unexplained {
+        return TargetState::UnexpectedlyWritable {
             detail: "the target is writable and still has a replication channel".to_owned(),
         };
     }
     if !executed.contains(bound.fenced) {
-        return TargetState::Unexplained {
+        return TargetState::UnexpectedlyWritable {
             detail: "the target is writable and lacks transactions of the fenced set".to_owned(),
         };
     }
@@ -300,9 +304,9 @@ fn writable_state(target: &ServerObservation, executed: &GtidSet, bound: Bound<'
             "the target is writable and holds {} transactions from other servers: {foreign}",
             foreign.count()
         );
-        return TargetState::Unexplained { detail };
+        return TargetState::UnexpectedlyWritable { detail };
     }
-    TargetState::Opened
+    TargetState::Writable
 }
 
 /// Why the pre-write gate failed.
@@ -317,13 +321,15 @@ pub struct GateRefusal {
     /// Whether a retry within the loss window may succeed, as with an unresponsive server.
     pub transient: bool,
     /// The reason to record instead if the target may have been written to.
-    pub after_a_write: Option<Reason>,
+    pub reason_after_write: Option<Reason>,
 }
 
 impl GateRefusal {
     /// The reason, given whether the target may have been written to.
-    pub fn reason_when(&self, may_have_written: bool) -> Reason {
-        self.after_a_write.filter(|_| may_have_written).unwrap_or(self.reason)
+    pub fn effective_reason(&self, may_have_written: bool) -> Reason {
+        self.reason_after_write
+            .filter(|_| may_have_written)
+            .unwrap_or(self.reason)
     }
 }
 
@@ -333,27 +339,27 @@ impl GateRefusal {
 ///
 /// # Errors
 /// Returns the first check that failed.
-pub fn gate(
+pub fn check_pre_write_gate(
     group: &Group,
     sites: SitePair<'_>,
-    bound: Bound<'_>,
+    bound: PromotionBinding<'_>,
     target: &ServerObservation,
-    answers: &Answers,
+    answers: &ProbeResults,
 ) -> Result<Peers, GateRefusal> {
     let SitePair {
         source: source_site,
         target: target_site,
     } = sites;
-    promotable(group, target_site)?;
+    check_promotable(group, target_site)?;
     let refusal = |reason, detail: String| GateRefusal {
         reason,
         detail,
         ambiguous_sites: Vec::new(),
         transient: false,
-        after_a_write: None,
+        reason_after_write: None,
     };
-    match target_state(target, bound) {
-        TargetState::Detached | TargetState::Opened => {}
+    match classify_target(target, bound) {
+        TargetState::Detached | TargetState::Writable => {}
         TargetState::Replica => {
             return Err(refusal(
                 Reason::TargetChanged,
@@ -361,12 +367,12 @@ pub fn gate(
             ));
         }
         TargetState::Changed { reason, detail } => return Err(refusal(reason, detail)),
-        TargetState::Unexplained { detail } => return Err(refusal(Reason::ExecuteFailed, detail)),
+        TargetState::UnexpectedlyWritable { detail } => return Err(refusal(Reason::ExecuteFailed, detail)),
     }
     check_source_fenced(source_site, bound, answers)?;
-    let peers = peers(group, &[source_site, target_site], answers);
+    let peers = classify_peers(group, &[source_site, target_site], answers);
     if !peers.writable.is_empty() {
-        return Err(foreign_writers(peers.writable));
+        return Err(foreign_writer_refusal(peers.writable));
     }
     if let Some((site, error)) = peers.unreadable.first() {
         let detail = format!("site \"{site}\" is unreachable: {error}");
@@ -380,14 +386,14 @@ pub fn gate(
     Ok(peers)
 }
 
-fn foreign_writers(sites: Vec<SiteName>) -> GateRefusal {
+fn foreign_writer_refusal(sites: Vec<SiteName>) -> GateRefusal {
     let names = sites.iter().map(SiteName::as_str).collect::<Vec<_>>().join(", ");
     GateRefusal {
         reason: Reason::ForeignWritable,
         detail: format!("another site is writable: {names}"),
         ambiguous_sites: sites,
         transient: false,
-        after_a_write: None,
+        reason_after_write: None,
     }
 }
 
@@ -399,11 +405,11 @@ fn foreign_writers(sites: Vec<SiteName>) -> GateRefusal {
 ///
 /// # Errors
 /// Returns the other sites that accept or have accepted writes.
-pub fn alone(
+pub fn check_sole_writer(
     group: &Group,
     sites: SitePair<'_>,
-    bound: Bound<'_>,
-    answers: &Answers,
+    bound: PromotionBinding<'_>,
+    answers: &ProbeResults,
 ) -> Result<Vec<SiteName>, GateRefusal> {
     let SitePair { source, target } = sites;
     let mut silent = Vec::new();
@@ -412,20 +418,20 @@ pub fn alone(
         Err(refusal) if refusal.transient => silent.push(source.clone()),
         Err(refusal) => return Err(refusal),
     }
-    let peers = peers(group, &[source, target], answers);
+    let peers = classify_peers(group, &[source, target], answers);
     if peers.writable.is_empty() {
         silent.extend(peers.unreadable.into_iter().map(|(site, _)| site));
-        silent.extend(peers.silent_readers);
+        silent.extend(peers.unresponsive_readers);
         return Ok(silent);
     }
-    Err(foreign_writers(peers.writable))
+    Err(foreign_writer_refusal(peers.writable))
 }
 
 /// Checks the target's role in the current spec (PF-PRO-05).
 ///
 /// # Errors
 /// Fails if the target is no longer a `PrimaryCandidate`.
-pub fn promotable(group: &Group, target: &SiteName) -> Result<(), GateRefusal> {
+pub fn check_promotable(group: &Group, target: &SiteName) -> Result<(), GateRefusal> {
     match group.site(target).map(|site| site.role) {
         Some(SiteRole::PrimaryCandidate) => Ok(()),
         Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) | None => Err(GateRefusal {
@@ -433,18 +439,22 @@ pub fn promotable(group: &Group, target: &SiteName) -> Result<(), GateRefusal> {
             detail: format!("site \"{target}\" is not a PrimaryCandidate in the current spec"),
             ambiguous_sites: Vec::new(),
             transient: false,
-            after_a_write: None,
+            reason_after_write: None,
         }),
     }
 }
 
-fn check_source_fenced(site: &SiteName, bound: Bound<'_>, answers: &Answers) -> Result<(), GateRefusal> {
+fn check_source_fenced(
+    site: &SiteName,
+    bound: PromotionBinding<'_>,
+    answers: &ProbeResults,
+) -> Result<(), GateRefusal> {
     let refusal = |reason, detail: String, transient| GateRefusal {
         reason,
         detail,
         ambiguous_sites: vec![site.clone()],
         transient,
-        after_a_write: None,
+        reason_after_write: None,
     };
     let source = match answers.get(site) {
         Some(Ok(source)) => source,
@@ -498,7 +508,7 @@ fn check_source_fenced(site: &SiteName, bound: Bound<'_>, answers: &Answers) -> 
     // Before the target was written to, this means that the fence was lifted and set again. Afterwards it means that
     // there were two writers (reference, "Outcomes and reasons").
     Err(GateRefusal {
-        after_a_write: Some(Reason::ForeignWritable),
+        reason_after_write: Some(Reason::ForeignWritable),
         ..refusal(Reason::AuthorityChanged, detail, false)
     })
 }

@@ -15,7 +15,7 @@ use bloodraven_types::{Group, SiteName, WaitReason, Warning};
 
 use crate::checks::SitePair;
 use crate::checks::channel_tls;
-use crate::checks::judge::Answers;
+use crate::checks::judge::ProbeResults;
 
 /// The age in seconds from which an open transaction is reported.
 const LONG_TRANSACTION_SECONDS: u64 = 1;
@@ -42,7 +42,7 @@ pub struct Evidence<'a> {
     /// The site to promote.
     pub target: &'a SiteName,
     /// The probe results of all sites.
-    pub answers: &'a Answers,
+    pub answers: &'a ProbeResults,
     /// The examination of the source server.
     pub on_source: &'a ServerExamination,
     /// The examination of the target server.
@@ -54,7 +54,7 @@ pub struct Evidence<'a> {
 }
 
 /// Returns all findings for the servers, blocking ones first.
-pub fn findings(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
+pub fn collect_findings(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
     let Evidence { source, target, .. } = evidence;
     let mut found = Vec::new();
     for (site, server) in [(source, evidence.on_source), (target, evidence.on_target)] {
@@ -63,32 +63,36 @@ pub fn findings(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
             server
                 .blockers
                 .iter()
-                .filter_map(|one| blocker(site, one, is_source, evidence.end_blockers)),
+                .filter_map(|one| blocker_finding(site, one, is_source, evidence.end_blockers)),
         );
-        found.extend(privileges(site, server));
+        found.extend(check_privileges(site, server));
         found.extend(visibility_findings(site, server, is_source));
     }
-    found.extend(prepared(source, evidence.on_source));
-    found.extend(acknowledgements(source, evidence.on_source));
-    found.extend(transactions(source, evidence.on_source));
+    found.extend(check_prepared_xa(source, evidence.on_source));
+    found.extend(check_semi_sync_acks(source, evidence.on_source));
+    found.extend(check_open_transactions(source, evidence.on_source));
 
-    found.extend(events(target, evidence.on_source, evidence.on_target));
-    found.extend(purged(group, evidence));
+    found.extend(check_scheduled_events(target, evidence.on_source, evidence.on_target));
+    found.extend(check_purged_transactions(group, evidence));
     if let Some(error) = evidence.login_error {
         let detail =
             format!("the replication account cannot log in, so no site could replicate from the new primary: {error}");
         found.push(Finding::blocks(Check::ReplicationLoginFails, detail).at(target));
     }
-    sort(&mut found);
+    sort_blocking_first(&mut found);
     found
 }
 
 /// Checks that the failover would not silently weaken replication TLS (X-TLS-01). The source has no replication channel
 /// whose settings it could keep, so as a replica it gets the configured ones, which may be weaker than the target's
 /// current ones.
-pub fn replication_tls(sites: SitePair<'_>, now: Option<&ChannelTls>, configured: &ChannelTls) -> Option<Finding> {
+pub fn check_replication_tls(
+    sites: SitePair<'_>,
+    now: Option<&ChannelTls>,
+    configured: &ChannelTls,
+) -> Option<Finding> {
     let SitePair { source, target } = sites;
-    let lost = channel_tls::lost(now?, configured)?;
+    let lost = channel_tls::describe_tls_downgrade(now?, configured)?;
     let detail = format!(
         "this site would replicate from \"{target}\" with weaker TLS settings than \"{target}\" uses now: {lost}"
     );
@@ -96,13 +100,13 @@ pub fn replication_tls(sites: SitePair<'_>, now: Option<&ChannelTls>, configured
 }
 
 /// Sorts blocking findings first, and otherwise preserves the order.
-pub fn sort(findings: &mut [Finding]) {
+pub fn sort_blocking_first(findings: &mut [Finding]) {
     findings.sort_by_key(|finding| finding.severity);
 }
 
 /// Builds a wait from all blocking findings, with the first one's reason. Only a few findings of each kind are listed,
 /// because hundreds of sessions may block in the same way.
-pub fn waiting(findings: &[Finding]) -> Option<Waiting> {
+pub fn wait_for_findings(findings: &[Finding]) -> Option<Waiting> {
     let blocking = findings.iter().filter(|finding| finding.severity == Severity::Blocks);
     let first = blocking.clone().next()?;
     let mut alike = BTreeMap::new();
@@ -127,7 +131,7 @@ pub fn waiting(findings: &[Finding]) -> Option<Waiting> {
 
 /// Adds the findings to the grant as warnings and remarks.
 #[must_use]
-pub fn qualified(granted: Granted, findings: &[Finding]) -> Granted {
+pub fn add_findings_to_grant(granted: Granted, findings: &[Finding]) -> Granted {
     let warned: BTreeSet<Warning> = findings
         .iter()
         .filter(|finding| finding.code.is_none())
@@ -197,7 +201,7 @@ const fn warning(check: Check) -> Option<Warning> {
 /// target only locks count, because they would still be held when it becomes writable (reports B16, B19, B24), and
 /// running statements there come from readers. If the fencer is going to kill the session, the finding is only a
 /// warning (X-BUSY-01).
-fn blocker(site: &SiteName, blocker: &BlockingSession, is_source: bool, is_ended: bool) -> Option<Finding> {
+fn blocker_finding(site: &SiteName, blocker: &BlockingSession, is_source: bool, is_ended: bool) -> Option<Finding> {
     let check = match (blocker.kind, is_source) {
         (BlockerKind::Statement | BlockerKind::SchemaChange, true) => Check::FenceWouldBlock,
         (BlockerKind::SemiSyncAck, true) => Check::FenceBlockedSemiSync,
@@ -214,13 +218,13 @@ fn blocker(site: &SiteName, blocker: &BlockingSession, is_source: bool, is_ended
 }
 
 /// Prepared XA transactions survive the drain and may be committed after the fence is lifted (report B25).
-fn prepared(source: &SiteName, server: &ServerExamination) -> Option<Finding> {
+fn check_prepared_xa(source: &SiteName, server: &ServerExamination) -> Option<Finding> {
     let ids = server.prepared.as_ref().filter(|ids| !ids.is_empty())?;
-    let detail = format!("{} prepared XA transactions: {}", ids.len(), listed(ids));
+    let detail = format!("{} prepared XA transactions: {}", ids.len(), format_name_list(ids));
     Some(Finding::blocks(Check::PreparedTransactions, detail).at(source))
 }
 
-fn acknowledgements(source: &SiteName, server: &ServerExamination) -> Option<Finding> {
+fn check_semi_sync_acks(source: &SiteName, server: &ServerExamination) -> Option<Finding> {
     let semi_sync = server
         .semi_sync
         .filter(|one| one.active && one.clients < one.wait_for)?;
@@ -232,7 +236,7 @@ fn acknowledgements(source: &SiteName, server: &ServerExamination) -> Option<Fin
 }
 
 /// The fence does not wait for an open transaction: its COMMIT fails afterwards, so the finding names the session.
-fn transactions(source: &SiteName, server: &ServerExamination) -> Vec<Finding> {
+fn check_open_transactions(source: &SiteName, server: &ServerExamination) -> Vec<Finding> {
     let long = server
         .transactions
         .iter()
@@ -255,14 +259,18 @@ fn transactions(source: &SiteName, server: &ServerExamination) -> Vec<Finding> {
 
 /// Checks that scheduled events will run on the target. Replicated events stay disabled there until they are handed
 /// over, which requires privileges, and no event runs while the scheduler is off (report B75).
-fn events(target: &SiteName, source: &ServerExamination, server: &ServerExamination) -> Option<Finding> {
+fn check_scheduled_events(
+    target: &SiteName,
+    source: &ServerExamination,
+    server: &ServerExamination,
+) -> Option<Finding> {
     let waiting: Vec<String> = server
         .events
         .iter()
         .filter(|event| event.status == EventStatus::DisabledOnReplica)
         .map(|event| event.full_name())
         .collect();
-    let granted = privileges_of(server);
+    let granted = parse_privileges(server);
     let sees = granted.contains("EVENT");
     // MySQL 8.2 introduced `SET_ANY_DEFINER` to replace `SET_USER_ID`, which 8.4 no longer has.
     let hands_over = sees && (granted.contains("SET_ANY_DEFINER") || granted.contains("SET_USER_ID"));
@@ -273,12 +281,12 @@ fn events(target: &SiteName, source: &ServerExamination, server: &ServerExaminat
     } else if source.event_scheduler && !server.event_scheduler {
         format!(
             "event_scheduler is OFF here but ON on the source; these events will not run: {}",
-            listed(&waiting)
+            format_name_list(&waiting)
         )
     } else if !hands_over {
         format!(
             "the controller account lacks SET_ANY_DEFINER (SET_USER_ID before MySQL 8.2), which is required to hand over these events: {}",
-            listed(&waiting)
+            format_name_list(&waiting)
         )
     } else {
         return None;
@@ -288,7 +296,7 @@ fn events(target: &SiteName, source: &ServerExamination, server: &ServerExaminat
 
 /// Finds replicas that lack transactions which the target has purged, and so could not replicate from it (report B74).
 /// This is only a warning, because they may still receive those transactions from the source.
-fn purged(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
+fn check_purged_transactions(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
     let Ok(purged) = evidence.on_target.gtid_purged.parse::<GtidSet>() else {
         let detail = format!("gtid_purged cannot be parsed: {:?}", evidence.on_target.gtid_purged);
         return vec![Finding::warns(Check::FollowersNeedReclone, detail).at(evidence.target)];
@@ -309,8 +317,8 @@ fn purged(group: &Group, evidence: Evidence<'_>) -> Vec<Finding> {
         .collect()
 }
 
-fn privileges(site: &SiteName, server: &ServerExamination) -> Vec<Finding> {
-    let granted = privileges_of(server);
+fn check_privileges(site: &SiteName, server: &ServerExamination) -> Vec<Finding> {
+    let granted = parse_privileges(server);
     let missing = REQUIRED_PRIVILEGES
         .iter()
         .filter(|(privilege, _)| !granted.contains(privilege));
@@ -344,7 +352,7 @@ fn visibility_findings(site: &SiteName, server: &ServerExamination, is_source: b
 }
 
 /// Parses the global privileges from `SHOW GRANTS`, in upper case.
-fn privileges_of(server: &ServerExamination) -> Privileges {
+fn parse_privileges(server: &ServerExamination) -> Privileges {
     let mut privileges = Privileges::default();
     for line in &server.grants {
         privileges.add_grant(line);
@@ -382,7 +390,7 @@ impl Privileges {
 }
 
 /// Joins the first few names and counts the rest.
-pub fn listed(names: &[String]) -> String {
+pub fn format_name_list(names: &[String]) -> String {
     let mut shown: Vec<&str> = names.iter().take(MAX_LISTED_NAMES).map(String::as_str).collect();
     let more = names.len().saturating_sub(MAX_LISTED_NAMES);
     let rest = format!("{more} more");
@@ -393,7 +401,7 @@ pub fn listed(names: &[String]) -> String {
 }
 
 /// Converts each component's report of its Kubernetes permissions to findings (report B62).
-pub fn rights(answers: &Rights) -> Vec<Finding> {
+pub fn permission_findings(answers: &Rights) -> Vec<Finding> {
     let mut found = Vec::new();
     for (program, answer) in answers {
         let Some(missing) = answer else {

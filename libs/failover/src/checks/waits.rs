@@ -38,7 +38,7 @@ impl AdmissionWait {
             code: finding.code.clone(),
         });
         Some(Self {
-            waiting: preflight::waiting(findings)?,
+            waiting: preflight::wait_for_findings(findings)?,
             causes: causes.collect(),
         })
     }
@@ -54,7 +54,7 @@ impl AdmissionWait {
     }
 
     /// The wait that is in the status. Its causes are known only if it is `last_reported`.
-    pub fn recorded(admission: &Admission, last_reported: Option<Self>) -> Option<Self> {
+    pub fn from_status(admission: &Admission, last_reported: Option<Self>) -> Option<Self> {
         let waiting = Waiting {
             reason: admission.wait_reason?,
             detail: admission.wait_detail.clone()?,

@@ -17,15 +17,15 @@ pub(super) const MAX_GTID_SET_BYTES: usize = 16 * 1024;
 pub(super) struct Assessment<'a> {
     pub(super) site: &'a SurveyedSite,
     /// The received or executed transactions. `None` if the site did not respond or its GTID sets are unusable.
-    pub(super) all: Option<GtidSet>,
+    pub(super) received_or_executed: Option<GtidSet>,
     pub(super) executed: GtidSet,
     pub(super) server_uuid: Option<ServerUuid>,
     /// The received transactions that this survey and the earlier surveys of the run have seen.
-    pub(super) remembered: Remembered,
+    pub(super) remembered: ReceivedHistory,
     pub(super) reason: Option<Unpromotable>,
     pub(super) detail: Option<String>,
     /// Whether missing data is the only obstacle to promotion. Only an administrator can accept that loss (report B14).
-    pub(super) is_outdated: bool,
+    pub(super) is_only_missing_data: bool,
     /// The problems found in the site's settings, merged with those recorded in the status.
     pub(super) problems: Vec<SiteProblem>,
 }
@@ -38,12 +38,12 @@ pub fn obstacle_to_promotion(problems: &[SiteProblem]) -> Option<&SiteProblem> {
     let obstacles = problems
         .iter()
         .filter(|problem| problem.prevents(SiteJob::Target) && !is_repaired(problem));
-    obstacles.min_by_key(|problem| can_be_overruled(problem))
+    obstacles.min_by_key(|problem| can_be_overridden(problem))
 }
 
 /// An administrator may accept missing data, but not a primary without a guard. A pause or an `UNTIL` condition must be
 /// removed first.
-fn can_be_overruled(problem: &SiteProblem) -> bool {
+fn can_be_overridden(problem: &SiteProblem) -> bool {
     ![
         code::GUARD_NOT_RUNNING,
         code::LEASE_NOT_KEPT,
@@ -57,11 +57,11 @@ fn can_be_overruled(problem: &SiteProblem) -> bool {
 impl Assessment<'_> {
     /// Whether the target may fetch transactions from this site.
     pub(super) fn is_donor(&self) -> bool {
-        fitness::obstacle(&self.problems, SiteJob::Donor).is_none()
+        fitness::blocking_problem(&self.problems, SiteJob::Donor).is_none()
     }
 
     /// Whether the site's applier failed before it applied all received transactions.
-    pub(super) fn cannot_apply(&self) -> bool {
+    pub(super) fn has_failed_applier(&self) -> bool {
         let has_failed = matches!(
             &self.site.answer,
             SurveyAnswer::Answered {
@@ -69,14 +69,18 @@ impl Assessment<'_> {
                 ..
             }
         );
-        has_failed && self.all.as_ref().is_some_and(|all| !self.executed.contains(all))
+        has_failed
+            && self
+                .received_or_executed
+                .as_ref()
+                .is_some_and(|all| !self.executed.contains(all))
     }
 }
 
 pub(super) fn assess_all<'a>(group: &Group, surveyed: &'a Surveyed, stopped: bool) -> Vec<Assessment<'a>> {
     let assessments = surveyed.sites.iter().map(|site| {
         let mut assessment = assess(group, site, stopped);
-        assessment.remembered = Remembered::of(group, &assessment);
+        assessment.remembered = ReceivedHistory::of(group, &assessment);
         assessment
     });
     assessments.collect()
@@ -85,14 +89,14 @@ pub(super) fn assess_all<'a>(group: &Group, surveyed: &'a Surveyed, stopped: boo
 fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessment<'a> {
     let mut assessment = Assessment {
         site,
-        all: None,
+        received_or_executed: None,
         executed: GtidSet::new(),
         server_uuid: None,
-        remembered: Remembered::default(),
+        remembered: ReceivedHistory::default(),
         reason: None,
         detail: None,
-        is_outdated: false,
-        problems: fitness::merged(group, &site.site, site.problems.as_deref()),
+        is_only_missing_data: false,
+        problems: fitness::merge_problems(group, &site.site, site.problems.as_deref()),
     };
     let (executed, received, writable) = match &site.answer {
         SurveyAnswer::Answered {
@@ -118,7 +122,7 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
             assessment.reason = Some(Unpromotable::Recloning);
         }
         (Ok(executed), Ok(received)) => {
-            assessment.all = Some(executed.union(&received));
+            assessment.received_or_executed = Some(executed.union(&received));
             assessment.executed = executed;
         }
         (Err(error), _) | (Ok(_), Err(error)) => {
@@ -135,8 +139,8 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
     if assessment.reason.is_none()
         && let Some(problem) = obstacle_to_promotion(&assessment.problems)
     {
-        assessment.is_outdated = can_be_overruled(problem);
-        assessment.reason = Some(if assessment.is_outdated {
+        assessment.is_only_missing_data = can_be_overridden(problem);
+        assessment.reason = Some(if assessment.is_only_missing_data {
             Unpromotable::Recloning
         } else {
             Unpromotable::Role
@@ -148,7 +152,7 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
     {
         assessment.reason = Some(Unpromotable::Recloning);
         assessment.detail = Some(detail);
-        assessment.is_outdated = true;
+        assessment.is_only_missing_data = true;
     }
     assessment
 }
@@ -164,7 +168,9 @@ fn describe_missing_data(group: &Group, assessment: &Assessment<'_>) -> Option<S
         return None;
     }
     let primary = run.and_then(|run| run.source_gtid_set.as_deref()?.parse::<GtidSet>().ok());
-    let lacks = primary.unwrap_or_default().subtract(assessment.all.as_ref()?);
+    let lacks = primary
+        .unwrap_or_default()
+        .subtract(assessment.received_or_executed.as_ref()?);
     let what = match lacks.count() {
         0 => "part of the group's data".to_owned(),
         _ => format!("{} from the lost primary", describe_transactions(&lacks)),
@@ -206,7 +212,7 @@ pub(super) fn union<'a>(sets: impl Iterator<Item = &'a GtidSet>) -> GtidSet {
 
 /// The transactions that one site was seen to receive, across all surveys of an emergency failover.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Remembered {
+pub(super) struct ReceivedHistory {
     /// Transactions that were received but not seen applied, from every survey at which the receiver had reached a
     /// source. `None` before the first such survey.
     pub(super) unapplied: Option<GtidSet>,
@@ -214,7 +220,7 @@ pub(super) struct Remembered {
     pub(super) missing: GtidSet,
 }
 
-impl Remembered {
+impl ReceivedHistory {
     /// Combines the recorded transactions of the site with those of the current survey.
     fn of(group: &Group, assessment: &Assessment<'_>) -> Self {
         let run = group.status.emergency.as_deref();
@@ -222,7 +228,7 @@ impl Remembered {
         let before: Option<GtidSet> = earlier
             .and_then(|known| known.unapplied_gtid.as_deref())
             .and_then(|text| text.parse().ok());
-        let Some(all) = &assessment.all else {
+        let Some(all) = &assessment.received_or_executed else {
             return Self {
                 unapplied: before,
                 missing: GtidSet::new(),

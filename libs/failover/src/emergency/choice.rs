@@ -55,22 +55,22 @@ pub struct Selection {
 ///
 /// `stopped` means that promises to the former primary no longer have to expire first. `named` is an administrator's
 /// choice: it accepts data loss, but never makes an ineligible site eligible.
-pub fn choose(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&SiteName>) -> Selection {
+pub fn choose_target(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&SiteName>) -> Selection {
     let assessments = assess_all(group, surveyed, stopped);
-    let choice = decide(group, &assessments, named);
+    let choice = decide_choice(group, &assessments, named);
     let chosen = match &choice {
         Choice::Promote { site, .. } => Some(site),
         Choice::Wait(_) => None,
     };
     let candidates = assessments
         .iter()
-        .map(|assessment| status(group, assessment, &assessments, chosen))
+        .map(|assessment| candidate_status(group, assessment, &assessments, chosen))
         .collect();
     Selection { choice, candidates }
 }
 
-fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName>) -> Choice {
-    let writable = names(assessments.iter().filter(|assessment| is_writable(assessment)));
+fn decide_choice(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName>) -> Choice {
+    let writable = join_site_names(assessments.iter().filter(|assessment| is_writable(assessment)));
     if !writable.is_empty() {
         let detail = format!("cannot promote a site while another site is writable: {writable}");
         return wait(EmergencyWaitReason::SiteWritable, detail);
@@ -78,15 +78,15 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
     let mut eligible: Vec<(&Assessment<'_>, &GtidSet)> = assessments
         .iter()
         .filter(|assessment| assessment.reason.is_none())
-        .filter_map(|assessment| Some((assessment, assessment.all.as_ref()?)))
+        .filter_map(|assessment| Some((assessment, assessment.received_or_executed.as_ref()?)))
         .collect();
-    let outdated = assessments.iter().filter(|assessment| assessment.is_outdated);
+    let outdated = assessments.iter().filter(|assessment| assessment.is_only_missing_data);
     let mut choosable = outdated
-        .filter_map(|assessment| Some((assessment, assessment.all.as_ref()?)))
+        .filter_map(|assessment| Some((assessment, assessment.received_or_executed.as_ref()?)))
         .chain(eligible.iter().copied());
     let by_name = named.and_then(|name| choosable.find(|(assessment, _)| assessment.site.site == *name));
     if eligible.is_empty() && by_name.is_none() {
-        return no_candidate(group, assessments);
+        return wait_without_candidate(group, assessments);
     }
     // A primary whose commits hung has the most transactions, and would hang again. It keeps its role only if no other
     // site can commit.
@@ -98,7 +98,7 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
     }
     let (best, set) = match by_name {
         Some(chosen) => chosen,
-        None => match most_complete(group, &eligible) {
+        None => match find_most_complete(group, &eligible) {
             Ok(best) => best,
             Err(()) => {
                 return wait(
@@ -109,7 +109,7 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         },
     };
     if by_name.is_none()
-        && let Some(waiting) = unsafe_to_commit(group, assessments, best)
+        && let Some(waiting) = check_semi_sync_safety(group, assessments, best)
     {
         return Choice::Wait(waiting);
     }
@@ -125,7 +125,7 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         None => set.clone(),
     };
     if by_name.is_none()
-        && let Some(waiting) = avoidable_loss(group, assessments, best, &reached)
+        && let Some(waiting) = check_avoidable_loss(group, assessments, best, &reached)
     {
         // This wait reason records the failed fetch. Replacing it would repeat the fetch, and the advice would only be
         // visible between attempts.
@@ -145,7 +145,7 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         if let Some(loss) = loss {
             return wait(
                 EmergencyWaitReason::IncomparableCandidates,
-                format!("{loss}; {}", choose_advice(group, best)),
+                format!("{loss}; {}", force_promotion_advice(group, best)),
             );
         }
     }
@@ -154,14 +154,14 @@ fn decide(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName
         None => (None, set.clone()),
     };
     let Some(server_uuid) = best.server_uuid else {
-        return no_candidate(group, assessments);
+        return wait_without_candidate(group, assessments);
     };
     Choice::Promote {
         site: best.site.site.clone(),
         server_uuid,
         applied: best.executed.contains(&goal),
-        left_behind: known::ever_seen(assessments)
-            .union(&known::committed(group))
+        left_behind: known::all_seen_transactions(assessments)
+            .union(&known::known_committed_transactions(group))
             .subtract(&goal),
         goal,
         from,
@@ -173,7 +173,7 @@ fn is_blocked_source(group: &Group, assessment: &Assessment<'_>) -> bool {
     run.is_some_and(|run| run.commits_blocked && run.source_site.as_ref() == Some(&assessment.site.site))
 }
 
-fn choose_advice(group: &Group, site: &Assessment<'_>) -> String {
+fn force_promotion_advice(group: &Group, site: &Assessment<'_>) -> String {
     format!(
         "to promote it anyway: kubectl bloodraven choose {} {} --accept-loss",
         group.key.name, site.site.site
@@ -181,11 +181,15 @@ fn choose_advice(group: &Group, site: &Assessment<'_>) -> String {
 }
 
 /// The reason to wait under `SemiSync`: acknowledged writes may be missing, or the new primary could not commit.
-fn unsafe_to_commit(group: &Group, assessments: &[Assessment<'_>], best: &Assessment<'_>) -> Option<EmergencyWaiting> {
+fn check_semi_sync_safety(
+    group: &Group,
+    assessments: &[Assessment<'_>],
+    best: &Assessment<'_>,
+) -> Option<EmergencyWaiting> {
     let unheard = known::check_acker_coverage(group, assessments, &best.site.site).map(|waiting| waiting.detail);
     let detail = match (unheard, describe_missing_ackers(group, assessments, best)) {
         (None, None) => return None,
-        (Some(unheard), None) => format!("{unheard}; {}", choose_advice(group, best)),
+        (Some(unheard), None) => format!("{unheard}; {}", force_promotion_advice(group, best)),
         (None, Some(lacking)) => format!("{lacking}; repair a site, or {}", durability::async_advice(group)),
         // Accepting the loss alone would give the group a primary that cannot commit.
         (Some(unheard), Some(lacking)) => format!(
@@ -217,18 +221,22 @@ fn describe_missing_ackers(group: &Group, assessments: &[Assessment<'_>], target
         .unwrap_or_default();
     let obstacle = |other: &Assessment<'_>| {
         let site = group.site(&other.site.site)?;
-        let cause = if other.all.is_none() {
+        let cause = if other.received_or_executed.is_none() {
             "is unreachable"
         } else if let Some(error) = &target.site.replication_login_error {
             error
-        } else if other.all.as_ref().is_some_and(|all| !all.contains(&purged)) {
+        } else if other
+            .received_or_executed
+            .as_ref()
+            .is_some_and(|all| !all.contains(&purged))
+        {
             "lacks transactions that the candidate has purged from its binary logs"
         } else if is_blocked_source(group, other) {
             "could not commit"
         } else if durability::could_acknowledge(group, site, &other.problems) {
             return None;
         } else {
-            fitness::obstacle(&other.problems, bloodraven_types::fitness::SiteJob::Replica)
+            fitness::blocking_problem(&other.problems, bloodraven_types::fitness::SiteJob::Replica)
                 .map_or("needs a reclone", |problem| &problem.message)
         };
         Some(format!("\"{}\": {cause}", site.name))
@@ -249,8 +257,8 @@ fn describe_missing_ackers(group: &Group, assessments: &[Assessment<'_>], target
 /// transactions the target ends up with.
 fn describe_excess_loss(group: &Group, freshest: &Assessment<'_>, goal: &GtidSet) -> Option<String> {
     let limit = group.spec.replication.max_data_loss_seconds?;
-    let lost = known::at_source(group, group.status.emergency.as_deref()?).subtract(goal);
-    let is_stale = limit == 0 || fitness::has(&freshest.problems, code::STALE);
+    let lost = known::known_source_transactions(group, group.status.emergency.as_deref()?).subtract(goal);
+    let is_stale = limit == 0 || fitness::has_problem(&freshest.problems, code::STALE);
     (is_stale && !lost.is_empty()).then(|| {
         format!(
             "the best candidate lacks {} from the lost primary, more than {limit} s of writes \
@@ -261,7 +269,7 @@ fn describe_excess_loss(group: &Group, freshest: &Assessment<'_>, goal: &GtidSet
 }
 
 /// The most preferred of the candidates whose GTID set contains those of all the others.
-fn most_complete<'a, 'b>(
+fn find_most_complete<'a, 'b>(
     group: &Group,
     eligible: &[(&'a Assessment<'b>, &'a GtidSet)],
 ) -> Result<(&'a Assessment<'b>, &'a GtidSet), ()> {
@@ -269,7 +277,7 @@ fn most_complete<'a, 'b>(
     eligible
         .iter()
         .filter(|(_, set)| set.contains(&everything))
-        .min_by_key(|(assessment, _)| preference(group, assessment))
+        .min_by_key(|(assessment, _)| preference_key(group, assessment))
         .copied()
         .ok_or(())
 }
@@ -289,10 +297,10 @@ struct Preference {
 /// A primary that is merely read-only keeps its role, unless an emergency failover has just promoted it: then it could
 /// not keep the write lease, and would lose it repeatedly. A site that cannot apply its relay log, or whose last
 /// attempt failed, ranks last. Remaining ties are broken by `sitePriorities`, then by the order in the spec.
-fn preference(group: &Group, assessment: &Assessment<'_>) -> Preference {
+fn preference_key(group: &Group, assessment: &Assessment<'_>) -> Preference {
     let (run, site) = (group.status.emergency.as_deref(), &assessment.site.site);
     let rank = match run {
-        _ if assessment.cannot_apply() => 3,
+        _ if assessment.has_failed_applier() => 3,
         Some(run) if has_failed_attempt(run, site) => 3,
         Some(run) if was_too_slow(run, assessment) => 3,
         Some(run) if was_just_promoted(group, run, site) => 2,
@@ -320,7 +328,9 @@ pub fn was_just_promoted(group: &Group, run: &EmergencyFailover, site: &SiteName
     let Ok(Some(last)) = history::failover_record(group) else {
         return false;
     };
-    let was_planned = group.run().is_some_and(|planned| history::is_own(planned, &last));
+    let was_planned = group
+        .run()
+        .is_some_and(|planned| history::is_own_record(planned, &last));
     last.target == *site && !was_planned && run.start_time < last.time.after(REPEATED_LOSS_WINDOW)
 }
 
@@ -342,7 +352,7 @@ fn was_too_slow(run: &EmergencyFailover, assessment: &Assessment<'_>) -> bool {
     run.wait_reason == Some(EmergencyWaitReason::TargetChanged)
         && run.candidates.iter().any(tried)
         && assessment
-            .all
+            .received_or_executed
             .as_ref()
             .is_some_and(|all| !assessment.executed.contains(all))
 }
@@ -350,7 +360,7 @@ fn was_too_slow(run: &EmergencyFailover, assessment: &Assessment<'_>) -> bool {
 /// Waits, and reports the potential loss, if a candidate that responds but cannot be promoted yet may have transactions
 /// that the best candidate lacks. Sites that are never promoted are ignored, because waiting would not recover their
 /// transactions.
-fn avoidable_loss(
+fn check_avoidable_loss(
     group: &Group,
     assessments: &[Assessment<'_>],
     best: &Assessment<'_>,
@@ -367,11 +377,11 @@ fn avoidable_loss(
             | Unpromotable::Recloning
             | Unpromotable::LessPreferred => return None,
         };
-        let lost = match &assessment.all {
+        let lost = match &assessment.received_or_executed {
             Some(all) => all.subtract(set),
             None => GtidSet::new(),
         };
-        if assessment.all.is_some() && lost.is_empty() {
+        if assessment.received_or_executed.is_some() && lost.is_empty() {
             return None;
         }
         let why = assessment.detail.as_deref().unwrap_or("it cannot be promoted now");
@@ -380,13 +390,13 @@ fn avoidable_loss(
             assessment.site.site,
             describe_transactions(&lost),
             best.site.site,
-            choose_advice(group, best)
+            force_promotion_advice(group, best)
         );
         Some(EmergencyWaiting { reason, detail })
     })
 }
 
-fn no_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
+fn wait_without_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
     let unwilling: Vec<String> = assessments
         .iter()
         .filter(|assessment| {
@@ -402,14 +412,14 @@ fn no_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
     }
     let outdated: Vec<String> = assessments
         .iter()
-        .filter(|assessment| assessment.is_outdated)
+        .filter(|assessment| assessment.is_only_missing_data)
         .map(describe_obstacle)
         .collect();
-    if let Some(first) = assessments.iter().find(|assessment| assessment.is_outdated) {
+    if let Some(first) = assessments.iter().find(|assessment| assessment.is_only_missing_data) {
         let detail = format!(
             "an administrator must accept the data loss: {}; {}",
             outdated.join("; "),
-            choose_advice(group, first)
+            force_promotion_advice(group, first)
         );
         return wait(EmergencyWaitReason::IncomparableCandidates, detail);
     }
@@ -433,9 +443,9 @@ fn describe_obstacle(assessment: &Assessment<'_>) -> String {
 fn describe_divergence(assessments: &[Assessment<'_>]) -> String {
     let sites: Vec<String> = assessments
         .iter()
-        .filter(|assessment| assessment.all.is_some())
+        .filter(|assessment| assessment.received_or_executed.is_some())
         .map(|assessment| {
-            let extra = extra(assessment, assessments);
+            let extra = exclusive_transactions(assessment, assessments);
             if extra.is_empty() {
                 return format!("\"{}\" has no unique transactions", assessment.site.site);
             }
@@ -453,14 +463,14 @@ fn describe_divergence(assessments: &[Assessment<'_>]) -> String {
 }
 
 /// The transactions that this site has and all other responding sites lack.
-fn extra(assessment: &Assessment<'_>, assessments: &[Assessment<'_>]) -> GtidSet {
+fn exclusive_transactions(assessment: &Assessment<'_>, assessments: &[Assessment<'_>]) -> GtidSet {
     let others = assessments
         .iter()
         .filter(|other| other.site.site != assessment.site.site)
-        .filter_map(|other| other.all.as_ref());
+        .filter_map(|other| other.received_or_executed.as_ref());
     let others = union(others);
     assessment
-        .all
+        .received_or_executed
         .as_ref()
         .map(|all| all.subtract(&others))
         .unwrap_or_default()
@@ -470,7 +480,7 @@ fn is_writable(assessment: &Assessment<'_>) -> bool {
     matches!(assessment.site.answer, SurveyAnswer::Answered { writable: true, .. })
 }
 
-fn names<'a>(assessments: impl Iterator<Item = &'a Assessment<'a>>) -> String {
+fn join_site_names<'a>(assessments: impl Iterator<Item = &'a Assessment<'a>>) -> String {
     let names: Vec<&str> = assessments.map(|assessment| assessment.site.site.as_str()).collect();
     names.join(", ")
 }
@@ -479,20 +489,20 @@ fn wait(reason: EmergencyWaitReason, detail: String) -> Choice {
     Choice::Wait(EmergencyWaiting { reason, detail })
 }
 
-fn status(
+fn candidate_status(
     group: &Group,
     assessment: &Assessment<'_>,
     assessments: &[Assessment<'_>],
     chosen: Option<&SiteName>,
 ) -> CandidateStatus {
-    let extra = extra(assessment, assessments);
+    let extra = exclusive_transactions(assessment, assessments);
     let text = extra.to_string();
     let count = |set: &GtidSet| u64::try_from(set.count()).unwrap_or(u64::MAX);
     let passed_over = chosen.is_some_and(|chosen| *chosen != assessment.site.site);
     CandidateStatus {
         name: assessment.site.site.clone(),
         server_uuid: assessment.server_uuid,
-        transaction_count: assessment.all.as_ref().map(count),
+        transaction_count: assessment.received_or_executed.as_ref().map(count),
         extra_gtid: (!extra.is_empty() && text.len() <= MAX_GTID_SET_BYTES).then_some(text),
         extra_transaction_count: (!extra.is_empty()).then(|| count(&extra)),
         reason: match chosen {

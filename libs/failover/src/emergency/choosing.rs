@@ -17,7 +17,7 @@ use bloodraven_types::{EventReason, Group, ServerUuid, SiteName, StepState, Time
 
 use super::choice::{self, Choice};
 use super::known;
-use super::record::{advance, clear_wait, end, event, waiting as wait_on};
+use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, write_next_revision};
 use crate::step::Verdict;
 
 /// How long a site may stay writable despite the revoked lease before the emergency failover leaves it to split-brain
@@ -74,16 +74,16 @@ pub(super) fn handle_drained(
     if let Some(relay) = &mut next.relay {
         relay.completion_time = Some(now);
     }
-    let step = advance(group, record_intent(next, now));
+    let step = write_next_revision(group, record_intent(next, now));
     if drained.killed_sessions.is_empty() {
         return Verdict::Write(step);
     }
     let sessions: Vec<String> = drained.killed_sessions.iter().map(ToString::to_string).collect();
     let message = format!(
         "killed sessions that blocked the replication applier: {}",
-        crate::checks::preflight::listed(&sessions)
+        crate::checks::preflight::format_name_list(&sessions)
     );
-    Verdict::Write(event(step, EventReason::EmergencyFailoverWaiting, message))
+    Verdict::Write(add_event(step, EventReason::EmergencyFailoverWaiting, message))
 }
 
 /// Abandons the target if the current spec no longer makes it a candidate (report B61), or if an administrator has
@@ -93,7 +93,7 @@ pub(super) fn recheck_target(group: &Group, run: &EmergencyFailover, now: Timest
         return Verdict::nothing();
     };
     match group.site(target).map(|site| site.role) {
-        Some(SiteRole::PrimaryCandidate) => match chosen_instead(group, run, target) {
+        Some(SiteRole::PrimaryCandidate) => match chosen_replacement(group, run, target) {
             Some(other) => {
                 let detail = format!("an administrator chose \"{other}\"; no longer waiting for \"{target}\"");
                 survey_again(group, run, EmergencyWaitReason::TargetChanged, &detail, now)
@@ -110,7 +110,7 @@ pub(super) fn recheck_target(group: &Group, run: &EmergencyFailover, now: Timest
 /// The other candidates to probe after the target has applied its relay log for `waited`, each with whether an
 /// administrator chose it. One that the last survey found unpromotable is reconsidered only after a while: each survey
 /// is a status write and an Event.
-pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
+pub fn alternative_candidates(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
     let Some(run) = group.status.emergency.as_deref() else {
         return Vec::new();
     };
@@ -151,7 +151,7 @@ pub fn rivals(group: &Group, waited: Duration) -> Vec<(&SiteSpec, bool)> {
 }
 
 /// The site that an administrator has chosen instead of the target, if the last survey found it promotable.
-fn chosen_instead(group: &Group, run: &EmergencyFailover, target: &SiteName) -> Option<SiteName> {
+fn chosen_replacement(group: &Group, run: &EmergencyFailover, target: &SiteName) -> Option<SiteName> {
     let named = chosen_site(group, run).filter(|named| named != target)?;
     let known = run.candidates.iter().find(|candidate| candidate.name == named)?;
     (known.reason == Some(Unpromotable::LessPreferred)).then_some(named)
@@ -171,7 +171,7 @@ pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &S
         .as_ref()
         .and_then(|lease| lease.proof.as_ref())
         .is_some_and(bloodraven_types::emergency::StopProof::outweighs_promises);
-    let selection = choice::choose(group, surveyed, stopped, chosen_site(group, run).as_ref());
+    let selection = choice::choose_target(group, surveyed, stopped, chosen_site(group, run).as_ref());
     let mut next = run.clone();
     next.candidates = selection.candidates;
     match selection.choice {
@@ -183,7 +183,7 @@ pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &S
             from,
             left_behind,
         } => {
-            next.ackers_heard = known::heard(group, surveyed);
+            next.ackers_heard = known::responding_ackers(group, surveyed);
             let target = Target {
                 site,
                 server_uuid,
@@ -194,9 +194,9 @@ pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &S
             };
             record_target(group, next, target, now)
         }
-        Choice::Wait(wait) if is_writable_for_long(run, &wait, now) => {
+        Choice::Wait(wait) if has_writable_site_timed_out(run, &wait, now) => {
             let message = format!("{}; released the claim", wait.detail);
-            Verdict::Write(end(group, next, EmergencyOutcome::SiteWritable, &message, now))
+            Verdict::Write(end_run(group, next, EmergencyOutcome::SiteWritable, &message, now))
         }
         Choice::Wait(wait) => {
             // A live server's transaction counts change with every survey and do not justify a status write. Newly seen
@@ -213,7 +213,7 @@ fn is_wait_recorded(run: &EmergencyFailover, wait: &EmergencyWaiting) -> bool {
     run.wait_reason == Some(wait.reason) && run.wait_detail.as_deref() == Some(&wait.detail)
 }
 
-fn is_writable_for_long(run: &EmergencyFailover, wait: &EmergencyWaiting, now: Timestamp) -> bool {
+fn has_writable_site_timed_out(run: &EmergencyFailover, wait: &EmergencyWaiting, now: Timestamp) -> bool {
     wait.reason == EmergencyWaitReason::SiteWritable
         && run.wait_reason == Some(EmergencyWaitReason::SiteWritable)
         && run
@@ -242,7 +242,7 @@ fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now:
         )
     });
     let step = if target.applied {
-        advance(group, record_intent(run, now))
+        write_next_revision(group, record_intent(run, now))
     } else {
         // Keep `RelayNotApplied` as the wait reason until a relay log has been applied.
         if run.wait_reason != Some(EmergencyWaitReason::RelayNotApplied) {
@@ -261,10 +261,10 @@ fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now:
             ),
             None => format!("\"{}\" is applying its relay log", target.site),
         };
-        advance(group, run)
+        write_next_revision(group, run)
     };
     Verdict::Write(match lost {
-        Some(message) => event(step, EventReason::DataLossDetected, message),
+        Some(message) => add_event(step, EventReason::DataLossDetected, message),
         None => step,
     })
 }

@@ -16,7 +16,9 @@ use crate::{durability, fitness};
 
 /// Whether the site's response includes every transaction that it ever acknowledged.
 fn has_complete_history(assessment: &Assessment<'_>) -> bool {
-    assessment.all.is_some() && assessment.remembered.unapplied.is_some() && assessment.remembered.missing.is_empty()
+    assessment.received_or_executed.is_some()
+        && assessment.remembered.unapplied.is_some()
+        && assessment.remembered.missing.is_empty()
 }
 
 /// Whether a survey saw unapplied transactions, which a restart would lose, that the status does not record yet.
@@ -32,8 +34,12 @@ pub(super) fn has_new_unapplied(now: &[CandidateStatus], recorded: &[CandidateSt
 }
 
 /// Every transaction that any site has, or was seen to have during this emergency failover.
-pub(super) fn ever_seen(assessments: &[Assessment<'_>]) -> GtidSet {
-    let now = union(assessments.iter().filter_map(|assessment| assessment.all.as_ref()));
+pub(super) fn all_seen_transactions(assessments: &[Assessment<'_>]) -> GtidSet {
+    let now = union(
+        assessments
+            .iter()
+            .filter_map(|assessment| assessment.received_or_executed.as_ref()),
+    );
     let before = assessments
         .iter()
         .filter_map(|assessment| assessment.remembered.unapplied.as_ref());
@@ -41,9 +47,9 @@ pub(super) fn ever_seen(assessments: &[Assessment<'_>]) -> GtidSet {
 }
 
 /// The ackers that responded, provided that their GTID sets contain every acknowledged transaction.
-pub(super) fn heard(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
+pub(super) fn responding_ackers(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
     let run = group.status.emergency.as_deref()?;
-    let quorum = durability::revocable(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
+    let quorum = durability::ackers_to_stop(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
     let assessments = assess_all(group, surveyed, true);
     if check_committed_present(group, &assessments).is_some() {
         return None;
@@ -61,7 +67,7 @@ pub(super) fn heard(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
 }
 
 /// The transactions that the lost primary was seen to commit while semi-sync was active. All of them were acknowledged.
-pub(super) fn committed(group: &Group) -> GtidSet {
+pub(super) fn known_committed_transactions(group: &Group) -> GtidSet {
     let set = || {
         durability::wait_count(&group.spec)?;
         let run = group.status.emergency.as_deref()?;
@@ -72,11 +78,13 @@ pub(super) fn committed(group: &Group) -> GtidSet {
     set().unwrap_or_default()
 }
 
-/// Waits if no site has some of the [`committed`] transactions. The server that acknowledged them has restarted since,
+/// Waits if no site has some of the [`known_committed_transactions`] transactions. The server that acknowledged them has restarted since,
 /// and the others never received them.
 fn check_committed_present(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaiting> {
-    let gone = committed(group).subtract(&union(
-        assessments.iter().filter_map(|assessment| assessment.all.as_ref()),
+    let gone = known_committed_transactions(group).subtract(&union(
+        assessments
+            .iter()
+            .filter_map(|assessment| assessment.received_or_executed.as_ref()),
     ));
     (!gone.is_empty()).then(|| EmergencyWaiting {
         reason: EmergencyWaitReason::AckersSilent,
@@ -111,8 +119,9 @@ pub(super) fn check_acker_coverage(
         let same = run
             .source_server_uuid
             .is_none_or(|server| assessment.server_uuid == Some(server));
-        let reaches_target = target == source || assessment.is_donor() && !is_cut_from_replicas(group, run);
-        assessment.all.is_some() && same && reaches_target
+        let reaches_target =
+            target == source || assessment.is_donor() && !is_source_partitioned_from_replicas(group, run);
+        assessment.received_or_executed.is_some() && same && reaches_target
     });
     // The role may since have moved to another site, whose writes the source does not have.
     let was_last = follow_up::last_failover_target(group).is_none_or(|last| last == *source);
@@ -131,7 +140,7 @@ pub(super) fn check_acker_coverage(
 }
 
 fn describe_incomplete_acker(site: &SiteName, assessment: Option<&Assessment<'_>>) -> String {
-    match assessment.filter(|assessment| assessment.all.is_some()) {
+    match assessment.filter(|assessment| assessment.received_or_executed.is_some()) {
         Some(assessment) if !assessment.remembered.missing.is_empty() => format!(
             "{site} (its server restarted and lacks {} that it had received)",
             describe_transactions(&assessment.remembered.missing)
@@ -152,7 +161,7 @@ pub(super) fn find_donor(group: &Group, assessments: &[Assessment<'_>], set: &Gt
 
 /// Whether the former primary's commits were blocked waiting for acknowledgements. If so, no replica can fetch from it
 /// either.
-fn is_cut_from_replicas(group: &Group, run: &EmergencyFailover) -> bool {
+fn is_source_partitioned_from_replicas(group: &Group, run: &EmergencyFailover) -> bool {
     run.commits_blocked && durability::wait_count(&group.spec).is_some()
 }
 
@@ -160,20 +169,21 @@ fn is_cut_from_replicas(group: &Group, run: &EmergencyFailover) -> bool {
 /// left behind once a fetch has failed.
 fn missing_from_source(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
     let run = group.status.emergency.as_deref()?;
-    if run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) || is_cut_from_replicas(group, run) {
+    if run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) || is_source_partitioned_from_replicas(group, run)
+    {
         return None;
     }
     let source = assessments
         .iter()
         .find(|assessment| Some(&assessment.site.site) == run.source_site.as_ref())?;
     let more = source.executed.subtract(set);
-    (source.all.is_some() && source.is_donor() && source.executed.contains(set) && !more.is_empty())
+    (source.received_or_executed.is_some() && source.is_donor() && source.executed.contains(set) && !more.is_empty())
         .then(|| (source.site.site.clone(), more))
 }
 
 /// The fit acker that has most of the acknowledged transactions that `set` lacks, and those transactions.
 fn missing_from_ackers(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    let donors = only_at_ackers(group, assessments, set)
+    let donors = missing_by_acker(group, assessments, set)
         .into_iter()
         .filter(|(acker, _)| acker.is_donor());
     // A delayed replica has to give up its delay, so it comes last among equals.
@@ -182,7 +192,7 @@ fn missing_from_ackers(group: &Group, assessments: &[Assessment<'_>], set: &Gtid
 }
 
 /// Each acker that has transactions of the old primary which `set` lacks, with those transactions.
-fn only_at_ackers<'a, 'b>(
+fn missing_by_acker<'a, 'b>(
     group: &Group,
     assessments: &'a [Assessment<'b>],
     set: &GtidSet,
@@ -202,7 +212,7 @@ fn only_at_ackers<'a, 'b>(
         .filter(|assessment| Some(&assessment.site.site) != source);
     let own: Vec<ServerUuid> = replicas.filter_map(|assessment| assessment.server_uuid).collect();
     let lacking = |assessment: &'a Assessment<'b>| {
-        let all = assessment.all.clone()?;
+        let all = assessment.received_or_executed.clone()?;
         let acknowledged = own.iter().fold(all, |all, own| all.without(own.as_uuid()));
         let more = acknowledged.subtract(set);
         (!more.is_empty()).then_some((assessment, more))
@@ -215,10 +225,10 @@ fn only_at_ackers<'a, 'b>(
 
 /// Describes acknowledged transactions that `goal` lacks and that exist only on a site that is unfit as a donor.
 pub(super) fn describe_unfetchable(group: &Group, assessments: &[Assessment<'_>], goal: &GtidSet) -> Option<String> {
-    only_at_ackers(group, assessments, goal)
+    missing_by_acker(group, assessments, goal)
         .into_iter()
         .find_map(|(acker, more)| {
-            let problem = fitness::obstacle(&acker.problems, bloodraven_types::fitness::SiteJob::Donor)?;
+            let problem = fitness::blocking_problem(&acker.problems, bloodraven_types::fitness::SiteJob::Donor)?;
             Some(format!(
                 "only \"{}\" has {} that clients may have seen committed, and they cannot be fetched from there: {}",
                 acker.site.site,
@@ -229,7 +239,7 @@ pub(super) fn describe_unfetchable(group: &Group, assessments: &[Assessment<'_>]
 }
 
 /// Everything that the former primary is known to have committed.
-pub(super) fn at_source(group: &Group, run: &EmergencyFailover) -> GtidSet {
+pub(super) fn known_source_transactions(group: &Group, run: &EmergencyFailover) -> GtidSet {
     let status = run
         .source_site
         .as_ref()

@@ -24,17 +24,17 @@ use bloodraven_types::emergency::{EmergencyFailover, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
 use bloodraven_types::{Group, RunId, SiteName, Timestamp, annotation};
 
-use self::record::{end, illegal};
-use crate::status::summary::summarised;
+use self::record::{end_run, illegal_input};
+use crate::status::summary::with_summary;
 use crate::step::Verdict;
 
-pub use crate::ownership::claim::{check_claimed_emergency as check_claimed, holds_claim};
+pub use crate::ownership::claim::{check_claimed_emergency as check_claimed, has_claim};
 pub use assessment::obstacle_to_promotion;
-pub use choice::{Choice, Selection, choose, was_just_promoted};
-pub use choosing::{chosen_site, rivals};
+pub use choice::{Choice, Selection, choose_target, was_just_promoted};
+pub use choosing::{alternative_candidates, chosen_site};
 pub use known::has_errant_transactions;
-pub use record::{Illegal, Input};
-pub use starting::lease_missing;
+pub use record::{IllegalInput, Input};
+pub use starting::missing_lease_wait;
 
 /// Decides how `input` changes `group` at `now`.
 ///
@@ -42,25 +42,25 @@ pub use starting::lease_missing;
 /// revision than the record's.
 ///
 /// # Errors
-/// [`Illegal`] for an input that does not belong to the record's phase.
-pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, Illegal> {
+/// [`IllegalInput`] for an input that does not belong to the record's phase.
+pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
     let now = now.whole_seconds();
-    apply_input(group, input, now).map(|verdict| summarised(group, verdict, now))
+    apply_input(group, input, now).map(|verdict| with_summary(group, verdict, now))
 }
 
-fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, Illegal> {
+fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
     let Some(run) = group.status.emergency.as_deref().filter(|run| run.is_live()) else {
-        if let Input::Lost { run_id, lost } = input {
+        if let Input::PrimaryLost { run_id, lost } = input {
             // A repeated report of a loss that was already handled must not start another run.
             let is_over = has_ended(group, run_id);
             return Ok(if is_over {
                 Verdict::nothing()
             } else {
-                starting::begin(group, run_id, &lost, now)
+                starting::handle_first_loss(group, run_id, &lost, now)
             });
         }
         let phase = group.status.emergency.as_ref().map(|run| run.phase);
-        let illegal = Illegal {
+        let illegal = IllegalInput {
             phase,
             input: input.name(),
         };
@@ -70,37 +70,46 @@ fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, I
             Err(illegal)
         };
     };
-    if run.phase.needs_claim() && !holds_claim(group, run) {
+    if run.phase.needs_claim() && !has_claim(group, run) {
         let message = "another controller or run has taken the group's claim; no further commands are sent";
-        let step = end(group, run.clone(), EmergencyOutcome::Superseded, message, now);
+        let step = end_run(group, run.clone(), EmergencyOutcome::Superseded, message, now);
         return Ok(Verdict::Write(step));
     }
     handle_in_phase(group, run, input, now)
 }
 
 /// Whether this run promoted the site and lost it before the promotion was confirmed.
-fn is_promoted(run: &EmergencyFailover, site: &SiteName) -> bool {
+fn is_unconfirmed_target(run: &EmergencyFailover, site: &SiteName) -> bool {
     run.cause == EmergencyCause::PromotedSiteLost && run.source_site.as_ref() == Some(site)
 }
 
 /// Handles an input according to the run's phase.
-fn handle_in_phase(group: &Group, run: &EmergencyFailover, input: Input, now: Timestamp) -> Result<Verdict, Illegal> {
+fn handle_in_phase(
+    group: &Group,
+    run: &EmergencyFailover,
+    input: Input,
+    now: Timestamp,
+) -> Result<Verdict, IllegalInput> {
     use EmergencyPhase::{
         Detected, DrainingRelay, Ended, Promoting, Publishing, Revoking, Surveying, WaitingForLease as Waiting,
     };
     let not_needed = |message: String| {
-        let step = end(group, run.clone(), EmergencyOutcome::NotNeeded, &message, now);
+        let step = end_run(group, run.clone(), EmergencyOutcome::NotNeeded, &message, now);
         Verdict::Write(step)
     };
     Ok(match (input, run.phase) {
-        (Input::Lost { lost, .. }, Detected) => starting::retry_start(group, run, &lost, now),
-        (Input::Back(back), Detected) => not_needed(format!("\"{}\" accepts writes; nothing was changed", back.site)),
-        (Input::Back(back), Revoking) if is_promoted(run, &back.site) => {
+        (Input::PrimaryLost { lost, .. }, Detected) => starting::retry_start(group, run, &lost, now),
+        (Input::PrimaryRecovered(back), Detected) => {
+            not_needed(format!("\"{}\" accepts writes; nothing was changed", back.site))
+        }
+        (Input::PrimaryRecovered(back), Revoking) if is_unconfirmed_target(run, &back.site) => {
             promoting::confirm_late_promotion(group, run, now)
         }
-        (Input::Back(back), Revoking) => not_needed(format!("\"{}\" is back; its lease was not revoked", back.site)),
+        (Input::PrimaryRecovered(back), Revoking) => {
+            not_needed(format!("\"{}\" is back; its lease was not revoked", back.site))
+        }
         (Input::Revoked(revoked), Revoking) => revoking::handle_revoked(group, run, &revoked, now),
-        (Input::Revoked(revoked), Waiting) => revoking::revoked_again(group, run, &revoked, now),
+        (Input::Revoked(revoked), Waiting) => revoking::handle_repeated_revocation(group, run, &revoked, now),
         (Input::Stopped(stopped), Revoking | Waiting) => revoking::handle_stopped(group, run, &stopped),
         (Input::Surveyed(surveyed), Surveying) => choosing::handle_survey(group, run, &surveyed, now),
         (Input::Drained(drained), DrainingRelay) => choosing::handle_drained(group, run, &drained, now),
@@ -109,19 +118,19 @@ fn handle_in_phase(group: &Group, run: &EmergencyFailover, input: Input, now: Ti
         (Input::Promoted(promoted), Promoting) => promoting::handle_promoted(group, run, &promoted, now),
         (Input::NotPromoted(not), Promoting) => promoting::handle_not_promoted(group, run, &not, now),
         (Input::Published(published), Publishing) => promoting::handle_published(group, run, &published, now),
-        (Input::Lost { lost, .. }, Publishing) => promoting::handle_target_lost(group, run, &lost, now),
+        (Input::PrimaryLost { lost, .. }, Publishing) => promoting::handle_target_lost(group, run, &lost, now),
         (Input::Tick, Publishing) => promoting::check_publication_timeout(group, run, now),
         (Input::Waiting(wait), Revoking | Waiting | Surveying | DrainingRelay | Promoting) => {
-            record::waiting(group, run.clone(), &wait, now)
+            record::record_wait(group, run.clone(), &wait, now)
         }
         // The loss is reported every second, and the last fact of a phase may be delivered twice.
-        (Input::Lost { .. }, Revoking | Waiting | Surveying | DrainingRelay | Promoting)
+        (Input::PrimaryLost { .. }, Revoking | Waiting | Surveying | DrainingRelay | Promoting)
         | (Input::Tick, Detected | Revoking | Waiting | Surveying | Promoting | Ended)
         | (Input::Stopped(_), Surveying)
         | (Input::Promoted(_), Publishing) => Verdict::nothing(),
         (
-            input @ (Input::Lost { .. }
-            | Input::Back(_)
+            input @ (Input::PrimaryLost { .. }
+            | Input::PrimaryRecovered(_)
             | Input::Revoked(_)
             | Input::Stopped(_)
             | Input::Waiting(_)
@@ -132,7 +141,7 @@ fn handle_in_phase(group: &Group, run: &EmergencyFailover, input: Input, now: Ti
             | Input::NotPromoted(_)
             | Input::Published(_)),
             _,
-        ) => return Err(illegal(run, &input)),
+        ) => return Err(illegal_input(run, &input)),
     })
 }
 
@@ -141,11 +150,11 @@ pub fn commands(group: &Group) -> Vec<Command> {
     let Some(run) = group.status.emergency.as_deref() else {
         return Vec::new();
     };
-    if run.phase.needs_claim() && !holds_claim(group, run) {
+    if run.phase.needs_claim() && !has_claim(group, run) {
         return Vec::new();
     }
     match run.phase {
-        EmergencyPhase::Revoking | EmergencyPhase::WaitingForLease => vec![revoking::command(run)],
+        EmergencyPhase::Revoking | EmergencyPhase::WaitingForLease => vec![revoking::end_lease_command(run)],
         EmergencyPhase::Surveying => choosing::survey_command(run).into_iter().collect(),
         EmergencyPhase::DrainingRelay => choosing::drain_command(run).into_iter().collect(),
         EmergencyPhase::Promoting => promoting::promote_command(run).into_iter().collect(),

@@ -17,7 +17,7 @@ use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warni
 use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::choosing::survey_again;
 use super::known;
-use super::record::{advance, clear_wait, end, event, release, waiting as wait_on};
+use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, release_claim, write_next_revision};
 use crate::fitness;
 use crate::status::{history, roles};
 use crate::step::{Effect, Verdict, Write};
@@ -52,7 +52,7 @@ pub(super) fn check_publication_timeout(group: &Group, run: &EmergencyFailover, 
         return Verdict::nothing();
     }
     let error = format!("the publisher did not respond within {PUBLICATION_TIMEOUT:?}");
-    handle_published(group, run, &unpublished(error, now), now)
+    handle_published(group, run, &failed_publication(error, now), now)
 }
 
 /// Completes the run if the new primary is lost. The next report of that loss starts another emergency failover.
@@ -65,7 +65,7 @@ pub(super) fn handle_target_lost(
     if lost.source.is_none() || lost.source != run.target_site {
         return Verdict::nothing();
     }
-    let published = unpublished(
+    let published = failed_publication(
         "the promoted site was lost before publication completed".to_owned(),
         now,
     );
@@ -73,7 +73,7 @@ pub(super) fn handle_target_lost(
 }
 
 /// The result to record when the publisher has not reported one.
-const fn unpublished(error: String, now: Timestamp) -> Published {
+const fn failed_publication(error: String, now: Timestamp) -> Published {
     Published {
         dns: Some(StepState::Failed),
         dns_error: Some(error),
@@ -126,29 +126,29 @@ pub(super) fn handle_promoted(
         promotion_gtid_executed: Some(promoted.gtid_executed.clone()).filter(|set| !set.is_empty()),
     };
     let loss = record_loss(group, &mut next, promoted);
-    let mut step = advance(group, next);
+    let mut step = write_next_revision(group, next);
     if let Some(loss) = loss {
-        step = event(step, EventReason::DataLossDetected, format!("\"{target}\" {loss}"));
+        step = add_event(step, EventReason::DataLossDetected, format!("\"{target}\" {loss}"));
     }
-    if let Some(loss) = hidden_loss(group, target) {
-        step = event(step, EventReason::DataLossDetected, loss);
+    if let Some(loss) = describe_hidden_loss(group, target) {
+        step = add_event(step, EventReason::DataLossDetected, loss);
     }
-    release(&mut step);
+    release_claim(&mut step);
     if let Write::Status(status) = &mut step.write {
-        history::record(status, record);
+        history::store_failover_record(status, record);
     }
     step.effects.push(Effect::Released {
         why: "emergencyRecorded",
     });
-    Verdict::Write(event(step, EventReason::FailoverExecuted, message))
+    Verdict::Write(add_event(step, EventReason::FailoverExecuted, message))
 }
 
 /// The text for an Event about a site that an administrator chose although it may lack rows whose GTIDs it has.
-fn hidden_loss(group: &Group, target: &SiteName) -> Option<String> {
-    let problems = fitness::recorded(group, target);
+fn describe_hidden_loss(group: &Group, target: &SiteName) -> Option<String> {
+    let problems = fitness::recorded_problems(group, target);
     let problem = problems.iter().find(|problem| {
         problem.prevents(SiteJob::Target)
-            && (fitness::is_remembered(problem) || fitness::settings::skips_changes(problem))
+            && (fitness::is_persistent(problem) || fitness::settings::skips_changes(problem))
     })?;
     Some(format!(
         "\"{target}\" was promoted despite {}, so it may lack rows that no GTID set shows",
@@ -167,11 +167,13 @@ fn record_loss(group: &Group, run: &mut EmergencyFailover, promoted: &CandidateP
         .ok()?
         .union(&promoted.gtid_executed.parse().ok()?);
     let left_behind: GtidSet = run.left_behind.as_deref().unwrap_or_default().parse().ok()?;
-    let lost = known::at_source(group, run).union(&left_behind).subtract(&executed);
+    let lost = known::known_source_transactions(group, run)
+        .union(&left_behind)
+        .subtract(&executed);
     if lost.is_empty() {
         return None;
     }
-    run.lost_transaction_count = Some(crate::repair::reclone::count(&lost));
+    run.lost_transaction_count = Some(crate::repair::reclone::count_transactions(&lost));
     run.lost_gtid = Some(lost.to_string()).filter(|text| text.len() <= MAX_GTID_SET_BYTES);
     (!left_behind.contains(&lost)).then(|| {
 format!(
@@ -274,6 +276,6 @@ pub(super) fn handle_published(
     if let Some(promotion) = next.promotion.as_mut().filter(|_| failed) {
         promotion.warnings.push(Warning::DNSUpdateFailed);
     }
-    let message = next.message.clone() + &roles::labels_left(published.label_error.as_deref());
-    Verdict::Write(end(group, next, EmergencyOutcome::Promoted, &message, now))
+    let message = next.message.clone() + &roles::label_error_suffix(published.label_error.as_deref());
+    Verdict::Write(end_run(group, next, EmergencyOutcome::Promoted, &message, now))
 }

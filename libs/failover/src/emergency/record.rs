@@ -9,21 +9,21 @@ use bloodraven_types::fact::{Fact, Published};
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::{EventReason, Group, RunId, Timestamp, Warning};
 
-use crate::ownership::claim::holds_claim;
+use crate::ownership::claim::has_claim;
 use crate::step::{Effect, Step, Verdict, Write};
 
 /// An input to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The primary is lost. `run_id` is unused so far, and is only needed if a run starts.
-    Lost {
+    PrimaryLost {
         /// The id for a new run.
         run_id: RunId,
         /// The evidence of the loss.
         lost: PrimaryLost,
     },
     /// The primary is available, so no failover is needed.
-    Back(PrimaryBack),
+    PrimaryRecovered(PrimaryBack),
     /// The lease is revoked.
     Revoked(LeaseRevoked),
     /// The former primary has provably stopped accepting writes.
@@ -50,8 +50,8 @@ impl Input {
     /// Converts a fact to an input. Returns `None` for a fact about a planned failover.
     pub fn from_fact(run_id: RunId, fact: Fact) -> Option<Self> {
         match fact {
-            Fact::PrimaryLost(lost) => Some(Self::Lost { run_id, lost }),
-            Fact::PrimaryBack(fact) => Some(Self::Back(fact)),
+            Fact::PrimaryLost(lost) => Some(Self::PrimaryLost { run_id, lost }),
+            Fact::PrimaryBack(fact) => Some(Self::PrimaryRecovered(fact)),
             Fact::LeaseRevoked(fact) => Some(Self::Revoked(fact)),
             Fact::WriterStopped(fact) => Some(Self::Stopped(fact)),
             Fact::EmergencyWaiting(fact) => Some(Self::Waiting(fact)),
@@ -89,8 +89,8 @@ impl Input {
     /// A static name for logs.
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::Lost { .. } => "primary-lost",
-            Self::Back(_) => "primary-back",
+            Self::PrimaryLost { .. } => "primary-lost",
+            Self::PrimaryRecovered(_) => "primary-back",
             Self::Revoked(_) => "lease-revoked",
             Self::Stopped(_) => "writer-stopped",
             Self::Waiting(_) => "emergency-waiting",
@@ -108,22 +108,22 @@ impl Input {
 /// An input that is invalid in the record's phase. It is a late or duplicate message, and is always dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an emergency failover in phase {phase:?} does not accept {input}")]
-pub struct Illegal {
+pub struct IllegalInput {
     /// The phase, or `None` if there is no run.
     pub phase: Option<EmergencyPhase>,
     /// The input's name.
     pub input: &'static str,
 }
 
-pub(super) fn illegal(run: &EmergencyFailover, input: &Input) -> Illegal {
-    Illegal {
+pub(super) fn illegal_input(run: &EmergencyFailover, input: &Input) -> IllegalInput {
+    IllegalInput {
         phase: Some(run.phase),
         input: input.name(),
     }
 }
 
 /// A conditional status write that stores the run with its next revision.
-pub(super) fn advance(group: &Group, run: EmergencyFailover) -> Step {
+pub(super) fn write_next_revision(group: &Group, run: EmergencyFailover) -> Step {
     let mut status = group.status.clone();
     status.emergency = Some(Box::new(EmergencyFailover {
         revision: run.revision.next(),
@@ -132,11 +132,11 @@ pub(super) fn advance(group: &Group, run: EmergencyFailover) -> Step {
     Step {
         write: Write::Status(Box::new(status)),
         effects: Vec::new(),
-        then: None,
+        next_input: None,
     }
 }
 
-pub(super) fn event(mut step: Step, reason: EventReason, message: impl Into<String>) -> Step {
+pub(super) fn add_event(mut step: Step, reason: EventReason, message: impl Into<String>) -> Step {
     step.effects.push(Effect::Event {
         reason,
         message: message.into(),
@@ -153,7 +153,7 @@ pub(super) fn clear_wait(run: &mut EmergencyFailover) {
 
 /// Sets the wait reason, and returns whether it changed. A new reason warrants an Event; a new detail only warrants a
 /// status write.
-fn wait_for(run: &mut EmergencyFailover, reason: EmergencyWaitReason, detail: &str, now: Timestamp) -> bool {
+fn set_wait_reason(run: &mut EmergencyFailover, reason: EmergencyWaitReason, detail: &str, now: Timestamp) -> bool {
     let other = run.wait_reason != Some(reason);
     if other {
         run.wait_time = Some(now);
@@ -165,29 +165,34 @@ fn wait_for(run: &mut EmergencyFailover, reason: EmergencyWaitReason, detail: &s
 }
 
 /// Records a wait. Writes nothing if the record is unchanged.
-pub(super) fn waiting(group: &Group, mut run: EmergencyFailover, wait: &EmergencyWaiting, now: Timestamp) -> Verdict {
-    let other = wait_for(&mut run, wait.reason, &wait.detail, now);
+pub(super) fn record_wait(
+    group: &Group,
+    mut run: EmergencyFailover,
+    wait: &EmergencyWaiting,
+    now: Timestamp,
+) -> Verdict {
+    let other = set_wait_reason(&mut run, wait.reason, &wait.detail, now);
     if group.status.emergency.as_deref() == Some(&run) {
         return Verdict::nothing();
     }
     let message = run.message.clone();
-    let step = advance(group, run);
+    let step = write_next_revision(group, run);
     Verdict::Write(if other {
-        event(step, EventReason::EmergencyFailoverWaiting, message)
+        add_event(step, EventReason::EmergencyFailoverWaiting, message)
     } else {
         step
     })
 }
 
 /// The terminal record, with the claim released in the same write.
-pub(super) fn end(
+pub(super) fn end_run(
     group: &Group,
     mut run: EmergencyFailover,
     outcome: EmergencyOutcome,
     message: &str,
     now: Timestamp,
 ) -> Step {
-    let held = run.phase.needs_claim() && holds_claim(group, &run);
+    let held = run.phase.needs_claim() && has_claim(group, &run);
     let warnings = warnings(&run);
     let target = run.target_site.clone();
     let duration = now.since(run.start_time);
@@ -199,9 +204,9 @@ pub(super) fn end(
         completion_time: now,
         warnings,
     });
-    let mut step = advance(group, run);
+    let mut step = write_next_revision(group, run);
     if held {
-        release(&mut step);
+        release_claim(&mut step);
         step.effects.push(Effect::Released { why: "emergencyEnded" });
     }
     let reason = match outcome {
@@ -211,7 +216,7 @@ pub(super) fn end(
         }
     };
     if let Some(reason) = reason {
-        step = event(step, reason, format!("{outcome}: {message}"));
+        step = add_event(step, reason, format!("{outcome}: {message}"));
     }
     step.effects.push(Effect::EmergencyEnded {
         target,
@@ -229,7 +234,7 @@ fn warnings(run: &EmergencyFailover) -> Vec<Warning> {
 }
 
 /// Releases the claim. The epoch is kept so that the next holder gets a higher one.
-pub(super) fn release(step: &mut Step) {
+pub(super) fn release_claim(step: &mut Step) {
     if let Write::Status(status) = &mut step.write
         && let Some(claim) = &mut status.claim
     {

@@ -7,10 +7,10 @@ use bloodraven_types::emergency::{
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{Group, Timestamp};
 
-use super::record::{advance, clear_wait, waiting as wait_on};
+use super::record::{clear_wait, record_wait as wait_on, write_next_revision};
 use crate::step::Verdict;
 
-pub(super) fn command(run: &EmergencyFailover) -> Command {
+pub(super) fn end_lease_command(run: &EmergencyFailover) -> Command {
     Command::EndLease(EndLease {
         source: run.source_site.clone(),
         revoked: run.revoked(),
@@ -18,7 +18,12 @@ pub(super) fn command(run: &EmergencyFailover) -> Command {
 }
 
 /// Handles a repeated revocation. The topology manager's wait restarts with the duration that this revocation recorded.
-pub(super) fn revoked_again(group: &Group, run: &EmergencyFailover, revoked: &LeaseRevoked, now: Timestamp) -> Verdict {
+pub(super) fn handle_repeated_revocation(
+    group: &Group,
+    run: &EmergencyFailover,
+    revoked: &LeaseRevoked,
+    now: Timestamp,
+) -> Verdict {
     let known = run.revoked();
     if known.is_some_and(|known| known.lease_epoch >= revoked.lease_epoch) {
         return Verdict::nothing();
@@ -35,8 +40,8 @@ pub(super) fn handle_revoked(
 ) -> Verdict {
     let mut next = run.clone();
     next.phase = EmergencyPhase::WaitingForLease;
-    next.lease = Some(lease(revoked, None));
-    name_source(&mut next);
+    next.lease = Some(lease_record(revoked, None));
+    infer_source_from_lease(&mut next);
     let wait = EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseNotEnded,
         detail: format!(
@@ -53,16 +58,16 @@ pub(super) fn handle_stopped(group: &Group, run: &EmergencyFailover, stopped: &W
     let mut next = run.clone();
     clear_wait(&mut next);
     next.phase = EmergencyPhase::Surveying;
-    next.lease = Some(lease(&stopped.revoked, Some(stopped.proof.clone())));
-    name_source(&mut next);
+    next.lease = Some(lease_record(&stopped.revoked, Some(stopped.proof.clone())));
+    infer_source_from_lease(&mut next);
     next.message = format!(
         "the former primary has stopped accepting writes: {}",
         describe_proof(&stopped.proof)
     );
-    Verdict::Write(advance(group, next))
+    Verdict::Write(write_next_revision(group, next))
 }
 
-fn lease(revoked: &LeaseRevoked, proof: Option<StopProof>) -> EmergencyLease {
+fn lease_record(revoked: &LeaseRevoked, proof: Option<StopProof>) -> EmergencyLease {
     EmergencyLease {
         epoch: revoked.lease_epoch,
         duration: revoked.duration,
@@ -74,7 +79,7 @@ fn lease(revoked: &LeaseRevoked, proof: Option<StopProof>) -> EmergencyLease {
 
 /// Takes the former primary from the lease if the record does not name one. The source determines whose
 /// acknowledgements count.
-fn name_source(run: &mut EmergencyFailover) {
+fn infer_source_from_lease(run: &mut EmergencyFailover) {
     let holder = run.lease.as_ref().and_then(|lease| lease.holder.clone());
     if let (None, Some(holder)) = (&run.source_site, holder) {
         run.source_site = Some(holder.site);

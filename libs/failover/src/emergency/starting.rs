@@ -7,26 +7,26 @@ use bloodraven_types::{
     Epoch, EventReason, Group, Revision, RunId, SiteName, SiteRole, SiteState, Timestamp, annotation,
 };
 
-use super::record::{clear_wait, event, waiting};
+use super::record::{add_event, clear_wait, record_wait};
 use crate::fitness;
 use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
 use crate::status::history;
 use crate::step::{Step, Verdict, Write};
 
 /// Handles the first report of a loss.
-pub(super) fn begin(group: &Group, run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> Verdict {
+pub(super) fn handle_first_loss(group: &Group, run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> Verdict {
     let run = new_run(run_id, lost, now);
     begin_or_wait(group, run, lost, now)
 }
 
 /// Takes the claim, or records the reason why the run must wait.
 fn begin_or_wait(group: &Group, run: EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Verdict {
-    match take(group, &run, lost, now) {
-        Ok(status) => Verdict::Write(claim_taken(status, run, lost, now)),
+    match try_take_claim(group, &run, lost, now) {
+        Ok(status) => Verdict::Write(enter_revoking(status, run, lost, now)),
         // A planned failover in its write outage decides the fate of its source itself, so no emergency failover is
         // recorded alongside it.
         Err(wait) if wait.reason == EmergencyWaitReason::PlannedFailoverInProgress => Verdict::nothing(),
-        Err(wait) => waiting(group, run, &wait, now),
+        Err(wait) => record_wait(group, run, &wait, now),
     }
 }
 
@@ -78,7 +78,7 @@ fn new_run(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailov
 }
 
 /// Returns the status with the claim taken, or the reason to wait. A deployment hold never blocks this (PF-TOP-07).
-fn take(
+fn try_take_claim(
     group: &Group,
     run: &EmergencyFailover,
     lost: &PrimaryLost,
@@ -108,7 +108,7 @@ fn take(
         return if is_chosen {
             Ok(taken.status)
         } else {
-            Err(lease_missing(group, lost.source.as_ref()))
+            Err(missing_lease_wait(group, lost.source.as_ref()))
         };
     }
     check_cooldown(group, lost, now).map(|()| taken.status)
@@ -116,7 +116,7 @@ fn take(
 
 /// Without a Lease nothing shows that the former primary ever had a sidecar and a guard, so no wait proves that it has
 /// stopped.
-pub fn lease_missing(group: &Group, source: Option<&SiteName>) -> EmergencyWaiting {
+pub fn missing_lease_wait(group: &Group, source: Option<&SiteName>) -> EmergencyWaiting {
     let responds = |site: &&SiteSpec| {
         let status = fitness::status_of(group, &site.name);
         site.role == SiteRole::PrimaryCandidate && status.is_some_and(|status| status.state == SiteState::ReadOnly)
@@ -145,7 +145,7 @@ fn check_cooldown(group: &Group, lost: &PrimaryLost, now: Timestamp) -> Result<(
         Ok(None) => Ok(()),
         Ok(Some(record)) => {
             let until = record.time.after(group.spec.failover_cooldown.get());
-            if now >= until || is_stopped(lost) {
+            if now >= until || is_former_primary_stopped(lost) {
                 return Ok(());
             }
             let detail = format!(
@@ -155,13 +155,13 @@ fn check_cooldown(group: &Group, lost: &PrimaryLost, now: Timestamp) -> Result<(
             waits(EmergencyWaitReason::CooldownActive, detail)
         }
         // The cooldown prevents flapping between live sites, so it does not apply to a site that has left the group.
-        Err(_) if has_last_target_left(group) => Ok(()),
+        Err(_) if is_last_target_removed(group) => Ok(()),
         Err(error) => waits(EmergencyWaitReason::InvalidFailoverState, error.to_string()),
     }
 }
 
 /// Whether the target of the last failover is no longer in the group.
-fn has_last_target_left(group: &Group) -> bool {
+fn is_last_target_removed(group: &Group) -> bool {
     let recorded = group.status.last_failover.as_ref().map(|record| record.target.clone());
     let annotated = group.annotation(annotation::LAST_FAILOVER_TARGET).map(SiteName::new);
     let has_time = group
@@ -173,7 +173,7 @@ fn has_last_target_left(group: &Group) -> bool {
 
 /// Whether the former primary is seen to have stopped. The cooldown prevents flapping between live sites; it must not
 /// prolong the outage of a group whose new primary has died.
-fn is_stopped(lost: &PrimaryLost) -> bool {
+fn is_former_primary_stopped(lost: &PrimaryLost) -> bool {
     let lapsed = match lost.lease {
         LeaseSight::Lapsed | LeaseSight::Released => true,
         LeaseSight::Unknown | LeaseSight::Renewed | LeaseSight::None => false,
@@ -186,7 +186,7 @@ fn is_stopped(lost: &PrimaryLost) -> bool {
 }
 
 /// A single write takes the claim and enters `Revoking`, from which the revocation command is derived.
-fn claim_taken(mut status: GroupStatus, mut run: EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Step {
+fn enter_revoking(mut status: GroupStatus, mut run: EmergencyFailover, lost: &PrimaryLost, now: Timestamp) -> Step {
     clear_wait(&mut run);
     run.revision = run.revision.next();
     run.epoch = status.claim.as_ref().map_or(Epoch::default(), |claim| claim.epoch);
@@ -199,7 +199,7 @@ fn claim_taken(mut status: GroupStatus, mut run: EmergencyFailover, lost: &Prima
     let step = Step {
         write: Write::Status(Box::new(status)),
         effects: Vec::new(),
-        then: None,
+        next_input: None,
     };
-    event(step, EventReason::EmergencyFailoverStarted, message)
+    add_event(step, EventReason::EmergencyFailoverStarted, message)
 }

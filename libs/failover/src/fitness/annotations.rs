@@ -10,12 +10,12 @@ use super::code;
 
 /// The names in the pause annotation. Commas and white space both separate them.
 pub fn paused_sites(group: &Group) -> BTreeSet<&str> {
-    entries(group, PAUSED_SITES).collect()
+    annotation_entries(group, PAUSED_SITES).collect()
 }
 
 /// Whether an administrator has paused the site.
 pub fn is_paused(group: &Group, site: &SiteName) -> bool {
-    entries(group, PAUSED_SITES).any(|name| name.eq_ignore_ascii_case(site.as_str()))
+    annotation_entries(group, PAUSED_SITES).any(|name| name.eq_ignore_ascii_case(site.as_str()))
 }
 
 /// The command that lets failovers proceed without a site, as the end of a message.
@@ -40,15 +40,15 @@ pub(super) fn pause_problem(group: &Group, site: &SiteName) -> Option<SiteProble
 }
 
 /// For each site, the time up to which an administrator has accepted its data.
-pub fn accepted_data(group: &Group) -> BTreeMap<&str, Timestamp> {
+pub fn data_acceptance_times(group: &Group) -> BTreeMap<&str, Timestamp> {
     let entry = |text| {
         let (site, time) = str::split_once(text, '=')?;
         Some((site, time.parse().ok()?))
     };
-    entries(group, ACCEPTED_DATA).filter_map(entry).collect()
+    annotation_entries(group, ACCEPTED_DATA).filter_map(entry).collect()
 }
 
-fn entries<'a>(group: &'a Group, annotation: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+fn annotation_entries<'a>(group: &'a Group, annotation: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     let value = group.annotation(annotation).unwrap_or_default();
     value
         .split(|c: char| c == ',' || c.is_whitespace())

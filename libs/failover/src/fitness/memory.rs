@@ -9,12 +9,12 @@ use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::settings::skips_changes;
-use super::{annotations, code, has, is_remembered};
+use super::{annotations, code, has_problem, is_persistent};
 
 /// The remembered problems of one site.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Memory {
-    /// Settings that skip changes, and the problems for which [`is_remembered`] holds.
+pub(super) struct ProblemHistory {
+    /// Settings that skip changes, and the problems for which [`is_persistent`] holds.
     pub(super) problems: Vec<SiteProblem>,
     /// How many transactions the server had executed when its settings were last read; 0 if they never were.
     inspected_count: u64,
@@ -28,11 +28,11 @@ pub(super) struct Subject<'a> {
     pub(super) now: Timestamp,
 }
 
-impl Memory {
+impl ProblemHistory {
     pub(super) fn from_status(recorded: &[SiteProblem]) -> Self {
         let kept = recorded
             .iter()
-            .filter(|problem| is_remembered(problem) || skips_changes(problem));
+            .filter(|problem| is_persistent(problem) || skips_changes(problem));
         Self {
             problems: kept.cloned().collect(),
             inspected_count: 0,
@@ -40,13 +40,19 @@ impl Memory {
     }
 
     /// Records the problems found in the settings of a server that has executed `count` transactions.
-    pub(super) fn inspected(&mut self, subject: Subject<'_>, live: &[SiteProblem], count: u64, is_writable: bool) {
+    pub(super) fn record_inspection(
+        &mut self,
+        subject: Subject<'_>,
+        live: &[SiteProblem],
+        count: u64,
+        is_writable: bool,
+    ) {
         let (settings, remembered): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.problems).into_iter().partition(skips_changes);
         self.problems = remembered;
-        for removed in settings.iter().filter(|before| !has(live, &before.code)) {
+        for removed in settings.iter().filter(|before| !has_problem(live, &before.code)) {
             if removed.transaction_count.is_some_and(|before| before != count) {
-                self.remember(subject, data_may_differ(subject, removed), removed.since);
+                self.remember(subject, data_may_differ_problem(subject, removed), removed.since);
             }
         }
         for problem in live.iter().filter(|problem| skips_changes(problem)) {
@@ -54,7 +60,7 @@ impl Memory {
             let mut problem = problem.clone().first_seen(
                 before
                     .and_then(|before| before.since)
-                    .unwrap_or_else(|| subject.after_reset()),
+                    .unwrap_or_else(|| subject.new_problem_time()),
             );
             // A primary applies nothing, so its replication filters have no effect until it is a replica.
             let has_effect = !is_writable || problem.code == code::BINLOG_FILTER;
@@ -69,25 +75,28 @@ impl Memory {
 
     /// Records that the server's own history shrank. A writable server is the reference for the data, so its replicas
     /// carry the problem.
-    pub(super) fn history_shrank(&mut self, subject: Subject<'_>, is_writable: bool) {
+    pub(super) fn record_history_shrank(&mut self, subject: Subject<'_>, is_writable: bool) {
         let cause = "its gtid_executed lost transactions (RESET BINARY LOGS AND GTIDS, or a restored snapshot)";
         let problem = if is_writable {
             let message =
                 format!("{cause}, and it now reuses their GTIDs for other transactions; its replicas must be recloned");
             SiteProblem::new(code::HISTORY_SHRANK, &[], message)
         } else {
-            let message = format!("{cause}, so the set may not describe its data; {}", subject.fix());
+            let message = format!(
+                "{cause}, so the set may not describe its data; {}",
+                subject.suggested_fix()
+            );
             SiteProblem::new(code::HISTORY_SHRANK, &[Target, Acknowledger, Donor], message)
         };
         self.remember(subject, problem, None);
     }
 
     /// Records that the primary is reusing GTIDs that this site may already have executed.
-    pub(super) fn source_history_shrank(&mut self, subject: Subject<'_>, primary: &SiteName) {
+    pub(super) fn record_source_history_shrank(&mut self, subject: Subject<'_>, primary: &SiteName) {
         let message = format!(
             "the history of primary \"{primary}\" shrank, so this site would skip the transactions that reuse its \
              GTIDs. It may hold the only copy of the transactions that \"{primary}\" lost, so back it up first; {}",
-            subject.fix()
+            subject.suggested_fix()
         );
         let problem = SiteProblem::new(
             code::SOURCE_HISTORY_SHRANK,
@@ -98,14 +107,14 @@ impl Memory {
     }
 
     /// Records that the site has executed GTIDs of the primary that the primary has not assigned yet.
-    pub(super) fn ran_ahead(&mut self, subject: Subject<'_>) {
-        if self.problems.iter().any(is_remembered) {
+    pub(super) fn record_ahead_of_primary(&mut self, subject: Subject<'_>) {
+        if self.problems.iter().any(is_persistent) {
             return;
         }
         let message = format!(
             "it had GTIDs of the primary before the primary assigned them (SET gtid_purged, or injected transactions), so it skips the real \
              transactions; {}",
-            subject.fix()
+            subject.suggested_fix()
         );
         let problem = SiteProblem::new(code::DATA_MAY_DIFFER, &[Target, Acknowledger, Donor], message);
         self.remember(subject, problem, None);
@@ -113,34 +122,34 @@ impl Memory {
 
     /// The site was promoted, so its data is the group's. Only changes that its replicas never received remain a
     /// problem.
-    pub(super) fn became_primary(&mut self) {
+    pub(super) fn record_promotion(&mut self) {
         self.problems
-            .retain(|problem| !is_remembered(problem) || problem.unfit_for.is_empty() || problem.prevents(Source));
+            .retain(|problem| !is_persistent(problem) || problem.unfit_for.is_empty() || problem.prevents(Source));
     }
 
     /// Forgets the problems that a reclone or an administrator has cleared.
-    pub(super) fn expire(&mut self, subject: Subject<'_>) {
-        let (recloned, accepted) = (subject.recloned(), subject.accepted());
+    pub(super) fn drop_cleared_problems(&mut self, subject: Subject<'_>) {
+        let (recloned, accepted) = (subject.reclone_time(), subject.acceptance_time());
         self.problems.retain(|problem| {
             let is_before =
                 |time: Option<Timestamp>| problem.since.zip(time).is_some_and(|(since, time)| since <= time);
-            !(is_before(recloned) || is_remembered(problem) && is_before(accepted))
+            !(is_before(recloned) || is_persistent(problem) && is_before(accepted))
         });
     }
 
     fn remember(&mut self, subject: Subject<'_>, problem: SiteProblem, since: Option<Timestamp>) {
         let is_known = |known: &SiteProblem| known.code == problem.code && known.unfit_for == problem.unfit_for;
         if !self.problems.iter().any(is_known) {
-            let is_current = |since: &Timestamp| subject.accepted().is_none_or(|accepted| *since > accepted);
+            let is_current = |since: &Timestamp| subject.acceptance_time().is_none_or(|accepted| *since > accepted);
             self.problems
-                .push(problem.first_seen(since.filter(is_current).unwrap_or_else(|| subject.after_reset())));
+                .push(problem.first_seen(since.filter(is_current).unwrap_or_else(|| subject.new_problem_time())));
         }
     }
 }
 
 impl Subject<'_> {
     /// When the site's latest reclone began, once its data has been replaced.
-    fn recloned(self) -> Option<Timestamp> {
+    fn reclone_time(self) -> Option<Timestamp> {
         let reclone = self
             .group
             .status
@@ -150,14 +159,16 @@ impl Subject<'_> {
         matches!(reclone.phase, ReclonePhase::Rejoining | ReclonePhase::Succeeded).then_some(reclone.start_time)
     }
 
-    fn accepted(self) -> Option<Timestamp> {
-        annotations::accepted_data(self.group).get(self.site.as_str()).copied()
+    fn acceptance_time(self) -> Option<Timestamp> {
+        annotations::data_acceptance_times(self.group)
+            .get(self.site.as_str())
+            .copied()
     }
 
     /// The time for a new problem. It is later than the last reclone or acceptance, regardless of clock skew, so that
     /// neither clears the problem.
-    fn after_reset(self) -> Timestamp {
-        let resets = self.recloned().into_iter().chain(self.accepted());
+    fn new_problem_time(self) -> Timestamp {
+        let resets = self.reclone_time().into_iter().chain(self.acceptance_time());
         resets
             .map(|time| time.after(Duration::from_secs(1)))
             .fold(self.now, Timestamp::max)
@@ -167,7 +178,7 @@ impl Subject<'_> {
         format!("kubectl bloodraven accept-data {} {}", self.group.key.name, self.site)
     }
 
-    fn fix(self) -> String {
+    fn suggested_fix(self) -> String {
         format!(
             "replace its data: kubectl bloodraven reclone {} {} --cold; or, after comparing it with the primary's: {}",
             self.group.key.name,
@@ -177,7 +188,7 @@ impl Subject<'_> {
     }
 }
 
-fn data_may_differ(subject: Subject<'_>, removed: &SiteProblem) -> SiteProblem {
+fn data_may_differ_problem(subject: Subject<'_>, removed: &SiteProblem) -> SiteProblem {
     let jobs: Vec<SiteJob> = removed
         .unfit_for
         .iter()
@@ -194,7 +205,7 @@ fn data_may_differ(subject: Subject<'_>, removed: &SiteProblem) -> SiteProblem {
         format!(
             "it applied transactions while a setting skipped changes ({}), so it may lack rows; {}",
             removed.code,
-            subject.fix()
+            subject.suggested_fix()
         )
     };
     SiteProblem::new(code::DATA_MAY_DIFFER, &jobs, message)

@@ -81,10 +81,11 @@ pub fn status_of<'a>(group: &'a Group, site: &SiteName) -> Option<&'a SiteStatus
 
 /// The problems of a site. `live` are those that its settings showed just now, if they were read. They replace the
 /// recorded ones, except for those that one probe cannot rule out.
-pub fn merged(group: &Group, site: &SiteName, live: Option<&[SiteProblem]>) -> Vec<SiteProblem> {
+pub fn merge_problems(group: &Group, site: &SiteName, live: Option<&[SiteProblem]>) -> Vec<SiteProblem> {
     let recorded = status_of(group, site).into_iter().flat_map(|status| &status.problems);
     let still_holds = |problem: &&SiteProblem| {
-        problem.code != code::PAUSED && live.is_none_or(|live| problem.since.is_some() && !has(live, &problem.code))
+        problem.code != code::PAUSED
+            && live.is_none_or(|live| problem.since.is_some() && !has_problem(live, &problem.code))
     };
     // The annotation takes effect before the status shows it.
     let paused = annotations::pause_problem(group, site);
@@ -93,38 +94,38 @@ pub fn merged(group: &Group, site: &SiteName, live: Option<&[SiteProblem]>) -> V
 }
 
 /// The recorded problems of a site.
-pub fn recorded(group: &Group, site: &SiteName) -> Vec<SiteProblem> {
-    merged(group, site, None)
+pub fn recorded_problems(group: &Group, site: &SiteName) -> Vec<SiteProblem> {
+    merge_problems(group, site, None)
 }
 
 /// The first problem that rules out the job.
-pub fn obstacle(problems: &[SiteProblem], job: SiteJob) -> Option<&SiteProblem> {
+pub fn blocking_problem(problems: &[SiteProblem], job: SiteJob) -> Option<&SiteProblem> {
     problems.iter().find(|problem| problem.prevents(job))
 }
 
 /// Whether no recorded problem rules out the job.
 pub fn is_fit(group: &Group, site: &SiteName, job: SiteJob) -> bool {
-    obstacle(&recorded(group, site), job).is_none()
+    blocking_problem(&recorded_problems(group, site), job).is_none()
 }
 
 /// The problem with this code.
-pub fn find<'a>(problems: &'a [SiteProblem], code: &str) -> Option<&'a SiteProblem> {
+pub fn find_problem<'a>(problems: &'a [SiteProblem], code: &str) -> Option<&'a SiteProblem> {
     problems.iter().find(|problem| problem.code == code)
 }
 
 /// Whether one of the problems has this code.
-pub fn has(problems: &[SiteProblem], code: &str) -> bool {
-    find(problems, code).is_some()
+pub fn has_problem(problems: &[SiteProblem], code: &str) -> bool {
+    find_problem(problems, code).is_some()
 }
 
 /// Whether an administrator is working on the site, so that automation must not start or re-point its replication.
-pub fn is_left_alone(problems: &[SiteProblem]) -> bool {
-    has(problems, code::PAUSED) || has(problems, code::UNTIL_CONDITION)
+pub fn is_under_maintenance(problems: &[SiteProblem]) -> bool {
+    has_problem(problems, code::PAUSED) || has_problem(problems, code::UNTIL_CONDITION)
 }
 
 /// Whether the site cannot be promoted for another reason than an administrator's work on it.
 pub fn is_unfit_target(problems: &[SiteProblem]) -> bool {
-    obstacle(problems, SiteJob::Target).is_some() && !is_left_alone(problems)
+    blocking_problem(problems, SiteJob::Target).is_some() && !is_under_maintenance(problems)
 }
 
 /// Whether a planned failover needs the site to respond.
@@ -133,6 +134,6 @@ pub fn must_respond(group: &Group, site: &SiteSpec) -> bool {
 }
 
 /// Whether only a reclone or an administrator's acceptance clears the problem.
-pub fn is_remembered(problem: &SiteProblem) -> bool {
+pub fn is_persistent(problem: &SiteProblem) -> bool {
     [code::DATA_MAY_DIFFER, code::HISTORY_SHRANK, code::SOURCE_HISTORY_SHRANK].contains(&problem.code.as_str())
 }

@@ -10,30 +10,31 @@ use bloodraven_types::requirements::Version;
 use bloodraven_types::{Group, SiteName};
 
 use super::settings::{Settings, assess, options_statement};
-use super::{annotations, code, is_left_alone, merged, obstacle};
-use crate::checks::answers::{Answers, answered};
+use super::{annotations, blocking_problem, code, is_under_maintenance, merge_problems};
+use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::durability;
 use crate::planned::termination::is_primary_terminating;
 
 /// The findings for a failover from `source` to `target`, given the settings that were read just now.
-pub fn findings(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> Vec<Finding> {
+pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut acknowledgers = 0;
     for site in group.spec.sites.iter().filter(|site| site.role.must_answer()) {
         let live = settings
             .contains_key(&site.name)
             .then(|| assess(group, site, settings, Some(source)));
-        let problems = merged(group, &site.name, live.as_deref());
+        let problems = merge_problems(group, &site.name, live.as_deref());
         let jobs: &[SiteJob] = if site.name == *source {
             &[SiteJob::Source, SiteJob::Replica]
         } else if site.name == *target {
             &[SiteJob::Target, SiteJob::Replica]
-        } else if is_left_alone(&problems) {
+        } else if is_under_maintenance(&problems) {
             continue;
         } else {
             &[SiteJob::Replica]
         };
-        acknowledgers += u32::from(site.name != *target && obstacle(&problems, SiteJob::Acknowledger).is_none());
+        acknowledgers +=
+            u32::from(site.name != *target && blocking_problem(&problems, SiteJob::Acknowledger).is_none());
         let is_required = site.name == *source || site.name == *target;
         if is_required && live.is_none() {
             let detail = "its replication settings cannot be read; check that commits do not hang there, and that the controllers' account \
@@ -46,7 +47,7 @@ pub fn findings(group: &Group, source: &SiteName, target: &SiteName, settings: &
                 .filter_map(|problem| finding(group, site, problem, jobs, is_required)),
         );
     }
-    let is_blocked = crate::checks::preflight::waiting(&found).is_some();
+    let is_blocked = crate::checks::preflight::wait_for_findings(&found).is_some();
     if let Some(wait_count) = durability::wait_count(&group.spec).filter(|count| acknowledgers < *count && !is_blocked)
     {
         let detail = format!(
@@ -55,13 +56,13 @@ pub fn findings(group: &Group, source: &SiteName, target: &SiteName, settings: &
         );
         found.push(Finding::blocks(Check::SemiSyncAckMissing, detail));
     }
-    found.extend(lost_options(source, target, settings));
+    found.extend(check_lost_channel_options(source, target, settings));
     found.extend(older_replicas(group, source, target, settings));
     found
 }
 
 /// The existing check that is closest to a problem. `Check` cannot grow while the previous release has to read it.
-fn check_of(problem: &SiteProblem) -> Check {
+fn check_for_problem(problem: &SiteProblem) -> Check {
     match problem.code.as_str() {
         code::BINLOG_FILTER | code::BINLOG_UNUSABLE => Check::BinaryLogUnusable,
         code::UNUSABLE_CREDENTIALS => Check::ReplicationLoginFails,
@@ -84,7 +85,7 @@ fn finding(
     let detail = problem.message.clone();
     let finding = if jobs.iter().any(|job| problem.prevents(*job)) {
         let advice = (!is_required).then(|| format!("; {}", annotations::pause_advice(group, &site.name)));
-        Finding::blocks(check_of(problem), detail + &advice.unwrap_or_default())
+        Finding::blocks(check_for_problem(problem), detail + &advice.unwrap_or_default())
     } else if problem.unfit_for.is_empty() {
         return None;
     } else {
@@ -96,7 +97,7 @@ fn finding(
     })
 }
 
-fn lost_options(source: &SiteName, target: &SiteName, settings: &Settings) -> Option<Finding> {
+fn check_lost_channel_options(source: &SiteName, target: &SiteName, settings: &Settings) -> Option<Finding> {
     let options = &settings.get(target)?.channels.first()?.options;
     (!options.is_empty()).then(|| {
         let detail = format!(
@@ -146,8 +147,13 @@ fn older_replicas(group: &Group, source: &SiteName, target: &SiteName, settings:
 }
 
 /// The target's errant transactions. The gate would refuse such a target, but only after the source was fenced.
-pub fn errant_target(group: &Group, source: &SiteName, target: &SiteName, answers: &Answers) -> Option<Finding> {
-    let (on_source, on_target) = (answered(answers, source)?, answered(answers, target)?);
+pub fn check_errant_transactions(
+    group: &Group,
+    source: &SiteName,
+    target: &SiteName,
+    answers: &ProbeResults,
+) -> Option<Finding> {
+    let (on_source, on_target) = (observation_of(answers, source)?, observation_of(answers, target)?);
     let errant = on_target
         .gtid_executed
         .parse::<GtidSet>()

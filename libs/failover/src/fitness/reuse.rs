@@ -36,14 +36,14 @@ impl LogIdentity {
 /// Sites are probed concurrently, so a replica often seems ahead once. A GTID counts only if two inspections of the
 /// primary lack it, and a later probe of the replica still has it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lead {
+pub(super) struct GtidsAheadOfPrimary {
     suspected: GtidSet,
     confirmed: GtidSet,
 }
 
-impl Lead {
+impl GtidsAheadOfPrimary {
     /// Records the GTIDs that the replica's last probe has and an inspection of the primary lacks.
-    pub(super) fn compared(&mut self, ahead: GtidSet) {
+    pub(super) fn record_comparison(&mut self, ahead: GtidSet) {
         self.confirmed = self.suspected.intersect(&ahead);
         self.suspected = ahead;
     }

@@ -9,7 +9,7 @@ use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
 use bloodraven_types::{Group, SiteName, SiteRole};
 
 use super::code;
-use crate::checks::preflight::listed;
+use crate::checks::preflight::format_name_list;
 use crate::durability;
 
 /// The settings of the sites that responded.
@@ -28,11 +28,11 @@ pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&S
         is_primary: primary == Some(&site.name),
     };
     let about_data = [
-        server.until(),
-        server.filters(),
-        server.applier(),
-        server.binlog_filters(),
-        server.binlog(),
+        server.check_until_condition(),
+        server.check_replication_filters(),
+        server.check_applier(),
+        server.check_binlog_filters(),
+        server.check_binlog(),
     ];
     let mut problems: Vec<SiteProblem> = about_data.into_iter().flatten().collect();
     if site.role == SiteRole::ReadOnly {
@@ -42,13 +42,13 @@ pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&S
         return problems;
     }
     let others = [
-        server.read_only(),
-        server.channels(),
-        server.credentials(),
-        server.conflict(all, primary),
-        server.plugins(),
-        server.guard(),
-        server.missing_options(all),
+        server.check_read_only_settings(),
+        server.check_channels(),
+        server.check_credentials(),
+        server.check_conflicts(all, primary),
+        server.check_semi_sync_plugins(),
+        server.check_guard(),
+        server.check_channel_options(all),
     ];
     problems.extend(others.into_iter().flatten());
     problems
@@ -65,7 +65,7 @@ pub(crate) fn skips_changes(problem: &SiteProblem) -> bool {
 }
 
 /// Why automation must not start or re-point a replica with these channels.
-pub fn keeps_channel_untouched(channels: &[ChannelSettings]) -> Option<String> {
+pub fn reason_to_skip_channels(channels: &[ChannelSettings]) -> Option<String> {
     until_message(channels).or_else(|| named_channel_message(channels))
 }
 
@@ -109,7 +109,7 @@ impl Server<'_> {
     }
 
     /// `name=value` for each of the variables whose value is harmful.
-    fn harmful(&self, checks: &[VariableCheck<'_>]) -> Vec<String> {
+    fn harmful_variables(&self, checks: &[VariableCheck<'_>]) -> Vec<String> {
         let check = |(name, is_harmful): &VariableCheck<'_>| {
             self.variable(name)
                 .filter(|value| is_harmful(value))
@@ -127,7 +127,7 @@ impl Server<'_> {
         }
     }
 
-    fn until(&self) -> Option<SiteProblem> {
+    fn check_until_condition(&self) -> Option<SiteProblem> {
         let message = until_message(&self.settings.channels)?;
         Some(SiteProblem::new(
             code::UNTIL_CONDITION,
@@ -136,20 +136,20 @@ impl Server<'_> {
         ))
     }
 
-    fn filters(&self) -> Option<SiteProblem> {
+    fn check_replication_filters(&self) -> Option<SiteProblem> {
         let filters = &self.settings.replication_filters;
         (!filters.is_empty()).then(|| {
             let message = format!(
                 "the replication filter {} skips or rewrites changes without a gap in gtid_executed; remove the filter, or give the site the \
                  role ReadOnly",
-                listed(filters)
+                format_name_list(filters)
             );
             SiteProblem::new(code::REPLICATION_FILTER, self.jobs_of_incomplete_replica(), message)
         })
     }
 
-    fn applier(&self) -> Option<SiteProblem> {
-        let harmful = self.harmful(&[
+    fn check_applier(&self) -> Option<SiteProblem> {
+        let harmful = self.harmful_variables(&[
             ("replica_skip_errors", &|value| !matches!(value, "OFF" | "")),
             ("replica_exec_mode", &|value| value != "STRICT"),
             ("replica_type_conversions", &|value| value.contains("ALL_LOSSY")),
@@ -164,7 +164,7 @@ impl Server<'_> {
         })
     }
 
-    fn binlog_filters(&self) -> Option<SiteProblem> {
+    fn check_binlog_filters(&self) -> Option<SiteProblem> {
         let mut harmful = self.settings.binlog_filters.clone();
         // Only the name is shown: the value is arbitrary SQL.
         let disables_log = |name| {
@@ -192,8 +192,8 @@ impl Server<'_> {
         }
     }
 
-    fn binlog(&self) -> Option<SiteProblem> {
-        let harmful = self.harmful(&[
+    fn check_binlog(&self) -> Option<SiteProblem> {
+        let harmful = self.harmful_variables(&[
             ("log_bin", &|value| value != "ON"),
             ("log_replica_updates", &|value| value != "ON"),
             ("binlog_format", &|value| value != "ROW"),
@@ -210,8 +210,8 @@ impl Server<'_> {
     }
 
     /// Settings under which writes fail although `read_only` is off.
-    fn read_only(&self) -> Option<SiteProblem> {
-        let harmful = self.harmful(&[
+    fn check_read_only_settings(&self) -> Option<SiteProblem> {
+        let harmful = self.harmful_variables(&[
             ("transaction_read_only", &|value| value == "ON"),
             ("innodb_read_only", &|value| value == "ON"),
             ("innodb_force_recovery", &|value| value != "0"),
@@ -222,7 +222,7 @@ impl Server<'_> {
         })
     }
 
-    fn channels(&self) -> Option<SiteProblem> {
+    fn check_channels(&self) -> Option<SiteProblem> {
         let channels = &self.settings.channels;
         let problem = |jobs, message| Some(SiteProblem::new(code::UNSUPPORTED_CHANNEL, jobs, message));
         if let Some(message) = named_channel_message(channels) {
@@ -243,13 +243,13 @@ impl Server<'_> {
         problem(&[Target], message.to_owned()).filter(|_| !channel.auto_position)
     }
 
-    fn credentials(&self) -> Option<SiteProblem> {
+    fn check_credentials(&self) -> Option<SiteProblem> {
         let cause = self.settings.unusable_credentials.as_ref()?;
         let message = format!("{cause}, so the site cannot be pointed at a new primary; change the password");
         Some(SiteProblem::new(code::UNUSABLE_CREDENTIALS, &[Replica], message))
     }
 
-    fn conflict(&self, all: &Settings, primary: Option<&SiteName>) -> Option<SiteProblem> {
+    fn check_conflicts(&self, all: &Settings, primary: Option<&SiteName>) -> Option<SiteProblem> {
         let of = |site: &SiteName, name: &str| all.get(site)?.variables.get(name).map(String::as_str);
         let id = self.variable("server_id")?;
         let twin = all
@@ -271,7 +271,7 @@ impl Server<'_> {
         Some(SiteProblem::new(code::SETTINGS_CONFLICT, &[Target, Replica], message))
     }
 
-    fn plugins(&self) -> Option<SiteProblem> {
+    fn check_semi_sync_plugins(&self) -> Option<SiteProblem> {
         durability::wait_count(&self.group.spec)?;
         // Every server has a server_id: without it the variables were not read.
         self.variable("server_id")?;
@@ -294,7 +294,7 @@ impl Server<'_> {
         Some(SiteProblem::new(code::SEMI_SYNC_PLUGIN_MISSING, &[job], message))
     }
 
-    fn guard(&self) -> Option<SiteProblem> {
+    fn check_guard(&self) -> Option<SiteProblem> {
         let guard = self
             .settings
             .guard
@@ -316,7 +316,7 @@ impl Server<'_> {
     }
 
     /// A former primary has no channel whose options it could keep.
-    fn missing_options(&self, all: &Settings) -> Option<SiteProblem> {
+    fn check_channel_options(&self, all: &Settings) -> Option<SiteProblem> {
         let own = &self.settings.channels.first()?.options;
         let is_candidate = |site: &&SiteSpec| site.role == SiteRole::PrimaryCandidate;
         // Compression suits one link and not another, so only options that protect the replica are compared.

@@ -17,7 +17,7 @@ const PRIMARY_STALL_THRESHOLD: Duration = Duration::from_secs(2);
 /// A replica is ruled out later, since that can make an emergency failover wait.
 const REPLICA_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 /// The default of `spec.replication.maxCommitStallSeconds`.
-const DEFAULT_LIMIT_SECONDS: u32 = 10;
+const DEFAULT_MAX_STALL_SECONDS: u32 = 10;
 /// Writing a large transaction to the binary log blocks all other commits. It gets one more second for each this many
 /// rows.
 const ROWS_PER_SECOND: u64 = 10_000;
@@ -36,7 +36,7 @@ pub struct Stall {
 
 impl Stall {
     /// The stall after this probe, given the one before it.
-    pub(super) fn after(
+    pub(super) fn from_probe(
         before: Option<Self>,
         activity: &CommitActivity,
         is_writable: bool,
@@ -71,13 +71,13 @@ impl Stall {
             .spec
             .replication
             .max_commit_stall_seconds
-            .unwrap_or(DEFAULT_LIMIT_SECONDS);
+            .unwrap_or(DEFAULT_MAX_STALL_SECONDS);
         limit > 0
             && self.cause != CommitWait::GlobalLock
-            && self.lasted() >= Duration::from_secs(limit.into()) + self.allowance
+            && self.duration() >= Duration::from_secs(limit.into()) + self.allowance
     }
 
-    fn lasted(&self) -> Duration {
+    fn duration(&self) -> Duration {
         self.seen.saturating_sub(self.since)
     }
 
@@ -88,7 +88,7 @@ impl Stall {
             (&[SiteJob::Target], REPLICA_STALL_THRESHOLD + self.allowance)
         };
         let problem = || SiteProblem::new(code::COMMITS_BLOCKED, jobs, self.message(group)).first_seen(self.first_seen);
-        (self.lasted() >= threshold).then(problem)
+        (self.duration() >= threshold).then(problem)
     }
 
     pub(crate) fn message(&self, group: &Group) -> String {

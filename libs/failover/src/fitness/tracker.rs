@@ -10,19 +10,19 @@ use bloodraven_types::inspection::{CommitActivity, ServerSettings};
 use bloodraven_types::observation::{Channel, ServerObservation};
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
 
-use super::memory::{Memory, Subject};
+use super::memory::{ProblemHistory, Subject};
 use super::receive_lag::PrimaryHistory;
-use super::reuse::{Lead, LogIdentity};
+use super::reuse::{GtidsAheadOfPrimary, LogIdentity};
 use super::settings::{Settings, assess, skips_changes};
 use super::stall::Stall;
-use super::{annotations, code, find, has, is_remembered, status_of};
+use super::{annotations, code, find_problem, has_problem, is_persistent, status_of};
 use crate::checks::gtids;
 use crate::repair::reclone;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
 const RECEIVER_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 /// Probes in a row that must find the primary's guard idle. A sidecar that restarts is back sooner.
-const UNGUARDED_PROBES: u32 = 5;
+const IDLE_GUARD_PROBE_THRESHOLD: u32 = 5;
 
 /// The details that a server reports in addition to a probe.
 #[derive(Clone, Debug, Default)]
@@ -46,14 +46,14 @@ pub struct Tracker {
 #[derive(Clone, Debug, Default)]
 struct Site {
     sample: Option<Sample>,
-    memory: Memory,
+    memory: ProblemHistory,
     /// The recorded problems, which stay in effect until this process has read the settings itself.
     inherited: Vec<SiteProblem>,
     stall: Option<Stall>,
     unguarded_probes: u32,
     /// From the last inspection, if the server was a primary without a channel then.
     log: Option<LogIdentity>,
-    lead: Lead,
+    lead: GtidsAheadOfPrimary,
     /// When the site was first seen further behind than `maxDataLossSeconds`.
     stale_since: Option<Timestamp>,
 }
@@ -89,7 +89,7 @@ impl Tracker {
     }
 
     /// Records a failed probe.
-    pub fn missed(&mut self, name: &SiteName, monotonic: Duration) {
+    pub fn record_failed_probe(&mut self, name: &SiteName, monotonic: Duration) {
         let Some(site) = self.sites.get_mut(name) else { return };
         site.stall = None;
         if let Some(sample) = &mut site.sample {
@@ -98,7 +98,7 @@ impl Tracker {
     }
 
     /// Records a successful probe.
-    pub fn observed(
+    pub fn record_probe(
         &mut self,
         group: &Group,
         name: &SiteName,
@@ -128,18 +128,18 @@ impl Tracker {
             .as_ref()
             .is_some_and(|before| !executed.contains(&before.executed) && !was_recloned(group, name, before));
         let became_writable = is_writable && before.as_ref().is_none_or(|before| !before.is_writable);
-        let was_marked =
-            find(&site.memory.problems, code::HISTORY_SHRANK).is_some_and(|problem| !problem.unfit_for.is_empty());
+        let was_marked = find_problem(&site.memory.problems, code::HISTORY_SHRANK)
+            .is_some_and(|problem| !problem.unfit_for.is_empty());
         if became_writable {
-            site.memory.became_primary();
+            site.memory.record_promotion();
             site.stall = None;
         }
         if has_shrunk && !is_writable {
-            site.memory.history_shrank(subject, false);
+            site.memory.record_history_shrank(subject, false);
         }
         if site.lead.is_proven_by(&executed) {
-            site.memory.ran_ahead(subject);
-            site.lead = Lead::default();
+            site.memory.record_ahead_of_primary(subject);
+            site.lead = GtidsAheadOfPrimary::default();
         }
         if is_writable {
             self.history.record(monotonic, &executed);
@@ -156,20 +156,20 @@ impl Tracker {
             probed: monotonic,
         });
         if has_shrunk && is_writable {
-            self.primary_history_shrank(subject, |_| true);
+            self.record_primary_history_shrank(subject, |_| true);
         } else if let Some(before) = before.filter(|_| became_writable && was_marked) {
             let own = before.server_uuid.as_uuid();
-            self.primary_history_shrank(subject, |replica| {
+            self.record_primary_history_shrank(subject, |replica| {
                 !before.executed.contains(&replica.received.only_from(own))
             });
         } else if !is_writable {
             self.check_rejection(subject, &observation.channels);
         }
-        self.settle(group, now);
+        self.update_group_state(group, now);
     }
 
     /// Records an inspection, which follows a successful probe.
-    pub fn inspected(
+    pub fn record_inspection(
         &mut self,
         group: &Group,
         name: &SiteName,
@@ -183,7 +183,7 @@ impl Tracker {
         let Some(sample) = &site.sample else { return };
         let (server_uuid, is_writable, has_history) =
             (sample.server_uuid, sample.is_writable, !sample.executed.is_empty());
-        site.stall = Stall::after(site.stall.take(), &inspection.commits, is_writable, monotonic, now);
+        site.stall = Stall::from_probe(site.stall.take(), &inspection.commits, is_writable, monotonic, now);
         let Some(settings) = inspection.settings else { return };
 
         let is_unguarded = is_writable && settings.guard.is_some_and(|guard| guard.problem().is_some());
@@ -205,16 +205,16 @@ impl Tracker {
             .commits
             .gtid_executed
             .parse()
-            .map_or(0, |executed| reclone::count(&executed));
+            .map_or(0, |executed| reclone::count_transactions(&executed));
         let live = assess(group, spec, &self.settings, self.primary.as_ref());
-        site.memory.inspected(subject, &live, count, is_writable);
+        site.memory.record_inspection(subject, &live, count, is_writable);
         if was_reset {
-            self.primary_history_shrank(subject, |_| true);
+            self.record_primary_history_shrank(subject, |_| true);
         }
         if is_writable {
             self.compare_replicas(server_uuid, &inspection.commits);
         }
-        self.settle(group, now);
+        self.update_group_state(group, now);
     }
 
     /// A replica may have applied a commit that is still in progress on the primary, so those count as assigned.
@@ -227,7 +227,7 @@ impl Tracker {
         for site in self.sites.values_mut() {
             let replica = site.sample.as_ref().filter(|sample| sample.server_uuid != primary);
             let ahead = replica.map(|sample| sample.executed.only_from(primary.as_uuid()).subtract(&assigned));
-            site.lead.compared(ahead.unwrap_or_default());
+            site.lead.record_comparison(ahead.unwrap_or_default());
         }
     }
 
@@ -239,7 +239,7 @@ impl Tracker {
     }
 
     /// Writes the problems and the measured lag into the status of a site.
-    pub fn describe(&self, group: &Group, spec: &SiteSpec, status: &mut SiteStatus) {
+    pub fn fill_site_status(&self, group: &Group, spec: &SiteSpec, status: &mut SiteStatus) {
         let Some(site) = self.sites.get(&spec.name) else { return };
         let is_writable = site.sample.as_ref().is_some_and(|sample| sample.is_writable);
         let live = if self.settings.contains_key(&spec.name) {
@@ -251,12 +251,13 @@ impl Tracker {
         problems.extend(site.stall.as_ref().and_then(|stall| stall.problem(group, is_writable)));
         problems.extend(site.memory.problems.iter().cloned());
         problems.extend(live.into_iter().filter(|problem| !skips_changes(problem)));
-        let is_named = has(&problems, code::GUARD_NOT_RUNNING) || has(&problems, code::EVENT_SCHEDULER_OFF);
+        let is_named =
+            has_problem(&problems, code::GUARD_NOT_RUNNING) || has_problem(&problems, code::EVENT_SCHEDULER_OFF);
         problems.extend(
-            self.idle_guard(&spec.name, site)
+            self.check_idle_guard(&spec.name, site)
                 .filter(|_| !is_named && status.state == SiteState::Writable),
         );
-        problems.extend(site.stale_since.map(stale));
+        problems.extend(site.stale_since.map(stale_problem));
 
         let lag = self.lag(site).unwrap_or_default();
         if status.state == SiteState::ReadOnly && status.source_host.is_some() && lag.as_secs() > 0 {
@@ -274,13 +275,13 @@ impl Tracker {
         status.problems = problems;
     }
 
-    fn idle_guard(&self, name: &SiteName, site: &Site) -> Option<SiteProblem> {
+    fn check_idle_guard(&self, name: &SiteName, site: &Site) -> Option<SiteProblem> {
         let cause = self
             .settings
             .get(name)?
             .guard?
             .problem()
-            .filter(|_| site.unguarded_probes >= UNGUARDED_PROBES)?;
+            .filter(|_| site.unguarded_probes >= IDLE_GUARD_PROBE_THRESHOLD)?;
         let message = format!(
             "{cause}; check its sidecar, and run SET GLOBAL event_scheduler = OFF, GLOBAL event_scheduler = ON"
         );
@@ -295,13 +296,13 @@ impl Tracker {
     }
 
     /// Marks the primary, and the other sites that are affected or whose sets are unknown.
-    fn primary_history_shrank(&mut self, primary: Subject<'_>, is_affected: impl Fn(&Sample) -> bool) {
+    fn record_primary_history_shrank(&mut self, primary: Subject<'_>, is_affected: impl Fn(&Sample) -> bool) {
         for (name, site) in &mut self.sites {
             if name == primary.site {
-                site.memory.history_shrank(primary, true);
+                site.memory.record_history_shrank(primary, true);
             } else if site.sample.as_ref().is_none_or(&is_affected) {
                 site.memory
-                    .source_history_shrank(Subject { site: name, ..primary }, primary.site);
+                    .record_source_history_shrank(Subject { site: name, ..primary }, primary.site);
             }
         }
     }
@@ -337,12 +338,12 @@ impl Tracker {
                     ..replica
                 },
             );
-            self.primary_history_shrank(primary, |sample| sample.server_uuid == server);
+            self.record_primary_history_shrank(primary, |sample| sample.server_uuid == server);
         }
     }
 
     /// Updates the state that depends on several sites or on the group.
-    fn settle(&mut self, group: &Group, now: Timestamp) {
+    fn update_group_state(&mut self, group: &Group, now: Timestamp) {
         let limit = group
             .spec
             .replication
@@ -350,7 +351,7 @@ impl Tracker {
             .map(|limit| Duration::from_secs(limit.into()));
         let lags: Vec<Option<Duration>> = self.sites.values().map(|site| self.lag(site)).collect();
         for ((name, site), lag) in self.sites.iter_mut().zip(lags) {
-            site.memory.expire(Subject { group, site: name, now });
+            site.memory.drop_cleared_problems(Subject { group, site: name, now });
             // A new process keeps the recorded state until it has measured the lag itself.
             let is_stale = limit.is_some_and(|limit| lag.map_or(site.stale_since.is_some(), |lag| lag > limit));
             site.stale_since = is_stale.then(|| site.stale_since.unwrap_or(now));
@@ -358,7 +359,7 @@ impl Tracker {
         if !self
             .sites
             .values()
-            .any(|site| has(&site.memory.problems, code::SOURCE_HISTORY_SHRANK))
+            .any(|site| has_problem(&site.memory.problems, code::SOURCE_HISTORY_SHRANK))
         {
             for site in self.sites.values_mut() {
                 site.memory
@@ -390,14 +391,14 @@ impl Site {
         };
         let is_inherited = |problem: &&SiteProblem| {
             problem.since.is_none()
-                && !is_remembered(problem)
+                && !is_persistent(problem)
                 && ![code::PAUSED, code::RECEIVER_STALLED].contains(&problem.code.as_str())
         };
         Self {
             sample: sample(),
-            memory: Memory::from_status(&status.problems),
+            memory: ProblemHistory::from_status(&status.problems),
             inherited: status.problems.iter().filter(is_inherited).cloned().collect(),
-            stale_since: find(&status.problems, code::STALE).and_then(|problem| problem.since),
+            stale_since: find_problem(&status.problems, code::STALE).and_then(|problem| problem.since),
             ..Self::default()
         }
     }
@@ -406,7 +407,7 @@ impl Site {
 /// Whether a reclone explains that the site's set shrank since this sample.
 fn was_recloned(group: &Group, site: &SiteName, before: &Sample) -> bool {
     let latest = group.status.reclone.as_deref().filter(|reclone| reclone.site == *site);
-    reclone::is_given_up(&before.executed)
+    reclone::has_discarded_data(&before.executed)
         || latest.is_some_and(|reclone| {
             reclone
                 .completion_time
@@ -414,7 +415,7 @@ fn was_recloned(group: &Group, site: &SiteName, before: &Sample) -> bool {
         })
 }
 
-fn stale(since: Timestamp) -> SiteProblem {
+fn stale_problem(since: Timestamp) -> SiteProblem {
     let message = "it lacks transactions that are older than spec.replication.maxDataLossSeconds, so an emergency failover to it waits for an \
                    administrator; restore its replication";
     SiteProblem::new(code::STALE, &[], message).first_seen(since)

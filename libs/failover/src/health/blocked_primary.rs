@@ -21,7 +21,7 @@ use crate::{durability, emergency};
 const SETTLING_PERIOD: Duration = Duration::from_secs(60);
 
 /// The loss to report for a primary with this stall, if an emergency failover is due.
-pub fn loss(
+pub fn detect_loss(
     group: &Group,
     detectors: &BTreeMap<SiteName, SiteDetector>,
     primary: &SiteName,
@@ -43,16 +43,16 @@ pub fn loss(
     let others = || group.spec.sites.iter().filter(responds);
     let can_commit = |target: &SiteSpec| {
         let replicas = others().filter(|site| site.name != target.name);
-        let acknowledgers =
-            replicas.filter(|site| durability::could_acknowledge(group, site, &fitness::recorded(group, &site.name)));
+        let acknowledgers = replicas
+            .filter(|site| durability::could_acknowledge(group, site, &fitness::recorded_problems(group, &site.name)));
         acknowledgers.count() >= durability::wait_count(&group.spec).unwrap_or_default() as usize
     };
     let is_ready = |site: &SiteSpec| {
         let status = fitness::status_of(group, &site.name);
         site.role == SiteRole::PrimaryCandidate
-            && emergency::obstacle_to_promotion(&fitness::recorded(group, &site.name)).is_none()
+            && emergency::obstacle_to_promotion(&fitness::recorded_problems(group, &site.name)).is_none()
             && fitness::is_fit(group, &site.name, SiteJob::Donor)
-            && status.is_some_and(|status| status.sidecar_problem.is_none() && durability::can_follow(status))
+            && status.is_some_and(|status| status.sidecar_problem.is_none() && durability::can_replicate(status))
     };
     let detector = detectors.get(primary)?;
     others()
@@ -61,7 +61,7 @@ pub fn loss(
             cause: EmergencyCause::NoWriter,
             source: Some(primary.clone()),
             source_server_uuid: detector.status().server_uuid,
-            source_gtid_set: detector.own_set(),
+            source_gtid_set: detector.own_gtid_set(),
             commits_blocked: true,
             lease: LeaseSight::Unknown,
             detail: stall.message(group),

@@ -32,13 +32,13 @@ const LOGIN_ERRORS: [&str; 5] = ["1045:", "1130:", "1820:", "1862:", "3118:"];
 
 /// The result of one probe of a site.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum ProbeOutcome {
     /// The server responded.
-    Answered(Box<ServerObservation>),
+    Responded(Box<ServerObservation>),
     /// The server is running, but rejected the probe because it has too many connections.
-    Saturated(String),
+    TooManyConnections(String),
     /// The server did not respond within the probe's deadline, or the response was invalid.
-    Silent(String),
+    Unresponsive(String),
 }
 
 /// The state that is kept for one site between probes.
@@ -72,7 +72,7 @@ struct SourceContact {
 
 /// The state of the primary, derived from all sites.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PrimarySight {
+pub enum PrimaryState {
     /// Exactly one promotable site accepts writes.
     Present(SiteName),
     /// Some site has not been probed yet, or a probe must still be repeated.
@@ -120,7 +120,7 @@ impl SiteDetector {
 
     /// A detector that continues from the recorded status. If the server is lost before the first probe, its identity
     /// and its last set are still known.
-    pub fn resuming(site: &SiteSpec, recorded: Option<&SiteStatus>) -> Self {
+    pub fn from_status(site: &SiteSpec, recorded: Option<&SiteStatus>) -> Self {
         let mut detector = Self::new(site);
         if let Some(recorded) = recorded {
             detector.status.server_uuid = recorded.server_uuid;
@@ -145,14 +145,14 @@ impl SiteDetector {
 
     /// The server's own transactions when it was last seen to serve applications. Under semi-sync, all of them had been
     /// acknowledged. Later sets do not qualify, because a fence releases unacknowledged commits.
-    pub fn own_set(&self) -> Option<String> {
+    pub fn own_gtid_set(&self) -> Option<String> {
         let (server_uuid, executed) = self.served.as_ref()?;
         let executed: GtidSet = executed.parse().ok()?;
         Some(executed.only_from(server_uuid.as_uuid()).to_string())
     }
 
     /// Whether the server locks out all applications, including readers (X-OFF-01).
-    pub const fn shuts_out(&self) -> bool {
+    pub const fn is_offline(&self) -> bool {
         self.shuts_out
     }
 
@@ -163,25 +163,25 @@ impl SiteDetector {
 
     /// Records a probe and returns whether the state changed. `monotonic` is the prober's clock when the probe
     /// completed.
-    pub fn look(
+    pub fn record_probe(
         &mut self,
         spec: &GroupSpec,
         site: &SiteSpec,
-        look: &Look,
+        look: &ProbeOutcome,
         now: Timestamp,
         monotonic: Duration,
     ) -> bool {
         let before = self.status.state;
         self.probed_at = Some(monotonic);
         match look {
-            Look::Answered(observation) => self.record_response(spec, site, observation, now, monotonic),
-            Look::Saturated(detail) => {
+            ProbeOutcome::Responded(observation) => self.record_response(spec, site, observation, now, monotonic),
+            ProbeOutcome::TooManyConnections(detail) => {
                 self.record_failure(detail);
                 self.failures = 0;
                 self.status.last_seen = Some(now.whole_seconds());
                 self.status.state = SiteState::Saturated;
             }
-            Look::Silent(detail) => {
+            ProbeOutcome::Unresponsive(detail) => {
                 self.record_failure(detail);
                 self.failures = self.failures.saturating_add(1);
                 if self.failures >= spec.failure_threshold {
@@ -211,7 +211,7 @@ impl SiteDetector {
     ) {
         self.failures = 0;
         // Report a wrong GTID mode at all times, because it blocks planned failovers (X-GTID-01).
-        self.status.message = gtids::problem([(&site.name, observation.gtid_mode)]);
+        self.status.message = gtids::describe_gtid_mode_problem([(&site.name, observation.gtid_mode)]);
         self.status.last_seen = Some(now.whole_seconds());
         self.status.server_uuid = Some(observation.server_uuid);
         self.status.gtid_executed = Some(observation.gtid_executed.clone());
@@ -281,13 +281,13 @@ impl SiteDetector {
 }
 
 /// Derives the state of the primary from all sites. `now` must come from the same clock as the probes.
-pub fn primary(
+pub fn derive_primary_state(
     spec: &GroupSpec,
     detectors: &BTreeMap<SiteName, SiteDetector>,
     last: &LastPrimary,
     lease: LeaseSight,
     now: Duration,
-) -> PrimarySight {
+) -> PrimaryState {
     let sites: Vec<(&SiteSpec, &SiteDetector)> = spec
         .sites
         .iter()
@@ -295,35 +295,37 @@ pub fn primary(
         .collect();
     let unknown = |(_, detector): &(&SiteSpec, &SiteDetector)| detector.status.state == SiteState::Unknown;
     if sites.len() < spec.sites.len() || sites.iter().any(unknown) {
-        return PrimarySight::Undecided;
+        return PrimaryState::Undecided;
     }
     let writable = |core: bool| -> Vec<SiteName> {
         let of_kind = sites.iter().filter(|(site, detector)| {
-            (site.role == SiteRole::PrimaryCandidate) == core && is(detector, SiteState::Writable)
+            (site.role == SiteRole::PrimaryCandidate) == core && has_state(detector, SiteState::Writable)
         });
         of_kind.map(|(site, _)| site.name.clone()).collect()
     };
     let foreign = writable(false);
     if !foreign.is_empty() {
-        return PrimarySight::ForeignWritable(foreign);
+        return PrimaryState::ForeignWritable(foreign);
     }
     let mut promoted = writable(true);
     if !promoted.is_empty() {
         // Alongside a primary, a site that accepts writes only from administrators also counts as split brain.
         let others = sites.iter().filter(|(site, detector)| {
-            site.role == SiteRole::PrimaryCandidate && detector.accepts_writes && !is(detector, SiteState::Writable)
+            site.role == SiteRole::PrimaryCandidate
+                && detector.accepts_writes
+                && !has_state(detector, SiteState::Writable)
         });
         promoted.extend(others.map(|(site, _)| site.name.clone()));
     }
     match (promoted.pop(), promoted.is_empty()) {
-        (Some(only), true) => return present(&sites, only, lease),
+        (Some(only), true) => return assess_writable_site(&sites, only, lease),
         (Some(one_more), false) => {
             promoted.push(one_more);
-            return PrimarySight::SplitBrain(promoted);
+            return PrimaryState::SplitBrain(promoted);
         }
         (None, _) => {}
     }
-    without_primary(&sites, last, lease, now)
+    assess_without_primary(&sites, last, lease, now)
 }
 
 /// Describes the setting that keeps applications from writing.
@@ -337,32 +339,32 @@ const fn describe_lockout(observation: &ServerObservation) -> &'static str {
 
 /// Assesses a site that is shown as writable. Site states are debounced, but a server exit that its own sidecar reports
 /// takes effect immediately.
-fn present(sites: &[(&SiteSpec, &SiteDetector)], primary: SiteName, lease: LeaseSight) -> PrimarySight {
+fn assess_writable_site(sites: &[(&SiteSpec, &SiteDetector)], primary: SiteName, lease: LeaseSight) -> PrimaryState {
     let failing = sites
         .iter()
         .find(|(site, detector)| site.name == primary && detector.is_failing());
     match failing {
         Some((site, detector)) if lease == LeaseSight::Released => {
-            lost(sites, site, detector, EmergencyCause::PrimaryGone, lease)
+            assess_loss(sites, site, detector, EmergencyCause::PrimaryGone, lease)
         }
-        Some(_) => PrimarySight::Undecided,
-        None => PrimarySight::Present(primary),
+        Some(_) => PrimaryState::Undecided,
+        None => PrimaryState::Present(primary),
     }
 }
 
-fn without_primary(
+fn assess_without_primary(
     sites: &[(&SiteSpec, &SiteDetector)],
     last: &LastPrimary,
     lease: LeaseSight,
     now: Duration,
-) -> PrimarySight {
+) -> PrimaryState {
     let core: Vec<_> = sites.iter().filter(|(site, _)| site.role.must_answer()).collect();
     let silent: Vec<_> = core
         .iter()
-        .filter(|(_, detector)| is(detector, SiteState::Unreachable))
+        .filter(|(_, detector)| has_state(detector, SiteState::Unreachable))
         .collect();
     if silent.len() == core.len() {
-        return PrimarySight::TotalLoss;
+        return PrimaryState::TotalLoss;
     }
     let source = last
         .site
@@ -370,8 +372,8 @@ fn without_primary(
         .and_then(|name| sites.iter().find(|(site, _)| site.name == *name));
     let Some((site, detector)) = source else {
         return match silent.iter().find(|(site, _)| site.role == SiteRole::PrimaryCandidate) {
-            Some((site, detector)) => lost(sites, site, detector, EmergencyCause::PrimaryUnreachable, lease),
-            None => PrimarySight::NoPrimary,
+            Some((site, detector)) => assess_loss(sites, site, detector, EmergencyCause::PrimaryUnreachable, lease),
+            None => PrimaryState::NoPrimary,
         };
     };
     let stopped = match lease {
@@ -386,16 +388,16 @@ fn without_primary(
             let detail = "it responds with a too-many-connections error".to_owned();
             return alive(site, detail);
         }
-        SiteState::Unknown | SiteState::Writable => return PrimarySight::Undecided,
+        SiteState::Unknown | SiteState::Writable => return PrimaryState::Undecided,
         SiteState::ReadOnly if detector.is_failing() => {
             return match lease {
-                LeaseSight::Released => lost(sites, site, detector, EmergencyCause::PrimaryGone, lease),
+                LeaseSight::Released => assess_loss(sites, site, detector, EmergencyCause::PrimaryGone, lease),
                 LeaseSight::Unknown | LeaseSight::Renewed | LeaseSight::Lapsed | LeaseSight::None => {
-                    PrimarySight::Undecided
+                    PrimaryState::Undecided
                 }
             };
         }
-        SiteState::ReadOnly => return PrimarySight::NoPrimary,
+        SiteState::ReadOnly => return PrimaryState::NoPrimary,
     }
     let witness = last.server_uuid.and_then(|uuid| {
         sites
@@ -404,42 +406,42 @@ fn without_primary(
     });
     match witness {
         Some((witness, _)) if !stopped => alive(site, format!("\"{}\" was recently in contact with it", witness.name)),
-        Some(_) | None => lost(sites, site, detector, EmergencyCause::PrimaryUnreachable, lease),
+        Some(_) | None => assess_loss(sites, site, detector, EmergencyCause::PrimaryUnreachable, lease),
     }
 }
 
 /// Reports a loss only if another site could take over. A candidate that is merely fenced counts.
-fn lost(
+fn assess_loss(
     sites: &[(&SiteSpec, &SiteDetector)],
     source: &SiteSpec,
     detector: &SiteDetector,
     cause: EmergencyCause,
     lease: LeaseSight,
-) -> PrimarySight {
+) -> PrimaryState {
     let has_successor = sites.iter().any(|(site, detector)| {
-        site.name != source.name && site.role == SiteRole::PrimaryCandidate && is(detector, SiteState::ReadOnly)
+        site.name != source.name && site.role == SiteRole::PrimaryCandidate && has_state(detector, SiteState::ReadOnly)
     });
     if !has_successor {
-        return PrimarySight::NoPrimary;
+        return PrimaryState::NoPrimary;
     }
-    PrimarySight::Lost(PrimaryLost {
+    PrimaryState::Lost(PrimaryLost {
         cause,
         source: Some(source.name.clone()),
         source_server_uuid: detector.status.server_uuid,
-        source_gtid_set: detector.own_set(),
+        source_gtid_set: detector.own_gtid_set(),
         commits_blocked: false,
         lease,
         detail: detector.status.message.clone().unwrap_or_default(),
     })
 }
 
-fn alive(site: &SiteSpec, detail: String) -> PrimarySight {
-    PrimarySight::Alive {
+fn alive(site: &SiteSpec, detail: String) -> PrimaryState {
+    PrimaryState::Alive {
         site: site.name.clone(),
         detail,
     }
 }
 
-fn is(detector: &SiteDetector, state: SiteState) -> bool {
+fn has_state(detector: &SiteDetector, state: SiteState) -> bool {
     detector.status.state == state
 }

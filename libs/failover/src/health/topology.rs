@@ -42,13 +42,13 @@ pub fn report_duplicate_uuids(sites: &mut [SiteStatus]) {
             .iter()
             .find(|(name, other)| *name != site.name && *other == Some(server));
         if let Some((twin, _)) = twin {
-            site.message = Some(one_server(&site.name, twin, server));
+            site.message = Some(describe_duplicate_uuid(&site.name, twin, server));
         }
     }
 }
 
 /// Describes two sites that share a server UUID, and how to fix that.
-pub fn one_server(site: &str, other: &str, server: ServerUuid) -> String {
+pub fn describe_duplicate_uuid(site: &str, other: &str, server: ServerUuid) -> String {
     format!(
         "\"{site}\" and \"{other}\" have the same server UUID ({server}): make each site's host resolve only to its own server, and give \
          a cloned server its own auto.cnf"
@@ -68,7 +68,7 @@ pub enum Convergence {
 ///
 /// The replica's set must be read before the primary's, so that an in-flight transaction is never mistaken for
 /// divergence (report B10).
-pub fn convergence(follower: &GtidSet, primary: &GtidSet, follows_primary: bool, running: bool) -> Convergence {
+pub fn decide_convergence(follower: &GtidSet, primary: &GtidSet, follows_primary: bool, running: bool) -> Convergence {
     if !primary.contains(follower) {
         return Convergence::Done(ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
     }
@@ -80,15 +80,17 @@ pub fn convergence(follower: &GtidSet, primary: &GtidSet, follows_primary: bool,
 
 /// Returns the transactions that a replica lacks and the primary has purged, if any. Replication from that primary
 /// would fail repeatedly with error 1236 (report B74).
-pub fn lost_to(follower: &GtidSet, purged: &GtidSet) -> Option<GtidSet> {
+pub fn missing_purged_transactions(follower: &GtidSet, purged: &GtidSet) -> Option<GtidSet> {
     Some(purged.subtract(follower)).filter(|lost| !lost.is_empty())
 }
 
 /// Whether to route reads to a site: it is read-only, both threads are running, it replicates directly from the
 /// primary, and its lag is within the limit for readers. A site with unknown lag does not qualify (PF-TOP-05).
-pub fn serves_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
+pub fn can_serve_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
     let distorts_reads = [code::PAUSED, code::UNTIL_CONDITION, code::SOURCE_HISTORY_SHRANK];
-    !distorts_reads.iter().any(|code| fitness::has(&site.problems, code))
+    !distorts_reads
+        .iter()
+        .any(|code| fitness::has_problem(&site.problems, code))
         && site.state == SiteState::ReadOnly
         && site.replicating
         && site.source_convergence_state == Some(ConvergenceState::Converged)

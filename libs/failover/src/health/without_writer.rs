@@ -17,7 +17,7 @@ use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, GroupSpec, SiteName, SiteRole, SiteState};
 
-use crate::health::detection::{LastPrimary, PrimarySight, SiteDetector};
+use crate::health::detection::{LastPrimary, PrimaryState, SiteDetector};
 use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
 
@@ -26,19 +26,19 @@ const REASSERT_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The start of the current write outage, excluding time in which a run or an administrator owned the sites.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct WithoutWriter(Option<Duration>);
+pub struct WriteOutage(Option<Duration>);
 
-impl WithoutWriter {
+impl WriteOutage {
     /// Records the state of the primary, and returns the duration of the write outage at `now`, on the probes' clock.
     /// The count starts at the first probe. It restarts while a run or an administrator owns the sites, because the
     /// owner is then responsible for restoring writes.
-    pub fn look(&mut self, group: &Group, sight: &PrimarySight, now: Duration) -> Duration {
+    pub fn record_primary_state(&mut self, group: &Group, sight: &PrimaryState, now: Duration) -> Duration {
         let writes = match sight {
-            PrimarySight::Present(_)
-            | PrimarySight::Alive { .. }
-            | PrimarySight::SplitBrain(_)
-            | PrimarySight::ForeignWritable(_) => true,
-            PrimarySight::Undecided | PrimarySight::Lost(_) | PrimarySight::NoPrimary | PrimarySight::TotalLoss => {
+            PrimaryState::Present(_)
+            | PrimaryState::Alive { .. }
+            | PrimaryState::SplitBrain(_)
+            | PrimaryState::ForeignWritable(_) => true,
+            PrimaryState::Undecided | PrimaryState::Lost(_) | PrimaryState::NoPrimary | PrimaryState::TotalLoss => {
                 false
             }
         };
@@ -61,21 +61,21 @@ fn is_owned(group: &Group) -> bool {
 
 /// How long a state must last before it is acted on, the same as for an unreachable site. By then, probes from before
 /// the end of a run have completed.
-pub fn debounce(spec: &GroupSpec) -> Duration {
+pub fn debounce_period(spec: &GroupSpec) -> Duration {
     spec.poll_interval.get() * spec.failure_threshold
 }
 
 /// The loss to report after a write outage of `lasting`. `None` if there is no outage, if the re-assert may still
 /// succeed, or if only an administrator may decide.
-pub fn loss(
+pub fn detect_loss(
     group: &Group,
     detectors: &BTreeMap<SiteName, SiteDetector>,
     last: &LastPrimary,
-    sight: &PrimarySight,
+    sight: &PrimaryState,
     lease: LeaseSight,
     lasting: Duration,
 ) -> Option<PrimaryLost> {
-    if *sight != PrimarySight::NoPrimary || lasting < debounce(&group.spec) + REASSERT_GRACE_PERIOD {
+    if *sight != PrimaryState::NoPrimary || lasting < debounce_period(&group.spec) + REASSERT_GRACE_PERIOD {
         return None;
     }
     match lease {
@@ -112,7 +112,7 @@ pub fn loss(
         source_server_uuid: last.server_uuid.filter(|_| source.is_some()),
         source_gtid_set: source
             .and_then(|site| detectors.get(site))
-            .and_then(SiteDetector::own_set),
+            .and_then(SiteDetector::own_gtid_set),
         commits_blocked: false,
         lease,
         // The text must be constant: the loss is reported every second, and the history drops duplicates.

@@ -8,9 +8,9 @@ use bloodraven_types::{HolderIdentity, LeaseContent, LeaseDuration, LeaseEpoch, 
 
 /// The statement that makes the target writable must be sent within this time of *sending* the grant. After that, the
 /// lease must be granted again. The target's sidecar relies on this limit (X-LEASE-01).
-pub const OPEN_WITHIN: Duration = Duration::from_secs(1);
+pub const MAKE_WRITABLE_WINDOW: Duration = Duration::from_secs(1);
 
-/// The most that a grant adds to the lease duration, and so to [`OPEN_WITHIN`], on a slow API server. A waiter waits
+/// The most that a grant adds to the lease duration, and so to [`MAKE_WRITABLE_WINDOW`], on a slow API server. A waiter waits
 /// that much longer, so the target may be made writable that much later. The sum stays below the time after which a
 /// sidecar releases an unused lease.
 pub const MAX_EXTENSION: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ pub fn extension_for(latency: Duration) -> Duration {
 }
 
 /// The first lease of a group. `at_least` is the newest epoch that the caller knows of.
-pub fn first(holder: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
+pub fn initial_lease(holder: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Held,
         holder: holder.clone(),
@@ -33,16 +33,16 @@ pub fn first(holder: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEp
 
 /// The first lease of a group, already revoked from the server that may still accept writes. That server's sidecar can
 /// then no longer create a lease, and the usual wait applies.
-pub fn first_revoked(former: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
+pub fn initial_revoked_lease(former: &HolderIdentity, duration: LeaseDuration, at_least: LeaseEpoch) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Revoked,
-        ..first(former, duration, at_least)
+        ..initial_lease(former, duration, at_least)
     }
 }
 
 /// A renewal by the holder. Only a renewal puts the spec's duration into effect, and likewise the peers that the holder
 /// may ask for promises.
-pub fn renewed(lease: &WriteLease, duration: LeaseDuration, peers: &BTreeSet<SiteName>) -> LeaseContent {
+pub fn renew_lease(lease: &WriteLease, duration: LeaseDuration, peers: &BTreeSet<SiteName>) -> LeaseContent {
     LeaseContent {
         duration,
         peers: Some(peers.clone()),
@@ -52,7 +52,7 @@ pub fn renewed(lease: &WriteLease, duration: LeaseDuration, peers: &BTreeSet<Sit
 
 /// A revocation by the topology manager. A released lease stays released: overwriting exactly that version proves that
 /// no server accepts writes.
-pub fn revoked(lease: &WriteLease) -> LeaseContent {
+pub fn revoke_lease(lease: &WriteLease) -> LeaseContent {
     LeaseContent {
         state: match lease.state {
             LeaseState::Held | LeaseState::Revoked => LeaseState::Revoked,
@@ -67,7 +67,7 @@ pub fn revoked(lease: &WriteLease) -> LeaseContent {
 ///
 /// A grant never shortens the duration; only the holder's own renewal does. The new holder may be unable to read the
 /// grant, and then relies on at least the previously recorded duration.
-pub fn granted(lease: &WriteLease, to: &HolderIdentity, duration: LeaseDuration) -> LeaseContent {
+pub fn grant_lease(lease: &WriteLease, to: &HolderIdentity, duration: LeaseDuration) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Held,
         holder: to.clone(),
@@ -78,7 +78,7 @@ pub fn granted(lease: &WriteLease, to: &HolderIdentity, duration: LeaseDuration)
 }
 
 /// A release by the holder, whose server is confirmed read-only or has exited.
-pub fn released(lease: &WriteLease) -> LeaseContent {
+pub fn release_lease(lease: &WriteLease) -> LeaseContent {
     LeaseContent {
         state: LeaseState::Released,
         ..lease.content()

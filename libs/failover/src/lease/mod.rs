@@ -19,10 +19,10 @@
 //!    cannot be promoted ([`Verdict::NoConsent`]).
 //! 3. Poll [`Waiter::verdict`] for a candidate until it returns [`Verdict::Open`]. The wait ends early if a live read
 //!    proves that the former holder's server is fenced ([`Waiter::fence_proven`]), or if another conditional write
-//!    overwrites a newer, released version of the lease ([`Waiter::revoked_again`]).
+//!    overwrites a newer, released version of the lease ([`Waiter::after_repeated_revocation`]).
 //! 4. Grant the lease to the candidate with [`change::granted`], conditional on the exact version that the revocation
 //!    created. If the write is rejected, another process has written the lease: restart at step 1. Make the target
-//!    writable within [`OPEN_WITHIN`] of sending the grant.
+//!    writable within [`MAKE_WRITABLE_WINDOW`] of sending the grant.
 //!
 //! A crash loses the `Waiter`. Restart at step 1; the wait starts from zero.
 //!
@@ -48,7 +48,7 @@ pub mod sidecar;
 mod promises;
 mod waiter;
 
-pub use change::OPEN_WITHIN;
+pub use change::MAKE_WRITABLE_WINDOW;
 pub use holder::{Action, FenceCause, GuardTimeout, Holder, HolderSettings, Input, PeerAnswer, ServerState};
 pub use promises::{PromiseRecord, Promises};
 pub use waiter::{AckersStopped, Proof, Verdict, Waiter};

@@ -42,7 +42,7 @@ impl Promises {
     /// server, and a consent reports how long that takes.
     ///
     /// Returns the remaining time, which is zero if the record is complete.
-    pub fn count_on_lost(&mut self, now: MonotonicTime, longest: LeaseDuration) -> Duration {
+    pub fn assume_lost_record(&mut self, now: MonotonicTime, longest: LeaseDuration) -> Duration {
         if !self.record.incomplete {
             return Duration::ZERO;
         }
@@ -99,7 +99,7 @@ mod tests {
         MonotonicTime::new(Duration::from_millis(milliseconds))
     }
 
-    const TEN: LeaseDuration = LeaseDuration::seconds(10);
+    const TEN_SECONDS: LeaseDuration = LeaseDuration::seconds(10);
 
     /// X-LEASE-02: consent to an epoch stops promises for older ones, reports when the last promise expires, and is
     /// idempotent.
@@ -107,15 +107,15 @@ mod tests {
     fn consent_ends_older_promises() {
         let mut book = Promises::load(PromiseRecord::default(), at(0));
         let epoch = LeaseEpoch::new(4);
-        assert!(book.promise(at(1_000), epoch, TEN).is_ok());
+        assert!(book.promise(at(1_000), epoch, TEN_SECONDS).is_ok());
         let consented = book.consent(at(3_000), epoch.next());
         assert_eq!(consented.promise_runs_for, Duration::from_millis(8_500));
-        let refused = book.promise(at(3_001), epoch, TEN).unwrap_err();
+        let refused = book.promise(at(3_001), epoch, TEN_SECONDS).unwrap_err();
         assert_eq!((refused.asked, refused.consented), (epoch, epoch.next()));
         assert_eq!(book.consent(at(4_000), epoch).epoch, epoch.next());
         assert_eq!(book.consent(at(60_000), epoch.next()).promise_runs_for, Duration::ZERO);
         assert!(
-            book.promise(at(60_000), epoch.next(), TEN).is_ok(),
+            book.promise(at(60_000), epoch.next(), TEN_SECONDS).is_ok(),
             "the new holder may ask"
         );
     }
@@ -128,16 +128,19 @@ mod tests {
             ..PromiseRecord::default()
         };
         let mut book = Promises::load(lost, at(1_000));
-        assert_eq!(book.count_on_lost(at(3_000), TEN), Duration::from_millis(8_500));
+        assert_eq!(
+            book.assume_lost_record(at(3_000), TEN_SECONDS),
+            Duration::from_millis(8_500)
+        );
         let consented = book.consent(at(3_000), LeaseEpoch::new(4));
         assert_eq!(consented.promise_runs_for, Duration::from_millis(8_500));
         let mut again = Promises::load(book.record(), at(4_000));
         assert_eq!(
-            again.count_on_lost(at(4_000), TEN),
-            TEN.for_waiter(),
+            again.assume_lost_record(at(4_000), TEN_SECONDS),
+            TEN_SECONDS.for_waiter(),
             "a second restart"
         );
-        assert_eq!(book.count_on_lost(at(11_500), TEN), Duration::ZERO);
+        assert_eq!(book.assume_lost_record(at(11_500), TEN_SECONDS), Duration::ZERO);
         assert!(!book.record().incomplete);
     }
 
@@ -146,10 +149,10 @@ mod tests {
     fn a_restart_forgets_nothing() {
         let mut book = Promises::load(PromiseRecord::default(), at(0));
         book.consent(at(0), LeaseEpoch::new(7));
-        assert!(book.promise(at(500), LeaseEpoch::new(7), TEN).is_ok());
+        assert!(book.promise(at(500), LeaseEpoch::new(7), TEN_SECONDS).is_ok());
         let mut restarted = Promises::load(book.record(), at(100));
-        assert!(restarted.promise(at(100), LeaseEpoch::new(6), TEN).is_err());
+        assert!(restarted.promise(at(100), LeaseEpoch::new(6), TEN_SECONDS).is_err());
         let consented = restarted.consent(at(100), LeaseEpoch::new(8));
-        assert_eq!(consented.promise_runs_for, TEN.for_waiter());
+        assert_eq!(consented.promise_runs_for, TEN_SECONDS.for_waiter());
     }
 }

@@ -19,7 +19,7 @@ pub enum Proof {
     /// The former holder's server waits for acknowledgements that no site sends any more.
     AckersStopped(AckersStopped),
     /// The recorded duration and the margin have passed since the last possible renewal.
-    RanOut,
+    Expired,
     /// The candidate itself holds the lease, so no other server could accept writes.
     OwnLease,
 }
@@ -40,7 +40,7 @@ pub struct AckersStopped {
 pub enum Verdict {
     /// The candidate may be made writable. Grant it the lease with a write that is conditional on the version of
     /// [`Waiter::lease`].
-    Open(Proof),
+    MakeWritable(Proof),
     /// The candidate must wait.
     Wait {
         /// The remaining time, on this process's monotonic clock.
@@ -85,7 +85,7 @@ impl Waiter {
     ///
     /// No renewal was accepted after `renewed_by`. Pass the time of the revocation's response or, if the overwritten
     /// version was a renewal and not a grant, any earlier time at which that exact version was read.
-    pub fn revoked(lease: WriteLease, renewed_by: MonotonicTime) -> Self {
+    pub fn from_revocation(lease: WriteLease, renewed_by: MonotonicTime) -> Self {
         Self {
             former: lease.holder.clone(),
             duration: lease.duration,
@@ -103,7 +103,7 @@ impl Waiter {
     /// recreated the lease in the meantime. `answered` is the time of the response. Consents to older epochs must be
     /// requested again.
     #[must_use]
-    pub fn revoked_again(self, lease: WriteLease, answered: MonotonicTime) -> Self {
+    pub fn after_repeated_revocation(self, lease: WriteLease, answered: MonotonicTime) -> Self {
         let same_holder = lease.holder == self.former;
         let released = lease.state == LeaseState::Released;
         // A release does not change the epoch. If ours was the only revocation, no server has held a newer one.
@@ -138,7 +138,7 @@ impl Waiter {
     }
 
     /// Records the consent of a candidate's sidecar, whose response arrived at `received`.
-    pub fn consented(&mut self, candidate: &SiteName, consented: Consented, received: MonotonicTime) {
+    pub fn record_consent(&mut self, candidate: &SiteName, consented: Consented, received: MonotonicTime) {
         // The sidecar measured the promise on its own clock, so add 5% for clock drift.
         let runs_for = consented.promise_runs_for + consented.promise_runs_for / 20;
         let promise_ends = received.after(runs_for);
@@ -153,13 +153,13 @@ impl Waiter {
     /// Records that a live read after the revocation showed `super_read_only=ON` on this server. This counts only for
     /// the former holder's server, and only while no other controller can lift the fence: the topology manager holds
     /// the claim and the role lock during the read.
-    pub fn fence_proven(&mut self, server_uuid: ServerUuid) {
+    pub fn record_fence_proof(&mut self, server_uuid: ServerUuid) {
         self.fence_proven |= server_uuid == self.former.server_uuid;
     }
 
     /// Records that the ackers of the former holder's server were each confirmed stopped after the revocation, and will
     /// stay stopped.
-    pub fn ackers_stopped(&mut self, server_uuid: ServerUuid, stopped: AckersStopped) {
+    pub fn record_ackers_stopped(&mut self, server_uuid: ServerUuid, stopped: AckersStopped) {
         if server_uuid == self.former.server_uuid {
             self.ackers_stopped = Some(stopped);
         }
@@ -168,7 +168,7 @@ impl Waiter {
     /// When promises can no longer extend the former holder's lease. Known once a site that the holder must ask has
     /// consented. The holder asks only the sites that its lease names, and consent from any other candidate makes none
     /// of them refuse (X-LEASE-02).
-    fn promises_end(&self, candidate: &SiteName) -> Option<MonotonicTime> {
+    fn promises_expire_at(&self, candidate: &SiteName) -> Option<MonotonicTime> {
         let ends = |site: &SiteName| {
             let consent = self.consents.get(site).filter(|consent| consent.epoch >= self.needed);
             consent.map(|consent| consent.promise_ends)
@@ -192,7 +192,7 @@ impl Waiter {
     }
 
     /// The proof that the former holder accepts no writes, regardless of its peers' promises.
-    pub fn stopped(&self) -> Option<Proof> {
+    pub fn stop_proof(&self) -> Option<Proof> {
         if self.released {
             return Some(Proof::Released);
         }
@@ -205,7 +205,7 @@ impl Waiter {
     /// Decides whether the candidate may be made writable at `now`.
     pub fn verdict(&self, candidate: &HolderIdentity, now: MonotonicTime) -> Verdict {
         if *candidate == self.former {
-            return Verdict::Open(Proof::OwnLease);
+            return Verdict::MakeWritable(Proof::OwnLease);
         }
         let Some(consent) = self
             .consents
@@ -214,16 +214,16 @@ impl Waiter {
         else {
             return Verdict::NoConsent { epoch: self.needed };
         };
-        if let Some(proof) = self.stopped() {
-            return Verdict::Open(proof);
+        if let Some(proof) = self.stop_proof() {
+            return Verdict::MakeWritable(proof);
         }
-        let Some(bound) = self.promises_end(&candidate.site) else {
+        let Some(bound) = self.promises_expire_at(&candidate.site) else {
             return Verdict::NoConsent { epoch: self.needed };
         };
         let lease_ends = self.renewed_by.after(self.duration.for_waiter());
         let ends = lease_ends.max(consent.promise_ends).max(bound);
         if now >= ends {
-            return Verdict::Open(Proof::RanOut);
+            return Verdict::MakeWritable(Proof::Expired);
         }
         let what = if consent.promise_ends > lease_ends {
             format!("the promise of \"{}\" to {}", candidate.site, self.former)
@@ -265,8 +265,8 @@ mod tests {
         }
     }
 
-    fn written(lease: &WriteLease) -> WriteLease {
-        let content = change::revoked(lease);
+    fn revoked_lease(lease: &WriteLease) -> WriteLease {
+        let content = change::revoke_lease(lease);
         WriteLease {
             state: content.state,
             holder: content.holder,
@@ -289,37 +289,37 @@ mod tests {
     #[test]
     fn waits_for_the_recorded_duration() {
         let pdx = holder("pdx", 2);
-        let mut waiter = Waiter::revoked(written(&lease(LeaseState::Held, 20, 3)), at(100));
+        let mut waiter = Waiter::from_revocation(revoked_lease(&lease(LeaseState::Held, 20, 3)), at(100));
         assert_eq!(
             waiter.verdict(&pdx, at(90_000)),
             Verdict::NoConsent {
                 epoch: LeaseEpoch::new(4)
             }
         );
-        waiter.consented(&pdx.site, consent(LeaseEpoch::new(3), 0), at(200));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(3), 0), at(200));
         assert!(matches!(waiter.verdict(&pdx, at(90_000)), Verdict::NoConsent { .. }));
-        waiter.consented(&pdx.site, consent(LeaseEpoch::new(4), 0), at(300));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(4), 0), at(300));
         let Verdict::Wait { remaining, what } = waiter.verdict(&pdx, at(21_099)) else {
             panic!("too early");
         };
         assert_eq!(remaining, Duration::from_millis(1));
         assert!(what.contains("20s"), "{what}");
-        assert_eq!(waiter.verdict(&pdx, at(21_100)), Verdict::Open(Proof::RanOut));
+        assert_eq!(waiter.verdict(&pdx, at(21_100)), Verdict::MakeWritable(Proof::Expired));
     }
 
     /// X-LEASE-02: a candidate that has promised waits for its promise too, and another candidate does not.
     #[test]
     fn waits_for_the_candidates_own_promise() {
         let (pdx, sjc) = (holder("pdx", 2), holder("sjc", 3));
-        let mut waiter = Waiter::revoked(written(&lease(LeaseState::Held, 3, 1)), at(0));
-        waiter.consented(&pdx.site, consent(LeaseEpoch::new(2), 10_000), at(0));
-        waiter.consented(&sjc.site, consent(LeaseEpoch::new(2), 0), at(0));
-        assert_eq!(waiter.verdict(&sjc, at(3_500)), Verdict::Open(Proof::RanOut));
+        let mut waiter = Waiter::from_revocation(revoked_lease(&lease(LeaseState::Held, 3, 1)), at(0));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(2), 10_000), at(0));
+        waiter.record_consent(&sjc.site, consent(LeaseEpoch::new(2), 0), at(0));
+        assert_eq!(waiter.verdict(&sjc, at(3_500)), Verdict::MakeWritable(Proof::Expired));
         let Verdict::Wait { what, .. } = waiter.verdict(&pdx, at(10_499)) else {
             panic!("too early");
         };
         assert!(what.contains("pdx"), "{what}");
-        assert_eq!(waiter.verdict(&pdx, at(10_500)), Verdict::Open(Proof::RanOut));
+        assert_eq!(waiter.verdict(&pdx, at(10_500)), Verdict::MakeWritable(Proof::Expired));
     }
 
     /// X-LEASE-01: a released lease ends the wait, as does a fence observed on the former holder's server. A fence on
@@ -327,15 +327,15 @@ mod tests {
     #[test]
     fn proofs_end_the_wait() {
         let pdx = holder("pdx", 2);
-        let mut waiter = Waiter::revoked(written(&lease(LeaseState::Held, 10, 1)), at(0));
-        waiter.consented(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
-        waiter.fence_proven(ServerUuid::new(Uuid::from_u128(9)));
+        let mut waiter = Waiter::from_revocation(revoked_lease(&lease(LeaseState::Held, 10, 1)), at(0));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
+        waiter.record_fence_proof(ServerUuid::new(Uuid::from_u128(9)));
         assert!(matches!(waiter.verdict(&pdx, at(1)), Verdict::Wait { .. }));
-        let released = written(&lease(LeaseState::Released, 10, 2));
-        let again = waiter.clone().revoked_again(released, at(1));
-        assert_eq!(again.verdict(&pdx, at(1)), Verdict::Open(Proof::Released));
-        waiter.fence_proven(ServerUuid::new(Uuid::from_u128(1)));
-        assert_eq!(waiter.verdict(&pdx, at(1)), Verdict::Open(Proof::FenceRead));
+        let released = revoked_lease(&lease(LeaseState::Released, 10, 2));
+        let again = waiter.clone().after_repeated_revocation(released, at(1));
+        assert_eq!(again.verdict(&pdx, at(1)), Verdict::MakeWritable(Proof::Released));
+        waiter.record_fence_proof(ServerUuid::new(Uuid::from_u128(1)));
+        assert_eq!(waiter.verdict(&pdx, at(1)), Verdict::MakeWritable(Proof::FenceRead));
     }
 
     /// X-LEASE-01: an observed fence proves nothing once the lease is granted to the same server again. Releasing the
@@ -343,15 +343,15 @@ mod tests {
     #[test]
     fn a_fence_is_proven_until_the_lease_is_given_again() {
         let (iad, pdx) = (holder("iad", 1), holder("pdx", 2));
-        let mut waiter = Waiter::revoked(written(&lease(LeaseState::Held, 10, 1)), at(0));
-        waiter.consented(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
-        waiter.fence_proven(iad.server_uuid);
-        assert_eq!(waiter.verdict(&pdx, at(1)), Verdict::Open(Proof::FenceRead));
+        let mut waiter = Waiter::from_revocation(revoked_lease(&lease(LeaseState::Held, 10, 1)), at(0));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
+        waiter.record_fence_proof(iad.server_uuid);
+        assert_eq!(waiter.verdict(&pdx, at(1)), Verdict::MakeWritable(Proof::FenceRead));
         let released = waiter
             .clone()
-            .revoked_again(written(&lease(LeaseState::Released, 10, 2)), at(2));
-        assert!(matches!(released.verdict(&pdx, at(2)), Verdict::Open(_)));
-        let given_again = waiter.revoked_again(written(&lease(LeaseState::Held, 10, 3)), at(2));
+            .after_repeated_revocation(revoked_lease(&lease(LeaseState::Released, 10, 2)), at(2));
+        assert!(matches!(released.verdict(&pdx, at(2)), Verdict::MakeWritable(_)));
+        let given_again = waiter.after_repeated_revocation(revoked_lease(&lease(LeaseState::Held, 10, 3)), at(2));
         assert!(matches!(given_again.verdict(&pdx, at(3)), Verdict::Wait { .. }));
     }
 
@@ -364,26 +364,26 @@ mod tests {
             peers: Some([pdx.site.clone()].into()),
             ..lease(LeaseState::Held, 10, 1)
         };
-        let mut waiter = Waiter::revoked(written(&held), at(0));
-        waiter.consented(&sjc.site, consent(LeaseEpoch::new(9), 0), at(0));
+        let mut waiter = Waiter::from_revocation(revoked_lease(&held), at(0));
+        waiter.record_consent(&sjc.site, consent(LeaseEpoch::new(9), 0), at(0));
         assert!(
             matches!(waiter.verdict(&sjc, at(60_000)), Verdict::NoConsent { .. }),
             "pdx may promise on"
         );
         assert!(waiter.lacks_consent_of(&pdx.site) && !waiter.lacks_consent_of(&sjc.site));
-        waiter.consented(&pdx.site, consent(LeaseEpoch::new(9), 20_000), at(0));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 20_000), at(0));
         assert!(matches!(waiter.verdict(&sjc, at(20_900)), Verdict::Wait { .. }));
-        assert_eq!(waiter.verdict(&sjc, at(21_000)), Verdict::Open(Proof::RanOut));
+        assert_eq!(waiter.verdict(&sjc, at(21_000)), Verdict::MakeWritable(Proof::Expired));
     }
 
     /// X-LEASE-01: a second revocation restarts the wait, with the longest duration seen.
     #[test]
     fn a_second_revocation_counts_from_zero() {
         let pdx = holder("pdx", 2);
-        let mut waiter = Waiter::revoked(written(&lease(LeaseState::Held, 10, 1)), at(0));
-        waiter.consented(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
-        let again = waiter.revoked_again(written(&lease(LeaseState::Held, 3, 2)), at(10_000));
+        let mut waiter = Waiter::from_revocation(revoked_lease(&lease(LeaseState::Held, 10, 1)), at(0));
+        waiter.record_consent(&pdx.site, consent(LeaseEpoch::new(9), 0), at(0));
+        let again = waiter.after_repeated_revocation(revoked_lease(&lease(LeaseState::Held, 3, 2)), at(10_000));
         assert!(matches!(again.verdict(&pdx, at(20_499)), Verdict::Wait { .. }));
-        assert_eq!(again.verdict(&pdx, at(20_500)), Verdict::Open(Proof::RanOut));
+        assert_eq!(again.verdict(&pdx, at(20_500)), Verdict::MakeWritable(Proof::Expired));
     }
 }

@@ -16,18 +16,18 @@ use bloodraven_types::{EndedRun, EventReason, Group, GroupStatus, RunId, Termina
 use crate::planned::marked;
 use crate::step::{Effect, Input, Step, Write};
 
-pub use crate::ownership::claim::{ActiveHold, described, standing};
+pub use crate::ownership::claim::{ActiveHold, active_hold, describe_hold};
 
 /// The interval between reminder Events for an active hold (PF-HLD-05).
 pub const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The condition's reason once a hold was acknowledged.
-const ACKNOWLEDGED: &str = "PlannedFailoverHoldAcknowledged";
+const ACKNOWLEDGED_REASON: &str = "PlannedFailoverHoldAcknowledged";
 
 /// Processes the acknowledgement annotation. Returns `None` if it is not set (PF-HLD-04).
-pub(crate) fn acknowledged(group: &Group, now: Timestamp) -> Option<Step> {
+pub(crate) fn process_acknowledgement(group: &Group, now: Timestamp) -> Option<Step> {
     let value = group.annotation(annotation::ACKNOWLEDGE_HOLD)?;
-    let held = standing(group);
+    let held = active_hold(group);
     let named = held.and_then(|held| held.run_id);
     if let Some(run_id) = named.filter(|run_id| run_id.to_string() == value) {
         return Some(match clear_hold(group, run_id, now) {
@@ -38,7 +38,7 @@ pub(crate) fn acknowledged(group: &Group, now: Timestamp) -> Option<Step> {
     }
     if was_acknowledged(group, value) {
         // The hold was cleared, but the process was killed before it removed the annotations.
-        return Some(removal(vec![annotation::ACKNOWLEDGE_HOLD], Vec::new()));
+        return Some(remove_annotations_step(vec![annotation::ACKNOWLEDGE_HOLD], Vec::new()));
     }
     let message = match (held, named) {
         (Some(_), Some(run_id)) => {
@@ -57,27 +57,27 @@ pub(crate) fn acknowledged(group: &Group, now: Timestamp) -> Option<Step> {
         reason: EventReason::PlannedFailoverHoldAcknowledgmentIgnored,
         message,
     };
-    Some(removal(vec![annotation::ACKNOWLEDGE_HOLD], vec![event]))
+    Some(remove_annotations_step(vec![annotation::ACKNOWLEDGE_HOLD], vec![event]))
 }
 
 /// Whether this run's hold was cleared by an acknowledgement, as opposed to any other way.
 pub fn was_acknowledged(group: &Group, run_id: &str) -> bool {
     group.condition(HELD_CONDITION).is_some_and(|condition| {
         condition.status == "False"
-            && condition.reason == ACKNOWLEDGED
+            && condition.reason == ACKNOWLEDGED_REASON
             && condition.message == acknowledged_message(run_id)
     })
 }
 
 /// Returns how many reminders are due at `now`. The first is due [`REMINDER_INTERVAL`] after the hold began.
-pub fn reminders(standing: ActiveHold, now: Timestamp) -> u64 {
+pub fn due_reminder_count(standing: ActiveHold, now: Timestamp) -> u64 {
     standing
         .since
         .map_or(0, |since| now.since(since).as_secs() / REMINDER_INTERVAL.as_secs())
 }
 
 /// Builds the reminder Event for an active hold (PF-HLD-05).
-pub fn reminder(group: &Group, standing: ActiveHold) -> Effect {
+pub fn reminder_event(group: &Group, standing: ActiveHold) -> Effect {
     let message = match (standing.run_id, group.condition(HELD_CONDITION)) {
         (Some(run_id), _) => format!(
             "the automation hold of planned failover {run_id} is still active: resolve the sites by hand, then annotate {}={run_id}",
@@ -106,18 +106,18 @@ fn clear_hold(group: &Group, run_id: RunId, now: Timestamp) -> Option<Step> {
             .condition(HELD_CONDITION)
             .is_some_and(|condition| condition.status == "True");
     let mut step = match unwritten {
-        Some(run) => marked::record(group, run, now)?,
+        Some(run) => marked::write_terminal_record(group, run, now)?,
         None if carried => Step {
             write: Write::Status(Box::new(group.status.clone())),
             effects: Vec::new(),
-            then: None,
+            next_input: None,
         },
         None => return None,
     };
     if let Write::Status(status) = &mut step.write {
         status.planned_failover_hold = None;
-        release(status, run_id);
-        condition(group, status, run_id, now);
+        release_claim(status, run_id);
+        set_acknowledged_condition(group, status, run_id, now);
     }
     let message = format!("the automation hold of planned failover {run_id} was acknowledged and is cleared");
     step.effects.push(Effect::Released {
@@ -127,11 +127,11 @@ fn clear_hold(group: &Group, run_id: RunId, now: Timestamp) -> Option<Step> {
         reason: EventReason::PlannedFailoverHoldAcknowledged,
         message,
     });
-    step.then = Some(Input::Tick);
+    step.next_input = Some(Input::Tick);
     Some(step)
 }
 
-fn release(status: &mut GroupStatus, run_id: RunId) {
+fn release_claim(status: &mut GroupStatus, run_id: RunId) {
     let holder = run_id.to_string();
     let own = |claim: &&mut ClaimStatus| {
         claim.kind == Some(ClaimKind::PlannedFailover) && claim.holder.as_ref() == Some(&holder)
@@ -144,12 +144,12 @@ fn release(status: &mut GroupStatus, run_id: RunId) {
     }
 }
 
-fn condition(group: &Group, status: &mut GroupStatus, run_id: RunId, now: Timestamp) {
+fn set_acknowledged_condition(group: &Group, status: &mut GroupStatus, run_id: RunId, now: Timestamp) {
     status.conditions.retain(|condition| condition.kind != HELD_CONDITION);
     status.conditions.push(Condition {
         kind: HELD_CONDITION.to_owned(),
         status: "False".to_owned(),
-        reason: ACKNOWLEDGED.to_owned(),
+        reason: ACKNOWLEDGED_REASON.to_owned(),
         message: acknowledged_message(&run_id.to_string()),
         observed_generation: Some(group.generation),
         last_transition_time: now,
@@ -171,14 +171,14 @@ fn remove_hold_annotations(group: &Group, run_id: RunId) -> Step {
     if EndedRun::of(group, run_id).is_some() {
         keys.push(annotation::ENDED);
     }
-    removal(keys, Vec::new())
+    remove_annotations_step(keys, Vec::new())
 }
 
-fn removal(keys: Vec<&str>, effects: Vec<Effect>) -> Step {
+fn remove_annotations_step(keys: Vec<&str>, effects: Vec<Effect>) -> Step {
     let changes: BTreeMap<String, Option<String>> = keys.into_iter().map(|key| (key.to_owned(), None)).collect();
     Step {
         write: Write::Annotations(changes),
         effects,
-        then: Some(Input::Tick),
+        next_input: Some(Input::Tick),
     }
 }

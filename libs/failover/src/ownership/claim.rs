@@ -41,7 +41,7 @@ impl fmt::Display for Claim {
         match self {
             Self::Free => f.write_str("the claim is free"),
             Self::Planned { run_id } => write!(f, "planned failover {run_id} holds the claim"),
-            Self::Held { run_id } => f.write_str(&described(*run_id)),
+            Self::Held { run_id } => f.write_str(&describe_hold(*run_id)),
             Self::Other { kind, holder } => write!(f, "the claim is held for {kind} by {holder}"),
         }
     }
@@ -90,7 +90,7 @@ pub enum NotLive {
     },
     /// Another failover was recorded after the run took the claim (PF-CLM-05).
     #[error("another failover was recorded after run {run_id} took the claim")]
-    AuthorityMoved {
+    OtherFailoverRecorded {
         /// The run.
         run_id: RunId,
     },
@@ -115,7 +115,7 @@ pub fn holder(group: &Group) -> Claim {
     {
         return Claim::Planned { run_id: run.run_id };
     }
-    if let Some(standing) = standing(group) {
+    if let Some(standing) = active_hold(group) {
         return Claim::Held {
             run_id: standing.run_id,
         };
@@ -231,8 +231,8 @@ pub fn check_claimed(
     }
     match holder(group) {
         Claim::Planned { run_id } if run_id == about.run_id => match group.run() {
-            Some(run) if history::authority_holds(group, run) || is_probe_only_rollback(run) => Ok(()),
-            Some(_) | None => Err(NotLive::AuthorityMoved { run_id }),
+            Some(run) if history::has_no_other_failover(group, run) || is_probe_only_rollback(run) => Ok(()),
+            Some(_) | None => Err(NotLive::OtherFailoverRecorded { run_id }),
         },
         Claim::Planned { .. } | Claim::Free | Claim::Held { .. } | Claim::Other { .. } => {
             Err(NotLive::NotClaimed { run_id: about.run_id })
@@ -261,7 +261,7 @@ pub struct ActiveHold {
 }
 
 /// Returns the active automation hold according to one read of the object (PF-HLD-03).
-pub fn standing(group: &Group) -> Option<ActiveHold> {
+pub fn active_hold(group: &Group) -> Option<ActiveHold> {
     if let Some(hold) = &group.status.planned_failover_hold {
         return Some(ActiveHold {
             run_id: Some(hold.run_id),
@@ -281,7 +281,7 @@ pub fn standing(group: &Group) -> Option<ActiveHold> {
 }
 
 /// Describes an active automation hold for use in refusal messages.
-pub fn described(run_id: Option<RunId>) -> String {
+pub fn describe_hold(run_id: Option<RunId>) -> String {
     match run_id {
         Some(run_id) => format!("the automation hold of planned failover {run_id} is active"),
         None => format!("the condition {HELD_CONDITION} is blocking automation; remove it once the sites are resolved"),
@@ -313,7 +313,7 @@ pub fn is_about_emergency(group: &Group, about: &RunRef) -> bool {
 }
 
 /// Whether the emergency failover still holds the claim: the kind, the run id and the epoch all match.
-pub fn holds_claim(group: &Group, run: &EmergencyFailover) -> bool {
+pub fn has_claim(group: &Group, run: &EmergencyFailover) -> bool {
     group.status.claim.as_ref().is_some_and(|claim| {
         claim.kind == Some(ClaimKind::Emergency)
             && claim.holder.as_deref() == Some(&run.run_id.to_string())
@@ -365,7 +365,7 @@ pub fn check_claimed_emergency(group: &Group, about: &RunRef) -> Result<(), NotL
         .status
         .emergency
         .as_ref()
-        .is_some_and(|run| run.phase.needs_claim() && holds_claim(group, run));
+        .is_some_and(|run| run.phase.needs_claim() && has_claim(group, run));
     if holds {
         return Ok(());
     }

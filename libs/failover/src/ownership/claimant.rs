@@ -28,7 +28,7 @@ pub struct Claimant {
 
 /// The result of taking the claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct AcquiredClaim {
     /// The status to write.
     pub status: GroupStatus,
     /// Whether the owner already held the claim.
@@ -60,7 +60,7 @@ pub enum ClaimRefusal {
     /// An automation hold is active.
     #[error(
         "{} (since {}); resolve it and acknowledge it first",
-        claim::described(*.run_id),
+        claim::describe_hold(*.run_id),
         format_time(*.since)
     )]
     Held {
@@ -111,7 +111,7 @@ fn format_time(time: Option<Timestamp>) -> String {
 ///
 /// # Errors
 /// Returns the reason for the refusal, such as who holds the claim and since when.
-pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken, ClaimRefusal> {
+pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<AcquiredClaim, ClaimRefusal> {
     if let Some(site) = claimant.site.as_ref().filter(|site| group.site(site).is_none()) {
         return Err(ClaimRefusal::UnknownSite { site: site.clone() });
     }
@@ -122,7 +122,7 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken,
             renewals: own.renewals.saturating_add(1),
             ..own.clone()
         };
-        return Ok(Taken {
+        return Ok(AcquiredClaim {
             status: status_with_claim(group, claim),
             renewed: true,
         });
@@ -130,11 +130,11 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken,
     if legacy::is_live(group) {
         return Err(ClaimRefusal::LegacyRun);
     }
-    if let Some(refused) = holder(group) {
+    if let Some(refused) = refusal_for_holder(group) {
         return Err(refused);
     }
     if claimant.kind.honours_holds()
-        && let Some(holding) = hold::holding(group)
+        && let Some(holding) = hold::summarize_holds(group)
     {
         return Err(ClaimRefusal::Deployment {
             kind: claimant.kind,
@@ -150,7 +150,7 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken,
         ttl: claimant.ttl,
         renewals: 0,
     };
-    Ok(Taken {
+    Ok(AcquiredClaim {
         status: status_with_claim(group, claim),
         renewed: false,
     })
@@ -163,13 +163,13 @@ pub fn take(group: &Group, claimant: &Claimant, now: Timestamp) -> Result<Taken,
 pub fn release(group: &Group, kind: ClaimKind, owner: &str) -> Result<GroupStatus, ClaimRefusal> {
     match own_claim(group, kind, owner) {
         Some(own) => Ok(status_with_claim(group, released_claim(own.epoch))),
-        None => Err(holder(group).unwrap_or(ClaimRefusal::Free)),
+        None => Err(refusal_for_holder(group).unwrap_or(ClaimRefusal::Free)),
     }
 }
 
 /// Expires a claim that was not renewed within its `ttl`. The status writer passes the epoch and renewal count that it
 /// last observed. Returns `None` if the claim has since been renewed or replaced.
-pub fn lapse(group: &Group, epoch: Epoch, renewals: u64) -> Option<GroupStatus> {
+pub fn expire(group: &Group, epoch: Epoch, renewals: u64) -> Option<GroupStatus> {
     let claim = group.status.claim.as_ref()?;
     let same = claim.epoch == epoch && claim.renewals == renewals && claim.ttl.is_some();
     let other = matches!(claim::holder(group), Claim::Other { .. });
@@ -177,13 +177,13 @@ pub fn lapse(group: &Group, epoch: Epoch, renewals: u64) -> Option<GroupStatus> 
 }
 
 /// Whether the claim expires automatically unless its owner renews it.
-pub fn may_lapse(group: &Group) -> bool {
+pub fn can_expire(group: &Group) -> bool {
     group.status.claim.as_ref().is_some_and(|claim| claim.ttl.is_some())
 }
 
 impl ClaimWatch {
     /// Returns the status without the claim once its epoch and renewal count have been unchanged for the full TTL.
-    pub fn lapsed(&mut self, group: &Group, monotonic: Duration) -> Option<GroupStatus> {
+    pub fn expire_if_due(&mut self, group: &Group, monotonic: Duration) -> Option<GroupStatus> {
         let claim = group.status.claim.as_ref()?;
         let key = (group.uid.clone(), claim.epoch, claim.renewals);
         let since = match &self.seen {
@@ -194,11 +194,11 @@ impl ClaimWatch {
             }
         };
         let over = monotonic.saturating_sub(since) >= claim.ttl?.get();
-        over.then(|| lapse(group, claim.epoch, claim.renewals)).flatten()
+        over.then(|| expire(group, claim.epoch, claim.renewals)).flatten()
     }
 
     /// Whether a repair's claim annotation has been unchanged for the full TTL, and should be removed.
-    pub fn lapsed_beside(&mut self, group: &Group, monotonic: Duration) -> bool {
+    pub fn is_annotation_claim_expired(&mut self, group: &Group, monotonic: Duration) -> bool {
         let (Some(text), Some(claim)) = (group.annotation(RECOVERY_CLAIM), ClaimStatus::beside(group)) else {
             self.beside = None;
             return false;
@@ -223,7 +223,7 @@ fn own_claim<'a>(group: &'a Group, kind: ClaimKind, owner: &str) -> Option<&'a C
     (claim.kind == Some(kind) && claim.holder.as_deref() == Some(owner)).then_some(claim)
 }
 
-fn holder(group: &Group) -> Option<ClaimRefusal> {
+fn refusal_for_holder(group: &Group) -> Option<ClaimRefusal> {
     let slot = group.status.claim.as_ref();
     match claim::holder(group) {
         Claim::Free => None,
@@ -234,7 +234,7 @@ fn holder(group: &Group) -> Option<ClaimRefusal> {
         }),
         Claim::Held { run_id } => Some(ClaimRefusal::Held {
             run_id,
-            since: claim::standing(group).and_then(|standing| standing.since),
+            since: claim::active_hold(group).and_then(|standing| standing.since),
         }),
         Claim::Other { kind, holder } => Some(ClaimRefusal::Other {
             kind,

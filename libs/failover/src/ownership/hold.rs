@@ -16,11 +16,11 @@ use bloodraven_types::hold::{DeploymentHold, HOLD_DURATION_BOUNDS, StandingHold}
 use bloodraven_types::{Group, ObjectUid, Phase, ResourceVersion, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
-use crate::planned::settlement::{Settlement, settlement};
+use crate::planned::settlement::{Settlement, evaluate_settlement};
 
 /// A summary of the group's active deployment holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holding {
+pub struct HoldSummary {
     /// The operation, instance and holder of each hold.
     pub detail: String,
     /// When the earliest hold expires unless it is renewed.
@@ -43,18 +43,18 @@ pub struct Unstable {
 /// but never expires early.
 #[derive(Clone, Debug, Default)]
 pub struct HoldWatch {
-    seen: BTreeMap<ObjectUid, Seen>,
+    seen: BTreeMap<ObjectUid, ObservedHold>,
 }
 
 #[derive(Clone, Debug)]
-struct Seen {
+struct ObservedHold {
     version: ResourceVersion,
     at: Duration,
     until: Timestamp,
 }
 
 /// Summarizes the group's deployment holds, if there are any (PF-ADM-07).
-pub fn holding(group: &Group) -> Option<Holding> {
+pub fn summarize_holds(group: &Group) -> Option<HoldSummary> {
     let until = group.holds.iter().map(|hold| hold.until).min()?;
     let mut holds: Vec<&StandingHold> = group.holds.iter().collect();
     holds.sort_by(|one, other| (&one.operation, &one.instance).cmp(&(&other.operation, &other.instance)));
@@ -67,7 +67,7 @@ pub fn holding(group: &Group) -> Option<Holding> {
             )
         })
         .collect();
-    Some(Holding {
+    Some(HoldSummary {
         detail: listed.join("; "),
         until,
     })
@@ -78,11 +78,11 @@ pub fn holding(group: &Group) -> Option<Holding> {
 ///
 /// # Errors
 /// Returns the reason why the group is unstable.
-pub fn stability(group: &Group, now: Timestamp) -> Result<(), Unstable> {
+pub fn check_stability(group: &Group, now: Timestamp) -> Result<(), Unstable> {
     let unstable = |reason, detail| Err(Unstable { reason, detail });
     match claim::holder(group) {
         Claim::Held { run_id } => {
-            return unstable(UnstableReason::AutomaticFailoverHeld, claim::described(run_id));
+            return unstable(UnstableReason::AutomaticFailoverHeld, claim::describe_hold(run_id));
         }
         Claim::Other { kind, holder } => {
             return unstable(
@@ -103,7 +103,7 @@ pub fn stability(group: &Group, now: Timestamp) -> Result<(), Unstable> {
             ),
         );
     }
-    match settlement(group, None, now) {
+    match evaluate_settlement(group, None, now) {
         Settlement::Settled => Ok(()),
         Settlement::Unsettled { detail } => unstable(UnstableReason::AuthorityUnsettled, detail),
     }
@@ -120,32 +120,32 @@ pub fn is_revoked(hold: &DeploymentHold, group: &Group) -> bool {
 impl HoldWatch {
     /// Returns the hold with its expiry time. `monotonic` and `now` are the current values of this process's two
     /// clocks.
-    pub fn standing(&mut self, hold: &DeploymentHold, monotonic: Duration, now: Timestamp) -> StandingHold {
+    pub fn with_expiry(&mut self, hold: &DeploymentHold, monotonic: Duration, now: Timestamp) -> StandingHold {
         StandingHold {
             operation: hold.operation.clone(),
             instance: hold.instance.clone(),
             holder: hold.holder.clone(),
-            until: self.see(hold, monotonic, now).until,
+            until: self.observe(hold, monotonic, now).until,
         }
     }
 
     /// Returns the hold's remaining time, which is zero once this version has been observed for its full duration.
-    pub fn left(&mut self, hold: &DeploymentHold, monotonic: Duration, now: Timestamp) -> Duration {
-        let seen_at = self.see(hold, monotonic, now).at;
-        duration(hold).saturating_sub(monotonic.saturating_sub(seen_at))
+    pub fn remaining_time(&mut self, hold: &DeploymentHold, monotonic: Duration, now: Timestamp) -> Duration {
+        let seen_at = self.observe(hold, monotonic, now).at;
+        clamped_duration(hold).saturating_sub(monotonic.saturating_sub(seen_at))
     }
 
     /// Forgets all holds that are not in `there`.
-    pub fn keep<'a>(&mut self, there: impl IntoIterator<Item = &'a ObjectUid>) {
+    pub fn retain<'a>(&mut self, there: impl IntoIterator<Item = &'a ObjectUid>) {
         let there: std::collections::BTreeSet<&ObjectUid> = there.into_iter().collect();
         self.seen.retain(|uid, _| there.contains(uid));
     }
 
-    fn see(&mut self, hold: &DeploymentHold, monotonic: Duration, now: Timestamp) -> &Seen {
-        let fresh = || Seen {
+    fn observe(&mut self, hold: &DeploymentHold, monotonic: Duration, now: Timestamp) -> &ObservedHold {
+        let fresh = || ObservedHold {
             version: hold.resource_version.clone(),
             at: monotonic,
-            until: now.after(duration(hold)).whole_seconds(),
+            until: now.after(clamped_duration(hold)).whole_seconds(),
         };
         let seen = self.seen.entry(hold.uid.clone()).or_insert_with(fresh);
         if seen.version != hold.resource_version {
@@ -156,7 +156,7 @@ impl HoldWatch {
 }
 
 /// Clamps the hold's duration to its bounds. Other clients write the Lease, and none may hold the group forever.
-fn duration(hold: &DeploymentHold) -> Duration {
+fn clamped_duration(hold: &DeploymentHold) -> Duration {
     let (least, most) = HOLD_DURATION_BOUNDS;
     hold.duration.get().clamp(least, most)
 }

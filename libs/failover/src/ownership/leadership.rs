@@ -31,7 +31,7 @@ use bloodraven_types::{LeaderContent, LeaderLease, LeaseDuration, ReplicaIdentit
 pub struct Candidate {
     own: ReplicaIdentity,
     duration: LeaseDuration,
-    known: Option<Known>,
+    known: Option<ObservedLease>,
     stage: Stage,
     /// The earliest time for the next request.
     due: Duration,
@@ -61,7 +61,7 @@ pub enum Request {
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LeaseAnswer {
+pub enum LeaseResponse {
     /// The Lease as it was read.
     Read(Option<LeaderLease>),
     /// The Lease after a successful write.
@@ -76,21 +76,21 @@ pub enum LeaseAnswer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderState {
     /// The process is on standby.
-    Following,
+    Standby,
     /// The process is the leader and may act.
     Leading {
         /// The end of the term. Each renewal extends it.
         until: Duration,
     },
-    /// The process may no longer act. It must cancel its work and then call [`Candidate::ended`].
+    /// The process may no longer act. It must cancel its work and then call [`Candidate::mark_work_finished`].
     Ending,
     /// The process was asked to stop and has no Lease left to release.
-    Gone,
+    Stopped,
 }
 
 /// A version of the Lease, and when it was first seen.
 #[derive(Clone, Debug)]
-struct Known {
+struct ObservedLease {
     lease: Option<LeaderLease>,
     since: Duration,
     /// Whether the holder is an earlier process of this pod.
@@ -99,11 +99,11 @@ struct Known {
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    Following,
+    Standby,
     Leading { until: Duration },
     Ending,
     Releasing { failures: u32 },
-    Gone,
+    Stopped,
 }
 
 /// The number of attempts to release the Lease. If all fail, the Lease simply expires.
@@ -113,7 +113,7 @@ const MAX_RELEASE_ATTEMPTS: u32 = 2;
 const MAX_EXTENDED_DURATION: Duration = Duration::from_secs(20);
 
 /// How long before the recorded duration expires the holder stops. One tenth allows for differences in clock rate.
-fn margin(duration: LeaseDuration) -> Duration {
+fn safety_margin(duration: LeaseDuration) -> Duration {
     duration.get() / 10
 }
 
@@ -123,7 +123,7 @@ fn renew_interval(duration: LeaseDuration) -> Duration {
 }
 
 /// Returns the request timeout, which leaves time for two more attempts if a renewal hangs.
-pub fn request_limit(duration: LeaseDuration) -> Duration {
+pub fn request_timeout(duration: LeaseDuration) -> Duration {
     duration.get() / 4
 }
 
@@ -134,7 +134,7 @@ impl Candidate {
             own,
             duration,
             known: None,
-            stage: Stage::Following,
+            stage: Stage::Standby,
             due: Duration::ZERO,
             asked: false,
             retiring: false,
@@ -144,13 +144,13 @@ impl Candidate {
     }
 
     /// Returns this process's role at `now`.
-    pub fn standing(&mut self, now: Duration) -> LeaderState {
-        self.pass(now);
+    pub fn state(&mut self, now: Duration) -> LeaderState {
+        self.advance_time(now);
         match self.stage {
-            Stage::Following | Stage::Releasing { .. } => LeaderState::Following,
+            Stage::Standby | Stage::Releasing { .. } => LeaderState::Standby,
             Stage::Leading { until } => LeaderState::Leading { until },
             Stage::Ending => LeaderState::Ending,
-            Stage::Gone => LeaderState::Gone,
+            Stage::Stopped => LeaderState::Stopped,
         }
     }
 
@@ -160,38 +160,38 @@ impl Candidate {
         self.holder().filter(|_| !self.is_free(known, now))
     }
 
-    /// Returns when [`Candidate::standing`] or [`Candidate::request`] next changes, unless a response arrives earlier.
-    pub fn wakes_at(&self) -> Option<Duration> {
+    /// Returns when [`Candidate::state`] or [`Candidate::request`] next changes, unless a response arrives earlier.
+    pub fn next_wakeup(&self) -> Option<Duration> {
         let due = (!self.asked).then_some(self.due);
         match self.stage {
-            Stage::Following | Stage::Releasing { .. } => due,
+            Stage::Standby | Stage::Releasing { .. } => due,
             Stage::Leading { until } => Some(due.map_or(until, |due| due.min(until))),
-            Stage::Ending | Stage::Gone => None,
+            Stage::Ending | Stage::Stopped => None,
         }
     }
 
     /// Returns the request to send now, if any. No further request is returned until the response has been passed in.
-    pub fn request(&mut self, now: Duration) -> Option<Request> {
-        self.pass(now);
+    pub fn next_request(&mut self, now: Duration) -> Option<Request> {
+        self.advance_time(now);
         if self.asked || now < self.due {
             return None;
         }
         let request = match self.stage {
-            Stage::Following => Some(self.seek(now)),
-            Stage::Leading { .. } => Some(self.over_own(Some(&self.own))),
-            Stage::Releasing { .. } => Some(self.over_own(None)),
-            Stage::Ending | Stage::Gone => None,
+            Stage::Standby => Some(self.standby_request(now)),
+            Stage::Leading { .. } => Some(self.overwrite_own_request(Some(&self.own))),
+            Stage::Releasing { .. } => Some(self.overwrite_own_request(None)),
+            Stage::Ending | Stage::Stopped => None,
         };
         self.asked = request.is_some();
-        request.map(|request| self.stretched(request, now))
+        request.map(|request| self.extend_for_latency(request, now))
     }
 
     /// Extends the request's duration to four times the latency, if that exceeds the configured duration. The duration
     /// also covers the time granted by earlier renewals, because a standby considers only the latest one.
-    fn stretched(&self, mut request: Request, now: Duration) -> Request {
+    fn extend_for_latency(&self, mut request: Request, now: Duration) -> Request {
         let granted = match self.stage {
             Stage::Leading { until } => until.saturating_sub(now) * 10 / 9,
-            Stage::Following | Stage::Ending | Stage::Releasing { .. } | Stage::Gone => Duration::ZERO,
+            Stage::Standby | Stage::Ending | Stage::Releasing { .. } | Stage::Stopped => Duration::ZERO,
         };
         let needed = granted.max((self.latency * 4).min(MAX_EXTENDED_DURATION));
         if let Request::Write { content, .. } = &mut request
@@ -203,20 +203,20 @@ impl Candidate {
     }
 
     /// Processes the response to the request that was sent at `sent`.
-    pub fn heard(&mut self, sent: Duration, now: Duration, heard: LeaseAnswer) {
-        self.pass(now);
+    pub fn handle_response(&mut self, sent: Duration, now: Duration, heard: LeaseResponse) {
+        self.advance_time(now);
         self.asked = false;
         match heard {
-            LeaseAnswer::Read(lease) => self.read(lease, now),
-            LeaseAnswer::Written(lease) => self.written(lease, sent, now),
-            LeaseAnswer::Conflict => {
+            LeaseResponse::Read(lease) => self.handle_read(lease, now),
+            LeaseResponse::Written(lease) => self.handle_written(lease, sent, now),
+            LeaseResponse::Conflict => {
                 self.known = None;
                 self.due = now;
             }
-            LeaseAnswer::Failed => {
+            LeaseResponse::Failed => {
                 // The version of our own Lease may have changed. A standby keeps its observation of another pod's
                 // Lease.
-                if self.is_known_own() {
+                if self.is_recorded_holder() {
                     self.known = None;
                 }
                 self.due = now + renew_interval(self.duration) / 4;
@@ -224,7 +224,7 @@ impl Candidate {
                     self.stage = if failures + 1 < MAX_RELEASE_ATTEMPTS {
                         Stage::Releasing { failures: failures + 1 }
                     } else {
-                        Stage::Gone
+                        Stage::Stopped
                     };
                 }
             }
@@ -232,51 +232,51 @@ impl Candidate {
     }
 
     /// Notes that the Lease may have changed, so that a standby reads it immediately.
-    pub fn hint(&mut self, now: Duration) {
-        if let Stage::Following = self.stage {
+    pub fn notify_changed(&mut self, now: Duration) {
+        if let Stage::Standby = self.stage {
             self.due = self.due.min(now);
         }
     }
 
     /// Begins shutdown. A leader keeps renewing until all its work has finished.
-    pub fn retire(&mut self) {
+    pub fn begin_shutdown(&mut self) {
         self.retiring = true;
-        if let Stage::Following = self.stage {
+        if let Stage::Standby = self.stage {
             self.release();
         }
     }
 
     /// Notes that all work started as leader has finished, and that it sends nothing more.
-    pub fn ended(&mut self, now: Duration) {
+    pub fn mark_work_finished(&mut self, now: Duration) {
         self.due = now;
         if self.retiring {
             self.release();
         } else if let Stage::Ending | Stage::Leading { .. } = self.stage {
-            self.stage = Stage::Following;
+            self.stage = Stage::Standby;
         }
     }
 
     /// Applies the transitions that need no response, such as the expiry of the term.
-    fn pass(&mut self, now: Duration) {
+    fn advance_time(&mut self, now: Duration) {
         match self.stage {
             Stage::Leading { until } if now >= until => self.stage = Stage::Ending,
-            Stage::Releasing { .. } if !self.asked && self.known.is_some() && !self.is_known_own() => {
-                self.stage = Stage::Gone;
+            Stage::Releasing { .. } if !self.asked && self.known.is_some() && !self.is_recorded_holder() => {
+                self.stage = Stage::Stopped;
             }
-            Stage::Leading { .. } | Stage::Releasing { .. } | Stage::Following | Stage::Ending | Stage::Gone => {}
+            Stage::Leading { .. } | Stage::Releasing { .. } | Stage::Standby | Stage::Ending | Stage::Stopped => {}
         }
     }
 
     fn release(&mut self) {
         self.stage = if !self.has_read && !self.asked {
             // This process never acquired the Lease.
-            Stage::Gone
+            Stage::Stopped
         } else {
             Stage::Releasing { failures: 0 }
         };
     }
 
-    fn is_known_own(&self) -> bool {
+    fn is_recorded_holder(&self) -> bool {
         self.holder() == Some(&self.own)
     }
 
@@ -285,14 +285,14 @@ impl Candidate {
     }
 
     /// Returns a standby's next request: a write if the Lease is free, otherwise a read.
-    fn seek(&self, now: Duration) -> Request {
+    fn standby_request(&self, now: Duration) -> Request {
         match &self.known {
-            Some(known) if self.is_free(known, now) => self.write(known.lease.as_ref(), Some(&self.own)),
+            Some(known) if self.is_free(known, now) => self.write_request(known.lease.as_ref(), Some(&self.own)),
             Some(_) | None => Request::Read,
         }
     }
 
-    fn is_free(&self, known: &Known, now: Duration) -> bool {
+    fn is_free(&self, known: &ObservedLease, now: Duration) -> bool {
         let Some(lease) = &known.lease else { return true };
         match &lease.content.holder {
             None => true,
@@ -304,14 +304,14 @@ impl Candidate {
     }
 
     /// Returns a write over our own version of the Lease, or a read if that version is unknown.
-    fn over_own(&self, holder: Option<&ReplicaIdentity>) -> Request {
+    fn overwrite_own_request(&self, holder: Option<&ReplicaIdentity>) -> Request {
         match &self.known {
-            Some(known) => self.write(known.lease.as_ref(), holder),
+            Some(known) => self.write_request(known.lease.as_ref(), holder),
             None => Request::Read,
         }
     }
 
-    fn write(&self, over: Option<&LeaderLease>, holder: Option<&ReplicaIdentity>) -> Request {
+    fn write_request(&self, over: Option<&LeaderLease>, holder: Option<&ReplicaIdentity>) -> Request {
         let before = over.map(|lease| &lease.content);
         let changes = holder.is_some() && before.is_some_and(|before| before.holder.as_ref() != holder);
         Request::Write {
@@ -324,13 +324,13 @@ impl Candidate {
         }
     }
 
-    fn read(&mut self, lease: Option<LeaderLease>, now: Duration) {
+    fn handle_read(&mut self, lease: Option<LeaderLease>, now: Duration) {
         let same = self.known.as_ref().is_some_and(|known| known.lease == lease);
         if !same {
             let holder = lease.as_ref().and_then(|lease| lease.content.holder.as_ref());
             // Only the first read can show a predecessor. A holder seen later is another live process with our name.
             let of_predecessor = !self.has_read && holder.is_some_and(|holder| self.own.replaces(holder));
-            self.known = Some(Known {
+            self.known = Some(ObservedLease {
                 lease,
                 since: now,
                 of_predecessor,
@@ -340,9 +340,9 @@ impl Candidate {
         self.due = now;
         match self.stage {
             // The Lease is no longer ours: another pod took it, or it was deleted.
-            Stage::Leading { .. } if !self.is_known_own() => self.stage = Stage::Ending,
-            Stage::Following => self.due = self.next_request_time(now),
-            Stage::Leading { .. } | Stage::Ending | Stage::Releasing { .. } | Stage::Gone => {}
+            Stage::Leading { .. } if !self.is_recorded_holder() => self.stage = Stage::Ending,
+            Stage::Standby => self.due = self.next_request_time(now),
+            Stage::Leading { .. } | Stage::Ending | Stage::Releasing { .. } | Stage::Stopped => {}
         }
     }
 
@@ -360,20 +360,20 @@ impl Candidate {
         (now + renew_interval(self.duration)).min(known.since + runs_for.get())
     }
 
-    fn written(&mut self, lease: LeaderLease, sent: Duration, now: Duration) {
+    fn handle_written(&mut self, lease: LeaderLease, sent: Duration, now: Duration) {
         self.latency = now.saturating_sub(sent);
         let duration = lease.content.duration;
-        self.known = Some(Known {
+        self.known = Some(ObservedLease {
             lease: Some(lease),
             since: now,
             of_predecessor: false,
         });
-        let until = sent + duration.get() - margin(duration);
+        let until = sent + duration.get() - safety_margin(duration);
         self.due = now;
         match self.stage {
             // A response that arrives after `until` grants no term. The Lease is ours, so the next write can follow at
             // once.
-            Stage::Following if now < until => {
+            Stage::Standby if now < until => {
                 self.stage = Stage::Leading { until };
                 self.due = sent + renew_interval(duration);
             }
@@ -383,7 +383,7 @@ impl Candidate {
                 };
                 self.due = sent + renew_interval(duration);
             }
-            Stage::Following | Stage::Ending | Stage::Releasing { .. } | Stage::Gone => {}
+            Stage::Standby | Stage::Ending | Stage::Releasing { .. } | Stage::Stopped => {}
         }
     }
 }

@@ -4,16 +4,16 @@ use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::record::{PlannedFailover, Promotion};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, WaitReason};
 
-use super::ending::{self, End};
+use super::ending::{self, RunEnd};
 use super::stage::{PromotionStage, promotion_stage};
-use super::{admitting, authority};
+use super::{admitting, interruptions};
 use crate::deadlines;
 use crate::ownership::claim;
 use crate::step::{Effect, Step, Verdict, Write};
 
 /// The result of the latest ping of the group's topology manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manager {
+pub enum ManagerLiveness {
     /// The manager responds and has polled its sites.
     Ready,
     /// The manager responds but has not completed a poll.
@@ -24,7 +24,7 @@ pub enum Manager {
 
 /// Applies the result of a manager ping to the live run. A run that is waiting for the claim records a wait reason. A
 /// run that holds the claim is ended if the manager stays unresponsive for too long.
-pub fn manager_seen(group: &Group, manager: Manager, now: Timestamp) -> Verdict {
+pub fn handle_manager_liveness(group: &Group, manager: ManagerLiveness, now: Timestamp) -> Verdict {
     let now = now.whole_seconds();
     let Some(run) = claim::live_run(group) else {
         return Verdict::nothing();
@@ -36,35 +36,37 @@ pub fn manager_seen(group: &Group, manager: Manager, now: Timestamp) -> Verdict 
         return Verdict::nothing();
     }
     match (manager, absent_since(group, run)) {
-        (Manager::Absent, None) => Verdict::Write(mark_absent(run, now)),
-        (Manager::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT_TIMEOUT) => {
+        (ManagerLiveness::Absent, None) => Verdict::Write(mark_absent(run, now)),
+        (ManagerLiveness::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT_TIMEOUT) => {
             Verdict::Write(end_without_manager(group, run, now))
         }
-        (Manager::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT_WARNING_DELAY) => {
+        (ManagerLiveness::Absent, Some(since)) if now >= since.after(deadlines::MANAGER_ABSENT_WARNING_DELAY) => {
             Verdict::Nothing(vec![stalled_event(run, since)])
         }
-        (Manager::Absent, Some(_)) | (Manager::Ready | Manager::NotReady, None) => Verdict::nothing(),
-        (Manager::Ready | Manager::NotReady, Some(_)) => Verdict::Write(clear_absent()),
+        (ManagerLiveness::Absent, Some(_)) | (ManagerLiveness::Ready | ManagerLiveness::NotReady, None) => {
+            Verdict::nothing()
+        }
+        (ManagerLiveness::Ready | ManagerLiveness::NotReady, Some(_)) => Verdict::Write(clear_absent()),
     }
 }
 
 /// Records or clears the manager-related wait reason of a run without the claim. This applies only to a validated
 /// request, because the manager is not asked for the admission probes before validation.
-fn update_manager_wait(group: &Group, run: &PlannedFailover, manager: Manager) -> Verdict {
+fn update_manager_wait(group: &Group, run: &PlannedFailover, manager: ManagerLiveness) -> Verdict {
     if run.admission.validation_time.is_none() {
         return Verdict::nothing();
     }
     let waits = run.admission.wait_reason;
     match manager {
-        Manager::Absent => {
+        ManagerLiveness::Absent => {
             let detail = "no topology manager is responding for the group";
-            admitting::wait(group, run, WaitReason::ManagerAbsent, detail)
+            admitting::record_wait(group, run, WaitReason::ManagerAbsent, detail)
         }
-        Manager::NotReady => {
+        ManagerLiveness::NotReady => {
             let detail = "the topology manager has not completed a poll";
-            admitting::wait(group, run, WaitReason::ManagerNotReady, detail)
+            admitting::record_wait(group, run, WaitReason::ManagerNotReady, detail)
         }
-        Manager::Ready
+        ManagerLiveness::Ready
             if matches!(
                 waits,
                 Some(WaitReason::ManagerAbsent | WaitReason::ManagerNotReady | WaitReason::ManagerRetiring)
@@ -77,7 +79,7 @@ fn update_manager_wait(group: &Group, run: &PlannedFailover, manager: Manager) -
             run.message = "admitting: the topology manager is responding again".to_owned();
             Verdict::Write(Step::status(group, run))
         }
-        Manager::Ready => Verdict::nothing(),
+        ManagerLiveness::Ready => Verdict::nothing(),
     }
 }
 
@@ -107,7 +109,7 @@ fn write_absent_since(value: Option<String>) -> Step {
                 .collect(),
         ),
         effects: Vec::new(),
-        then: None,
+        next_input: None,
     }
 }
 
@@ -124,7 +126,7 @@ fn stalled_event(run: &PlannedFailover, since: Timestamp) -> Effect {
 
 /// Ends the run without contacting any server. A confirmed promotion is recorded, and the next manager publishes it.
 fn end_without_manager(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
-    if let Some(step) = authority::overruled(group, run, now) {
+    if let Some(step) = interruptions::forced_transition(group, run, now) {
         return step;
     }
     let absent = format!(
@@ -142,7 +144,7 @@ fn end_without_manager(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
             }),
             ..run.clone()
         };
-        let end = End {
+        let end = RunEnd {
             outcome: Outcome::Succeeded,
             reason: None,
             warnings: Vec::new(),
@@ -152,7 +154,7 @@ fn end_without_manager(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
             ),
             ambiguous_sites: Vec::new(),
         };
-        return ending::succeeded_as(group, &confirmed, end, now);
+        return ending::end_succeeded_with(group, &confirmed, end, now);
     }
     let outcome = ending::outcome_without_probe(run);
     let decided = run.rollback.as_ref().filter(|_| outcome == Outcome::SourceLeftFenced);
@@ -161,12 +163,12 @@ fn end_without_manager(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
     } else {
         Vec::new()
     };
-    let end = End {
+    let end = RunEnd {
         outcome,
         reason: Some(decided.map_or(Reason::ManagerUnavailable, |rollback| rollback.reason)),
         warnings,
         message: format!("{absent} while the run held the claim (phase {})", run.phase),
         ambiguous_sites: Vec::new(),
     };
-    ending::end(group, run.clone(), end, now)
+    ending::end_run(group, run.clone(), end, now)
 }

@@ -23,12 +23,12 @@ pub(super) fn new_run(
         phase: Phase::Admitting,
         target_site: request.target.clone(),
         source_site: None,
-        settings: settings(group, request),
+        settings: effective_settings(group, request),
         start_time: now,
         claim_time: None,
         claim_baseline: None,
         admission: Admission {
-            deadline_time: Some(now.after(deadlines::ADMISSION)),
+            deadline_time: Some(now.after(deadlines::ADMISSION_TIMEOUT)),
             ..Admission::default()
         },
         fence: None,
@@ -44,7 +44,7 @@ pub(super) fn new_run(
 }
 
 /// Returns the effective settings for a run that is accepted now (PF-SET-02).
-pub(super) fn settings(group: &Group, request: &PlannedFailoverRequest) -> Settings {
+pub(super) fn effective_settings(group: &Group, request: &PlannedFailoverRequest) -> Settings {
     let spec = &group.spec.planned_failover;
     let dragonfly = group.spec.dragonfly.as_ref().filter(|dragonfly| dragonfly.enabled);
     Settings {
@@ -60,7 +60,7 @@ pub(super) fn settings(group: &Group, request: &PlannedFailoverRequest) -> Setti
     }
 }
 
-pub(super) fn cooldown(group: &Group, now: Timestamp) -> Result<(), Refusal> {
+pub(super) fn check_cooldown(group: &Group, now: Timestamp) -> Result<(), Refusal> {
     let last = match history::failover_record(group) {
         Ok(Some(last)) => last,
         Ok(None) => return Ok(()),

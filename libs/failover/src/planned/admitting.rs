@@ -11,7 +11,7 @@ use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp, 
 use super::deferral::Deferral;
 use super::refusal::Refusal;
 use super::request::{self, validate};
-use super::settlement::{Settlement, settlement};
+use super::settlement::{Settlement, evaluate_settlement};
 use super::{acceptance, ending};
 use crate::checks::waits;
 use crate::deadlines;
@@ -33,7 +33,7 @@ pub(super) fn commands(_: &Group, run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-pub(super) fn admitting(
+pub(super) fn handle_admitting(
     group: &Group,
     run: &PlannedFailover,
     reported: Option<AdmissionFact>,
@@ -42,17 +42,23 @@ pub(super) fn admitting(
     // A withdrawn run never takes the claim, whatever the input. Its request annotation, if still set, is removed too.
     if is_withdrawn(group, run) {
         let detail = "the request was withdrawn, or its annotation was removed, while it was waiting";
-        return Verdict::Write(ending::not_started(group, run.clone(), Reason::Canceled, detail, now));
+        return Verdict::Write(ending::end_not_started(
+            group,
+            run.clone(),
+            Reason::Canceled,
+            detail,
+            now,
+        ));
     }
     match reported {
         Some(AdmissionFact::Granted(granted)) => handle_grant(group, run, &granted, now),
         Some(AdmissionFact::Waiting(waiting)) => match check_admissible(group, run, now) {
-            Ok(()) => wait(group, run, waiting.reason, &waiting.detail),
+            Ok(()) => record_wait(group, run, waiting.reason, &waiting.detail),
             // Only one wait reason is recorded, and a reason derived from the object takes precedence. Otherwise the
             // two reasons would overwrite each other on every probe.
             Err(refusal) => refuse(group, run, refusal, now),
         },
-        Some(AdmissionFact::Refused(refused)) => Verdict::Write(ending::not_started(
+        Some(AdmissionFact::Refused(refused)) => Verdict::Write(ending::end_not_started(
             group,
             run.clone(),
             refused.reason,
@@ -67,12 +73,12 @@ pub(super) fn admitting(
 /// before validation.
 fn is_withdrawn(group: &Group, run: &PlannedFailover) -> bool {
     let names_it = |key| group.annotation(key).map(str::trim) == Some(run.run_id.to_string().as_str());
-    let is_removed = keeps_request(run) && group.annotation(annotation::PLANNED_FAILOVER).is_none();
+    let is_removed = is_awaiting_validation(run) && group.annotation(annotation::PLANNED_FAILOVER).is_none();
     names_it(annotation::CANCEL) || is_removed && !names_it(annotation::OVERWRITTEN)
 }
 
 /// Whether the run still awaits validation. The request annotation is kept until then (PF-REQ-10).
-fn keeps_request(run: &PlannedFailover) -> bool {
+fn is_awaiting_validation(run: &PlannedFailover) -> bool {
     run.phase == Phase::Admitting && run.admission.validation_time.is_none()
 }
 
@@ -80,8 +86,8 @@ fn keeps_request(run: &PlannedFailover) -> bool {
 ///
 /// The status writer removes a different request that has overwritten the run's own (PF-REQ-06), and sets the
 /// `OVERWRITTEN` annotation in the same write. That annotation is removed when the run's own request is set again.
-pub(super) fn note_overwritten(group: &Group, mut verdict: Verdict) -> Verdict {
-    let Some(run) = claim::live_run(group).filter(|run| keeps_request(run)) else {
+pub(super) fn record_overwritten_request(group: &Group, mut verdict: Verdict) -> Verdict {
+    let Some(run) = claim::live_run(group).filter(|run| is_awaiting_validation(run)) else {
         return verdict;
     };
     let key = annotation::OVERWRITTEN.to_owned();
@@ -95,7 +101,7 @@ pub(super) fn note_overwritten(group: &Group, mut verdict: Verdict) -> Verdict {
         return Verdict::Write(Step {
             write: Write::Annotations([(key, None)].into()),
             effects: Vec::new(),
-            then: None,
+            next_input: None,
         });
     }
     verdict
@@ -122,7 +128,7 @@ fn check_admissible(group: &Group, run: &PlannedFailover, now: Timestamp) -> Res
             detail,
         });
     }
-    if let Settlement::Unsettled { detail } = settlement(group, Some(run), now) {
+    if let Settlement::Unsettled { detail } = evaluate_settlement(group, Some(run), now) {
         return Err(Refusal::Wait {
             reason: WaitReason::AuthorityUnsettled,
             detail,
@@ -131,7 +137,7 @@ fn check_admissible(group: &Group, run: &PlannedFailover, now: Timestamp) -> Res
     // A request that is not validated yet still has its annotation, which holds the expected active site (X-CAS-01).
     let refusal = own_request(group, run)
         .filter(|_| run.admission.validation_time.is_none())
-        .and_then(|request| request::unexpected_active_site(group, &request));
+        .and_then(|request| request::check_expected_active_site(group, &request));
     match refusal {
         Some(refusal) => Err(refusal),
         None => validate(group, &run.target_site, now),
@@ -157,7 +163,7 @@ fn record_validation(group: &Group, run: &PlannedFailover, now: Timestamp) -> Ve
         return Verdict::Write(Step::status(group, run).then(Input::Tick));
     }
     if own_request(group, run).is_some() {
-        Verdict::Write(request::removal(Vec::new()))
+        Verdict::Write(request::remove_request_step(Vec::new()))
     } else {
         Verdict::nothing()
     }
@@ -166,11 +172,11 @@ fn record_validation(group: &Group, run: &PlannedFailover, now: Timestamp) -> Ve
 fn refuse(group: &Group, run: &PlannedFailover, refusal: Refusal, now: Timestamp) -> Verdict {
     match refusal {
         Refusal::Reject { reason, detail } => {
-            Verdict::Write(ending::not_started(group, run.clone(), reason, &detail, now))
+            Verdict::Write(ending::end_not_started(group, run.clone(), reason, &detail, now))
         }
-        Refusal::Wait { reason, detail } => wait(group, run, reason, &detail),
+        Refusal::Wait { reason, detail } => record_wait(group, run, reason, &detail),
         // Holds are refused while a run is active, so this hold raced with the run. The run yields (PF-ADM-07).
-        Refusal::Hold { detail, .. } => Verdict::Write(ending::not_started(
+        Refusal::Hold { detail, .. } => Verdict::Write(ending::end_not_started(
             group,
             run.clone(),
             Reason::ConcurrentOperation,
@@ -186,7 +192,7 @@ fn refuse(group: &Group, run: &PlannedFailover, refusal: Refusal, now: Timestamp
                 // The run was never validated, so it still has the annotation that a deferral needs (PF-ADM-06).
                 return Verdict::Write(Deferral::of_cooldown(group, until, now).step(group, run.clone()));
             }
-            Verdict::Write(ending::not_started(
+            Verdict::Write(ending::end_not_started(
                 group,
                 run.clone(),
                 Reason::CooldownActive,
@@ -198,7 +204,7 @@ fn refuse(group: &Group, run: &PlannedFailover, refusal: Refusal, now: Timestamp
 }
 
 /// Records a wait only if its cause has changed (PF-ADM-12).
-pub(super) fn wait(group: &Group, run: &PlannedFailover, reason: WaitReason, detail: &str) -> Verdict {
+pub(super) fn record_wait(group: &Group, run: &PlannedFailover, reason: WaitReason, detail: &str) -> Verdict {
     if waits::is_recorded(&run.admission, reason, detail) {
         return Verdict::nothing();
     }
@@ -224,16 +230,16 @@ fn handle_grant(group: &Group, run: &PlannedFailover, granted: &Granted, now: Ti
             "the probes found \"{}\" writable, but the status reports a different active site",
             granted.source
         );
-        return wait(group, run, WaitReason::AuthorityUnsettled, &detail);
+        return record_wait(group, run, WaitReason::AuthorityUnsettled, &detail);
     }
     if let Some(detail) = stale_grant_detail(granted, now) {
-        return wait(group, run, WaitReason::PreflightFailed, &detail);
+        return record_wait(group, run, WaitReason::PreflightFailed, &detail);
     }
     Verdict::Write(match history::baseline(group) {
         Ok(baseline) => take_claim(group, run.clone(), granted, baseline, now),
         Err(error) => {
             let detail = error.to_string();
-            ending::not_started(group, run.clone(), Reason::InvalidFailoverState, &detail, now)
+            ending::end_not_started(group, run.clone(), Reason::InvalidFailoverState, &detail, now)
         }
     })
 }

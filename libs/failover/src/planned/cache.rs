@@ -12,8 +12,8 @@ use bloodraven_types::record::{
 };
 use bloodraven_types::{EventReason, Group, Phase, Reason, StepState, Timestamp};
 
-use super::ending::{inconsistent, roll_back};
-use super::executing::intend_promotion;
+use super::ending::{end_inconsistent, roll_back};
+use super::executing::record_promotion_intent;
 use crate::step::{CacheFact, Effect, Input, Step, Verdict, Write};
 use crate::{cache_topology, deadlines};
 
@@ -29,9 +29,9 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
         (Some(takeover), _) => vec![Command::TakeOverCache(TakeOverCache {
             source: source.clone(),
             target,
-            timeout_seconds: takeover_seconds(settings, dragonfly),
+            timeout_seconds: takeover_timeout_seconds(settings, dragonfly),
             source_offset: dragonfly.source_offset,
-            deadline: takeover.intent_time.after(takeover_limit(settings)),
+            deadline: takeover.intent_time.after(takeover_start_window(settings)),
         })],
         (None, Some(start)) => vec![Command::SyncCache(SyncCache {
             source: source.clone(),
@@ -45,20 +45,20 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
 
 /// A caught-up target takes over in milliseconds, so a longer timeout would only prolong a stuck takeover. A target
 /// that needed time to catch up gets that time again, to apply the writes made since (PF-DFY-03).
-fn takeover_seconds(settings: &DragonflySettings, dragonfly: &DragonflyRun) -> u64 {
+fn takeover_timeout_seconds(settings: &DragonflySettings, dragonfly: &DragonflyRun) -> u64 {
     let waited = Duration::from_secs(dragonfly.sync_wait_seconds.unwrap_or(0));
-    cache_topology::timeout_seconds(deadlines::CACHE_TAKEOVER + waited, settings.max_sync_wait)
+    cache_topology::timeout_seconds(deadlines::CACHE_TAKEOVER_TIMEOUT + waited, settings.max_sync_wait)
 }
 
 /// Records admission's decision not to move the cache, and returns the Event and metric to emit. Does nothing for other
 /// runs.
-pub(super) fn skip(group: &Group, run: &mut PlannedFailover) -> Vec<Effect> {
+pub(super) fn record_skip(group: &Group, run: &mut PlannedFailover) -> Vec<Effect> {
     let Some(why) = &run.admission.cache_skip_reason else {
         return Vec::new();
     };
     let status = group.status.dragonfly.as_deref();
     let master = status.and_then(|status| status.sites.iter().find(|site| site.role == CacheSiteRole::Master));
-    let mut effects = vec![promoted(run, CachePromotionResult::Skipped)];
+    let mut effects = vec![promotion_effect(run, CachePromotionResult::Skipped)];
     if master.is_some_and(|master| master.name == run.target_site.as_str()) {
         return effects;
     }
@@ -74,7 +74,7 @@ pub(super) fn skip(group: &Group, run: &mut PlannedFailover) -> Vec<Effect> {
 }
 
 /// Changes `status.dragonfly` in the same write as the run. The next run may begin before the caches are polled again.
-fn with_caches(mut step: Step, change: impl FnOnce(&mut DragonflyStatus)) -> Step {
+fn update_cache_status(mut step: Step, change: impl FnOnce(&mut DragonflyStatus)) -> Step {
     if let Write::Status(status) = &mut step.write
         && let Some(caches) = &mut status.dragonfly
     {
@@ -84,18 +84,18 @@ fn with_caches(mut step: Step, change: impl FnOnce(&mut DragonflyStatus)) -> Ste
 }
 
 /// No takeover starts later than this after the intent (PF-DFY-07).
-fn takeover_limit(settings: &DragonflySettings) -> Duration {
-    deadlines::CACHE_GATES + settings.max_sync_wait.get() + deadlines::CACHE_REPLY
+fn takeover_start_window(settings: &DragonflySettings) -> Duration {
+    deadlines::CACHE_GATE_TIMEOUT + settings.max_sync_wait.get() + deadlines::CACHE_REPLY_GRACE_PERIOD
 }
 
-pub(super) fn waiting_for_sync(
+pub(super) fn handle_waiting_for_sync(
     group: &Group,
     run: &PlannedFailover,
     fact: Option<CacheFact>,
     now: Timestamp,
 ) -> Verdict {
     let (Some(settings), Some(dragonfly)) = (&run.settings.dragonfly, &run.dragonfly) else {
-        return inconsistent(group, run, "no cache settings in WaitingForDragonflySync", now);
+        return end_inconsistent(group, run, "no cache settings in WaitingForDragonflySync", now);
     };
     match fact {
         Some(CacheFact::Offset(offset)) => record_offset(group, run, dragonfly, &offset, now),
@@ -104,7 +104,7 @@ pub(super) fn waiting_for_sync(
         // No takeover has been requested yet.
         Some(CacheFact::TakenOver(_)) => Verdict::nothing(),
         None => {
-            let limit = settings.max_sync_wait.get() + deadlines::RECORD_WRITER_GRACE;
+            let limit = settings.max_sync_wait.get() + deadlines::STATUS_WRITER_GRACE_PERIOD;
             if dragonfly
                 .sync_wait_start_time
                 .is_some_and(|start| now < start.after(limit))
@@ -187,17 +187,22 @@ fn record_synced(
     });
     let message = format!("promoting the cache at \"{}\"", run.target_site);
     let step = Step::status(group, next).event(EventReason::DragonflyPromotionStarted, message);
-    Verdict::Write(with_caches(step, |caches| {
+    Verdict::Write(update_cache_status(step, |caches| {
         cache_topology::record_candidate(caches, &run.target_site)
     }))
 }
 
-pub(super) fn promoting(group: &Group, run: &PlannedFailover, fact: Option<CacheFact>, now: Timestamp) -> Verdict {
+pub(super) fn handle_promoting(
+    group: &Group,
+    run: &PlannedFailover,
+    fact: Option<CacheFact>,
+    now: Timestamp,
+) -> Verdict {
     let (Some(settings), Some(dragonfly)) = (&run.settings.dragonfly, &run.dragonfly) else {
-        return inconsistent(group, run, "no cache settings in PromotingDragonfly", now);
+        return end_inconsistent(group, run, "no cache settings in PromotingDragonfly", now);
     };
     let Some(takeover) = &dragonfly.takeover else {
-        return inconsistent(group, run, "no takeover intent in PromotingDragonfly", now);
+        return end_inconsistent(group, run, "no takeover intent in PromotingDragonfly", now);
     };
     match fact {
         // The takeover is recorded as successful, so any further fact about it is late and the run continues
@@ -205,9 +210,9 @@ pub(super) fn promoting(group: &Group, run: &PlannedFailover, fact: Option<Cache
         Some(CacheFact::TakenOver(_) | CacheFact::Failed(_)) | None if takeover.state == StepState::Succeeded => {
             let mut next = run.clone();
             let Some(promotion) = &run.promotion else {
-                return inconsistent(group, run, "no pinned target in PromotingDragonfly", now);
+                return end_inconsistent(group, run, "no pinned target in PromotingDragonfly", now);
             };
-            intend_promotion(&mut next, promotion.target_server_uuid, now);
+            record_promotion_intent(&mut next, promotion.target_server_uuid, now);
             Verdict::Write(Step::status(group, next))
         }
         Some(CacheFact::TakenOver(taken)) => record_takeover(group, run, dragonfly, takeover, &taken, now),
@@ -215,7 +220,7 @@ pub(super) fn promoting(group: &Group, run: &PlannedFailover, fact: Option<Cache
         // The offsets were already compared, so a late report changes nothing.
         Some(CacheFact::Offset(_) | CacheFact::Synced(_)) => Verdict::nothing(),
         None => {
-            let limit = takeover_limit(settings) + deadlines::RECORD_WRITER_GRACE;
+            let limit = takeover_start_window(settings) + deadlines::STATUS_WRITER_GRACE_PERIOD;
             if now < takeover.intent_time.after(limit) {
                 return Verdict::nothing();
             }
@@ -249,8 +254,8 @@ fn record_takeover(
     let message = format!("the cache at \"{}\" took over", run.target_site);
     let step = Step::status(group, next)
         .event(EventReason::DragonflyPromotionSucceeded, message)
-        .effect(promoted(run, CachePromotionResult::Success));
-    let step = with_caches(step, |caches| {
+        .effect(promotion_effect(run, CachePromotionResult::Success));
+    let step = update_cache_status(step, |caches| {
         cache_topology::record_master(caches, &run.target_site, taken.replication_id.clone());
     });
     Verdict::Write(step.then(Input::Tick))
@@ -285,10 +290,10 @@ fn handle_failure(group: &Group, run: &PlannedFailover, failed: &CacheFailed, no
         )),
         (OnSyncTimeout::Proceed, Some(promotion)) => {
             let target_server_uuid = promotion.target_server_uuid;
-            intend_promotion(&mut next, target_server_uuid, now);
+            record_promotion_intent(&mut next, target_server_uuid, now);
             Verdict::Write(report_not_moved(Step::status(group, next), run, failed, announced))
         }
-        (OnSyncTimeout::Proceed, None) => inconsistent(group, run, "no pinned target before the promotion", now),
+        (OnSyncTimeout::Proceed, None) => end_inconsistent(group, run, "no pinned target before the promotion", now),
     }
 }
 
@@ -322,10 +327,10 @@ fn report_not_moved(step: Step, run: &PlannedFailover, failed: &CacheFailed, ann
     } else {
         step
     };
-    step.event(reason, message).effect(promoted(run, result))
+    step.event(reason, message).effect(promotion_effect(run, result))
 }
 
-fn promoted(run: &PlannedFailover, result: CachePromotionResult) -> Effect {
+fn promotion_effect(run: &PlannedFailover, result: CachePromotionResult) -> Effect {
     Effect::CachePromoted {
         target: run.target_site.clone(),
         result,

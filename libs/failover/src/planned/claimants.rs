@@ -8,12 +8,12 @@ use crate::ownership::claim::{self, Claim};
 use crate::repair::reclone;
 
 /// Returns the refusal caused by another actor that owns the sites. Planned runs are handled by the caller.
-pub(super) fn other_claimant(group: &Group, target: &SiteName) -> Option<Refusal> {
+pub(super) fn check_other_claimant(group: &Group, target: &SiteName) -> Option<Refusal> {
     match claim::holder(group) {
         Claim::Other { kind, holder } => Some(refusal(group, kind, &holder, target)),
         Claim::Held { run_id } => Some(Refusal::Reject {
             reason: Reason::ManualRecoveryPending,
-            detail: claim::described(run_id),
+            detail: claim::describe_hold(run_id),
         }),
         Claim::Free | Claim::Planned { .. } => reclone_wait(group),
     }
@@ -22,7 +22,7 @@ pub(super) fn other_claimant(group: &Group, target: &SiteName) -> Option<Refusal
 /// Makes the run wait for a reclone. The recloned server restarts at an unpredictable time, and a run probes every
 /// site.
 fn reclone_wait(group: &Group) -> Option<Refusal> {
-    let reclone = reclone::live(group)?;
+    let reclone = reclone::active_reclone(group)?;
     Some(Refusal::Wait {
         reason: WaitReason::RecoveryInFlight,
         detail: format!(
@@ -34,12 +34,12 @@ fn reclone_wait(group: &Group) -> Option<Refusal> {
 
 /// Returns why the deployment admission reservation is refused: an ordered update or an in-place restore owns the
 /// sites. Both deployments and planned failovers yield to those (PF-ADM-09).
-pub(super) fn reservation(group: &Group) -> Option<(WaitReason, String)> {
+pub(super) fn reservation_conflict(group: &Group) -> Option<(WaitReason, String)> {
     let Claim::Other { kind, holder } = claim::holder(group) else {
         return None;
     };
     match kind {
-        ClaimKind::Update | ClaimKind::Restore => Some((wait_reason(kind), detail(kind, &holder))),
+        ClaimKind::Update | ClaimKind::Restore => Some((wait_reason(kind), describe_claim(kind, &holder))),
         ClaimKind::PlannedFailover
         | ClaimKind::Emergency
         | ClaimKind::Bootstrap
@@ -61,11 +61,11 @@ fn refusal(group: &Group, kind: ClaimKind, holder: &str, target: &SiteName) -> R
     }
     Refusal::Wait {
         reason: wait_reason(kind),
-        detail: detail(kind, holder),
+        detail: describe_claim(kind, holder),
     }
 }
 
-fn detail(kind: ClaimKind, holder: &str) -> String {
+fn describe_claim(kind: ClaimKind, holder: &str) -> String {
     format!("the claim is held for {kind} by {holder}")
 }
 

@@ -11,7 +11,7 @@ use bloodraven_types::record::{Admission, PlannedFailover};
 use bloodraven_types::{EventReason, Group, Phase, Reason, Timestamp, WaitReason, bounds};
 
 use super::refusal::Refusal;
-use super::settlement::{Settlement, settlement};
+use super::settlement::{Settlement, evaluate_settlement};
 use super::{acceptance, claimants, ending, termination};
 use crate::checks::waits;
 use crate::step::{Effect, Input, Step, Verdict};
@@ -63,11 +63,11 @@ impl Deferral {
 }
 
 /// Handles a tick: cancels the run if its annotation is gone, or retries it if it is due.
-pub(super) fn deferred(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
+pub(super) fn handle_deferred(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if group.annotation(annotation::PLANNED_FAILOVER).is_none() {
-        cancelled(group, run, now)
+        handle_cancellation(group, run, now)
     } else if is_due(group, run, now) {
-        attempt(group, run, now)
+        retry_deferred(group, run, now)
     } else {
         Verdict::nothing()
     }
@@ -75,9 +75,9 @@ pub(super) fn deferred(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
 
 /// Handles a repeated request notification, so that a run deferred by a deployment resumes as soon as the hold is
 /// lifted.
-pub(super) fn reminded(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
+pub(super) fn handle_repeated_request(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if run.admission.defer_reason == Some(DeferReason::DeploymentHold) {
-        attempt(group, run, now)
+        retry_deferred(group, run, now)
     } else {
         Verdict::nothing()
     }
@@ -92,20 +92,20 @@ pub(super) fn is_due(group: &Group, run: &PlannedFailover, now: Timestamp) -> bo
 }
 
 fn is_unsettled(group: &Group, run: &PlannedFailover, now: Timestamp) -> bool {
-    settlement(group, Some(run), now) != Settlement::Settled
+    evaluate_settlement(group, Some(run), now) != Settlement::Settled
 }
 
-fn attempt(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
+fn retry_deferred(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if let Some(deferral) = Deferral::of_holds(group) {
         return extend_deferral(group, run, deferral);
     }
     if is_unsettled(group, run, now) {
         return resume(group, run, now);
     }
-    if let Some((reason, detail)) = claimants::reservation(group) {
-        return wait(group, run, reason, &detail);
+    if let Some((reason, detail)) = claimants::reservation_conflict(group) {
+        return record_wait(group, run, reason, &detail);
     }
-    match acceptance::cooldown(group, now) {
+    match acceptance::check_cooldown(group, now) {
         Err(Refusal::Cooldown { until }) if group.spec.planned_failover.on_cooldown == OnCooldown::Defer => {
             extend_deferral(group, run, Deferral::of_cooldown(group, until, now))
         }
@@ -129,7 +129,7 @@ fn extend_deferral(group: &Group, run: &PlannedFailover, deferral: Deferral) -> 
 }
 
 /// Keeps the run deferred and records a wait reason while the deployment admission reservation is refused (PF-ADM-09).
-fn wait(group: &Group, run: &PlannedFailover, reason: WaitReason, detail: &str) -> Verdict {
+fn record_wait(group: &Group, run: &PlannedFailover, reason: WaitReason, detail: &str) -> Verdict {
     if waits::is_recorded(&run.admission, reason, detail) {
         return Verdict::nothing();
     }
@@ -141,12 +141,18 @@ fn wait(group: &Group, run: &PlannedFailover, reason: WaitReason, detail: &str) 
     Verdict::Write(Step::status(group, run).event(EventReason::PlannedFailoverAdmissionDelayed, message))
 }
 
-pub(super) fn cancelled(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
+pub(super) fn handle_cancellation(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
     if group.annotation(annotation::PLANNED_FAILOVER).is_some() {
         return Verdict::nothing();
     }
     let detail = "the annotation was removed while the request was deferred";
-    Verdict::Write(ending::not_started(group, run.clone(), Reason::Canceled, detail, now))
+    Verdict::Write(ending::end_not_started(
+        group,
+        run.clone(),
+        Reason::Canceled,
+        detail,
+        now,
+    ))
 }
 
 /// Resumes a deferred run with the annotation's current value and a new deadline (PF-REQ-07, PF-SET-02).
@@ -155,8 +161,8 @@ fn resume(group: &Group, run: &PlannedFailover, now: Timestamp) -> Verdict {
         return Verdict::nothing();
     };
     let refused = |detail: String| {
-        let mut step = ending::not_started(group, run.clone(), Reason::InvalidAnnotation, &detail, now);
-        step.then = Some(Input::RemoveRequest {
+        let mut step = ending::end_not_started(group, run.clone(), Reason::InvalidAnnotation, &detail, now);
+        step.next_input = Some(Input::RemoveRequest {
             value: value.to_owned(),
         });
         Verdict::Write(step)

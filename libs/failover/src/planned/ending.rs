@@ -14,11 +14,11 @@ use crate::status::history;
 use crate::step::{Effect, Input, Step, Verdict, Write};
 
 /// Recovery instructions for a fence that the run must not clear.
-pub(super) const MANUAL_ADVICE: &str = "check which site is writable; if none is, unfence the site with the most complete \
+pub(super) const MANUAL_RECOVERY_ADVICE: &str = "check which site is writable; if none is, unfence the site with the most complete \
      GTID set by hand (confirm no other site is writable first); re-annotate only once a site is writable";
 
 /// The result to record for a run.
-pub(super) struct End {
+pub(super) struct RunEnd {
     pub(super) outcome: Outcome,
     pub(super) reason: Option<Reason>,
     pub(super) warnings: Vec<Warning>,
@@ -29,7 +29,7 @@ pub(super) struct End {
 
 /// Builds the terminal write. The same write releases the claim or converts it to an automation hold, and records any
 /// unconfirmed promotion or unattributed fence.
-pub(super) fn end(group: &Group, mut run: PlannedFailover, end: End, now: Timestamp) -> Step {
+pub(super) fn end_run(group: &Group, mut run: PlannedFailover, end: RunEnd, now: Timestamp) -> Step {
     let held_claim = run.phase.needs_claim() && !claim::is_released(group, run.run_id);
     let started = run.clone();
     run.phase = if end.outcome == Outcome::Succeeded {
@@ -42,17 +42,17 @@ pub(super) fn end(group: &Group, mut run: PlannedFailover, end: End, now: Timest
         outcome: end.outcome,
         reason: end.reason,
         completion_time: now,
-        warnings: warnings(&run, end.outcome, end.warnings),
+        warnings: merge_warnings(&run, end.outcome, end.warnings),
     };
-    let naming = follow_up::naming(&run, &result);
+    let naming = follow_up::unconfirmed_promotion_entry(&run, &result);
     run.result = Some(result);
     let mut step = Step::status(group, run.clone());
     let held = end.outcome == Outcome::ManualRecoveryRequired;
     if let Write::Status(status) = &mut step.write {
         let run_id = run.run_id.to_string();
         if held {
-            put_hold(group, status, &run, &end.ambiguous_sites, now);
-        } else if let Some(claim) = status.claim.as_mut().filter(|claim| is_own(claim, &run_id)) {
+            add_hold(group, status, &run, &end.ambiguous_sites, now);
+        } else if let Some(claim) = status.claim.as_mut().filter(|claim| is_own_claim(claim, &run_id)) {
             *claim = ClaimStatus {
                 epoch: claim.epoch,
                 ..ClaimStatus::default()
@@ -64,7 +64,7 @@ pub(super) fn end(group: &Group, mut run: PlannedFailover, end: End, now: Timest
             ..group.clone()
         };
         status.unattributed_fence = follow_up::unattributed_fence(&after);
-        step.effects.extend(follow_up::logs(&after));
+        step.effects.extend(follow_up::completion_logs(&after));
     }
     step.effects
         .extend(end_effects(&started, end.outcome, end.reason, &end.message, now));
@@ -97,12 +97,12 @@ pub(super) fn end_effects(
 }
 
 /// Whether this run owns the claim. Only the owner may release it, and another actor may hold it by now (PF-CLM-01).
-fn is_own(claim: &ClaimStatus, run_id: &str) -> bool {
+fn is_own_claim(claim: &ClaimStatus, run_id: &str) -> bool {
     claim.kind == Some(ClaimKind::PlannedFailover) && claim.holder.as_deref() == Some(run_id)
 }
 
 /// Merges the warnings on the record with those of the final step, in the order of `k8s/reference.md`.
-pub(super) fn warnings(run: &PlannedFailover, outcome: Outcome, of_end: Vec<Warning>) -> Vec<Warning> {
+pub(super) fn merge_warnings(run: &PlannedFailover, outcome: Outcome, of_end: Vec<Warning>) -> Vec<Warning> {
     let mut warnings = of_end;
     warnings.extend(run.fence.iter().flat_map(|fence| &fence.warnings));
     warnings.extend(run.promotion.iter().flat_map(|promotion| &promotion.warnings));
@@ -121,16 +121,22 @@ pub(super) fn warnings(run: &PlannedFailover, outcome: Outcome, of_end: Vec<Warn
 }
 
 /// Ends the run as `NotStarted` (nothing was sent to any site) and removes its request annotation.
-pub(super) fn not_started(group: &Group, run: PlannedFailover, reason: Reason, detail: &str, now: Timestamp) -> Step {
+pub(super) fn end_not_started(
+    group: &Group,
+    run: PlannedFailover,
+    reason: Reason,
+    detail: &str,
+    now: Timestamp,
+) -> Step {
     let message = format!(
         "planned failover to \"{}\" not started ({reason}): {detail}",
         run.target_site
     );
     let judged = run.clone();
-    let mut step = end(
+    let mut step = end_run(
         group,
         run,
-        End {
+        RunEnd {
             outcome: Outcome::NotStarted,
             reason: Some(reason),
             warnings: Vec::new(),
@@ -141,7 +147,7 @@ pub(super) fn not_started(group: &Group, run: PlannedFailover, reason: Reason, d
     );
     // Only the evaluated request is removed. A newer one has a different value or resource version (PF-REQ-08).
     if let Some(value) = own_request(group, &judged) {
-        step.then = Some(Input::RemoveRequest {
+        step.next_input = Some(Input::RemoveRequest {
             value: value.to_owned(),
         });
     }
@@ -152,11 +158,11 @@ pub(super) fn not_started(group: &Group, run: PlannedFailover, reason: Reason, d
 pub(super) fn own_request<'a>(group: &'a Group, run: &PlannedFailover) -> Option<&'a str> {
     group
         .annotation(annotation::PLANNED_FAILOVER)
-        .filter(|value| PlannedFailoverRequest::parse(value).is_ok_and(|request| is_own_copy(run, &request)))
+        .filter(|value| PlannedFailoverRequest::parse(value).is_ok_and(|request| is_own_request(run, &request)))
 }
 
 /// Whether an annotation is a copy of the run's own request: the same target, with the same overrides or none (PF-REQ-06).
-pub(super) fn is_own_copy(run: &PlannedFailover, request: &PlannedFailoverRequest) -> bool {
+pub(super) fn is_own_request(run: &PlannedFailover, request: &PlannedFailoverRequest) -> bool {
     let same_wait = request
         .max_lag_wait
         .is_none_or(|wait| wait == run.settings.max_lag_wait);
@@ -167,7 +173,7 @@ pub(super) fn is_own_copy(run: &PlannedFailover, request: &PlannedFailoverReques
 /// Returns the warnings for a source that is left fenced, based on the record alone (PF-HEA-01).
 pub(super) fn left_fenced_warnings(group: &Group, run: &PlannedFailover) -> Vec<Warning> {
     let mut warnings = Vec::new();
-    if run.fence.is_some() && !attributable(group, run) {
+    if run.fence.is_some() && !is_fence_attributable(group, run) {
         warnings.push(Warning::FenceNotAttributable);
     }
     let restored = run.rollback.as_ref().and_then(|rollback| rollback.target.as_ref());
@@ -198,24 +204,24 @@ pub(super) fn summary(message: &str, outcome: Outcome, reason: Option<Reason>) -
 }
 
 /// Ends the run as `Succeeded` and updates `status.lastFailover`, which never moves to an older time (PF-PUB-03).
-pub(super) fn succeeded(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
+pub(super) fn end_succeeded(group: &Group, run: &PlannedFailover, now: Timestamp) -> Step {
     let labels = run
         .message
-        .strip_prefix(&promoting::publishing(run))
+        .strip_prefix(&promoting::publishing_message_prefix(run))
         .unwrap_or_default();
-    let end = End {
+    let end = RunEnd {
         outcome: Outcome::Succeeded,
         reason: None,
         warnings: Vec::new(),
         message: format!("promoted \"{}\"{labels}", run.target_site),
         ambiguous_sites: Vec::new(),
     };
-    succeeded_as(group, run, end, now)
+    end_succeeded_with(group, run, end, now)
 }
 
-/// Like [`succeeded`], with the given message and warnings.
-pub(super) fn succeeded_as(group: &Group, run: &PlannedFailover, mut ending: End, now: Timestamp) -> Step {
-    let warnings = warnings(run, Outcome::Succeeded, ending.warnings.clone());
+/// Like [`end_succeeded`], with the given message and warnings.
+pub(super) fn end_succeeded_with(group: &Group, run: &PlannedFailover, mut ending: RunEnd, now: Timestamp) -> Step {
+    let warnings = merge_warnings(run, Outcome::Succeeded, ending.warnings.clone());
     if !warnings.is_empty() {
         let list = warnings
             .iter()
@@ -233,14 +239,14 @@ pub(super) fn succeeded_as(group: &Group, run: &PlannedFailover, mut ending: End
             target: run.target_site.clone(),
             promotion_gtid_executed: run.fence.as_ref().and_then(|fence| fence.gtid_set.clone()),
         });
-    let mut step = end(group, run.clone(), ending, now);
+    let mut step = end_run(group, run.clone(), ending, now);
     if let (Write::Status(status), Some(record)) = (&mut step.write, record) {
         let older = history::failover_record(group)
             .ok()
             .flatten()
             .is_some_and(|last| last.time > record.time);
         if !older {
-            history::record(status, record);
+            history::store_failover_record(status, record);
         }
     }
     step
@@ -267,7 +273,7 @@ pub(super) fn roll_back(group: &Group, run: &PlannedFailover, reason: Reason, de
 
 /// Whether the run may clear a fence on the source: its authority is intact, and had not changed before the fence was
 /// verified.
-pub(super) fn attributable(group: &Group, run: &PlannedFailover) -> bool {
+pub(super) fn is_fence_attributable(group: &Group, run: &PlannedFailover) -> bool {
     let applied = run
         .fence
         .as_ref()
@@ -276,7 +282,7 @@ pub(super) fn attributable(group: &Group, run: &PlannedFailover) -> bool {
         .rollback
         .as_ref()
         .is_some_and(|rollback| rollback.reason == Reason::AuthorityChanged);
-    history::authority_holds(group, run) && (applied || !moved)
+    history::has_no_other_failover(group, run) && (applied || !moved)
 }
 
 /// Returns the outcome of a run that ends without probing any server again.
@@ -311,19 +317,19 @@ pub(super) fn may_have_written(run: &PlannedFailover) -> bool {
 
 /// Ends a run whose record is inconsistent with `InternalError`. This indicates a bug in Bloodraven, not a problem with
 /// the group.
-pub(super) fn inconsistent(group: &Group, run: &PlannedFailover, what: &str, now: Timestamp) -> Verdict {
-    let ending = End {
+pub(super) fn end_inconsistent(group: &Group, run: &PlannedFailover, what: &str, now: Timestamp) -> Verdict {
+    let ending = RunEnd {
         outcome: outcome_without_probe(run),
         reason: Some(Reason::InternalError),
         warnings: Vec::new(),
-        message: format!("the run's record is inconsistent: {what}; {}", MANUAL_ADVICE),
+        message: format!("the run's record is inconsistent: {what}; {}", MANUAL_RECOVERY_ADVICE),
         ambiguous_sites: Vec::new(),
     };
-    Verdict::Write(end(group, run.clone(), ending, now))
+    Verdict::Write(end_run(group, run.clone(), ending, now))
 }
 
 /// Adds an automation hold and its summary condition to a terminal status (PF-HLD-01).
-fn put_hold(group: &Group, status: &mut GroupStatus, run: &PlannedFailover, classified: &[SiteName], now: Timestamp) {
+fn add_hold(group: &Group, status: &mut GroupStatus, run: &PlannedFailover, classified: &[SiteName], now: Timestamp) {
     let reason = run
         .result
         .as_ref()

@@ -6,7 +6,7 @@ use bloodraven_types::fact::{CaughtUp, Drained, Fenced, NamedSession};
 use bloodraven_types::record::{DragonflyRun, Drain, Fence, LagWait, PlannedFailover, Promotion};
 use bloodraven_types::{EventReason, Group, Phase, Reason, ServerUuid, StepState, Timestamp, Warning};
 
-use super::ending::{inconsistent, roll_back};
+use super::ending::{end_inconsistent, roll_back};
 use crate::deadlines;
 use crate::step::{CatchUpFact, DrainFact, FenceFact, Step, Verdict};
 
@@ -21,7 +21,7 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
             source,
             source_server_uuid,
             target,
-            deadline: fence.intent_time.after(deadlines::FENCE),
+            deadline: fence.intent_time.after(deadlines::FENCE_TIMEOUT),
             grace: run.settings.fence_grace,
         })],
         Phase::Draining => run
@@ -60,9 +60,14 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-pub(super) fn fencing(group: &Group, run: &PlannedFailover, reported: Option<FenceFact>, now: Timestamp) -> Verdict {
+pub(super) fn handle_fencing(
+    group: &Group,
+    run: &PlannedFailover,
+    reported: Option<FenceFact>,
+    now: Timestamp,
+) -> Verdict {
     let Some(fence) = &run.fence else {
-        return inconsistent(group, run, "no fence intent in Fencing", now);
+        return end_inconsistent(group, run, "no fence intent in Fencing", now);
     };
     match reported {
         Some(FenceFact::Fenced(fenced)) => handle_fenced(group, run, fence, fenced, now),
@@ -70,11 +75,11 @@ pub(super) fn fencing(group: &Group, run: &PlannedFailover, reported: Option<Fen
         None => {
             let deadline = fence
                 .intent_time
-                .after(deadlines::FENCE + deadlines::RECORD_WRITER_GRACE);
+                .after(deadlines::FENCE_TIMEOUT + deadlines::STATUS_WRITER_GRACE_PERIOD);
             if now < deadline {
                 return Verdict::nothing();
             }
-            let detail = format!("the fence was not verified within {:?}", deadlines::FENCE);
+            let detail = format!("the fence was not verified within {:?}", deadlines::FENCE_TIMEOUT);
             Verdict::Write(roll_back(group, run, Reason::FenceFailed, &detail, now))
         }
     }
@@ -134,16 +139,22 @@ fn handle_fenced(group: &Group, run: &PlannedFailover, fence: &Fence, fenced: Fe
     Verdict::Write(Step::status(group, next).event(EventReason::PlannedFailoverDrainStarted, message))
 }
 
-pub(super) fn draining(group: &Group, run: &PlannedFailover, reported: Option<DrainFact>, now: Timestamp) -> Verdict {
+pub(super) fn handle_draining(
+    group: &Group,
+    run: &PlannedFailover,
+    reported: Option<DrainFact>,
+    now: Timestamp,
+) -> Verdict {
     let Some(drain) = &run.drain else {
-        return inconsistent(group, run, "no drain in Draining", now);
+        return end_inconsistent(group, run, "no drain in Draining", now);
     };
     match reported {
         Some(DrainFact::Drained(drained)) => Verdict::Write(complete_drain(group, run, drain, &drained, now)),
         Some(DrainFact::Failed(failed)) => Verdict::Write(roll_back(group, run, failed.reason, &failed.detail, now)),
         None => {
             // If the source has just become unresponsive, the fencer waits for it until the loss window expires.
-            let limit = run.settings.drain_timeout.get() + deadlines::LOSS_WINDOW + deadlines::RECORD_WRITER_GRACE;
+            let limit =
+                run.settings.drain_timeout.get() + deadlines::LOSS_WINDOW + deadlines::STATUS_WRITER_GRACE_PERIOD;
             if now < drain.start_time.after(limit) {
                 return Verdict::nothing();
             }
@@ -204,21 +215,21 @@ fn list_sessions(sessions: &[NamedSession]) -> String {
     names.join(", ")
 }
 
-pub(super) fn waiting_for_lag(
+pub(super) fn handle_waiting_for_lag(
     group: &Group,
     run: &PlannedFailover,
     reported: Option<CatchUpFact>,
     now: Timestamp,
 ) -> Verdict {
     let Some(wait) = &run.lag_wait else {
-        return inconsistent(group, run, "no lag wait in WaitingForLag", now);
+        return end_inconsistent(group, run, "no lag wait in WaitingForLag", now);
     };
     match reported {
         Some(CatchUpFact::CaughtUp(caught_up)) => handle_caught_up(group, run, wait, &caught_up, now),
         Some(CatchUpFact::Lagging) => Verdict::nothing(),
         Some(CatchUpFact::Failed(failed)) => Verdict::Write(roll_back(group, run, failed.reason, &failed.detail, now)),
         None => {
-            let limit = run.settings.max_lag_wait.get() + deadlines::RECORD_WRITER_GRACE;
+            let limit = run.settings.max_lag_wait.get() + deadlines::STATUS_WRITER_GRACE_PERIOD;
             if now < wait.start_time.after(limit) {
                 return Verdict::nothing();
             }
@@ -273,21 +284,21 @@ fn handle_caught_up(
         });
         next.message = "waiting for the target cache".to_owned();
     } else {
-        intend_promotion(&mut next, caught_up.target_server_uuid, now);
+        record_promotion_intent(&mut next, caught_up.target_server_uuid, now);
     }
     // With a cache, the promotion comes after the cache phases, but the target's identity is pinned now.
     if next.phase != Phase::Promoting {
         next.promotion = Some(promotion_intent(&next, caught_up.target_server_uuid, now));
     }
     let message = format!("\"{}\" applied the fenced set", run.target_site);
-    let skipped = super::cache::skip(group, &mut next);
+    let skipped = super::cache::record_skip(group, &mut next);
     let mut step = Step::status(group, next).event(EventReason::PlannedFailoverTargetCaughtUp, message);
     step.effects.extend(skipped);
     Verdict::Write(step)
 }
 
 /// Moves the run to `Promoting` and records the promotion intent (PF-PRO-01).
-pub(super) fn intend_promotion(run: &mut PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) {
+pub(super) fn record_promotion_intent(run: &mut PlannedFailover, target_server_uuid: ServerUuid, now: Timestamp) {
     run.promotion = Some(promotion_intent(run, target_server_uuid, now));
     run.phase = Phase::Promoting;
     run.message = format!("promoting \"{}\"", run.target_site);

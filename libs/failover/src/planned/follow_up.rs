@@ -33,7 +33,7 @@ pub struct FencedSource {
 /// transactions (PF-HEA-02). It makes the source writable only while holding the claim.
 pub fn fenced_source(group: &Group) -> Option<FencedSource> {
     let run = group.run()?;
-    let result = result(group, run)?;
+    let result = run_result(group, run)?;
     let (site, fence) = (run.source_site.clone()?, run.fence.as_ref()?);
     let ours = result.outcome == Outcome::SourceLeftFenced
         && !result.warnings.contains(&Warning::FenceNotAttributable)
@@ -59,7 +59,7 @@ pub fn unconfirmed_target(group: &Group) -> Option<UnconfirmedPromotion> {
     let marked = group
         .run()
         .filter(|run| !run.phase.is_terminal())
-        .and_then(|run| naming(run, &EndedRun::of(group, run.run_id)?.result));
+        .and_then(|run| unconfirmed_promotion_entry(run, &EndedRun::of(group, run.run_id)?.result));
     let named = marked.or_else(|| group.status.unconfirmed_promotion.clone())?;
     let undisturbed = history::baseline(group).is_ok_and(|now| now == named.baseline) || is_own_record(group, &named);
     (undisturbed && group.site(&named.target).is_some()).then_some(named)
@@ -71,7 +71,7 @@ pub fn unconfirmed_target(group: &Group) -> Option<UnconfirmedPromotion> {
 pub fn unattributed_fence(group: &Group) -> Option<UnattributedFence> {
     let latest = group
         .run()
-        .and_then(|run| manual_fence(group, run, &result(group, run)?));
+        .and_then(|run| manual_fence(group, run, &run_result(group, run)?));
     let kept = group.status.unattributed_fence.clone();
     let fence = match (latest, kept) {
         (Some(latest), Some(kept)) if kept.run_id == latest.run_id => kept,
@@ -115,7 +115,7 @@ pub fn last_failover_target(group: &Group) -> Option<SiteName> {
 }
 
 /// Returns the `unconfirmedPromotion` status entry for a run with this result, if it needs one (PF-HEA-03).
-pub(crate) fn naming(run: &PlannedFailover, result: &RunResult) -> Option<UnconfirmedPromotion> {
+pub(crate) fn unconfirmed_promotion_entry(run: &PlannedFailover, result: &RunResult) -> Option<UnconfirmedPromotion> {
     let names = result.outcome == Outcome::PromotedUnconfirmed
         // With these reasons no server was probed or the run's state is unknown, so no target is recorded.
         && !matches!(
@@ -131,14 +131,14 @@ pub(crate) fn naming(run: &PlannedFailover, result: &RunResult) -> Option<Unconf
 }
 
 /// Returns the log lines to emit for a completed run once `after` is committed (PF-OBS-05).
-pub(crate) fn logs(after: &Group) -> Vec<Effect> {
+pub(crate) fn completion_logs(after: &Group) -> Vec<Effect> {
     let mut lines = Vec::new();
     if let Some(named) = fenced_source(after) {
         lines.push(Effect::Log(LogLine::NamedForReassert { site: named.site }));
     }
     let meant = after
         .run()
-        .and_then(|run| naming(run, &result(after, run)?))
+        .and_then(|run| unconfirmed_promotion_entry(run, &run_result(after, run)?))
         .filter(|_| unconfirmed_target(after).is_none());
     if let Some(meant) = meant {
         lines.push(Effect::Log(LogLine::UnconfirmedTargetNotNamed { target: meant.target }));
@@ -147,7 +147,7 @@ pub(crate) fn logs(after: &Group) -> Vec<Effect> {
 }
 
 /// Returns the run's result, from its record or from the annotations that replace an unwritable record.
-pub(crate) fn result(group: &Group, run: &PlannedFailover) -> Option<RunResult> {
+pub(crate) fn run_result(group: &Group, run: &PlannedFailover) -> Option<RunResult> {
     let ended = || Some(EndedRun::of(group, run.run_id)?.result);
     run.result.clone().or_else(ended)
 }
@@ -160,5 +160,7 @@ const fn can_reassert_source(reason: Reason, fence: StepState) -> bool {
 
 fn is_own_record(group: &Group, named: &UnconfirmedPromotion) -> bool {
     let run = group.run().filter(|run| run.run_id == named.run_id);
-    run.is_some_and(|run| matches!(history::failover_record(group), Ok(Some(record)) if history::is_own(run, &record)))
+    run.is_some_and(
+        |run| matches!(history::failover_record(group), Ok(Some(record)) if history::is_own_record(run, &record)),
+    )
 }

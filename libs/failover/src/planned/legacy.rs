@@ -5,7 +5,7 @@ use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, RunId, SiteName, Timestamp};
 
 use super::acceptance;
-use super::ending::{self, End, MANUAL_ADVICE};
+use super::ending::{self, MANUAL_RECOVERY_ADVICE, RunEnd};
 use crate::step::{Effect, Input, Step};
 
 /// Whether a legacy block describes a run that may still be in progress. A completed block, from any version, does not
@@ -15,16 +15,16 @@ pub fn is_live(group: &Group) -> bool {
 }
 
 /// Returns the step that ends a legacy run, or `None` if there is no such run or it has already ended.
-pub(super) fn refused(group: &Group, now: Timestamp) -> Option<Step> {
+pub(super) fn end_legacy_run(group: &Group, now: Timestamp) -> Option<Step> {
     let block = group.status.legacy_run.as_ref()?;
     let text = |key: &str| block.get(key).and_then(|value| value.as_str());
     let phase = text("phase").unwrap_or_default();
     let outcome = outcome(group)?;
     let by_whom = format!("planned failover in phase \"{phase}\" was written by an older operator and is refused");
     let message = match outcome {
-        Outcome::SourceLeftFenced => format!("{by_whom}: {MANUAL_ADVICE}"),
+        Outcome::SourceLeftFenced => format!("{by_whom}: {MANUAL_RECOVERY_ADVICE}"),
         Outcome::PromotedUnconfirmed => {
-            format!("{by_whom}: its promotion may have made the target writable; {MANUAL_ADVICE}")
+            format!("{by_whom}: its promotion may have made the target writable; {MANUAL_RECOVERY_ADVICE}")
         }
         Outcome::NotStarted | Outcome::Succeeded | Outcome::RolledBack | Outcome::ManualRecoveryRequired => by_whom,
     };
@@ -40,14 +40,14 @@ pub(super) fn refused(group: &Group, now: Timestamp) -> Option<Step> {
     run.start_time = text("startTime").and_then(|time| time.parse().ok()).unwrap_or(now);
     run.admission.deadline_time = None;
     let copy = ending::own_request(group, &run).map(str::to_owned);
-    let end = End {
+    let end = RunEnd {
         outcome,
         reason: Some(Reason::LegacyRunRefused),
         warnings: Vec::new(),
         message: message.clone(),
         ambiguous_sites: Vec::new(),
     };
-    let mut step = ending::end(group, run, end, now);
+    let mut step = ending::end_run(group, run, end, now);
     let event = Effect::Event {
         reason: EventReason::PlannedFailoverLegacyRunRefused,
         message,
@@ -55,7 +55,7 @@ pub(super) fn refused(group: &Group, now: Timestamp) -> Option<Step> {
     step.effects.insert(0, event);
     // A deferred request is kept and runs again as a new, strict request. Any other unstarted request is removed.
     if let Some(value) = copy.filter(|_| outcome == Outcome::NotStarted && phase != Phase::Deferred.as_str()) {
-        step.then = Some(Input::RemoveRequest { value });
+        step.next_input = Some(Input::RemoveRequest { value });
     }
     Some(step)
 }

@@ -7,14 +7,14 @@ use bloodraven_types::annotation;
 use bloodraven_types::record::{PlannedFailover, RunResult};
 use bloodraven_types::{EndedRun, EventReason, Group, Outcome, StepState, TerminalMarker, Timestamp, Warning};
 
-use super::ending::{self, End};
+use super::ending::{self, RunEnd};
 use super::stage::{PromotionStage, promotion_stage};
 use crate::ownership::claim;
 use crate::planned::follow_up;
 use crate::step::{Effect, LogLine, Step, Write};
 
 /// Reads the result of a run from the annotations, if its terminal record could not be written.
-pub fn ended(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<EndedRun> {
+pub fn read_marked_result(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<EndedRun> {
     if run.phase.is_terminal() {
         return None;
     }
@@ -28,15 +28,15 @@ pub fn ended(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<End
 }
 
 /// Whether the latest run has ended but its terminal record has not been written yet.
-pub fn awaits_record(group: &Group) -> bool {
+pub fn is_terminal_record_pending(group: &Group) -> bool {
     group
         .run()
         .is_some_and(|run| !run.phase.is_terminal() && claim::has_ended(group, run))
 }
 
 /// Builds the terminal record from the annotations. Returns `None` if they hold no result for this run.
-pub(crate) fn record(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
-    let ended = ended(group, run, now)?;
+pub(crate) fn write_terminal_record(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<Step> {
+    let ended = read_marked_result(group, run, now)?;
     let is_reported = EndedRun::of(group, run.run_id).is_some();
     let mut run = run.clone();
     let RunResult {
@@ -46,7 +46,7 @@ pub(crate) fn record(group: &Group, run: &PlannedFailover, now: Timestamp) -> Op
         mut warnings,
     } = ended.result;
     warnings.push(Warning::StatusStalled);
-    let end = End {
+    let end = RunEnd {
         outcome,
         reason,
         warnings,
@@ -54,10 +54,10 @@ pub(crate) fn record(group: &Group, run: &PlannedFailover, now: Timestamp) -> Op
         ambiguous_sites: ended.ambiguous_sites,
     };
     let mut step = if outcome == Outcome::Succeeded {
-        confirm(group, &mut run);
-        ending::succeeded_as(group, &run, end, completion_time)
+        mark_promotion_confirmed(group, &mut run);
+        ending::end_succeeded_with(group, &run, end, completion_time)
     } else {
-        ending::end(group, run, end, completion_time)
+        ending::end_run(group, run, end, completion_time)
     };
     if is_reported {
         // The status writer already emitted the Events and metrics when it wrote the marker.
@@ -67,7 +67,7 @@ pub(crate) fn record(group: &Group, run: &PlannedFailover, now: Timestamp) -> Op
 }
 
 /// Marks the promotion as confirmed. A successful run was confirmed even if its record does not show that yet.
-fn confirm(group: &Group, run: &mut PlannedFailover) {
+fn mark_promotion_confirmed(group: &Group, run: &mut PlannedFailover) {
     let at = match promotion_stage(group, run) {
         PromotionStage::Recorded { at } | PromotionStage::Released { at } => at,
         PromotionStage::Intended => return,
@@ -79,7 +79,7 @@ fn confirm(group: &Group, run: &mut PlannedFailover) {
 }
 
 /// Ends the run with one annotation write, which sets the marker and the full result, and removes an unstarted request.
-pub(super) fn mark(group: &Group, run: &PlannedFailover, ended: &EndedRun, now: Timestamp) -> Step {
+pub(super) fn write_marker(group: &Group, run: &PlannedFailover, ended: &EndedRun, now: Timestamp) -> Step {
     let result = &ended.result;
     let mut changes: BTreeMap<String, Option<String>> = [
         (annotation::TERMINAL, TerminalMarker::of_end(ended).to_string()),
@@ -119,13 +119,13 @@ pub(super) fn mark(group: &Group, run: &PlannedFailover, ended: &EndedRun, now: 
         &ended.message,
         now,
     ));
-    effects.extend(follow_up::logs(&after));
+    effects.extend(follow_up::completion_logs(&after));
     if held_claim && result.outcome != Outcome::ManualRecoveryRequired {
         effects.push(Effect::Released { why: "terminalMarker" });
     }
     Step {
         write: Write::Annotations(changes),
         effects,
-        then: None,
+        next_input: None,
     }
 }

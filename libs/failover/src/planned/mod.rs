@@ -4,13 +4,13 @@
 pub mod absence;
 mod acceptance;
 mod admitting;
-mod authority;
 mod cache;
 mod claimants;
 mod deferral;
 mod ending;
 mod executing;
 pub mod follow_up;
+mod interruptions;
 pub mod legacy;
 pub mod marked;
 pub mod prefetch;
@@ -31,14 +31,14 @@ use bloodraven_types::enums::DeferReason;
 use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp};
 
 use crate::ownership::{automation_hold, claim};
-use crate::status::summary::summarised;
-use crate::step::{Effect, Illegal, Input, Step, Verdict, Write, illegal};
+use crate::status::summary::with_summary;
+use crate::step::{Effect, IllegalInput, Input, Step, Verdict, Write, illegal_input};
 
 pub use crate::step::{AdmissionFact, CacheFact, CatchUpFact, DrainFact, FenceFact, PromotionFact, RollbackFact};
 pub use preview::preview;
 pub use refusal::Refusal;
-pub use request::{left_fenced, unknown_site, validate, with_probed_state};
-pub use settlement::{Settlement, settlement};
+pub use request::{describe_unknown_site, source_left_fenced, validate, with_probed_state};
+pub use settlement::{Settlement, evaluate_settlement};
 pub use stage::{PromotionStage, promotion_stage};
 
 /// Applies `input` to `group` at `now`.
@@ -47,18 +47,19 @@ pub use stage::{PromotionStage, promotion_stage};
 /// record's.
 ///
 /// # Errors
-/// [`Illegal`] for an input that does not belong to the record's phase.
-pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, Illegal> {
+/// [`IllegalInput`] for an input that does not belong to the record's phase.
+pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
     let now = now.whole_seconds();
     if let Input::Requested { run_id, value } = &input {
-        let verdict = request::requested(group, *run_id, value, now);
-        return Ok(admitting::note_overwritten(group, verdict));
+        let verdict = request::handle_request(group, *run_id, value, now);
+        return Ok(admitting::record_overwritten_request(group, verdict));
     }
     if let Input::RemoveRequest { value } = &input {
-        return Ok(request::remove(group, value));
+        return Ok(request::remove_request_if_unchanged(group, value));
     }
     if input == Input::Tick
-        && let Some(step) = automation_hold::acknowledged(group, now).or_else(|| legacy::refused(group, now))
+        && let Some(step) =
+            automation_hold::process_acknowledgement(group, now).or_else(|| legacy::end_legacy_run(group, now))
     {
         return Ok(Verdict::Write(step));
     }
@@ -66,46 +67,55 @@ pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, Ille
         return if input == Input::Tick {
             Ok(remove_orphaned_annotations(group))
         } else {
-            Err(Illegal {
+            Err(IllegalInput {
                 phase: None,
                 input: input.name(),
             })
         };
     };
-    if marked::awaits_record(group) {
+    if marked::is_terminal_record_pending(group) {
         return write_pending_record(group, run, &input, now);
     }
-    if let Some(step) = authority::overruled(group, run, now) {
-        return Ok(summarised(group, add_lag_sample(run, Verdict::Write(step), now), now));
+    if let Some(step) = interruptions::forced_transition(group, run, now) {
+        return Ok(with_summary(group, add_lag_sample(run, Verdict::Write(step), now), now));
     }
-    let verdict = in_phase(group, run, input, now)?;
-    Ok(summarised(group, add_lag_sample(run, verdict, now), now))
+    let verdict = handle_in_phase(group, run, input, now)?;
+    Ok(with_summary(group, add_lag_sample(run, verdict, now), now))
 }
 
 /// The transition table. Each phase accepts ticks and the facts of its own step.
-fn in_phase(group: &Group, run: &PlannedFailover, input: Input, now: Timestamp) -> Result<Verdict, Illegal> {
+fn handle_in_phase(
+    group: &Group,
+    run: &PlannedFailover,
+    input: Input,
+    now: Timestamp,
+) -> Result<Verdict, IllegalInput> {
     Ok(match (input, run.phase) {
-        (Input::Admission(fact), Phase::Admitting) => admitting::admitting(group, run, Some(fact), now),
-        (Input::Tick, Phase::Admitting) => admitting::admitting(group, run, None, now),
-        (Input::Cancelled, Phase::Deferred) => deferral::cancelled(group, run, now),
-        (Input::Tick, Phase::Deferred) => deferral::deferred(group, run, now),
-        (Input::Fence(fact), Phase::Fencing) => executing::fencing(group, run, Some(fact), now),
-        (Input::Tick, Phase::Fencing) => executing::fencing(group, run, None, now),
-        (Input::Drain(fact), Phase::Draining) => executing::draining(group, run, Some(fact), now),
-        (Input::Tick, Phase::Draining) => executing::draining(group, run, None, now),
-        (Input::CatchUp(fact), Phase::WaitingForLag) => executing::waiting_for_lag(group, run, Some(fact), now),
-        (Input::Tick, Phase::WaitingForLag) => executing::waiting_for_lag(group, run, None, now),
-        (Input::Cache(fact), Phase::WaitingForDragonflySync) => cache::waiting_for_sync(group, run, Some(fact), now),
-        (Input::Tick, Phase::WaitingForDragonflySync) => cache::waiting_for_sync(group, run, None, now),
-        (Input::Cache(fact), Phase::PromotingDragonfly) => cache::promoting(group, run, Some(fact), now),
-        (Input::Tick, Phase::PromotingDragonfly) => cache::promoting(group, run, None, now),
-        (Input::Promotion(fact), Phase::Promoting) => promoting::promoting(group, run, Some(fact), now),
-        (Input::Published(published), Phase::Promoting) => promoting::published(group, run, published, now),
-        (Input::Tick, Phase::Promoting) => promoting::promoting(group, run, None, now),
+        (Input::Admission(fact), Phase::Admitting) => admitting::handle_admitting(group, run, Some(fact), now),
+        (Input::Tick, Phase::Admitting) => admitting::handle_admitting(group, run, None, now),
+        (Input::Cancelled, Phase::Deferred) => deferral::handle_cancellation(group, run, now),
+        (Input::Tick, Phase::Deferred) => deferral::handle_deferred(group, run, now),
+        (Input::Fence(fact), Phase::Fencing) => executing::handle_fencing(group, run, Some(fact), now),
+        (Input::Tick, Phase::Fencing) => executing::handle_fencing(group, run, None, now),
+        (Input::Drain(fact), Phase::Draining) => executing::handle_draining(group, run, Some(fact), now),
+        (Input::Tick, Phase::Draining) => executing::handle_draining(group, run, None, now),
+        (Input::CatchUp(fact), Phase::WaitingForLag) => executing::handle_waiting_for_lag(group, run, Some(fact), now),
+        (Input::Tick, Phase::WaitingForLag) => executing::handle_waiting_for_lag(group, run, None, now),
+        (Input::Cache(fact), Phase::WaitingForDragonflySync) => {
+            cache::handle_waiting_for_sync(group, run, Some(fact), now)
+        }
+        (Input::Tick, Phase::WaitingForDragonflySync) => cache::handle_waiting_for_sync(group, run, None, now),
+        (Input::Cache(fact), Phase::PromotingDragonfly) => cache::handle_promoting(group, run, Some(fact), now),
+        (Input::Tick, Phase::PromotingDragonfly) => cache::handle_promoting(group, run, None, now),
+        (Input::Promotion(fact), Phase::Promoting) => promoting::handle_promoting(group, run, Some(fact), now),
+        (Input::Published(published), Phase::Promoting) => promoting::handle_published(group, run, published, now),
+        (Input::Tick, Phase::Promoting) => promoting::handle_promoting(group, run, None, now),
         // Only bookkeeping remains: the claim is released and the outcome is final.
-        (Input::Published(_) | Input::Tick, Phase::Publishing) => Verdict::Write(ending::succeeded(group, run, now)),
-        (Input::Rollback(fact), Phase::RollingBack) => rollback::rolling_back(group, run, Some(fact), now),
-        (Input::Tick, Phase::RollingBack) => rollback::rolling_back(group, run, None, now),
+        (Input::Published(_) | Input::Tick, Phase::Publishing) => {
+            Verdict::Write(ending::end_succeeded(group, run, now))
+        }
+        (Input::Rollback(fact), Phase::RollingBack) => rollback::handle_rolling_back(group, run, Some(fact), now),
+        (Input::Tick, Phase::RollingBack) => rollback::handle_rolling_back(group, run, None, now),
         // A completed run only needs its annotations cleaned up.
         (Input::Tick, Phase::Succeeded | Phase::Failed) => clean_up_annotations(group),
         (
@@ -121,7 +131,7 @@ fn in_phase(group: &Group, run: &PlannedFailover, input: Input, now: Timestamp) 
             | Input::Rollback(_)
             | Input::Published(_)),
             _,
-        ) => return Err(illegal(run, &input)),
+        ) => return Err(illegal_input(run, &input)),
     })
 }
 
@@ -148,7 +158,7 @@ fn add_lag_sample(run: &PlannedFailover, verdict: Verdict, now: Timestamp) -> Ve
 
 /// Whether processing `input` depends on the active deployment holds. If so, the status writer must list the holds
 /// first, after it has read the object (PF-ADM-03, PF-ADM-07).
-pub fn asks_for_holds(group: &Group, input: &Input, now: Timestamp) -> bool {
+pub fn needs_holds(group: &Group, input: &Input, now: Timestamp) -> bool {
     let (requested, time_passed) = (matches!(input, Input::Requested { .. }), *input == Input::Tick);
     let Some(run) = claim::live_run(group) else {
         return requested;
@@ -181,19 +191,19 @@ fn write_pending_record(
     run: &PlannedFailover,
     input: &Input,
     now: Timestamp,
-) -> Result<Verdict, Illegal> {
-    match (input, marked::record(group, run, now)) {
+) -> Result<Verdict, IllegalInput> {
+    match (input, marked::write_terminal_record(group, run, now)) {
         (Input::Tick, Some(step)) => Ok(Verdict::Write(step)),
-        (_, Some(_) | None) => Err(illegal(run, input)),
+        (_, Some(_) | None) => Err(illegal_input(run, input)),
     }
 }
 
 /// Whether the object needs periodic ticks even without changes: it has a live run, or a completed run has left work to
 /// do.
-pub fn needs_attention(group: &Group) -> bool {
+pub fn needs_ticks(group: &Group) -> bool {
     claim::live_run(group).is_some()
-        || marked::awaits_record(group)
-        || claim::standing(group).is_some()
+        || marked::is_terminal_record_pending(group)
+        || claim::active_hold(group).is_some()
         || [
             annotation::ACKNOWLEDGE_HOLD,
             annotation::TERMINAL,
@@ -276,6 +286,6 @@ fn remove_annotations(gone: Vec<&str>) -> Verdict {
     Verdict::Write(Step {
         write: Write::Annotations(gone.into_iter().map(|key| (key.to_owned(), None)).collect()),
         effects: Vec::new(),
-        then: None,
+        next_input: None,
     })
 }

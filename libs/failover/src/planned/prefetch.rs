@@ -51,7 +51,7 @@ pub(super) fn commands(run: &PlannedFailover) -> Vec<Command> {
 /// Returns a deadline no earlier than that of the phase itself, which starts at the latest when the drain times out.
 /// With an earlier deadline, a prefetch timeout could end a wait that has barely started.
 fn deadline(run: &PlannedFailover, drain_start: Timestamp) -> Timestamp {
-    let drain = run.settings.drain_timeout.get() + deadlines::LOSS_WINDOW + deadlines::RECORD_WRITER_GRACE;
+    let drain = run.settings.drain_timeout.get() + deadlines::LOSS_WINDOW + deadlines::STATUS_WRITER_GRACE_PERIOD;
     drain_start.after(drain + run.settings.max_lag_wait.get())
 }
 

@@ -8,7 +8,7 @@ use bloodraven_types::{Group, Reason, Timestamp, bounds};
 use super::acceptance;
 use super::refusal::Refusal;
 use super::request::{self, validate};
-use super::settlement::{Settlement, settlement};
+use super::settlement::{Settlement, evaluate_settlement};
 use crate::ownership::claim;
 
 /// Returns the first problem that would keep a real request from requesting the claim immediately, or `None` if the
@@ -21,17 +21,17 @@ pub fn preview(group: &Group, request: &PlannedFailoverRequest, now: Timestamp) 
             run.run_id, run.target_site, run.phase
         ));
     }
-    let held = request::held(group).map(|(_, detail)| format!("{}: {detail}", Reason::ManualRecoveryPending));
-    if let Some(problem) = held.or_else(|| request::unhealed(group)) {
+    let held = request::hold_refusal(group).map(|(_, detail)| format!("{}: {detail}", Reason::ManualRecoveryPending));
+    if let Some(problem) = held.or_else(|| request::describe_unrecovered_source(group)) {
         return blocks(problem);
     }
-    if let Err(problem) = bounds::check(&acceptance::settings(group, request)) {
+    if let Err(problem) = bounds::check(&acceptance::effective_settings(group, request)) {
         return blocks(problem.to_string());
     }
-    if let Some(refusal) = request::request_only(group, request) {
+    if let Some(refusal) = request::check_request_preconditions(group, request) {
         return blocks(describe_refusal(group, refusal, now));
     }
-    if let Settlement::Unsettled { detail } = settlement(group, None, now) {
+    if let Settlement::Unsettled { detail } = evaluate_settlement(group, None, now) {
         return blocks(format!("{}: {detail}", WaitReason::AuthorityUnsettled));
     }
     match validate(group, &request.target, now) {

@@ -11,7 +11,7 @@ use bloodraven_types::fact::{Promoted, PromotionFailed, PromotionReach, Publishe
 use bloodraven_types::record::{DnsPublication, PlannedFailover, Promotion};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, StepState, Timestamp, Warning};
 
-use super::ending::{self, End, inconsistent, roll_back};
+use super::ending::{self, RunEnd, end_inconsistent, roll_back};
 use super::stage::{PromotionStage, promotion_stage};
 use crate::deadlines;
 use crate::status::{history, roles};
@@ -28,7 +28,7 @@ pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
             target: run.target_site.clone(),
             target_server_uuid: promotion.target_server_uuid,
             gtid_set: fence.gtid_set.clone().unwrap_or_default(),
-            deadline: promotion.intent_time.after(deadlines::PROMOTION),
+            deadline: promotion.intent_time.after(deadlines::PROMOTION_TIMEOUT),
         })],
         PromotionStage::Recorded { .. } | PromotionStage::Released { .. } => {
             vec![Command::Publish(PublishAuthority {
@@ -39,14 +39,14 @@ pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
     }
 }
 
-pub(super) fn promoting(
+pub(super) fn handle_promoting(
     group: &Group,
     run: &PlannedFailover,
     reported: Option<PromotionFact>,
     now: Timestamp,
 ) -> Verdict {
     let Some(promotion) = &run.promotion else {
-        return inconsistent(group, run, "no promotion intent in Promoting", now);
+        return end_inconsistent(group, run, "no promotion intent in Promoting", now);
     };
     match reported {
         Some(PromotionFact::Promoted(promoted)) => handle_promoted(group, run, promotion, promoted, now),
@@ -120,14 +120,14 @@ fn record_failover(run: &PlannedFailover, promotion: &Promotion, promoted: Promo
     Step {
         write: Write::Annotations(changes.into_iter().collect()),
         effects: Vec::new(),
-        then: Some(Input::Promotion(PromotionFact::Promoted(promoted))),
+        next_input: Some(Input::Promotion(PromotionFact::Promoted(promoted))),
     }
 }
 
 /// Handles the publication result. The confirmation releases the claim before `Publishing` is written (PF-CLM-06).
-pub(super) fn published(group: &Group, run: &PlannedFailover, published: Published, now: Timestamp) -> Verdict {
+pub(super) fn handle_published(group: &Group, run: &PlannedFailover, published: Published, now: Timestamp) -> Verdict {
     let Some(promotion) = &run.promotion else {
-        return inconsistent(group, run, "no promotion intent in Promoting", now);
+        return end_inconsistent(group, run, "no promotion intent in Promoting", now);
     };
     match promotion_stage(group, run) {
         // Without a failover record, a publication result can only be a stray message.
@@ -143,7 +143,7 @@ pub(super) fn published(group: &Group, run: &PlannedFailover, published: Publish
                 effects: vec![Effect::Released {
                     why: "promotionConfirmed",
                 }],
-                then: Some(Input::Published(published)),
+                next_input: Some(Input::Published(published)),
             })
         }
         PromotionStage::Released { at } => {
@@ -163,8 +163,8 @@ pub(super) fn published(group: &Group, run: &PlannedFailover, published: Publish
                 last_error: published.dns_error,
             });
             next.phase = Phase::Publishing;
-            let labels = roles::labels_left(published.label_error.as_deref());
-            next.message = format!("{}{labels}", publishing(run));
+            let labels = roles::label_error_suffix(published.label_error.as_deref());
+            next.message = format!("{}{labels}", publishing_message_prefix(run));
             let mut step = Step::status(group, next).then(Input::Tick);
             if let Some(error) = failure {
                 let message = format!(
@@ -180,7 +180,7 @@ pub(super) fn published(group: &Group, run: &PlannedFailover, published: Publish
 
 /// Returns the prefix of the `Publishing` message. Any label error follows it, and is copied to the final message.
 /// The prefix is read back from the status, which the previous release may have written, so it must not change.
-pub(super) fn publishing(run: &PlannedFailover) -> String {
+pub(super) fn publishing_message_prefix(run: &PlannedFailover) -> String {
     format!("publishing \"{}\"", run.target_site)
 }
 
@@ -192,15 +192,15 @@ fn handle_failure(group: &Group, run: &PlannedFailover, failed: &PromotionFailed
     match failed.reached {
         PromotionReach::NothingWritten => Verdict::Write(roll_back(group, run, failed.reason, &failed.detail, now)),
         PromotionReach::MayBeWritable | PromotionReach::Writable => {
-            let (outcome, reason) = after_a_possible_write(failed.reason);
-            let end = End {
+            let (outcome, reason) = outcome_after_possible_write(failed.reason);
+            let end = RunEnd {
                 outcome,
                 reason: Some(reason),
                 warnings: Vec::new(),
                 message: failed.detail.clone(),
                 ambiguous_sites: failed.ambiguous_sites.clone(),
             };
-            Verdict::Write(ending::end(group, run.clone(), end, now))
+            Verdict::Write(ending::end_run(group, run.clone(), end, now))
         }
     }
 }
@@ -209,7 +209,7 @@ fn handle_failure(group: &Group, run: &PlannedFailover, failed: &PromotionFailed
 /// that could not be observed leaves the promotion unconfirmed (PF-PRO-08, PF-PRO-09).
 ///
 /// Some reasons are replaced, because they are reserved for runs that have not written to the target.
-const fn after_a_possible_write(reason: Reason) -> (Outcome, Reason) {
+const fn outcome_after_possible_write(reason: Reason) -> (Outcome, Reason) {
     match reason {
         Reason::ForeignWritable | Reason::ExecuteFailed | Reason::AuthorityChanged => {
             (Outcome::ManualRecoveryRequired, reason)
@@ -254,11 +254,11 @@ fn check_timeout(group: &Group, run: &PlannedFailover, promotion: &Promotion, no
         PromotionStage::Recorded { at } | PromotionStage::Released { at }
             if now >= at.after(deadlines::PUBLICATION_TIMEOUT) =>
         {
-            self::published(group, run, timed_out_publication(group, now), now)
+            self::handle_published(group, run, timed_out_publication(group, now), now)
         }
         PromotionStage::Recorded { .. } | PromotionStage::Released { .. } => Verdict::nothing(),
         PromotionStage::Intended => {
-            let limit = deadlines::PROMOTION + deadlines::LOSS_WINDOW + deadlines::RECORD_WRITER_GRACE;
+            let limit = deadlines::PROMOTION_TIMEOUT + deadlines::LOSS_WINDOW + deadlines::STATUS_WRITER_GRACE_PERIOD;
             if now < promotion.intent_time.after(limit) {
                 return Verdict::nothing();
             }

@@ -9,28 +9,28 @@ use bloodraven_types::{
     bounds,
 };
 
-use super::acceptance::{cooldown, cooldown_detail, new_run, settings};
+use super::acceptance::{check_cooldown, cooldown_detail, effective_settings, new_run};
 use super::deferral::{self, Deferral};
 use super::refusal::Refusal;
-use super::settlement::{Settlement, settlement};
+use super::settlement::{Settlement, evaluate_settlement};
 use super::{claimants, ending, legacy, marked, termination};
 use crate::ownership::claim::{self, Claim};
-use crate::ownership::hold::Holding;
+use crate::ownership::hold::HoldSummary;
 use crate::repair::reclone;
 use crate::status::history;
 use crate::step::{Effect, Input, Step, Verdict, Write};
 
 /// Handles the request `value`: starts a run, refuses the request, or removes the annotation. Earlier runs are
 /// finalized first.
-pub(super) fn requested(group: &Group, run_id: RunId, value: &str, now: Timestamp) -> Verdict {
+pub(super) fn handle_request(group: &Group, run_id: RunId, value: &str, now: Timestamp) -> Verdict {
     if !annotation::is_told(group.annotation(annotation::PLANNED_FAILOVER), value) {
         // The notification is stale: the annotation has since been changed or removed.
         return Verdict::nothing();
     }
     match PlannedFailoverRequest::parse(value) {
-        Ok(request) => after_earlier_runs(group, run_id, value, &request, now)
+        Ok(request) => handle_earlier_run(group, run_id, value, &request, now)
             .unwrap_or_else(|| evaluate_request(group, run_id, &request, now)),
-        Err(error) => rejected(
+        Err(error) => reject_request(
             RequestError::requested_site(value),
             format!("planned failover refused: {error}"),
         ),
@@ -39,7 +39,7 @@ pub(super) fn requested(group: &Group, run_id: RunId, value: &str, now: Timestam
 
 /// Handles an earlier run that is still live or whose result is not recorded yet. Either takes precedence over the
 /// request.
-fn after_earlier_runs(
+fn handle_earlier_run(
     group: &Group,
     run_id: RunId,
     value: &str,
@@ -50,17 +50,17 @@ fn after_earlier_runs(
         run_id,
         value: value.to_owned(),
     };
-    if let Some(mut step) = legacy::refused(group, now) {
+    if let Some(mut step) = legacy::end_legacy_run(group, now) {
         // End the legacy run first. Its own request is removed with it, and any other request is evaluated afterwards.
-        if step.then == Some(Input::Tick) {
-            step.then = Some(again);
+        if step.next_input == Some(Input::Tick) {
+            step.next_input = Some(again);
         }
         return Some(Verdict::Write(step));
     }
     let run = group.run()?;
-    if let Some(mut step) = marked::record(group, run, now) {
+    if let Some(mut step) = marked::write_terminal_record(group, run, now) {
         // Write the terminal record for the marker before a new run replaces the block.
-        step.then = Some(again);
+        step.next_input = Some(again);
         return Some(Verdict::Write(step));
     }
     if !run.phase.is_terminal() {
@@ -70,7 +70,7 @@ fn after_earlier_runs(
     (run.run_id == run_id).then(|| {
         let message =
             format!("planned failover {run_id} has already ended; annotate the group again to request a new one");
-        Verdict::Write(removal(vec![Effect::Event {
+        Verdict::Write(remove_request_step(vec![Effect::Event {
             reason: EventReason::PlannedFailoverRejected,
             message,
         }]))
@@ -80,30 +80,30 @@ fn after_earlier_runs(
 /// Evaluates a request while no other run is live.
 fn evaluate_request(group: &Group, run_id: RunId, request: &PlannedFailoverRequest, now: Timestamp) -> Verdict {
     let target = || request.target.clone();
-    match held(group) {
+    match hold_refusal(group) {
         Some((true, detail)) => {
             let message = format!("planned failover refused ({}): {detail}", Reason::ManualRecoveryPending);
-            return rejected(target(), message);
+            return reject_request(target(), message);
         }
         Some((false, detail)) => {
-            return not_started(group, run_id, request, Reason::ManualRecoveryPending, &detail, now);
+            return end_not_started(group, run_id, request, Reason::ManualRecoveryPending, &detail, now);
         }
         None => {}
     }
-    if let Some(message) = unhealed(group) {
-        return rejected(target(), message);
+    if let Some(message) = describe_unrecovered_source(group) {
+        return reject_request(target(), message);
     }
-    if let Err(problem) = bounds::check(&settings(group, request)) {
-        return rejected(target(), format!("planned failover refused: {problem}"));
+    if let Err(problem) = bounds::check(&effective_settings(group, request)) {
+        return reject_request(target(), format!("planned failover refused: {problem}"));
     }
-    let settled = settlement(group, None, now);
+    let settled = evaluate_settlement(group, None, now);
     let is_active = group.status.active_site.as_ref() == Some(&request.target) && reservation_wait(group).is_none();
-    match (request_only(group, request), settled) {
-        (Some(Refusal::Reject { reason, detail }), _) => not_started(group, run_id, request, reason, &detail, now),
-        (_, Settlement::Settled) if is_active => skipped(request),
+    match (check_request_preconditions(group, request), settled) {
+        (Some(Refusal::Reject { reason, detail }), _) => end_not_started(group, run_id, request, reason, &detail, now),
+        (_, Settlement::Settled) if is_active => skip_request(request),
         // A deployment hold does not depend on the status, and applies during a failover too (PF-ADM-07).
         (_, Settlement::Unsettled { detail }) => match Deferral::of_holds(group) {
-            Some(deferral) => deferred(group, run_id, request, deferral, now),
+            Some(deferral) => defer_request(group, run_id, request, deferral, now),
             None => admit_waiting(group, run_id, request, WaitReason::AuthorityUnsettled, detail, now),
         },
         (_, Settlement::Settled) => match validate(group, &request.target, now) {
@@ -114,7 +114,7 @@ fn evaluate_request(group: &Group, run_id: RunId, request: &PlannedFailoverReque
 }
 
 /// Describes an unknown site, lists the valid sites, and suggests one whose name differs only in case.
-pub fn unknown_site(group: &Group, target: &SiteName) -> String {
+pub fn describe_unknown_site(group: &Group, target: &SiteName) -> String {
     let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
     let meant = names.iter().find(|name| name.eq_ignore_ascii_case(target.as_str()));
     let meant = meant.map_or_else(String::new, |name| format!("; did you mean {name}?"));
@@ -144,7 +144,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
             format!("site \"{target}\" is already the active site"),
         );
     }
-    if let Some(Holding { until, detail }) = termination::blocking_holds(group) {
+    if let Some(HoldSummary { until, detail }) = termination::blocking_holds(group) {
         return Err(Refusal::Hold { until, detail });
     }
     let status = group.status.sites.iter().find(|site| site.name == target.as_str());
@@ -154,7 +154,7 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
             format!("site \"{target}\" has errant transactions that the primary lacks: {divergent}"),
         );
     }
-    if let Some(detail) = reclone::awaited(group, target) {
+    if let Some(detail) = reclone::describe_pending_reclone(group, target) {
         return reject(Reason::TargetUnhealthy, detail);
     }
     match status.map(|site| site.state).unwrap_or_default() {
@@ -172,22 +172,22 @@ pub fn validate(group: &Group, target: &SiteName, now: Timestamp) -> Result<(), 
             );
         }
     }
-    if let Some(refusal) = claimants::other_claimant(group, target) {
+    if let Some(refusal) = claimants::check_other_claimant(group, target) {
         return Err(refusal);
     }
-    cooldown(group, now)
+    check_cooldown(group, now)
 }
 
 /// Returns the wait caused by an update or a restore. Both restart the sites, so the status cannot be used to validate
 /// the request until they complete (PF-ADM-09). A deployment hold takes precedence.
 fn reservation_wait(group: &Group) -> Option<(WaitReason, String)> {
-    claimants::reservation(group).filter(|_| termination::blocking_holds(group).is_none())
+    claimants::reservation_conflict(group).filter(|_| termination::blocking_holds(group).is_none())
 }
 
 /// Returns a refusal that does not depend on the observed state of the sites.
-pub(super) fn request_only(group: &Group, request: &PlannedFailoverRequest) -> Option<Refusal> {
+pub(super) fn check_request_preconditions(group: &Group, request: &PlannedFailoverRequest) -> Option<Refusal> {
     let refused = check_role(group, &request.target).err();
-    refused.or_else(|| unexpected_active_site(group, request))
+    refused.or_else(|| check_expected_active_site(group, request))
 }
 
 /// Checks that the target is in the spec and may be promoted (PF-ADM-01).
@@ -198,13 +198,13 @@ fn check_role(group: &Group, target: &SiteName) -> Result<(), Refusal> {
             Reason::TargetNotPromotable,
             format!("site \"{target}\" is not a PrimaryCandidate"),
         ),
-        None => (Reason::UnknownSite, unknown_site(group, target)),
+        None => (Reason::UnknownSite, describe_unknown_site(group, target)),
     };
     Err(Refusal::Reject { reason, detail })
 }
 
 /// Checks the request's compare-and-set condition (X-CAS-01), both on arrival and at the first validation.
-pub(super) fn unexpected_active_site(group: &Group, request: &PlannedFailoverRequest) -> Option<Refusal> {
+pub(super) fn check_expected_active_site(group: &Group, request: &PlannedFailoverRequest) -> Option<Refusal> {
     let expected = request.expect.as_ref()?;
     let active = group.status.active_site.as_ref();
     if active == Some(expected) {
@@ -226,10 +226,10 @@ fn handle_during_live_run(
     if let Some(verdict) = adopt_end_blockers(group, run, request) {
         return verdict;
     }
-    let own_copy = ending::is_own_copy(run, request);
+    let own_copy = ending::is_own_request(run, request);
     let keeps_it = match run.phase {
         // A deferred run reads the annotation again when it resumes (PF-REQ-07).
-        Phase::Deferred => return deferral::reminded(group, run, now),
+        Phase::Deferred => return deferral::handle_repeated_request(group, run, now),
         // The annotation is kept until the request is validated (PF-REQ-10).
         Phase::Admitting => own_copy && run.admission.validation_time.is_none(),
         Phase::Fencing
@@ -247,11 +247,11 @@ fn handle_during_live_run(
         return Verdict::nothing();
     }
     if own_copy {
-        return Verdict::Write(removal(Vec::new()));
+        return Verdict::Write(remove_request_step(Vec::new()));
     }
     // Emit an Event but no metric sample: only the live run is counted.
     let message = "planned-failover annotation ignored: a previous planned failover is still running".to_owned();
-    Verdict::Write(removal(vec![Effect::Event {
+    Verdict::Write(remove_request_step(vec![Effect::Event {
         reason: EventReason::PlannedFailoverRejected,
         message,
     }]))
@@ -261,7 +261,7 @@ fn handle_during_live_run(
 fn adopt_end_blockers(group: &Group, run: &PlannedFailover, request: &PlannedFailoverRequest) -> Option<Verdict> {
     let mut updated = run.clone();
     updated.settings.end_blockers = true;
-    let asks_for_it = request.end_blockers && !run.settings.end_blockers && ending::is_own_copy(&updated, request);
+    let asks_for_it = request.end_blockers && !run.settings.end_blockers && ending::is_own_request(&updated, request);
     if run.phase != Phase::Admitting || !asks_for_it {
         return None;
     }
@@ -275,17 +275,17 @@ fn adopt_end_blockers(group: &Group, run: &PlannedFailover, request: &PlannedFai
 
 /// If an automation hold is active, returns whether the latest block belongs to the hold's run (and must be kept), and
 /// the refusal detail (PF-HLD-02).
-pub(super) fn held(group: &Group) -> Option<(bool, String)> {
+pub(super) fn hold_refusal(group: &Group) -> Option<(bool, String)> {
     match claim::holder(group) {
         Claim::Held { run_id: Some(run_id) } => Some((
             group.run().is_some_and(|run| run.run_id == run_id),
             format!(
                 "{}; resolve it, then annotate {}={run_id}",
-                claim::described(Some(run_id)),
+                claim::describe_hold(Some(run_id)),
                 annotation::ACKNOWLEDGE_HOLD
             ),
         )),
-        Claim::Held { run_id: None } => Some((false, claim::described(None))),
+        Claim::Held { run_id: None } => Some((false, claim::describe_hold(None))),
         Claim::Free | Claim::Planned { .. } | Claim::Other { .. } => None,
     }
 }
@@ -294,7 +294,7 @@ pub(super) fn held(group: &Group) -> Option<(bool, String)> {
 ///
 /// The status writer (or the topology manager, for a dry run) probes that server before it evaluates a request, because
 /// only a probe shows whether the fence has been lifted (PF-ADM-16).
-pub fn left_fenced(group: &Group) -> Option<SiteName> {
+pub fn source_left_fenced(group: &Group) -> Option<SiteName> {
     let run = group.run()?;
     let result = run.result.as_ref()?;
     let attributable = run.fence.is_some() && !result.warnings.contains(&Warning::FenceNotAttributable);
@@ -323,8 +323,8 @@ pub fn with_probed_state(mut group: Group, site: &SiteName, state: SiteState) ->
 
 /// Returns a refusal if the latest run left its source fenced and the group has not recovered (PF-ADM-16). The group
 /// has recovered when the source is writable, or another site has become the primary, for example by manual promotion.
-pub(super) fn unhealed(group: &Group) -> Option<String> {
-    let (run, source) = (group.run()?, left_fenced(group)?);
+pub(super) fn describe_unrecovered_source(group: &Group) -> Option<String> {
+    let (run, source) = (group.run()?, source_left_fenced(group)?);
     let is_writable = |name: &SiteName| {
         let seen = group.status.sites.iter().find(|site| site.name == name.as_str());
         seen.is_some_and(|site| site.state == SiteState::Writable)
@@ -347,18 +347,18 @@ fn handle_refusal(
     now: Timestamp,
 ) -> Verdict {
     match refusal {
-        Refusal::Reject { reason, detail } => not_started(group, run_id, request, reason, &detail, now),
+        Refusal::Reject { reason, detail } => end_not_started(group, run_id, request, reason, &detail, now),
         Refusal::Wait { reason, detail } => admit_waiting(group, run_id, request, reason, detail, now),
         Refusal::Cooldown { until } => match group.spec.planned_failover.on_cooldown {
             OnCooldown::Reject => {
                 let detail = cooldown_detail(group, until, now);
-                not_started(group, run_id, request, Reason::CooldownActive, &detail, now)
+                end_not_started(group, run_id, request, Reason::CooldownActive, &detail, now)
             }
-            OnCooldown::Defer => deferred(group, run_id, request, Deferral::of_cooldown(group, until, now), now),
+            OnCooldown::Defer => defer_request(group, run_id, request, Deferral::of_cooldown(group, until, now), now),
         },
         Refusal::Hold { until, detail } => {
             let reason = DeferReason::DeploymentHold;
-            deferred(group, run_id, request, Deferral { reason, until, detail }, now)
+            defer_request(group, run_id, request, Deferral { reason, until, detail }, now)
         }
     }
 }
@@ -410,7 +410,7 @@ fn admit_waiting(
     )
 }
 
-fn deferred(
+fn defer_request(
     group: &Group,
     run_id: RunId,
     request: &PlannedFailoverRequest,
@@ -420,7 +420,7 @@ fn deferred(
     Verdict::Write(deferral.step(group, new_run(group, run_id, request, now)))
 }
 
-fn not_started(
+fn end_not_started(
     group: &Group,
     run_id: RunId,
     request: &PlannedFailoverRequest,
@@ -429,20 +429,20 @@ fn not_started(
     now: Timestamp,
 ) -> Verdict {
     let run = new_run(group, run_id, request, now);
-    Verdict::Write(ending::not_started(group, run, reason, detail, now))
+    Verdict::Write(ending::end_not_started(group, run, reason, detail, now))
 }
 
-fn skipped(request: &PlannedFailoverRequest) -> Verdict {
+fn skip_request(request: &PlannedFailoverRequest) -> Verdict {
     let message = format!("\"{}\" is already the active site", request.target);
-    Verdict::Write(removal(vec![Effect::Event {
+    Verdict::Write(remove_request_step(vec![Effect::Event {
         reason: EventReason::PlannedFailoverSkipped,
         message,
     }]))
 }
 
 /// Rejects a request without writing a status block: emits an Event, counts the request, and removes the annotation.
-fn rejected(target: SiteName, message: String) -> Verdict {
-    Verdict::Write(removal(vec![
+fn reject_request(target: SiteName, message: String) -> Verdict {
+    Verdict::Write(remove_request_step(vec![
         Effect::Event {
             reason: EventReason::PlannedFailoverRejected,
             message,
@@ -456,9 +456,9 @@ fn rejected(target: SiteName, message: String) -> Verdict {
 }
 
 /// Removes the annotation if it still has the value that was evaluated.
-pub(super) fn remove(group: &Group, value: &str) -> Verdict {
+pub(super) fn remove_request_if_unchanged(group: &Group, value: &str) -> Verdict {
     if group.annotation(annotation::PLANNED_FAILOVER) == Some(value) {
-        Verdict::Write(removal(Vec::new()))
+        Verdict::Write(remove_request_step(Vec::new()))
     } else {
         Verdict::nothing()
     }
@@ -466,11 +466,11 @@ pub(super) fn remove(group: &Group, value: &str) -> Verdict {
 
 /// Removes the annotation. The write is conditional on the evaluated resource version, so a newer request is never
 /// removed (PF-REQ-08).
-pub(super) fn removal(effects: Vec<Effect>) -> Step {
+pub(super) fn remove_request_step(effects: Vec<Effect>) -> Step {
     let changes = [(annotation::PLANNED_FAILOVER.to_owned(), None)].into_iter().collect();
     Step {
         write: Write::Annotations(changes),
         effects,
-        then: None,
+        next_input: None,
     }
 }

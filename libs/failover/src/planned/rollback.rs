@@ -5,7 +5,7 @@ use bloodraven_types::fact::{TargetRestored, UnfenceFailed, UnfenceObstacle, Unf
 use bloodraven_types::record::{PlannedFailover, Rollback, RollbackTarget};
 use bloodraven_types::{Group, Outcome, Reason, Timestamp, Warning};
 
-use super::ending::{self, End, attributable, inconsistent};
+use super::ending::{self, RunEnd, end_inconsistent, is_fence_attributable};
 use crate::deadlines;
 use crate::step::{RollbackFact, Step, Verdict};
 
@@ -13,7 +13,7 @@ pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
     let (Some(source), Some(fence), Some(rollback)) = (&run.source_site, &run.fence, &run.rollback) else {
         return Vec::new();
     };
-    let deadline = rollback.intent_time.after(deadlines::ROLLBACK);
+    let deadline = rollback.intent_time.after(deadlines::ROLLBACK_TIMEOUT);
     match (&run.promotion, rollback.target.is_some()) {
         (Some(promotion), false) => vec![Command::RestoreTarget(RestoreTarget {
             source: source.clone(),
@@ -29,21 +29,21 @@ pub(super) fn commands(group: &Group, run: &PlannedFailover) -> Vec<Command> {
             target: run.target_site.clone(),
             target_server_uuid: run.promotion.as_ref().map(|promotion| promotion.target_server_uuid),
             gtid_set: fence.gtid_set.clone(),
-            attributable: attributable(group, run),
+            attributable: is_fence_attributable(group, run),
             retry: rollback.reason != Reason::SourceLost,
             deadline,
         })],
     }
 }
 
-pub(super) fn rolling_back(
+pub(super) fn handle_rolling_back(
     group: &Group,
     run: &PlannedFailover,
     reported: Option<RollbackFact>,
     now: Timestamp,
 ) -> Verdict {
     let Some(rollback) = &run.rollback else {
-        return inconsistent(group, run, "no rollback in RollingBack", now);
+        return end_inconsistent(group, run, "no rollback in RollingBack", now);
     };
     match reported {
         Some(RollbackFact::TargetRestored(restored)) => handle_target_restored(group, run, rollback, &restored),
@@ -53,7 +53,7 @@ pub(super) fn rolling_back(
             if now
                 < rollback
                     .intent_time
-                    .after(deadlines::ROLLBACK + deadlines::RECORD_WRITER_GRACE)
+                    .after(deadlines::ROLLBACK_TIMEOUT + deadlines::STATUS_WRITER_GRACE_PERIOD)
             {
                 return Verdict::nothing();
             }
@@ -64,7 +64,10 @@ pub(super) fn rolling_back(
                 } else {
                     UnfenceObstacle::StatementsFailed
                 },
-                detail: format!("the rollback reported no result within {:?}", deadlines::ROLLBACK),
+                detail: format!(
+                    "the rollback reported no result within {:?}",
+                    deadlines::ROLLBACK_TIMEOUT
+                ),
                 target_replicating: rollback.target.as_ref().is_none_or(|target| target.replicating),
                 ambiguous_sites: Vec::new(),
                 source_server_uuid: None,
@@ -134,14 +137,14 @@ fn handle_unfenced(
     } else {
         "is writable again"
     };
-    let end = End {
+    let end = RunEnd {
         outcome: Outcome::RolledBack,
         reason: Some(rollback.reason),
         warnings,
         message: format!("\"{source}\" {how}: {}", rollback.detail),
         ambiguous_sites: Vec::new(),
     };
-    Verdict::Write(ending::end(group, run.clone(), end, now))
+    Verdict::Write(ending::end_run(group, run.clone(), end, now))
 }
 
 /// Ends a run whose rollback could not unfence the source (PF-RBK-02).
@@ -174,16 +177,16 @@ fn handle_unfence_failure(
         warnings.push(Warning::TargetReplicationNotRestored);
     }
     let advice = if warnings.contains(&Warning::FenceNotAttributable) {
-        format!("; {}", ending::MANUAL_ADVICE)
+        format!("; {}", ending::MANUAL_RECOVERY_ADVICE)
     } else {
         String::new()
     };
-    let end = End {
+    let end = RunEnd {
         outcome,
         reason: Some(reason),
         warnings,
         message: format!("{}; {}{advice}", rollback.detail, failed.detail),
         ambiguous_sites: failed.ambiguous_sites.clone(),
     };
-    Verdict::Write(ending::end(group, run.clone(), end, now))
+    Verdict::Write(ending::end_run(group, run.clone(), end, now))
 }

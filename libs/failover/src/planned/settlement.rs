@@ -21,7 +21,7 @@ pub enum Settlement {
 ///
 /// Until a run is validated, the rule for new requests (a recent failover) applies in addition to the rule for runs (a
 /// failover newer than the run). Otherwise the failover that made the request wait would be ignored on the next pass.
-pub fn settlement(group: &Group, run: Option<&PlannedFailover>, now: Timestamp) -> Settlement {
+pub fn evaluate_settlement(group: &Group, run: Option<&PlannedFailover>, now: Timestamp) -> Settlement {
     let Some(active) = &group.status.active_site else {
         return Settlement::Unsettled {
             detail: "no site is the unique writable primary".to_owned(),
@@ -32,7 +32,7 @@ pub fn settlement(group: &Group, run: Option<&PlannedFailover>, now: Timestamp) 
     };
     let is_newer = run.is_some_and(|run| last.time > run.start_time);
     let is_judged = run.is_some_and(|run| run.admission.validation_time.is_some());
-    let is_recent = !is_judged && now.since(last.time) < deadlines::UNSETTLED_AFTER_FAILOVER;
+    let is_recent = !is_judged && now.since(last.time) < deadlines::FAILOVER_SETTLING_PERIOD;
     if (is_newer || is_recent) && last.target != *active {
         let detail = format!(
             "a failover to \"{}\" is recorded while \"{active}\" is active",

@@ -29,7 +29,7 @@ pub fn promotion_stage(group: &Group, run: &PlannedFailover) -> PromotionStage {
         return PromotionStage::Released { at };
     }
     match history::failover_record(group) {
-        Ok(Some(record)) if history::is_own(run, &record) => PromotionStage::Recorded { at: record.time },
+        Ok(Some(record)) if history::is_own_record(run, &record) => PromotionStage::Recorded { at: record.time },
         Ok(Some(_) | None) | Err(_) => PromotionStage::Intended,
     }
 }

@@ -23,7 +23,7 @@ use crate::step::{Effect, FenceFact, Input, LogLine, Step, Verdict, Write};
 
 /// Handles a failed status write. `group` was read after the failure, `failed` is the status that could not be written,
 /// and `input` is the input that caused the write.
-pub fn status_failed(group: &Group, failed: &GroupStatus, input: &Input, now: Timestamp) -> Verdict {
+pub fn handle_status_write_failure(group: &Group, failed: &GroupStatus, input: &Input, now: Timestamp) -> Verdict {
     let now = now.whole_seconds();
     // A deferred request holds no claim and has no deadline, so it can wait for writes to succeed again.
     let Some(run) = claim::live_run(group).filter(|run| run.phase != Phase::Deferred) else {
@@ -37,13 +37,13 @@ pub fn status_failed(group: &Group, failed: &GroupStatus, input: &Input, now: Ti
 }
 
 /// Removes the stall annotation after the run's first successful status write (PF-DUR-03).
-pub fn status_written(group: &Group) -> Option<Step> {
+pub fn clear_stall_annotation(group: &Group) -> Option<Step> {
     stalled_since(group, group.run()?)?;
     let changes = [(annotation::STALL_SINCE.to_owned(), None)].into_iter().collect();
     Some(Step {
         write: Write::Annotations(changes),
         effects: Vec::new(),
-        then: None,
+        next_input: None,
     })
 }
 
@@ -67,21 +67,21 @@ fn record_stall_start(run: &PlannedFailover, now: Timestamp) -> Step {
                 .collect(),
         ),
         effects: Vec::new(),
-        then: None,
+        next_input: None,
     }
 }
 
 /// Returns the stall timeout. It is shorter once the claim is released, because only bookkeeping remains and a later
 /// failover must not find the run still live (PF-DUR-05).
 fn stall_timeout(group: &Group, run: &PlannedFailover) -> Duration {
-    if is_bookkeeping(group, run) {
-        deadlines::STALL_AFTER_RELEASE
+    if has_only_bookkeeping_left(group, run) {
+        deadlines::STATUS_STALL_TIMEOUT_AFTER_RELEASE
     } else {
-        deadlines::STALL
+        deadlines::STATUS_STALL_TIMEOUT
     }
 }
 
-fn is_bookkeeping(group: &Group, run: &PlannedFailover) -> bool {
+fn has_only_bookkeeping_left(group: &Group, run: &PlannedFailover) -> bool {
     run.phase == Phase::Publishing || claim::is_released(group, run.run_id)
 }
 
@@ -100,7 +100,7 @@ fn end_with_marker(
     if ended.result.outcome == Outcome::Succeeded && !history::is_durable(group, run) {
         return said(LogLine::FailoverRecordNotDurable);
     }
-    Verdict::Write(marked::mark(group, run, &ended, now))
+    Verdict::Write(marked::write_marker(group, run, &ended, now))
 }
 
 /// Determines the result of a stalled run. If the failed write held a result, that result is used. Otherwise the result
@@ -162,7 +162,7 @@ fn derive_result(group: &Group, run: &PlannedFailover, input: &Input, now: Times
         Outcome::Succeeded
     } else if run.phase == Phase::Admitting {
         Outcome::NotStarted
-    } else if run.phase == Phase::Fencing && never_sent(input) {
+    } else if run.phase == Phase::Fencing && is_fence_unsent(input) {
         Outcome::RolledBack
     } else {
         ending::outcome_without_probe(run)
@@ -175,7 +175,7 @@ fn derive_result(group: &Group, run: &PlannedFailover, input: &Input, now: Times
         outcome,
         reason: (outcome != Outcome::Succeeded).then_some(Reason::StatusStalled),
         completion_time: now,
-        warnings: ending::warnings(run, outcome, warnings),
+        warnings: ending::merge_warnings(run, outcome, warnings),
     };
     let message = match outcome {
         Outcome::Succeeded => format!("promoted \"{}\"", run.target_site),
@@ -185,7 +185,7 @@ fn derive_result(group: &Group, run: &PlannedFailover, input: &Input, now: Times
         | Outcome::PromotedUnconfirmed
         | Outcome::ManualRecoveryRequired => {
             let advice = if result.warnings.contains(&Warning::FenceNotAttributable) {
-                format!("; {}", ending::MANUAL_ADVICE)
+                format!("; {}", ending::MANUAL_RECOVERY_ADVICE)
             } else {
                 String::new()
             };
@@ -196,6 +196,6 @@ fn derive_result(group: &Group, run: &PlannedFailover, input: &Input, now: Times
 }
 
 /// Whether the fencer reports that it never sent the fence statement.
-const fn never_sent(input: &Input) -> bool {
+const fn is_fence_unsent(input: &Input) -> bool {
     matches!(input, Input::Fence(FenceFact::Failed(failed)) if !failed.sent)
 }

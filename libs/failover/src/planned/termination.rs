@@ -14,7 +14,7 @@ use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::{Group, SiteName, SiteRole};
 
 use crate::ownership::claim::{self, Claim};
-use crate::ownership::hold::{self, Holding};
+use crate::ownership::hold::{self, HoldSummary};
 use crate::status::{availability, roles};
 
 /// The longest delay of a shutdown. It leaves mysqld half of the chart's termination grace period.
@@ -30,8 +30,8 @@ pub fn is_primary_terminating(group: &Group) -> bool {
 }
 
 /// The deployment holds that a planned failover waits for. No hold can keep a terminating primary running.
-pub(super) fn blocking_holds(group: &Group) -> Option<Holding> {
-    hold::holding(group).filter(|_| !is_primary_terminating(group))
+pub(super) fn blocking_holds(group: &Group) -> Option<HoldSummary> {
+    hold::summarize_holds(group).filter(|_| !is_primary_terminating(group))
 }
 
 /// How long the site's server should keep running, counted from the start of its pod's termination.

@@ -22,16 +22,16 @@ use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{EmergencyFailover, EventReason, Group, RunId, SiteName, SiteRole, Timestamp, WriteLease};
 
-use crate::health::detection::PrimarySight;
-use crate::health::without_writer::debounce;
+use crate::health::detection::PrimaryState;
+use crate::health::without_writer::debounce_period;
 use crate::ownership::claim::{self, Claim};
 
-pub use reassert::{Named, NamedBy};
-pub use split::{KeptBy, Resolution};
+pub use reassert::{IdentifiedPrimary, PrimaryEvidence};
+pub use split::{KeepReason, Resolution};
 
 /// The repair that the observed state calls for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum RepairDecision {
     /// No repair is needed, or not yet.
     Nothing,
     /// A repair is needed, but another run or controller owns the sites.
@@ -46,25 +46,25 @@ pub enum Wanted {
     /// Nothing determines which of these writable sites to keep, so an administrator must decide.
     UndecidedSplit(Vec<SiteName>),
     /// Make a primary that was left read-only writable again.
-    Reassert(Named),
+    Reassert(IdentifiedPrimary),
     /// A re-assert is needed, but the previous one was too recent.
     ReassertLater {
         /// The named primary.
-        named: Named,
+        named: IdentifiedPrimary,
         /// The earliest time for the next re-assert.
         until: Timestamp,
     },
     /// No site accepts writes, and nothing identifies the site to make writable.
-    NoPrimaryNamed,
+    PrimaryUnknown,
 }
 
 /// The observed state from which a repair is chosen.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen<'a> {
+pub struct ObservedState<'a> {
     /// The state of the primary, derived from all probes.
-    pub sight: &'a PrimarySight,
+    pub primary_state: &'a PrimaryState,
     /// How long that state has lasted. In a write outage, the duration of the outage ([`crate::health::without_writer`]).
-    pub lasting: Duration,
+    pub duration: Duration,
     /// The most recently read write lease, if there is one.
     pub lease: Option<&'a WriteLease>,
     /// The caller's identity. Its own claim does not block it.
@@ -72,29 +72,35 @@ pub struct Seen<'a> {
 }
 
 /// Chooses the repair that is needed at `now`.
-pub fn wanted(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
-    match seen.sight {
+pub fn choose_repair(group: &Group, seen: &ObservedState<'_>, now: Timestamp) -> RepairDecision {
+    match seen.primary_state {
         // Two sites may be the same server here. The `Ready` condition explains the fix.
-        PrimarySight::ForeignWritable(_) | PrimarySight::SplitBrain(_) if group.has_doubtful_sites() => Wanted::Nothing,
-        PrimarySight::ForeignWritable(sites) => foreign(group, sites),
-        PrimarySight::SplitBrain(sites) if seen.lasting >= group.spec.poll_interval.get() => {
-            free_for(group, seen.owner).map_or_else(
-                |claim| Wanted::Deferred { claim },
+        PrimaryState::ForeignWritable(_) | PrimaryState::SplitBrain(_) if group.has_doubtful_sites() => {
+            RepairDecision::Nothing
+        }
+        PrimaryState::ForeignWritable(sites) => decide_foreign_fence(group, sites),
+        PrimaryState::SplitBrain(sites) if seen.duration >= group.spec.poll_interval.get() => {
+            check_claim_available(group, seen.owner).map_or_else(
+                |claim| RepairDecision::Deferred { claim },
                 |()| match split::resolve(group, sites) {
-                    Some(resolution) => Wanted::ResolveSplit(resolution),
-                    None => Wanted::UndecidedSplit(sites.clone()),
+                    Some(resolution) => RepairDecision::ResolveSplit(resolution),
+                    None => RepairDecision::UndecidedSplit(sites.clone()),
                 },
             )
         }
-        PrimarySight::NoPrimary if seen.lasting >= debounce(&group.spec) => free_for(group, seen.owner)
-            .map_or_else(|claim| Wanted::Deferred { claim }, |()| no_primary(group, seen, now)),
-        PrimarySight::SplitBrain(_)
-        | PrimarySight::NoPrimary
-        | PrimarySight::Present(_)
-        | PrimarySight::Undecided
-        | PrimarySight::Alive { .. }
-        | PrimarySight::Lost(_)
-        | PrimarySight::TotalLoss => Wanted::Nothing,
+        PrimaryState::NoPrimary if seen.duration >= debounce_period(&group.spec) => {
+            check_claim_available(group, seen.owner).map_or_else(
+                |claim| RepairDecision::Deferred { claim },
+                |()| decide_without_primary(group, seen, now),
+            )
+        }
+        PrimaryState::SplitBrain(_)
+        | PrimaryState::NoPrimary
+        | PrimaryState::Present(_)
+        | PrimaryState::Undecided
+        | PrimaryState::Alive { .. }
+        | PrimaryState::Lost(_)
+        | PrimaryState::TotalLoss => RepairDecision::Nothing,
     }
 }
 
@@ -103,7 +109,7 @@ pub fn wanted(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
 ///
 /// # Errors
 /// Returns the current owner of the sites.
-pub fn free_for(group: &Group, owner: &str) -> Result<(), Claim> {
+pub fn check_claim_available(group: &Group, owner: &str) -> Result<(), Claim> {
     match claim::holder(group) {
         Claim::Free => check_no_active_emergency(group),
         Claim::Other { kind, holder } if kind == ClaimKind::Recovery && holder == owner => Ok(()),
@@ -136,22 +142,22 @@ fn check_no_active_emergency(group: &Group) -> Result<(), Claim> {
 /// Selects the writable sites to fence. A controller that clones or restores a site holds the claim and writes there.
 /// Every other writable site whose role never allows promotion is fenced, whoever holds the claim (PF-CLM-02,
 /// PF-TOP-06).
-fn foreign(group: &Group, sites: &[SiteName]) -> Wanted {
+fn decide_foreign_fence(group: &Group, sites: &[SiteName]) -> RepairDecision {
     let to_fence: Vec<SiteName> = sites
         .iter()
-        .filter(|site| must_not_write(group, site))
+        .filter(|site| must_be_fenced(group, site))
         .cloned()
         .collect();
     if to_fence.is_empty() {
-        Wanted::Nothing
+        RepairDecision::Nothing
     } else {
-        Wanted::FenceForeign(to_fence)
+        RepairDecision::FenceForeign(to_fence)
     }
 }
 
 /// Whether the site must be fenced as soon as it is seen writable: its role never allows promotion, and no bootstrap or
 /// restore is running there.
-pub fn must_not_write(group: &Group, site: &SiteName) -> bool {
+pub fn must_be_fenced(group: &Group, site: &SiteName) -> bool {
     let never_promoted = match group.site(site).map(|site| site.role) {
         Some(SiteRole::DisasterRecovery | SiteRole::ReadOnly) => true,
         Some(SiteRole::PrimaryCandidate) | None => false,
@@ -169,20 +175,20 @@ pub fn must_not_write(group: &Group, site: &SiteName) -> bool {
     never_promoted && !is_being_provisioned
 }
 
-fn no_primary(group: &Group, seen: &Seen<'_>, now: Timestamp) -> Wanted {
-    let Some(named) = reassert::named(group, seen.lease) else {
-        return Wanted::NoPrimaryNamed;
+fn decide_without_primary(group: &Group, seen: &ObservedState<'_>, now: Timestamp) -> RepairDecision {
+    let Some(named) = reassert::identify_primary(group, seen.lease) else {
+        return RepairDecision::PrimaryUnknown;
     };
     // A claim of our own remains from an attempt whose start was not confirmed. That attempt continues without the
     // backoff.
     let own = claim::holder(group) != Claim::Free;
-    match reassert::not_before(group, now) {
-        Some(until) if now < until && !own => Wanted::ReassertLater { named, until },
-        Some(_) | None => Wanted::Reassert(named),
+    match reassert::earliest_retry_time(group, now) {
+        Some(until) if now < until && !own => RepairDecision::ReassertLater { named, until },
+        Some(_) | None => RepairDecision::Reassert(named),
     }
 }
 
-impl Wanted {
+impl RepairDecision {
     /// The planned failover that must complete first (PF-CLM-02).
     pub const fn deferred_by(&self) -> Option<RunId> {
         if let Self::Deferred {
@@ -199,7 +205,11 @@ impl Wanted {
     pub fn to_event(&self) -> Option<(EventReason, String)> {
         let list = |sites: &[SiteName]| sites.iter().map(SiteName::as_str).collect::<Vec<_>>().join(", ");
         Some(match self {
-            Self::ResolveSplit(Resolution { keep, by, fence }) => (
+            Self::ResolveSplit(Resolution {
+                keep,
+                reason: by,
+                fence,
+            }) => (
                 EventReason::SplitBrainDetected,
                 format!(
                     "sites {keep}, {} are writable; keeping \"{keep}\" ({}) and fencing the others",
@@ -215,7 +225,7 @@ impl Wanted {
                     list(sites)
                 ),
             ),
-            Self::NoPrimaryNamed => (
+            Self::PrimaryUnknown => (
                 EventReason::NoPrimaryDetected,
                 "no site accepts writes and the former primary is unknown: manually make the site with the most \
                  complete GTID set writable"

@@ -8,7 +8,7 @@ use bloodraven_types::group::{GroupStatus, SiteSpec};
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, Reassert, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, WriteLease};
 
-use crate::checks::judge::Answers;
+use crate::checks::judge::ProbeResults;
 use crate::fitness;
 use crate::planned::follow_up;
 use crate::status::history;
@@ -19,7 +19,7 @@ const REASSERT_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The evidence that identifies the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NamedBy {
+pub enum PrimaryEvidence {
     /// A planned failover fenced the site and left it fenced.
     Run(RunId),
     /// The last failover promoted the site, or may have.
@@ -27,12 +27,12 @@ pub enum NamedBy {
     /// The site was the last holder of the write lease.
     WriteLease,
     /// The site is the only one that has no replication source.
-    Followers,
+    Replicas,
 }
 
 /// The primary to make writable again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named {
+pub struct IdentifiedPrimary {
     /// The site.
     pub site: SiteName,
     /// The only server at the site that may be made writable, if known.
@@ -40,12 +40,12 @@ pub struct Named {
     /// The transactions that the server must at least have. `None` if no set is recorded.
     pub gtid_set: Option<String>,
     /// The evidence that identifies this primary.
-    pub by: NamedBy,
+    pub evidence: PrimaryEvidence,
 }
 
 /// The reason why the named primary cannot be made writable now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotNow {
+pub enum ReassertObstacle {
     /// A site is unreachable. The decision needs a response from every site.
     #[error("site \"{site}\" is unreachable: {detail}")]
     Unreachable {
@@ -80,7 +80,7 @@ pub enum NotNow {
     },
     /// The site replicates from another server, so it is not a primary that was left fenced.
     #[error("site \"{site}\" has a replication channel")]
-    Follows {
+    IsReplica {
         /// The site.
         site: SiteName,
     },
@@ -109,34 +109,34 @@ pub enum NotNow {
 /// Identifies the primary to re-assert, from the most specific evidence first: the latest run's own fence, the last
 /// failover, the last holder of the write lease, and the source of all other sites. Only an administrator lifts a fence
 /// that a run could not attribute, regardless of other evidence for that site.
-pub fn named(group: &Group, lease: Option<&WriteLease>) -> Option<Named> {
+pub fn identify_primary(group: &Group, lease: Option<&WriteLease>) -> Option<IdentifiedPrimary> {
     let record = history::failover_record(group).ok()?;
     let held = |site: &SiteName| {
         let holder = lease.map(|lease| &lease.holder).filter(|holder| holder.site == *site)?;
         Some(holder.server_uuid)
     };
     let candidate = if let Some(fenced) = follow_up::fenced_source(group) {
-        Named {
+        IdentifiedPrimary {
             server_uuid: Some(fenced.server_uuid),
             site: fenced.site,
             gtid_set: fenced.gtid_set,
-            by: NamedBy::Run(fenced.run_id),
+            evidence: PrimaryEvidence::Run(fenced.run_id),
         }
     } else if let Some(site) = follow_up::last_failover_target(group) {
-        Named {
+        IdentifiedPrimary {
             server_uuid: held(&site),
             gtid_set: record
                 .filter(|record| record.target == site)
                 .and_then(|record| record.promotion_gtid_executed),
             site,
-            by: NamedBy::LastFailover,
+            evidence: PrimaryEvidence::LastFailover,
         }
     } else if let Some(lease) = lease {
-        Named {
+        IdentifiedPrimary {
             site: lease.holder.site.clone(),
             server_uuid: Some(lease.holder.server_uuid),
             gtid_set: None,
-            by: NamedBy::WriteLease,
+            evidence: PrimaryEvidence::WriteLease,
         }
     } else {
         sole_source(group)?
@@ -151,24 +151,24 @@ pub fn named(group: &Group, lease: Option<&WriteLease>) -> Option<Named> {
 /// The only site without a replication source. This identifies the primary of a group that has never failed over or had
 /// a write lease, for example because its sidecar never reached the API server. With the write lease disabled, only an
 /// administrator can have fenced the site, so `None` is returned.
-fn sole_source(group: &Group) -> Option<Named> {
+fn sole_source(group: &Group) -> Option<IdentifiedPrimary> {
     let sites = &group.status.sites;
     let mut sources = sites.iter().filter(|site| site.source_host.is_none());
     let (Some(site), None) = (sources.next(), sources.next()) else {
         return None;
     };
     let is_known = sites.len() > 1 && sites.len() == group.spec.sites.len();
-    (group.spec.write_lease.enabled && is_known).then(|| Named {
+    (group.spec.write_lease.enabled && is_known).then(|| IdentifiedPrimary {
         site: SiteName::new(site.name.as_str()),
         server_uuid: site.server_uuid,
         gtid_set: None,
-        by: NamedBy::Followers,
+        evidence: PrimaryEvidence::Replicas,
     })
 }
 
 /// The earliest start of the next re-assert, based on the intent of the last one. A re-assert does not move the role,
 /// so the group does not wait out the full failover cooldown for it.
-pub fn not_before(group: &Group, now: Timestamp) -> Option<Timestamp> {
+pub fn earliest_retry_time(group: &Group, now: Timestamp) -> Option<Timestamp> {
     // Ignore an intent that a wrong clock dated in the future. It would prolong the write outage by the clock error.
     let last = group
         .status
@@ -186,17 +186,21 @@ pub fn not_before(group: &Group, now: Timestamp) -> Option<Timestamp> {
 ///
 /// # Errors
 /// Returns the reason why the re-assert must wait.
-pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUuid, NotNow> {
+pub fn check_preconditions(
+    group: &Group,
+    named: &IdentifiedPrimary,
+    answers: &ProbeResults,
+) -> Result<ServerUuid, ReassertObstacle> {
     let mut answered: Vec<(&SiteSpec, &ServerObservation)> = Vec::new();
     for site in &group.spec.sites {
-        let unreachable = |detail: String| NotNow::Unreachable {
+        let unreachable = |detail: String| ReassertObstacle::Unreachable {
             site: site.name.clone(),
             detail,
         };
         match answers.get(&site.name) {
             // A named site on which only administrators can write may still be made writable for applications.
             Some(Ok(answer)) if !(answer.is_fenced() || site.name == named.site && !answer.serves_writes()) => {
-                return Err(NotNow::Writable {
+                return Err(ReassertObstacle::Writable {
                     site: site.name.clone(),
                 });
             }
@@ -213,14 +217,14 @@ pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUu
         }
     }
     let Some((_, own)) = answered.iter().find(|(site, _)| site.name == named.site) else {
-        return Err(NotNow::Unreachable {
+        return Err(ReassertObstacle::Unreachable {
             site: named.site.clone(),
             detail: "it is not in spec.sites".to_owned(),
         });
     };
     check_identity(named, own, &answered)?;
     if !own.channels.is_empty() {
-        return Err(NotNow::Follows {
+        return Err(ReassertObstacle::IsReplica {
             site: named.site.clone(),
         });
     }
@@ -229,12 +233,12 @@ pub fn judge(group: &Group, named: &Named, answers: &Answers) -> Result<ServerUu
 }
 
 fn check_identity(
-    named: &Named,
+    named: &IdentifiedPrimary,
     own: &ServerObservation,
     answered: &[(&SiteSpec, &ServerObservation)],
-) -> Result<(), NotNow> {
+) -> Result<(), ReassertObstacle> {
     if let Some(expected) = named.server_uuid.filter(|expected| *expected != own.server_uuid) {
-        return Err(NotNow::Replaced {
+        return Err(ReassertObstacle::Replaced {
             site: named.site.clone(),
             expected,
             found: own.server_uuid,
@@ -244,7 +248,7 @@ fn check_identity(
         .iter()
         .find(|(site, answer)| site.name != named.site && answer.server_uuid == own.server_uuid);
     match twin {
-        Some((site, _)) => Err(NotNow::SameServer {
+        Some((site, _)) => Err(ReassertObstacle::SameServer {
             one: named.site.clone(),
             other: site.name.clone(),
         }),
@@ -254,17 +258,17 @@ fn check_identity(
 
 /// Checks that the named site has its recorded GTID set, and every transaction that any site has executed or received.
 fn check_complete(
-    named: &Named,
+    named: &IdentifiedPrimary,
     own: &ServerObservation,
     answered: &[(&SiteSpec, &ServerObservation)],
-) -> Result<(), NotNow> {
-    let executed = parse(&named.site.to_string(), &own.gtid_executed)?;
+) -> Result<(), ReassertObstacle> {
+    let executed = parse_gtid_set(&named.site.to_string(), &own.gtid_executed)?;
     let holds = |of: &str, set: &GtidSet| {
         let missing = set.subtract(&executed);
         if missing.is_empty() {
             return Ok(());
         }
-        Err(NotNow::Incomplete {
+        Err(ReassertObstacle::Incomplete {
             site: named.site.clone(),
             of: of.to_owned(),
             count: missing.count(),
@@ -272,20 +276,20 @@ fn check_complete(
         })
     };
     if let Some(recorded) = &named.gtid_set {
-        holds("the recorded set", &parse("the recorded set", recorded)?)?;
+        holds("the recorded set", &parse_gtid_set("the recorded set", recorded)?)?;
     }
     for (site, answer) in answered {
         let name = format!("site \"{}\"", site.name);
-        holds(&name, &parse(&name, &answer.gtid_executed)?)?;
+        holds(&name, &parse_gtid_set(&name, &answer.gtid_executed)?)?;
         for channel in &answer.channels {
-            holds(&name, &parse(&name, &channel.retrieved_gtid_set)?)?;
+            holds(&name, &parse_gtid_set(&name, &channel.retrieved_gtid_set)?)?;
         }
     }
     Ok(())
 }
 
-fn parse(of: &str, text: &str) -> Result<GtidSet, NotNow> {
-    text.parse().map_err(|_| NotNow::InvalidGtid {
+fn parse_gtid_set(of: &str, text: &str) -> Result<GtidSet, ReassertObstacle> {
+    text.parse().map_err(|_| ReassertObstacle::InvalidGtid {
         of: of.to_owned(),
         text: text.to_owned(),
     })
@@ -293,10 +297,15 @@ fn parse(of: &str, text: &str) -> Result<GtidSet, NotNow> {
 
 /// Adds the re-assert intent to the status. The claim is taken in the same write.
 #[must_use]
-pub fn intended(mut status: GroupStatus, named: &Named, server_uuid: ServerUuid, now: Timestamp) -> GroupStatus {
-    let run_id = match named.by {
-        NamedBy::Run(run_id) => Some(run_id),
-        NamedBy::LastFailover | NamedBy::WriteLease | NamedBy::Followers => None,
+pub fn with_reassert_intent(
+    mut status: GroupStatus,
+    named: &IdentifiedPrimary,
+    server_uuid: ServerUuid,
+    now: Timestamp,
+) -> GroupStatus {
+    let run_id = match named.evidence {
+        PrimaryEvidence::Run(run_id) => Some(run_id),
+        PrimaryEvidence::LastFailover | PrimaryEvidence::WriteLease | PrimaryEvidence::Replicas => None,
     };
     status.reassert = Some(Box::new(Reassert {
         site: named.site.clone(),

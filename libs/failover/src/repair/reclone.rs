@@ -32,7 +32,7 @@ use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Tim
 
 use self::error::ConsentError;
 pub use self::error::SurveyError;
-use crate::checks::judge::{Answer, Answers};
+use crate::checks::judge::{ProbeResult, ProbeResults};
 use crate::durability;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
@@ -44,11 +44,11 @@ const GTID_PREFIX_LEN: usize = 36;
 
 /// The decision on a request, based on the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum RequestDecision {
     /// Probe the sites, then start the reclone.
     Begin,
     /// The reclone is already in progress.
-    UnderWay,
+    InProgress,
     /// A short repair must complete first.
     Wait(String),
     /// The request is refused. The text explains how to proceed.
@@ -61,7 +61,7 @@ pub struct Survey {
     /// The server whose data is replaced.
     pub server_uuid: ServerUuid,
     /// The recipient's transactions that the primary lacks.
-    pub own: GtidSet,
+    pub errant: GtidSet,
     /// The primary's transactions.
     pub primary: GtidSet,
     /// The possible donors: replicas first, the primary last.
@@ -72,19 +72,19 @@ pub struct Survey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// The clone is running.
-    Copying,
+    Cloning,
     /// The server does not respond. It is restarting with the new data, or is down.
-    Silent(String),
+    Unresponsive(String),
     /// The clone has completed.
-    Copied,
+    Cloned,
     /// No clone has completed, and none is running.
-    Broken,
+    Failed,
     /// A different server responds.
     Replaced(ServerUuid),
 }
 
 /// The reclone in progress, if any.
-pub fn live(group: &Group) -> Option<&Reclone> {
+pub fn active_reclone(group: &Group) -> Option<&Reclone> {
     group
         .status
         .reclone
@@ -93,16 +93,16 @@ pub fn live(group: &Group) -> Option<&Reclone> {
 }
 
 /// Checks a request against the record only.
-pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
+pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) -> RequestDecision {
     let site = &request.site;
     if group.site(site).is_none() {
         let known: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
-        return Asked::Refuse(format!("the group has no site \"{site}\"; it has {}", known.join(", ")));
+        return RequestDecision::Refuse(format!("the group has no site \"{site}\"; it has {}", known.join(", ")));
     }
-    match live(group) {
-        Some(reclone) if reclone.site == *site => return Asked::UnderWay,
+    match active_reclone(group) {
+        Some(reclone) if reclone.site == *site => return RequestDecision::InProgress,
         Some(reclone) => {
-            return Asked::Refuse(format!(
+            return RequestDecision::Refuse(format!(
                 "site \"{}\" is being recloned (started {}); retry when that reclone has completed",
                 reclone.site, reclone.start_time
             ));
@@ -111,34 +111,34 @@ pub fn judge(group: &Group, request: &RecloneRequest, owner: &str) -> Asked {
     }
     match &group.status.active_site {
         Some(active) if active == site => {
-            return Asked::Refuse(format!(
+            return RequestDecision::Refuse(format!(
                 "site \"{site}\" is the primary, so its data cannot be replaced; promote another site first"
             ));
         }
         Some(active) => {
-            if let Some(cause) = blocked_donor(group, active, site) {
-                return Asked::Refuse(cause);
+            if let Some(cause) = describe_blocked_donor(group, active, site) {
+                return RequestDecision::Refuse(cause);
             }
         }
         None => {
-            return Asked::Refuse("the primary is unknown, so there is no donor to clone from".to_owned());
+            return RequestDecision::Refuse("the primary is unknown, so there is no donor to clone from".to_owned());
         }
     }
     if fitness::is_paused(group, site) {
-        return Asked::Refuse(format!(
+        return RequestDecision::Refuse(format!(
             "site \"{site}\" is paused; first run: kubectl bloodraven resume {} {site}",
             group.key.name
         ));
     }
-    if let Err(problem) = check_consent(group, request) {
-        return Asked::Refuse(problem.to_string());
+    if let Err(problem) = check_confirmation(group, request) {
+        return RequestDecision::Refuse(problem.to_string());
     }
-    check_ownership(group, owner).unwrap_or(Asked::Begin)
+    check_ownership(group, owner).unwrap_or(RequestDecision::Begin)
 }
 
 /// A donor waits for its commits in progress, so a clone from a primary whose commits hang never finishes. Under
 /// `SemiSync` the clone itself may be what makes them hang.
-fn blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Option<String> {
+fn describe_blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Option<String> {
     let has_other_donor = group.spec.sites.iter().any(|site| {
         site.name != *recipient
             && fitness::is_fit(group, &site.name, SiteJob::Donor)
@@ -153,7 +153,7 @@ fn blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Opt
             durability::async_advice(group)
         ));
     }
-    let stall = fitness::find(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
+    let stall = fitness::find_problem(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
     (!has_other_donor).then(|| {
         format!(
             "\"{primary}\" is the only donor, and a clone would wait for it: {}",
@@ -164,7 +164,7 @@ fn blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Opt
 
 /// Checks that the administrator has seen which data will be discarded. The request must quote a prefix of the
 /// divergent GTID set in the status or, if there is none, the name of the group.
-fn check_consent(group: &Group, request: &RecloneRequest) -> Result<(), ConsentError> {
+fn check_confirmation(group: &Group, request: &RecloneRequest) -> Result<(), ConsentError> {
     let site = &request.site;
     let status = group.status.sites.iter().find(|status| status.name == site.as_str());
     let divergent = status.and_then(|status| status.divergent_gtid.as_deref());
@@ -206,8 +206,8 @@ fn abbreviate(set: &str) -> &str {
 
 /// Refuses the request while another run or controller owns the sites, or soon may. A request to discard data must not
 /// wait long, because its reason may no longer apply by then.
-fn check_ownership(group: &Group, owner: &str) -> Option<Asked> {
-    let refuse = |who: String| Some(Asked::Refuse(format!("{who}; retry afterwards")));
+fn check_ownership(group: &Group, owner: &str) -> Option<RequestDecision> {
+    let refuse = |who: String| Some(RequestDecision::Refuse(format!("{who}; retry afterwards")));
     if let Some(run) = claim::live_run(group) {
         return refuse(format!(
             "planned failover {} is in progress (phase {})",
@@ -225,10 +225,10 @@ fn check_ownership(group: &Group, owner: &str) -> Option<Asked> {
         Claim::Other {
             kind: ClaimKind::Recovery,
             holder,
-        } => (holder != owner).then(|| Asked::Wait(format!("{holder} is running a repair"))),
+        } => (holder != owner).then(|| RequestDecision::Wait(format!("{holder} is running a repair"))),
         Claim::Other { kind, holder } => refuse(format!("the claim is held for {kind} by {holder}")),
         Claim::Planned { run_id } => refuse(format!("planned failover {run_id} holds the claim")),
-        Claim::Held { run_id } => refuse(claim::described(run_id)),
+        Claim::Held { run_id } => refuse(claim::describe_hold(run_id)),
     }
 }
 
@@ -236,7 +236,7 @@ fn check_ownership(group: &Group, owner: &str) -> Option<Asked> {
 ///
 /// # Errors
 /// Returns the reason why the clone cannot start.
-pub fn survey(group: &Group, site: &SiteName, answers: &Answers) -> Result<Survey, SurveyError> {
+pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<Survey, SurveyError> {
     let answer = |name: &SiteName| match answers.get(name) {
         Some(Ok(answer)) => Ok(answer),
         Some(Err(error)) => Err(SurveyError::Unreachable {
@@ -281,7 +281,7 @@ pub fn survey(group: &Group, site: &SiteName, answers: &Answers) -> Result<Surve
     });
     let mut own = executed_or_received(site, recipient)?.subtract(&primary_set);
     if is_replicating_from(recipient, primary.server_uuid)
-        || fitness::has(&fitness::recorded(group, site), code::SOURCE_HISTORY_SHRANK)
+        || fitness::has_problem(&fitness::recorded_problems(group, site), code::SOURCE_HISTORY_SHRANK)
     {
         // The primary's latest transactions may be visible on the recipient first. After a reset of the primary, its
         // GTIDs are meaningless.
@@ -289,7 +289,7 @@ pub fn survey(group: &Group, site: &SiteName, answers: &Answers) -> Result<Surve
     }
     Ok(Survey {
         server_uuid: recipient.server_uuid,
-        own,
+        errant: own,
         donors: donors.map(|one| one.name.clone()).chain([active.clone()]).collect(),
         primary: primary_set,
     })
@@ -339,8 +339,8 @@ fn executed_or_received(site: &SiteName, answer: &ServerObservation) -> Result<G
 }
 
 /// Creates the record of a new reclone.
-pub fn begun(request: &RecloneRequest, survey: &Survey, now: Timestamp) -> Reclone {
-    let own = survey.own.to_string();
+pub fn new_reclone(request: &RecloneRequest, survey: &Survey, now: Timestamp) -> Reclone {
+    let own = survey.errant.to_string();
     Reclone {
         site: request.site.clone(),
         server_uuid: survey.server_uuid,
@@ -351,45 +351,47 @@ pub fn begun(request: &RecloneRequest, survey: &Survey, now: Timestamp) -> Reclo
         attempts: 0,
         least_transaction_count: 0,
         discarded_gtid: (!own.is_empty() && own.len() <= MAX_GTID_SET_BYTES).then_some(own),
-        discarded_transaction_count: count(&survey.own),
+        discarded_transaction_count: count_transactions(&survey.errant),
         message: "taking the site offline and discarding its data".to_owned(),
     }
 }
 
 /// How many transactions a set holds, as the record counts them.
-pub fn count(set: &GtidSet) -> u64 {
+pub fn count_transactions(set: &GtidSet) -> u64 {
     u64::try_from(set.count()).unwrap_or(u64::MAX)
 }
 
 /// Whether a server with this GTID set has started to discard its data.
-pub fn is_given_up(executed: &GtidSet) -> bool {
+pub fn has_discarded_data(executed: &GtidSet) -> bool {
     executed.contains_gtid(GIVEN_UP.as_uuid(), None, 1)
 }
 
 /// Derives the progress of the clone from a response of the site.
-pub fn progress(reclone: &Reclone, answer: &Answer) -> Progress {
+pub fn progress(reclone: &Reclone, answer: &ProbeResult) -> Progress {
     let answer = match answer {
         Ok(answer) => answer,
-        Err(error) => return Progress::Silent(error.to_string()),
+        Err(error) => return Progress::Unresponsive(error.to_string()),
     };
     if answer.server_uuid != reclone.server_uuid {
         return Progress::Replaced(answer.server_uuid);
     }
     if answer.clone_session.is_some() {
-        return Progress::Copying;
+        return Progress::Cloning;
     }
     match answer.gtid_executed.parse::<GtidSet>() {
-        Ok(executed) if !is_given_up(&executed) && count(&executed) >= reclone.least_transaction_count => {
-            Progress::Copied
+        Ok(executed)
+            if !has_discarded_data(&executed) && count_transactions(&executed) >= reclone.least_transaction_count =>
+        {
+            Progress::Cloned
         }
-        Ok(_) | Err(_) => Progress::Broken,
+        Ok(_) | Err(_) => Progress::Failed,
     }
 }
 
 /// Whether a site's data was discarded and not replaced yet, regardless of the GTID set that it reports.
 pub fn has_no_data(group: &Group, site: &SiteName, executed: &GtidSet) -> bool {
     let reclone = group.status.reclone.as_deref().filter(|reclone| reclone.site == *site);
-    is_given_up(executed)
+    has_discarded_data(executed)
         || reclone.is_some_and(|reclone| match reclone.phase {
             ReclonePhase::Cloning => true,
             ReclonePhase::Failed => executed.is_empty(),
@@ -399,7 +401,7 @@ pub fn has_no_data(group: &Group, site: &SiteName, executed: &GtidSet) -> bool {
 
 /// Explains that a site needs a reclone, or is being recloned, before it can be promoted. No request waits for that,
 /// because a clone can take hours (PF-ADM-15).
-pub fn awaited(group: &Group, site: &SiteName) -> Option<String> {
+pub fn describe_pending_reclone(group: &Group, site: &SiteName) -> Option<String> {
     if let Some(ConvergenceObstacle { detail, .. }) = reclone_convergence(group, site) {
         return Some(format!("site \"{site}\" must finish its reclone first: {detail}"));
     }
@@ -429,11 +431,11 @@ pub struct ConvergenceObstacle {
 
 /// The reason why a site cannot be configured as a replica: its clone is running, a failed clone left it without data,
 /// or the primary's history shrank and replication would skip transactions.
-pub fn standing(group: &Group, site: &SiteName) -> Option<ConvergenceObstacle> {
+pub fn replication_obstacle(group: &Group, site: &SiteName) -> Option<ConvergenceObstacle> {
     reclone_convergence(group, site).or_else(|| {
-        let problem = fitness::find(&fitness::status_of(group, site)?.problems, code::SOURCE_HISTORY_SHRANK)?;
+        let problem = fitness::find_problem(&fitness::status_of(group, site)?.problems, code::SOURCE_HISTORY_SHRANK)?;
         // The status may not show yet that a reclone has replaced the data.
-        let is_rejoining = live(group).is_some_and(|reclone| reclone.site == *site);
+        let is_rejoining = active_reclone(group).is_some_and(|reclone| reclone.site == *site);
         (!is_rejoining).then(|| ConvergenceObstacle {
             state: ConvergenceState::Blocked,
             reason: ConvergenceReason::TransactionsPurged,

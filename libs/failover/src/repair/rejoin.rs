@@ -17,7 +17,7 @@ use crate::planned::follow_up;
 const DELAY_RESTORE_WINDOW: Duration = Duration::from_secs(600);
 
 /// The recovery state of a replica, derived from the result of a convergence pass.
-pub const fn state(state: ConvergenceState, reason: ConvergenceReason) -> Option<RecoveryState> {
+pub const fn derive_recovery_state(state: ConvergenceState, reason: ConvergenceReason) -> Option<RecoveryState> {
     match (state, reason) {
         (ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged) => Some(RecoveryState::RecoveryBlocked),
         (ConvergenceState::Pending, ConvergenceReason::SourceMismatch | ConvergenceReason::Recloning) => {
@@ -53,7 +53,7 @@ pub const fn state(state: ConvergenceState, reason: ConvergenceReason) -> Option
 /// enough ackers responded to cover every acknowledged transaction, and none of them had received any of the divergent
 /// ones. Stopping an acker proves nothing about its transactions. All other transactions may have been acknowledged:
 /// those of another site or server, and those known to be left behind.
-pub fn tail(group: &Group, site: &SiteName, divergent: &GtidSet) -> DivergentTail {
+pub fn classify_divergent_tail(group: &Group, site: &SiteName, divergent: &GtidSet) -> DivergentTail {
     let replaced = group
         .status
         .emergency
@@ -63,7 +63,7 @@ pub fn tail(group: &Group, site: &SiteName, divergent: &GtidSet) -> DivergentTai
         let own = run
             .source_server_uuid
             .is_some_and(|server| divergent.without(server.as_uuid()).is_empty());
-        own && left_behind(run).is_some_and(|left| divergent.subtract(&left) == *divergent)
+        own && left_behind_transactions(run).is_some_and(|left| divergent.subtract(&left) == *divergent)
     });
     if never {
         DivergentTail::NeverAcknowledged
@@ -121,7 +121,7 @@ fn has_replaced_primary(group: &Group, run: &EmergencyFailover, site: &SiteName)
 
 /// The transactions that other sites had and the promoted site lacked. `None` if the set cannot be parsed, and so
 /// proves nothing.
-fn left_behind(run: &EmergencyFailover) -> Option<GtidSet> {
+fn left_behind_transactions(run: &EmergencyFailover) -> Option<GtidSet> {
     run.left_behind.as_deref().unwrap_or_default().parse().ok()
 }
 

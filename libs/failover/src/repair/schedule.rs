@@ -13,23 +13,23 @@ use crate::repair;
 
 /// The suffix of an event's entry in `disabled` until the topology manager has tried to enable it. It is stored in the
 /// status and compared, so it must not change.
-const PENDING: &str = ": is about to be switched on";
+const PENDING_SUFFIX: &str = ": is about to be switched on";
 
 /// Returns the primary whose events should be reconciled now, or `None` while another run or component owns the sites.
-pub fn due<'a>(group: &'a Group, owner: &str) -> Option<&'a SiteName> {
+pub fn primary_to_reconcile<'a>(group: &'a Group, owner: &str) -> Option<&'a SiteName> {
     let primary = group.status.active_site.as_ref()?;
-    repair::free_for(group, owner).ok().map(|()| primary)
+    repair::check_claim_available(group, owner).ok().map(|()| primary)
 }
 
 /// Returns the names of the enabled events.
-pub fn firing(events: &[ScheduledEvent]) -> Vec<String> {
+pub fn enabled_event_names(events: &[ScheduledEvent]) -> Vec<String> {
     let firing = events.iter().filter(|event| event.status == EventStatus::Enabled);
     firing.map(ScheduledEvent::full_name).collect()
 }
 
 /// Returns the events on a new primary that were enabled on the former one. `former` lists the former primary's events,
 /// if it responds.
-pub fn to_enable<'a>(
+pub fn events_to_enable<'a>(
     known: &EventSchedule,
     former: Option<&[ScheduledEvent]>,
     here: &'a [ScheduledEvent],
@@ -50,23 +50,23 @@ pub fn to_enable<'a>(
 
 /// Returns the record to write before the `due` events are enabled on a new primary. Enabling them disables them on the
 /// former primary, so a record that still referred to that site would leave them disabled after a failback.
-pub fn intent(primary: &SiteName, due: &[&ScheduledEvent], here: &[ScheduledEvent]) -> EventSchedule {
+pub fn intent_record(primary: &SiteName, due: &[&ScheduledEvent], here: &[ScheduledEvent]) -> EventSchedule {
     let names = due.iter().map(|event| event.full_name());
     EventSchedule {
         site: primary.clone(),
-        enabled: firing(here).into_iter().chain(names.clone()).collect(),
-        disabled: names.map(|name| name + PENDING).collect(),
+        enabled: enabled_event_names(here).into_iter().chain(names.clone()).collect(),
+        disabled: names.map(|name| name + PENDING_SUFFIX).collect(),
     }
 }
 
-/// For the primary in the record, returns the events still pending from its [`intent`], and the entries of those that
+/// For the primary in the record, returns the events still pending from its [`intent_record`], and the entries of those that
 /// could not be enabled.
-pub fn resume<'a>(known: &EventSchedule, here: &'a [ScheduledEvent]) -> (Vec<&'a ScheduledEvent>, Vec<String>) {
+pub fn resume_intent<'a>(known: &EventSchedule, here: &'a [ScheduledEvent]) -> (Vec<&'a ScheduledEvent>, Vec<String>) {
     let stopped = here
         .iter()
         .filter(|event| event.status == EventStatus::DisabledOnReplica);
-    let due = stopped.filter(|event| known.disabled.contains(&(event.full_name() + PENDING)));
-    let refused = known.disabled.iter().filter(|entry| !entry.ends_with(PENDING));
+    let due = stopped.filter(|event| known.disabled.contains(&(event.full_name() + PENDING_SUFFIX)));
+    let refused = known.disabled.iter().filter(|entry| !entry.ends_with(PENDING_SUFFIX));
     (due.collect(), refused.cloned().collect())
 }
 
@@ -92,7 +92,7 @@ mod tests {
     /// record distinguishes them.
     /// report: B75
     #[test]
-    fn only_what_fired_is_handed_over() {
+    fn only_enabled_events_are_handed_over() {
         use EventStatus::{Disabled, DisabledOnReplica, Enabled};
         let here = ["tick", "off", "late"].map(|name| event(name, DisabledOnReplica));
         let known = EventSchedule {
@@ -101,10 +101,10 @@ mod tests {
             disabled: Vec::new(),
         };
         let former = [event("tick", Enabled), event("off", Disabled), event("late", Disabled)];
-        assert_eq!(names(&to_enable(&known, Some(&former), &here)), ["tick"]);
-        assert_eq!(names(&to_enable(&known, None, &here)), ["tick", "late"]);
+        assert_eq!(names(&events_to_enable(&known, Some(&former), &here)), ["tick"]);
+        assert_eq!(names(&events_to_enable(&known, None, &here)), ["tick", "late"]);
         let switched_off_here = [event("tick", Disabled)];
-        assert!(to_enable(&known, None, &switched_off_here).is_empty());
+        assert!(events_to_enable(&known, None, &switched_off_here).is_empty());
     }
 
     /// An interrupted handover resumes with only the events that are still pending.
@@ -112,13 +112,13 @@ mod tests {
     #[test]
     fn an_intent_is_resumed() {
         let here = ["tick", "off"].map(|name| event(name, EventStatus::DisabledOnReplica));
-        let mut known = intent(&"pdx".into(), &[&here[0]], &here);
-        assert_eq!(resume(&known, &here), (vec![&here[0]], vec![]));
+        let mut known = intent_record(&"pdx".into(), &[&here[0]], &here);
+        assert_eq!(resume_intent(&known, &here), (vec![&here[0]], vec![]));
         assert_eq!(
-            resume(&known, &[event("tick", EventStatus::Disabled)]),
+            resume_intent(&known, &[event("tick", EventStatus::Disabled)]),
             (vec![], vec![])
         );
         known.disabled = vec!["shop.off: refused".to_owned()];
-        assert_eq!(resume(&known, &here), (vec![], known.disabled.clone()));
+        assert_eq!(resume_intent(&known, &here), (vec![], known.disabled.clone()));
     }
 }

@@ -7,9 +7,9 @@ use crate::status::history;
 
 /// The reason why a writable site is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeptBy {
+pub enum KeepReason {
     /// The site was promoted last.
-    History,
+    LastPromoted,
     /// `spec.splitBrainPolicy.sitePriorities` prefers the site.
     Priorities,
 }
@@ -20,16 +20,16 @@ pub struct Resolution {
     /// The site that stays writable.
     pub keep: SiteName,
     /// The reason for keeping that site.
-    pub by: KeptBy,
+    pub reason: KeepReason,
     /// The sites to fence, in the order of the spec.
     pub fence: Vec<SiteName>,
 }
 
-impl KeptBy {
+impl KeepReason {
     /// The reason as text, for logs and Events.
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::History => "the last failover made it primary",
+            Self::LastPromoted => "the last failover made it primary",
             Self::Priorities => "spec.splitBrainPolicy.sitePriorities prefers it",
         }
     }
@@ -54,9 +54,13 @@ pub fn resolve(group: &Group, writable: &[SiteName]) -> Option<Resolution> {
         priorities.iter().find(|site| writers.contains(site)).cloned()
     };
     let (keep, by) = match promoted {
-        Some(site) => (site, KeptBy::History),
-        None => (preferred()?, KeptBy::Priorities),
+        Some(site) => (site, KeepReason::LastPromoted),
+        None => (preferred()?, KeepReason::Priorities),
     };
     let fence = writers.into_iter().filter(|site| **site != keep).cloned().collect();
-    Some(Resolution { keep, by, fence })
+    Some(Resolution {
+        keep,
+        reason: by,
+        fence,
+    })
 }

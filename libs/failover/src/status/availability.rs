@@ -15,13 +15,13 @@ use crate::repair::reclone;
 pub fn unavailability(group: &Group, site: &SiteName) -> Option<&'static str> {
     let primary = roles::published_primary(group);
     let status = status_of(group, site).filter(|_| primary != Some(site))?;
-    if reclone::live(group).is_some_and(|reclone| reclone.site == *site) {
+    if reclone::active_reclone(group).is_some_and(|reclone| reclone.site == *site) {
         return Some("is being recloned");
     }
     if status.divergent_gtid.is_some() {
         return Some("has errant transactions that the primary lacks");
     }
-    if reclone::awaited(group, site).is_some() {
+    if reclone::describe_pending_reclone(group, site).is_some() {
         return Some("needs a reclone");
     }
     primary?;

@@ -7,7 +7,7 @@ use bloodraven_types::{Group, PlannedFailover, SiteName, Timestamp};
 
 /// The maximum size in bytes of a fenced set stored in an annotation. Kubernetes limits an object's annotations to 256
 /// KiB in total (PF-DUR-08, report B07).
-pub const WATERMARK_LIMIT: usize = 64 * 1024;
+pub const MAX_WATERMARK_BYTES: usize = 64 * 1024;
 
 /// A failover record exists, but no copy of it is valid (`InvalidFailoverState`).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -82,7 +82,7 @@ pub fn was_probed_after(group: &Group, site: &SiteStatus, time: Timestamp) -> bo
 
 /// Whether the durable record is this run's own, recognised by content: its target, its fenced set as the watermark, and a
 /// time not before its promotion intent (PF-CLM-06).
-pub fn is_own(run: &PlannedFailover, record: &FailoverRecord) -> bool {
+pub fn is_own_record(run: &PlannedFailover, record: &FailoverRecord) -> bool {
     let Some(promotion) = &run.promotion else { return false };
     let fenced = run.fence.as_ref().and_then(|fence| fence.gtid_set.as_deref());
     record.target == run.target_site
@@ -92,7 +92,7 @@ pub fn is_own(run: &PlannedFailover, record: &FailoverRecord) -> bool {
 
 /// Records a failover in the status and increments the topology generation, which revokes deployment holds taken at an
 /// earlier generation (PF-TOP-07). A record older than the one in the status is ignored (PF-PUB-03).
-pub fn record(status: &mut GroupStatus, record: FailoverRecord) {
+pub fn store_failover_record(status: &mut GroupStatus, record: FailoverRecord) {
     if status
         .last_failover
         .as_ref()
@@ -111,7 +111,7 @@ pub fn record(status: &mut GroupStatus, record: FailoverRecord) {
 pub fn is_durable(group: &Group, run: &PlannedFailover) -> bool {
     let fenced = run.fence.as_ref().and_then(|fence| fence.gtid_set.as_deref());
     let whole = |record: &FailoverRecord| {
-        is_own(run, record) && record.promotion_gtid_executed.as_deref() == Some(fenced.unwrap_or_default())
+        is_own_record(run, record) && record.promotion_gtid_executed.as_deref() == Some(fenced.unwrap_or_default())
     };
     matches!(failover_record(group), Ok(Some(record)) if whole(&record))
 }
@@ -131,12 +131,12 @@ pub fn baseline(group: &Group) -> Result<ClaimBaseline, InvalidFailoverRecord> {
 /// Whether no other failover was recorded since the run took the claim: the durable record is either the claim's
 /// baseline or the run's own promotion. An unreadable record proves nothing, so it counts as another failover
 /// (PF-CLM-05).
-pub fn authority_holds(group: &Group, run: &PlannedFailover) -> bool {
-    let own = || matches!(failover_record(group), Ok(Some(record)) if is_own(run, &record));
+pub fn has_no_other_failover(group: &Group, run: &PlannedFailover) -> bool {
+    let own = || matches!(failover_record(group), Ok(Some(record)) if is_own_record(run, &record));
     baseline(group).is_ok_and(|now| run.claim_baseline.as_ref().is_none_or(|then| *then == now)) || own()
 }
 
-/// Returns the watermark to store in an annotation, or `None` if the set exceeds [`WATERMARK_LIMIT`].
+/// Returns the watermark to store in an annotation, or `None` if the set exceeds [`MAX_WATERMARK_BYTES`].
 pub fn watermark(gtid_set: &str) -> Option<String> {
-    (gtid_set.len() <= WATERMARK_LIMIT).then(|| gtid_set.to_owned())
+    (gtid_set.len() <= MAX_WATERMARK_BYTES).then(|| gtid_set.to_owned())
 }

@@ -25,7 +25,7 @@ pub enum PublishedRole {
 
 /// Returns the suffix for a run's message if the role labels could not be updated, or an empty string. The publisher
 /// retries.
-pub(crate) fn labels_left(error: Option<&str>) -> String {
+pub(crate) fn label_error_suffix(error: Option<&str>) -> String {
     error.map_or_else(String::new, |error| {
         format!("; the role labels have not been updated yet: {error}")
     })
@@ -62,13 +62,13 @@ pub fn published_primary(group: &Group) -> Option<&SiteName> {
             return None;
         }
     }
-    proven_since_observed(group).or(group.status.active_site.as_ref())
+    verified_primary_since_probe(group).or(group.status.active_site.as_ref())
 }
 
 /// Returns the site that a run has verified writable, if the topology manager has not probed it since. A run's result
 /// is written before `activeSite` catches up. Without this, clients and DNS would be routed back to the fenced site
 /// after each failover, until the next poll (PF-PUB-01).
-fn proven_since_observed(group: &Group) -> Option<&SiteName> {
+fn verified_primary_since_probe(group: &Group) -> Option<&SiteName> {
     let promoted = history::failover_record(group).ok().flatten();
     let promoted = promoted.map(|record| (record.time, record.target));
     let (time, site) = promoted
@@ -91,7 +91,7 @@ fn proven_since_observed(group: &Group) -> Option<&SiteName> {
 fn restored_source(group: &Group) -> Option<(Timestamp, SiteName)> {
     let run = group.run()?;
     let source = run.source_site.clone()?;
-    let result = follow_up::result(group, run)?;
+    let result = follow_up::run_result(group, run)?;
     let named = !run.phase.is_terminal() && follow_up::fenced_source(group).is_some();
     let others = group.status.sites.iter().filter(|known| known.name != source.as_str());
     let alone = others.into_iter().all(|known| known.state != SiteState::Writable);
@@ -146,7 +146,7 @@ pub fn read_only_nodes(group: &Group) -> Option<BTreeMap<SiteName, bool>> {
 
 /// Returns, for each site, whether to route reads to it. Only replicas that passed their latest probe qualify
 /// (PF-TOP-05), which excludes sites that the topology manager has not probed yet.
-pub fn readable(group: &Group) -> BTreeMap<SiteName, bool> {
+pub fn readable_sites(group: &Group) -> BTreeMap<SiteName, bool> {
     let of = |site: &SiteName| group.status.sites.iter().find(|known| known.name == site.as_str());
     published_roles(group)
         .into_iter()

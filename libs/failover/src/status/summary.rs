@@ -27,18 +27,18 @@ use crate::step::{Step, Verdict, Write};
 const EMERGENCY_STUCK_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// The computed state of one condition.
-struct Finding {
+struct ConditionState {
     holds: bool,
     reason: &'static str,
     message: String,
 }
 
 /// A site's spec and its observed status.
-type Known<'a> = (&'a SiteSpec, &'a SiteStatus);
+type ObservedSite<'a> = (&'a SiteSpec, &'a SiteStatus);
 
 /// Returns the status with an updated summary, or `None` if it is up to date. Also returns `None` while a run owns the
 /// sites, because the run writes the summary along with its own record.
-pub fn due(group: &Group, now: Timestamp) -> Option<GroupStatus> {
+pub fn updated_summary(group: &Group, now: Timestamp) -> Option<GroupStatus> {
     if is_owned(group) && !is_emergency_stuck(group, now) {
         return None;
     }
@@ -58,12 +58,18 @@ pub fn conditions(group: &Group, now: Timestamp) -> Vec<Condition> {
         // No site has been probed yet. The conditions can be omitted, because clients that wait for one keep waiting.
         return conditions;
     }
-    set_condition(&mut conditions, group, READY_CONDITION, ready(group), now);
+    set_condition(&mut conditions, group, READY_CONDITION, ready_condition(group), now);
     // Transitional site states during a planned failover are not faults.
     if roles::published_primary(group).is_some() || !matches!(claim::holder(group), Claim::Planned { .. }) {
-        set_condition(&mut conditions, group, DEGRADED_CONDITION, degraded(group), now);
+        set_condition(
+            &mut conditions,
+            group,
+            DEGRADED_CONDITION,
+            degraded_condition(group),
+            now,
+        );
     }
-    match cache_ready(group) {
+    match cache_ready_condition(group) {
         Some(finding) => set_condition(&mut conditions, group, CACHE_READY_CONDITION, finding, now),
         None if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) => {}
         None => conditions.retain(|condition| condition.kind != CACHE_READY_CONDITION),
@@ -72,7 +78,7 @@ pub fn conditions(group: &Group, now: Timestamp) -> Vec<Condition> {
 }
 
 /// The state of the caches; none without a cache, and while it is being determined.
-fn cache_ready(group: &Group) -> Option<Finding> {
+fn cache_ready_condition(group: &Group) -> Option<ConditionState> {
     group.spec.dragonfly.as_ref().filter(|cache| cache.enabled)?;
     let status = group.status.dragonfly.as_deref()?;
 
@@ -80,7 +86,7 @@ fn cache_ready(group: &Group) -> Option<Finding> {
     if let Some(site) = status.sites.iter().find(|site| !site.ready)
         && matches!(status.phase, CachePhase::Ready | CachePhase::Reconciling)
     {
-        return Some(Finding {
+        return Some(ConditionState {
             holds: false,
             reason: if cache_topology::has_master(status) {
                 "Degraded"
@@ -102,7 +108,7 @@ fn cache_ready(group: &Group) -> Option<Finding> {
         Some(master) if status.message.is_empty() => format!("the cache at \"{master}\" is the master"),
         Some(_) | None => status.message.clone(),
     };
-    Some(Finding { holds, reason, message })
+    Some(ConditionState { holds, reason, message })
 }
 
 /// Whether the sites are owned by a run, which writes the summary itself, or by a brief repair. During a hold or a long
@@ -131,7 +137,7 @@ fn has_summary(status: &GroupStatus) -> bool {
 }
 
 /// Sets a condition. Its transition time changes only when its status does.
-fn set_condition(conditions: &mut Vec<Condition>, group: &Group, kind: &str, finding: Finding, now: Timestamp) {
+fn set_condition(conditions: &mut Vec<Condition>, group: &Group, kind: &str, finding: ConditionState, now: Timestamp) {
     let status = if finding.holds { "True" } else { "False" };
     let known = conditions.iter_mut().find(|condition| condition.kind == kind);
     let since = known
@@ -154,8 +160,8 @@ fn set_condition(conditions: &mut Vec<Condition>, group: &Group, kind: &str, fin
 
 /// Computes `Ready`: exactly one promotable site accepts writes and can commit them, and every replica that a failover
 /// may need replicates from it.
-fn ready(group: &Group) -> Finding {
-    let not = |reason, message: String| Finding {
+fn ready_condition(group: &Group) -> ConditionState {
+    let not = |reason, message: String| ConditionState {
         holds: false,
         reason,
         message,
@@ -168,16 +174,19 @@ fn ready(group: &Group) -> Finding {
         return not("TopologyPolled", "no site is known to accept writes".to_owned());
     };
     let sites = observed_sites(group);
-    let writable: Vec<&SiteName> = in_state(&sites, SiteState::Writable);
+    let writable: Vec<&SiteName> = sites_in_state(&sites, SiteState::Writable);
     if writable != [primary] {
         let message = if writable.is_empty() {
             format!("\"{primary}\" has not been observed accepting writes yet")
         } else {
-            format!("writable sites: {}; expected only \"{primary}\"", list(&writable))
+            format!(
+                "writable sites: {}; expected only \"{primary}\"",
+                format_site_list(&writable)
+            )
         };
         return not("TopologyPolled", message);
     }
-    if let Some(message) = blocked_commits(&sites, primary) {
+    if let Some(message) = describe_blocked_commits(&sites, primary) {
         return not(code::COMMITS_BLOCKED, message);
     }
     let behind: Vec<&SiteName> = needed_replicas(&sites, primary)
@@ -185,7 +194,7 @@ fn ready(group: &Group) -> Finding {
         .map(|(spec, _)| &spec.name)
         .collect();
     if behind.is_empty() {
-        return Finding {
+        return ConditionState {
             holds: true,
             reason: "TopologyPolled",
             message: format!("\"{primary}\" accepts writes and all replicas replicate from it"),
@@ -195,40 +204,43 @@ fn ready(group: &Group) -> Finding {
         "TopologyPolled",
         format!(
             "\"{primary}\" accepts writes; not yet replicating from it: {}",
-            list(&behind)
+            format_site_list(&behind)
         ),
     )
 }
 
 /// Computes `Degraded` from the most severe problem with the sites.
-fn degraded(group: &Group) -> Finding {
-    let is = |reason, message: String| Finding {
+fn degraded_condition(group: &Group) -> ConditionState {
+    let is = |reason, message: String| ConditionState {
         holds: true,
         reason,
         message,
     };
     let sites = observed_sites(group);
-    let core: Vec<Known<'_>> = sites
+    let core: Vec<ObservedSite<'_>> = sites
         .iter()
         .copied()
         .filter(|(spec, site)| is_needed(spec, site))
         .collect();
-    let writable = in_state(&sites, SiteState::Writable);
+    let writable = sites_in_state(&sites, SiteState::Writable);
     let promotable = |name: &&&SiteName| group.site(name).map(|site| site.role) == Some(SiteRole::PrimaryCandidate);
     let foreign: Vec<&SiteName> = writable.iter().filter(|name| !promotable(name)).copied().collect();
     if !foreign.is_empty() {
         return is(
             "Degraded",
-            format!("sites that must be read-only are writable: {}", list(&foreign)),
+            format!(
+                "sites that must be read-only are writable: {}",
+                format_site_list(&foreign)
+            ),
         );
     }
     if writable.len() > 1 {
         return is(
             "SplitBrain",
-            format!("multiple sites accept writes: {}", list(&writable)),
+            format!("multiple sites accept writes: {}", format_site_list(&writable)),
         );
     }
-    let silent = in_state(&core, SiteState::Unreachable);
+    let silent = sites_in_state(&core, SiteState::Unreachable);
     if !core.is_empty() && silent.len() == core.len() {
         return is("TotalLoss", "all sites are unreachable".to_owned());
     }
@@ -237,17 +249,20 @@ fn degraded(group: &Group) -> Finding {
             [] => is("NoPrimary", "no site accepts writes".to_owned()),
             silent => is(
                 "Degraded",
-                format!("no site accepts writes; unreachable sites: {}", list(silent)),
+                format!(
+                    "no site accepts writes; unreachable sites: {}",
+                    format_site_list(silent)
+                ),
             ),
         };
     };
-    if let Some(message) = blocked_commits(&sites, primary) {
+    if let Some(message) = describe_blocked_commits(&sites, primary) {
         return is(code::COMMITS_BLOCKED, message);
     }
     if !silent.is_empty() {
-        return is("Degraded", format!("unreachable sites: {}", list(&silent)));
+        return is("Degraded", format!("unreachable sites: {}", format_site_list(&silent)));
     }
-    if let Some(message) = unfit_site(&sites, primary) {
+    if let Some(message) = describe_unfit_site(&sites, primary) {
         return is("SiteUnfit", message);
     }
     let limit = u64::from(group.spec.replication.max_lag_seconds);
@@ -256,27 +271,27 @@ fn degraded(group: &Group) -> Finding {
             let (reason, what) = replica_problem(site, limit)?;
             Some(is(reason, format!("\"{}\" {what}", spec.name)))
         })
-        .unwrap_or(Finding {
+        .unwrap_or(ConditionState {
             holds: false,
             reason: "Healthy",
             message: String::new(),
         })
 }
 
-fn blocked_commits(sites: &[Known<'_>], primary: &SiteName) -> Option<String> {
+fn describe_blocked_commits(sites: &[ObservedSite<'_>], primary: &SiteName) -> Option<String> {
     let (_, status) = sites.iter().find(|(spec, _)| spec.name == *primary)?;
-    let problem = fitness::find(&status.problems, code::COMMITS_BLOCKED)?;
+    let problem = fitness::find_problem(&status.problems, code::COMMITS_BLOCKED)?;
     Some(format!("\"{primary}\" cannot commit: {}", problem.message))
 }
 
 /// Returns the first problem on a site that a failover may need, starting with the primary. A site under maintenance
 /// counts only if no other site could be promoted.
-fn unfit_site(sites: &[Known<'_>], primary: &SiteName) -> Option<String> {
+fn describe_unfit_site(sites: &[ObservedSite<'_>], primary: &SiteName) -> Option<String> {
     let is_successor = |spec: &SiteSpec| spec.role == SiteRole::PrimaryCandidate && spec.name != *primary;
     let has_successor = sites
         .iter()
         .any(|(spec, site)| is_successor(spec) && is_needed(spec, site));
-    let mut relevant: Vec<&Known<'_>> = sites
+    let mut relevant: Vec<&ObservedSite<'_>> = sites
         .iter()
         .filter(|(spec, site)| is_needed(spec, site) || is_successor(spec) && !has_successor)
         .collect();
@@ -292,7 +307,7 @@ fn unfit_site(sites: &[Known<'_>], primary: &SiteName) -> Option<String> {
 
 /// Whether a failover may need the site: it is neither a reader nor under maintenance.
 fn is_needed(spec: &SiteSpec, site: &SiteStatus) -> bool {
-    spec.role.must_answer() && (site.state == SiteState::Writable || !fitness::is_left_alone(&site.problems))
+    spec.role.must_answer() && (site.state == SiteState::Writable || !fitness::is_under_maintenance(&site.problems))
 }
 
 /// Returns the condition reason and a description if a replica is unhealthy.
@@ -323,27 +338,27 @@ fn is_converged_replica(site: &SiteStatus) -> bool {
 }
 
 /// Pairs each site in the spec with its status, skipping sites that have none.
-fn observed_sites(group: &Group) -> Vec<Known<'_>> {
+fn observed_sites(group: &Group) -> Vec<ObservedSite<'_>> {
     let of = |name: &SiteName| group.status.sites.iter().find(|site| site.name == name.as_str());
     let sites = group.spec.sites.iter();
     sites.filter_map(|spec| Some((spec, of(&spec.name)?))).collect()
 }
 
-fn in_state<'a>(sites: &[Known<'a>], state: SiteState) -> Vec<&'a SiteName> {
+fn sites_in_state<'a>(sites: &[ObservedSite<'a>], state: SiteState) -> Vec<&'a SiteName> {
     let found = sites.iter().filter(|(_, site)| site.state == state);
     found.map(|(spec, _)| &spec.name).collect()
 }
 
 /// Returns the sites other than the primary that a failover may need. Readers are excluded.
 fn needed_replicas<'a, 'b>(
-    sites: &'b [Known<'a>],
+    sites: &'b [ObservedSite<'a>],
     primary: &'b SiteName,
-) -> impl Iterator<Item = Known<'a>> + use<'a, 'b> {
+) -> impl Iterator<Item = ObservedSite<'a>> + use<'a, 'b> {
     let core = sites.iter().copied().filter(|(spec, site)| is_needed(spec, site));
     core.filter(move |(spec, _)| spec.name != *primary)
 }
 
-fn list(sites: &[&SiteName]) -> String {
+fn format_site_list(sites: &[&SiteName]) -> String {
     let names: Vec<String> = sites.iter().map(|site| format!("\"{site}\"")).collect();
     names.join(", ")
 }
@@ -371,12 +386,12 @@ fn fence_with_lift_time(group: &Group, now: Timestamp) -> Option<UnattributedFen
 
 /// Adds the updated conditions to a run's status write, if the object has summary conditions. A separate write could
 /// conflict with the run's next one.
-pub(crate) fn summarised(group: &Group, verdict: Verdict, now: Timestamp) -> Verdict {
+pub(crate) fn with_summary(group: &Group, verdict: Verdict, now: Timestamp) -> Verdict {
     match verdict {
         Verdict::Write(Step {
             write: Write::Status(mut status),
             effects,
-            then,
+            next_input: then,
         }) if has_summary(&status) => {
             let after = Group {
                 status: (*status).clone(),
@@ -386,7 +401,7 @@ pub(crate) fn summarised(group: &Group, verdict: Verdict, now: Timestamp) -> Ver
             Verdict::Write(Step {
                 write: Write::Status(status),
                 effects,
-                then,
+                next_input: then,
             })
         }
         other @ (Verdict::Write(_) | Verdict::Nothing(_)) => other,

@@ -51,7 +51,7 @@ fn settings(seconds: u32) -> HolderSettings {
         site: SiteName::from("iad"),
         is_candidate: true,
         duration: LeaseDuration::seconds(seconds),
-        renew_every: Duration::from_secs(2),
+        renew_interval: Duration::from_secs(2),
         semi_sync: false,
         failsafe: true,
         peers: BTreeSet::from([SiteName::from("pdx"), SiteName::from("sjc")]),
@@ -83,8 +83,8 @@ fn renewed(sent: u64, version: &str) -> Input {
 }
 
 /// The result of a server probe that was sent at `sent`.
-fn looked(sent: u64, writable: bool) -> Input {
-    Input::Looked {
+fn probed(sent: u64, writable: bool) -> Input {
+    Input::Probed {
         sent: at(sent),
         server_uuid: identity(ME).server_uuid,
         writable,

@@ -7,22 +7,22 @@ use bloodraven_failover::lease::{
 };
 use bloodraven_types::{LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, SiteName, WriteLease};
 
-use crate::{ME, OTHER, at, lease, looked, renewed, settings};
+use crate::{ME, OTHER, at, lease, probed, renewed, settings};
 
 /// A holder that saw its server fenced at 0 ms and writable at 250 ms.
-fn opened() -> Holder {
+fn writable_holder() -> Holder {
     let mut holder = Holder::new(settings(10), at(0));
-    assert_eq!(holder.handle(at(0), looked(0, false)), [Action::Read]);
+    assert_eq!(holder.handle(at(0), probed(0, false)), [Action::Read]);
     assert_eq!(holder.handle(at(1), Input::Read(Some(lease("1", 4, OTHER)))), []);
-    assert_eq!(holder.handle(at(250), looked(250, true)), [Action::Read]);
+    assert_eq!(holder.handle(at(250), probed(250, true)), [Action::Read]);
     holder
 }
 
 /// Like `opened`, with an accepted renewal that was sent at 300 ms.
-fn holding() -> Holder {
-    let mut holder = opened();
+fn renewed_holder() -> Holder {
+    let mut holder = writable_holder();
     let read = holder.handle(at(300), Input::Read(Some(lease("2", 5, ME))));
-    let (over, content) = write(&read).unwrap_or_else(|| panic!("{read:?}"));
+    let (over, content) = find_lease_write(&read).unwrap_or_else(|| panic!("{read:?}"));
     let over = over.as_ref().unwrap();
     assert_eq!((over.version.as_str(), content.epoch), ("2", LeaseEpoch::new(5)));
     assert_eq!(holder.handle(at(310), renewed(300, "3")), []);
@@ -30,7 +30,7 @@ fn holding() -> Holder {
 }
 
 /// The lease write among `actions`, if any.
-fn write(actions: &[Action]) -> Option<(&Option<WriteLease>, &LeaseContent)> {
+fn find_lease_write(actions: &[Action]) -> Option<(&Option<WriteLease>, &LeaseContent)> {
     actions.iter().find_map(|action| {
         let Action::Write { over, content } = action else {
             return None;
@@ -40,7 +40,7 @@ fn write(actions: &[Action]) -> Option<(&Option<WriteLease>, &LeaseContent)> {
 }
 
 /// The default settings with `change` applied, as an input.
-fn changed(change: impl FnOnce(&mut HolderSettings)) -> Input {
+fn settings_input(change: impl FnOnce(&mut HolderSettings)) -> Input {
     let mut settings = settings(10);
     change(&mut settings);
     Input::Settings(settings)
@@ -59,32 +59,32 @@ fn is_not_ours(actions: &[Action]) -> bool {
 }
 
 fn is_proven(holder: &Holder) -> bool {
-    matches!(holder.standing(), ServerState::Writable { proof: Some(_), .. })
+    matches!(holder.server_state(), ServerState::Writable { proof: Some(_), .. })
 }
 
 /// X-LEASE-01: a server that became writable while the lease named another holder is fenced only after an uncached
 /// read, and stays writable if that read shows it as the holder.
 #[test]
 fn a_promotion_may_be_a_second_old() {
-    let fenced = opened().handle(at(300), Input::Read(Some(lease("1", 4, OTHER))));
+    let fenced = writable_holder().handle(at(300), Input::Read(Some(lease("1", 4, OTHER))));
     assert!(is_not_ours(&fenced), "{fenced:?}");
-    assert!(is_proven(&holding()));
+    assert!(is_proven(&renewed_holder()));
 }
 
 /// X-LEASE-01: a renewal conflict triggers an immediate read, and a newer epoch (another holder's, or a revocation)
 /// fences the server without asking the peers.
 #[test]
 fn a_newer_epoch_fences_at_once() {
-    let content = change::revoked(&lease("3", 5, ME));
+    let content = change::revoke_lease(&lease("3", 5, ME));
     let revoked = WriteLease {
         state: content.state,
         epoch: content.epoch,
         ..lease("4", 5, ME)
     };
     for newer in [lease("9", 6, OTHER), revoked] {
-        let mut holder = holding();
+        let mut holder = renewed_holder();
         let renewal = holder.handle(at(2_300), Input::Tick);
-        assert!(write(&renewal).is_some(), "{renewal:?}");
+        assert!(find_lease_write(&renewal).is_some(), "{renewal:?}");
         assert_eq!(holder.handle(at(2_310), Input::Conflict), [Action::Read]);
         let fenced = holder.handle(at(2_320), Input::Read(Some(newer)));
         assert!(is_not_ours(&fenced), "{fenced:?}");
@@ -95,7 +95,7 @@ fn a_newer_epoch_fences_at_once() {
 /// sidecar reacquires the lease, conditional on the version it read. If another server released the lease, or
 /// semi-synchronous replication is on, the server is fenced.
 #[test]
-fn a_server_opened_by_hand_takes_its_lease_back() {
+fn a_manually_unfenced_server_reacquires_its_lease() {
     let given_back = |holder| {
         let state = LeaseState::Released;
         Input::Read(Some(WriteLease {
@@ -103,9 +103,9 @@ fn a_server_opened_by_hand_takes_its_lease_back() {
             ..lease("7", 5, holder)
         }))
     };
-    let mut holder = opened();
+    let mut holder = writable_holder();
     let taken = holder.handle(at(300), given_back(ME));
-    let (over, content) = write(&taken).unwrap_or_else(|| panic!("{taken:?}"));
+    let (over, content) = find_lease_write(&taken).unwrap_or_else(|| panic!("{taken:?}"));
     let over = over.as_ref().unwrap();
     assert_eq!((over.version.as_str(), content.epoch), ("7", LeaseEpoch::new(6)));
     assert_eq!((content.state, &content.holder), (LeaseState::Held, &over.holder));
@@ -118,10 +118,10 @@ fn a_server_opened_by_hand_takes_its_lease_back() {
     assert_eq!(holder.handle(at(310), Input::Written { sent: at(300), lease }), []);
     assert!(is_proven(&holder));
 
-    let fenced = opened().handle(at(300), given_back(OTHER));
+    let fenced = writable_holder().handle(at(300), given_back(OTHER));
     assert!(fence_cause(&fenced).is_some(), "{fenced:?}");
-    let mut holder = opened();
-    holder.handle(at(290), changed(|settings| settings.semi_sync = true));
+    let mut holder = writable_holder();
+    holder.handle(at(290), settings_input(|settings| settings.semi_sync = true));
     let fenced = holder.handle(at(300), given_back(ME));
     assert!(
         fence_cause(&fenced).is_some(),
@@ -148,14 +148,14 @@ fn promised(of_sjc: PeerAnswer) -> Input {
 /// X-LEASE-01, X-LEASE-02; B43, B44, B45
 #[test]
 fn writes_go_on_until_the_deadline() {
-    let errors = (2_310..9_790).step_by(10).map(|now| (now, Input::NoNews));
+    let errors = (2_310..9_790).step_by(10).map(|now| (now, Input::RequestFailed));
     let only_read = (2_310..9_800).step_by(500).flat_map(|now| {
         let read = Input::Read(Some(lease("3", 5, ME)));
         [(now, Input::Conflict), (now + 5, read)]
     });
     let shorter = vec![
         (2_305, Input::Settings(settings(3))),
-        (2_310, Input::NoNews),
+        (2_310, Input::RequestFailed),
         (2_810, Input::Tick),
     ];
     let without_peers = Input::Written {
@@ -181,13 +181,13 @@ fn writes_go_on_until_the_deadline() {
         ),
         (
             "one is silent",
-            vec![(2_400, promised(PeerAnswer::Silent))],
+            vec![(2_400, promised(PeerAnswer::NotPromised))],
             300 + 9_500,
         ),
         ("a shorter duration is sent", shorter, 2_810 + 2_500),
     ];
     for (what, story, deadline) in stories {
-        let mut holder = holding();
+        let mut holder = renewed_holder();
         holder.handle(at(2_300), Input::Tick);
         for (now, input) in story {
             holder.handle(at(now), input);
@@ -202,13 +202,15 @@ fn writes_go_on_until_the_deadline() {
 /// X-LEASE-02, B45: when a renewal gets no response, the holder asks its peers for promises, unless `failsafe` is
 /// false.
 #[test]
-fn peers_are_asked_when_there_is_no_news() {
+fn peers_are_asked_when_lease_requests_fail() {
     for failsafe in [true, false] {
-        let mut holder = holding();
-        holder.handle(at(400), changed(|settings| settings.failsafe = failsafe));
+        let mut holder = renewed_holder();
+        holder.handle(at(400), settings_input(|settings| settings.failsafe = failsafe));
         holder.handle(at(2_300), Input::Tick);
-        let actions = holder.handle(at(2_310), Input::NoNews);
-        let asked = actions.iter().any(|action| matches!(action, Action::AskPeers { .. }));
+        let actions = holder.handle(at(2_310), Input::RequestFailed);
+        let asked = actions
+            .iter()
+            .any(|action| matches!(action, Action::RequestPromises { .. }));
         assert_eq!(asked, failsafe, "{actions:?}");
     }
 }
@@ -217,8 +219,13 @@ fn peers_are_asked_when_there_is_no_news() {
 /// time.
 #[test]
 fn a_paused_sidecar_fences_first() {
-    for input in [Input::Tick, looked(40_000, true), Input::NoNews, renewed(2_300, "4")] {
-        let mut holder = holding();
+    for input in [
+        Input::Tick,
+        probed(40_000, true),
+        Input::RequestFailed,
+        renewed(2_300, "4"),
+    ] {
+        let mut holder = renewed_holder();
         holder.handle(at(2_300), Input::Tick);
         let actions = holder.handle(at(40_000), input);
         assert_eq!(
@@ -231,8 +238,8 @@ fn a_paused_sidecar_fences_first() {
 
 /// The time of the first fence within a minute, if probes return `look` from 1 s on. The API server accepts every
 /// renewal.
-fn fenced_at(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Option<u64> {
-    let mut holder = holding();
+fn first_fence_time(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Option<u64> {
+    let mut holder = renewed_holder();
     holder.handle(at(400), Input::Settings(settings));
     let mut requests = Vec::new();
     for now in (1_000..60_000).step_by(250) {
@@ -243,9 +250,9 @@ fn fenced_at(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Option<u6
             .filter_map(|action| match action {
                 Action::Write { .. } => Some(renewed(now, &now.to_string())),
                 Action::Read => Some(Input::Read(Some(lease(&now.to_string(), 5, ME)))),
-                Action::AskPeers { .. }
+                Action::RequestPromises { .. }
                 | Action::Fence(_)
-                | Action::CloseToApplications
+                | Action::EnableOfflineMode
                 | Action::FenceProven
                 | Action::Kill => None,
             })
@@ -267,18 +274,18 @@ fn fenced_at(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Option<u6
 /// over, or if it responds to every probe with an error. X-LEASE-01, X-LEASE-05, X-NOW-01
 #[test]
 fn a_server_that_hangs_for_good_gets_no_more_time() {
-    let hangs = |now| Input::Silent { sent: at(now - 250) };
-    let fenced = fenced_at(settings(10), hangs).expect("the lease runs out");
+    let hangs = |now| Input::Unresponsive { sent: at(now - 250) };
+    let fenced = first_fence_time(settings(10), hangs).expect("the lease runs out");
     assert!((15_000..=21_000).contains(&fenced), "{fenced}");
-    let pause = |now| if now < 16_000 { hangs(now) } else { looked(now, true) };
-    assert_eq!(fenced_at(settings(10), pause), None);
+    let pause = |now| if now < 16_000 { hangs(now) } else { probed(now, true) };
+    assert_eq!(first_fence_time(settings(10), pause), None);
     let refuses = |now| Input::Refused { sent: at(now - 250) };
-    assert_eq!(fenced_at(settings(10), refuses), None);
+    assert_eq!(first_fence_time(settings(10), refuses), None);
     let alone = HolderSettings {
         peers: BTreeSet::new(),
         ..settings(10)
     };
-    assert_eq!(fenced_at(alone, hangs), None);
+    assert_eq!(first_fence_time(alone, hangs), None);
 }
 
 /// X-LEASE-01: a newly writable server whose lease cannot be read is fenced within the lease duration, counted from one
@@ -286,22 +293,25 @@ fn a_server_that_hangs_for_good_gets_no_more_time() {
 /// granted the lease and hangs before it is seen writable, but not to a server without a grant.
 #[test]
 fn a_server_that_may_have_been_opened_is_bounded() {
-    let opened = [Input::NoNews, looked(5_250, true)];
+    let opened = [Input::RequestFailed, probed(5_250, true)];
     let hangs = |holder| {
         [
             Input::Read(Some(lease("2", 5, holder))),
-            Input::Silent { sent: at(5_250) },
+            Input::Unresponsive { sent: at(5_250) },
         ]
     };
     for (inputs, bounded) in [(opened, true), (hangs(ME), true), (hangs(OTHER), false)] {
         let mut holder = Holder::new(settings(10), at(0));
-        holder.handle(at(5_000), looked(5_000, false));
+        holder.handle(at(5_000), probed(5_000, false));
         for (input, now) in inputs.into_iter().zip([5_010, 6_260]) {
             holder.handle(at(now), input);
         }
-        assert_eq!(matches!(holder.standing(), ServerState::Writable { .. }), bounded);
+        assert_eq!(matches!(holder.server_state(), ServerState::Writable { .. }), bounded);
         let deadline = 5_000 - 1_000 + 9_500;
-        assert_eq!(fence_cause(&holder.handle(at(deadline - 1), Input::NoNews)), None);
+        assert_eq!(
+            fence_cause(&holder.handle(at(deadline - 1), Input::RequestFailed)),
+            None
+        );
         assert_eq!(
             fence_cause(&holder.handle(at(deadline), Input::Tick)).is_some(),
             bounded
@@ -313,32 +323,32 @@ fn a_server_that_may_have_been_opened_is_bounded() {
 #[test]
 fn an_assumption_gives_no_lease_back() {
     let mut holder = Holder::new(settings(10), at(0));
-    holder.handle(at(0), looked(0, false));
+    holder.handle(at(0), probed(0, false));
     holder.handle(at(10), Input::Read(Some(lease("2", 5, ME))));
-    holder.handle(at(1_300), Input::Silent { sent: at(250) });
+    holder.handle(at(1_300), Input::Unresponsive { sent: at(250) });
     holder.handle(at(1_320), renewed(1_310, "3"));
     assert_eq!(holder.epoch_held(), None);
-    let actions = holder.handle(at(1_500), looked(1_490, false));
-    assert_eq!(write(&actions), None, "it may still be about to be opened");
+    let actions = holder.handle(at(1_500), probed(1_490, false));
+    assert_eq!(find_lease_write(&actions), None, "it may still be about to be opened");
 }
 
 /// X-LEASE-01: an unconfirmed fence escalates: it locks applications out and, if allowed, kills mysqld at the time
 /// limit.
 #[test]
-fn a_fence_grows_sharper() {
+fn a_fence_escalates() {
     for may_kill in [true, false] {
-        let mut holder = holding();
-        holder.handle(at(400), changed(|settings| settings.may_kill = may_kill));
+        let mut holder = renewed_holder();
+        holder.handle(at(400), settings_input(|settings| settings.may_kill = may_kill));
         let mut seen = Vec::new();
         for now in (9_800..=10_300).step_by(10) {
-            let sharper = |action: &Action| matches!(action, Action::CloseToApplications | Action::Kill);
+            let sharper = |action: &Action| matches!(action, Action::EnableOfflineMode | Action::Kill);
             let actions = holder.handle(at(now), Input::Tick).into_iter().filter(sharper);
             seen.extend(actions.map(|action| (now, action)));
         }
-        let mut expected = vec![(9_930, Action::CloseToApplications)];
+        let mut expected = vec![(9_930, Action::EnableOfflineMode)];
         expected.extend(may_kill.then_some((10_300, Action::Kill)));
         assert_eq!(seen, expected);
-        let proven = holder.handle(at(10_310), looked(10_305, false));
+        let proven = holder.handle(at(10_310), probed(10_305, false));
         assert_eq!(proven.first(), Some(&Action::FenceProven));
     }
 }
@@ -347,9 +357,9 @@ fn a_fence_grows_sharper() {
 /// when the server may be about to become writable.
 #[test]
 fn released_after_the_server_stopped() {
-    for ended in [looked(3_000, false), Input::Gone { sent: at(3_000) }] {
-        let actions = holding().handle(at(3_010), ended);
-        let (_, released) = write(&actions).unwrap_or_else(|| panic!("{actions:?}"));
+    for ended in [probed(3_000, false), Input::Exited { sent: at(3_000) }] {
+        let actions = renewed_holder().handle(at(3_010), ended);
+        let (_, released) = find_lease_write(&actions).unwrap_or_else(|| panic!("{actions:?}"));
         assert_eq!(
             (released.state, released.epoch),
             (LeaseState::Released, LeaseEpoch::new(5))
@@ -357,14 +367,14 @@ fn released_after_the_server_stopped() {
         assert_eq!(actions.len(), 1, "{actions:?}");
     }
     let mut granted = Holder::new(settings(10), at(0));
-    granted.handle(at(0), looked(0, false));
+    granted.handle(at(0), probed(0, false));
     assert_eq!(
-        write(&granted.handle(at(10), Input::Read(Some(lease("2", 5, ME))))),
+        find_lease_write(&granted.handle(at(10), Input::Read(Some(lease("2", 5, ME))))),
         None
     );
-    assert_eq!(write(&granted.handle(at(9_900), looked(9_900, false))), None);
+    assert_eq!(find_lease_write(&granted.handle(at(9_900), probed(9_900, false))), None);
     granted.handle(at(9_950), Input::Read(Some(lease("2", 5, ME))));
-    assert!(write(&granted.handle(at(10_100), looked(10_100, false))).is_some());
+    assert!(find_lease_write(&granted.handle(at(10_100), probed(10_100, false))).is_some());
 }
 
 /// X-LEASE-01: a site that is not a `PrimaryCandidate` creates no lease, and its server is fenced if writable.
@@ -378,9 +388,13 @@ fn a_reader_makes_no_lease() {
             },
             at(0),
         );
-        holder.handle(at(0), looked(0, true));
+        holder.handle(at(0), probed(0, true));
         let actions = holder.handle(at(10), Input::Read(None));
-        assert_eq!(matches!(write(&actions), Some((None, _))), is_candidate, "{actions:?}");
+        assert_eq!(
+            matches!(find_lease_write(&actions), Some((None, _))),
+            is_candidate,
+            "{actions:?}"
+        );
         assert_eq!(fence_cause(&actions).is_some(), !is_candidate, "{actions:?}");
     }
 }
@@ -390,10 +404,10 @@ fn a_reader_makes_no_lease() {
 #[test]
 fn the_guard_is_taken_only_with_proof() {
     let mut holder = Holder::new(settings(10), at(0));
-    assert_eq!(holder.guard_timeout(at(0)), GuardTimeout::Nothing);
-    holder.handle(at(0), looked(0, true));
+    assert_eq!(holder.guard_timeout(at(0)), GuardTimeout::Unchanged);
+    holder.handle(at(0), probed(0, true));
     holder.handle(at(10), Input::Read(Some(lease("2", 5, ME))));
-    assert_eq!(holder.guard_timeout(at(10)), GuardTimeout::Nothing);
+    assert_eq!(holder.guard_timeout(at(10)), GuardTimeout::Unchanged);
     holder.handle(at(20), renewed(10, "3"));
     assert_eq!(holder.guard_timeout(at(20)), GuardTimeout::Seconds(8));
 }

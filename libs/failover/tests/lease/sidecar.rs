@@ -12,8 +12,8 @@ use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, SiteName, Write
 
 use crate::{ME, at, identity, lease, renewed, settings};
 
-fn told(enabled: bool) -> Event {
-    Event::Told(SiteSettings {
+fn spec_read(enabled: bool) -> Event {
+    Event::SpecRead(SiteSettings {
         enabled,
         settings: HolderSettings {
             peers: BTreeSet::new(),
@@ -23,7 +23,7 @@ fn told(enabled: bool) -> Event {
     })
 }
 
-fn look(writable: bool, offline_mode: bool) -> Result<ServerProbe, ServerProbeError> {
+fn probe_result(writable: bool, offline_mode: bool) -> Result<ServerProbe, ServerProbeError> {
     Ok(ServerProbe {
         server_uuid: identity(ME).server_uuid,
         writable,
@@ -33,14 +33,14 @@ fn look(writable: bool, offline_mode: bool) -> Result<ServerProbe, ServerProbeEr
 }
 
 /// The result of a server probe that was sent at `now`.
-fn looked(now: u64, writable: bool, offline_mode: bool) -> Event {
-    Event::Looked(at(now), look(writable, offline_mode))
+fn probed(now: u64, writable: bool, offline_mode: bool) -> Event {
+    Event::Probed(at(now), probe_result(writable, offline_mode))
 }
 
 /// A newly started sidecar, with the state that its predecessor persisted.
-fn begun(left: PersistedState) -> Sidecar {
+fn start_sidecar(left: PersistedState) -> Sidecar {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), left, at(0));
-    sidecar.handle(at(0), told(true));
+    sidecar.handle(at(0), spec_read(true));
     sidecar
 }
 
@@ -60,7 +60,7 @@ fn promise(epoch: u64) -> SidecarRequest {
 /// Requests consent to epoch 5 and returns the remaining time of the sidecar's promises.
 fn consent(sidecar: &mut Sidecar, now: u64) -> Option<Duration> {
     let epoch = LeaseEpoch::new(5);
-    let answer = sidecar.answer(at(now), &SidecarRequest::Consent { epoch });
+    let answer = sidecar.handle_request(at(now), &SidecarRequest::Consent { epoch });
     let SidecarAnswer::Consented(consented) = answer else {
         return None;
     };
@@ -68,25 +68,25 @@ fn consent(sidecar: &mut Sidecar, now: u64) -> Option<Duration> {
 }
 
 /// A sidecar whose server is writable and whose renewal was sent at 20 ms.
-fn holding() -> Sidecar {
-    let mut sidecar = begun(PersistedState::default());
-    sidecar.handle(at(5), looked(1, false, false));
-    sidecar.handle(at(10), looked(6, true, false));
+fn renewed_sidecar() -> Sidecar {
+    let mut sidecar = start_sidecar(PersistedState::default());
+    sidecar.handle(at(5), probed(1, false, false));
+    sidecar.handle(at(10), probed(6, true, false));
     renew(&mut sidecar, 20);
     sidecar
 }
 
-fn restarted(sidecar: &Sidecar) -> Sidecar {
-    begun(PersistedState {
-        promises: sidecar.kept(),
-        shut_out: false,
+fn restart_sidecar(sidecar: &Sidecar) -> Sidecar {
+    start_sidecar(PersistedState {
+        promises: sidecar.promise_record(),
+        enabled_offline_mode: false,
     })
 }
 
 /// The self-test reports a rejected login as such, not as an unresponsive server, until a login succeeds.
 #[test]
-fn a_refused_login_is_told_as_such() {
-    let mut sidecar = begun(PersistedState::default());
+fn a_rejected_login_is_reported_as_such() {
+    let mut sidecar = start_sidecar(PersistedState::default());
     let refusal = "the server refused \"login\" with 1045: fence at 127.0.0.1:3306: Access denied".to_owned();
     assert!(
         sidecar
@@ -96,7 +96,7 @@ fn a_refused_login_is_told_as_such() {
     );
     sidecar.handle(
         at(2),
-        Event::Looked(at(1), Err(ServerProbeError::Refused(refusal.clone()))),
+        Event::Probed(at(1), Err(ServerProbeError::Refused(refusal.clone()))),
     );
     let told = sidecar.problems(at(3));
     assert!(told.contains(&refusal), "{told:?}");
@@ -104,21 +104,24 @@ fn a_refused_login_is_told_as_such() {
         !told.iter().any(|problem| problem.contains("is not responding")),
         "{told:?}"
     );
-    sidecar.handle(at(5), looked(4, false, false));
+    sidecar.handle(at(5), probed(4, false, false));
     assert!(!sidecar.problems(at(6)).contains(&refusal));
 }
 
 /// The self-test explains why a server is being fenced, but reports an unresponsive server only as unresponsive.
 #[test]
-fn a_fence_is_told_in_words() {
-    let mut sidecar = holding();
-    sidecar.handle(at(20_000), looked(19_999, true, false));
+fn a_fence_cause_is_described() {
+    let mut sidecar = renewed_sidecar();
+    sidecar.handle(at(20_000), probed(19_999, true, false));
     let told = sidecar.problems(at(20_001)).join("; ");
     assert!(
         told.contains("being fenced: its write lease was not renewed in time"),
         "{told}"
     );
-    sidecar.handle(at(20_010), Event::Looked(at(20_005), Err(ServerProbeError::Silent)));
+    sidecar.handle(
+        at(20_010),
+        Event::Probed(at(20_005), Err(ServerProbeError::Unresponsive)),
+    );
     let told = sidecar.problems(at(20_011)).join("; ");
     assert!(
         told.contains("the sidecar's MySQL server is not responding") && !told.contains("being fenced"),
@@ -129,25 +132,28 @@ fn a_fence_is_told_in_words() {
 /// A sidecar persists the epoch it held as a consent, so after a restart it refuses promises for older epochs.
 /// X-LEASE-02
 #[test]
-fn what_was_held_is_kept() {
-    let sidecar = holding();
-    assert_eq!(sidecar.kept().consented, LeaseEpoch::new(5));
-    let answer = restarted(&sidecar).answer(at(1), &promise(4));
+fn a_held_epoch_is_persisted() {
+    let sidecar = renewed_sidecar();
+    assert_eq!(sidecar.promise_record().consented, LeaseEpoch::new(5));
+    let answer = restart_sidecar(&sidecar).handle_request(at(1), &promise(4));
     assert!(matches!(answer, SidecarAnswer::Refused(_)), "{answer:?}");
 }
 
 /// A promise is part of the state to persist before responding, and a consent reports the promise's remaining time.
 /// X-LEASE-02
 #[test]
-fn a_promise_is_kept_before_it_is_given() {
+fn a_promise_is_persisted_before_it_is_sent() {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
-    assert!(matches!(sidecar.answer(at(0), &promise(4)), SidecarAnswer::Promise(_)));
+    assert!(matches!(
+        sidecar.handle_request(at(0), &promise(4)),
+        SidecarAnswer::Promise(_)
+    ));
     let kept = PromiseRecord {
         consented: LeaseEpoch::default(),
         longest: Some(LeaseDuration::seconds(10)),
         incomplete: false,
     };
-    assert_eq!(sidecar.kept(), kept);
+    assert_eq!(sidecar.promise_record(), kept);
     assert_eq!(consent(&mut sidecar, 500), Some(Duration::from_millis(10_000)));
 }
 
@@ -155,55 +161,57 @@ fn a_promise_is_kept_before_it_is_given() {
 /// until the fence is confirmed. X-LEASE-01, X-LEASE-03
 #[test]
 fn the_guard_and_the_fence() {
-    let mut found_open = begun(PersistedState::default());
-    found_open.handle(at(1), looked(0, true, false));
-    assert!(!holds_guard(&found_open.handle(at(2), Event::Tick)));
+    let mut found_open = start_sidecar(PersistedState::default());
+    found_open.handle(at(1), probed(0, true, false));
+    assert!(!has_guard_lock_request(&found_open.handle(at(2), Event::Tick)));
 
-    let mut sidecar = holding();
-    assert!(holds_guard(&sidecar.handle(at(40), Event::Tick)));
+    let mut sidecar = renewed_sidecar();
+    assert!(has_guard_lock_request(&sidecar.handle(at(40), Event::Tick)));
     let paused = sidecar.handle(at(60_000), Event::Tick);
     assert!(matches!(
         paused.as_slice(),
-        [Work::Say(Notice::FenceBegun(_)), Work::Fence, ..]
+        [Work::Report(Notice::FenceStarted(_)), Work::Fence, ..]
     ));
-    assert!(!holds_guard(&paused), "{paused:?}");
+    assert!(!has_guard_lock_request(&paused), "{paused:?}");
     let sharper = sidecar.handle(at(61_100), Event::Tick);
-    assert!(sharper.contains(&Work::ShutOut), "{sharper:?}");
-    let proven = sidecar.handle(at(61_200), looked(61_150, false, true));
-    assert!(proven.contains(&Work::Say(Notice::FenceProven)), "{proven:?}");
-    assert!(proven.contains(&Work::LetIn), "{proven:?}");
-    let open = sidecar.handle(at(61_300), looked(61_250, false, false));
-    assert!(open.contains(&Work::NoteOpen), "{open:?}");
-    sidecar.handle(at(61_310), Event::NotedOpen);
-    let after = sidecar.handle(at(61_400), looked(61_350, false, false));
-    assert!(!after.contains(&Work::NoteOpen), "{after:?}");
+    assert!(sharper.contains(&Work::EnableOfflineMode), "{sharper:?}");
+    let proven = sidecar.handle(at(61_200), probed(61_150, false, true));
+    assert!(proven.contains(&Work::Report(Notice::FenceProven)), "{proven:?}");
+    assert!(proven.contains(&Work::DisableOfflineMode), "{proven:?}");
+    let open = sidecar.handle(at(61_300), probed(61_250, false, false));
+    assert!(open.contains(&Work::RecordOnline), "{open:?}");
+    sidecar.handle(at(61_310), Event::OnlineRecorded);
+    let after = sidecar.handle(at(61_400), probed(61_350, false, false));
+    assert!(!after.contains(&Work::RecordOnline), "{after:?}");
 }
 
 /// Whether `work` asks to hold the guard's lock.
-fn holds_guard(work: &[Work]) -> bool {
-    work.iter().any(|one| matches!(one, Work::Guard(_)))
+fn has_guard_lock_request(work: &[Work]) -> bool {
+    work.iter().any(|one| matches!(one, Work::HoldGuardLock(_)))
 }
 
 /// With the write lease disabled, the sidecar never fences its server but still holds the guard's lock. X-LEASE-03
 #[test]
 fn without_a_lease_nothing_is_fenced() {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
-    sidecar.handle(at(0), told(false));
-    sidecar.handle(at(1), looked(0, true, false));
+    sidecar.handle(at(0), spec_read(false));
+    sidecar.handle(at(1), probed(0, true, false));
     for now in (250..60_000).step_by(250) {
         let work = sidecar.handle(at(now), Event::Tick);
         assert!(!work.contains(&Work::Fence), "at {now}: {work:?}");
-        sidecar.handle(at(now), Event::Guarded(true));
-        sidecar.handle(at(now), looked(now, true, false));
+        sidecar.handle(at(now), Event::GuardLockChecked(true));
+        sidecar.handle(at(now), probed(now, true, false));
     }
-    assert!(sidecar.holds_guard());
+    assert!(sidecar.has_guard_lock());
     assert_eq!(sidecar.problems(at(60_000)), Vec::<String>::new());
 }
 
 /// The deadline that `work` passes to the guard, if any.
-fn told_until(work: &[Work]) -> Option<MonotonicTime> {
+fn guard_deadline(work: &[Work]) -> Option<MonotonicTime> {
     work.iter().find_map(|one| {
-        let Work::TellGuard(until) = one else { return None };
+        let Work::SendGuardDeadline(until) = one else {
+            return None;
+        };
         Some(*until)
     })
 }
@@ -212,21 +220,32 @@ fn told_until(work: &[Work]) -> Option<MonotonicTime> {
 /// its own renewal is accepted, so a restart neither interrupts writes nor delays the lease's expiry. X-LEASE-06
 #[test]
 fn the_guard_waits_for_a_restarted_sidecar() {
-    let mut sidecar = holding();
-    assert_eq!(told_until(&sidecar.handle(at(250), Event::Tick)), Some(at(9_020)));
-    sidecar.handle(at(260), Event::GuardTold(Some(true)));
-    assert_eq!(told_until(&sidecar.handle(at(500), Event::Tick)), None, "nothing new");
+    let mut sidecar = renewed_sidecar();
+    assert_eq!(guard_deadline(&sidecar.handle(at(250), Event::Tick)), Some(at(9_020)));
+    sidecar.handle(at(260), Event::GuardDeadlineSent(Some(true)));
+    assert_eq!(
+        guard_deadline(&sidecar.handle(at(500), Event::Tick)),
+        None,
+        "nothing new"
+    );
     sidecar.handle(at(2_010), Event::Lease(renewed(2_000, "3")));
-    assert_eq!(told_until(&sidecar.handle(at(2_250), Event::Tick)), Some(at(11_000)));
+    assert_eq!(
+        guard_deadline(&sidecar.handle(at(2_250), Event::Tick)),
+        Some(at(11_000))
+    );
 
-    let mut restarted = restarted(&sidecar);
-    restarted.handle(at(2), looked(1, true, false));
+    let mut restarted = restart_sidecar(&sidecar);
+    restarted.handle(at(2), probed(1, true, false));
     let work = restarted.handle(at(250), Event::Tick);
-    assert_eq!((told_until(&work), holds_guard(&work)), (None, false), "{work:?}");
+    assert_eq!(
+        (guard_deadline(&work), has_guard_lock_request(&work)),
+        (None, false),
+        "{work:?}"
+    );
     renew(&mut restarted, 300);
     let work = restarted.handle(at(500), Event::Tick);
     assert_eq!(
-        (told_until(&work), holds_guard(&work)),
+        (guard_deadline(&work), has_guard_lock_request(&work)),
         (Some(at(9_300)), true),
         "{work:?}"
     );
@@ -235,55 +254,59 @@ fn the_guard_waits_for_a_restarted_sidecar() {
 /// A fence by the guard is reported once, and a fence that the sidecar requested is not attributed to the guard.
 /// X-LEASE-05
 #[test]
-fn a_fence_of_the_guard_is_told() {
+fn a_fence_by_the_guard_is_reported() {
     let is_told = |sidecar: &mut Sidecar, now| {
         let guard = GuardProbe {
-            watches: true,
+            is_running: true,
             has_fenced: true,
         };
-        let fenced = look(false, false).map(|look| ServerProbe { guard, ..look });
-        let work = sidecar.handle(at(now), Event::Looked(at(now - 10), fenced));
-        work.contains(&Work::Say(Notice::GuardFenced))
+        let fenced = probe_result(false, false).map(|look| ServerProbe { guard, ..look });
+        let work = sidecar.handle(at(now), Event::Probed(at(now - 10), fenced));
+        work.contains(&Work::Report(Notice::GuardFenced))
     };
-    let mut sidecar = holding();
+    let mut sidecar = renewed_sidecar();
     assert!(is_told(&mut sidecar, 900));
     assert!(!is_told(&mut sidecar, 1_200));
 
-    let mut sidecar = holding();
+    let mut sidecar = renewed_sidecar();
     sidecar.handle(at(60_000), Event::Tick);
-    assert!(sidecar.handle(at(61_100), Event::Tick).contains(&Work::ShutOut));
+    assert!(
+        sidecar
+            .handle(at(61_100), Event::Tick)
+            .contains(&Work::EnableOfflineMode)
+    );
     assert!(!is_told(&mut sidecar, 61_300));
 }
 
 /// Applications locked out for a fence that never completed are let back in only once the lease is held again. X-OFF-01
 #[test]
 fn shut_out_is_never_for_good() {
-    let mut sidecar = begun(PersistedState {
-        shut_out: true,
+    let mut sidecar = start_sidecar(PersistedState {
+        enabled_offline_mode: true,
         ..PersistedState::default()
     });
-    let work = sidecar.handle(at(2), looked(1, true, true));
-    assert!(!work.contains(&Work::LetIn), "{work:?}");
+    let work = sidecar.handle(at(2), probed(1, true, true));
+    assert!(!work.contains(&Work::DisableOfflineMode), "{work:?}");
     renew(&mut sidecar, 20);
-    let work = sidecar.handle(at(260), looked(250, true, true));
-    assert!(work.contains(&Work::LetIn), "{work:?}");
+    let work = sidecar.handle(at(260), probed(250, true, true));
+    assert!(work.contains(&Work::DisableOfflineMode), "{work:?}");
 }
 
 /// If the lease's epoch goes backwards with the API server's data, the sidecar reports it once, keeps its consent, and
 /// renews in the epoch it held. X-LEASE-02
 #[test]
-fn an_epoch_that_went_back_is_told() {
+fn an_epoch_regression_is_reported() {
     let older: WriteLease = lease("1", 2, ME);
-    let mut sidecar = holding();
+    let mut sidecar = renewed_sidecar();
     let work = sidecar.handle(at(2_000), Event::Lease(Input::Read(Some(older.clone()))));
-    let renews = |one: &Work| matches!(one, Work::Write { content, .. } if content.epoch == LeaseEpoch::new(5));
+    let renews = |one: &Work| matches!(one, Work::WriteLease { content, .. } if content.epoch == LeaseEpoch::new(5));
     assert!(work.iter().any(renews), "{work:?}");
-    assert_eq!(sidecar.kept().consented, LeaseEpoch::new(5));
+    assert_eq!(sidecar.promise_record().consented, LeaseEpoch::new(5));
 
-    let mut peer = begun(PersistedState::default());
+    let mut peer = start_sidecar(PersistedState::default());
     assert!(consent(&mut peer, 1).is_some());
     peer.handle(at(2), Event::Lease(Input::Read(Some(older))));
-    let went_back = |one: &Work| matches!(one, Work::Say(Notice::EpochWentBack { .. }));
+    let went_back = |one: &Work| matches!(one, Work::Report(Notice::EpochRegressed { .. }));
     let work = (250..30_000)
         .step_by(250)
         .flat_map(|now| peer.handle(at(now), Event::Tick));
@@ -300,18 +323,18 @@ fn a_missing_record_is_waited_for() {
     };
     let left = PersistedState {
         promises,
-        shut_out: false,
+        enabled_offline_mode: false,
     };
     let mut sidecar = Sidecar::new(SiteName::from("pdx"), left, at(0));
     assert_eq!(consent(&mut sidecar, 1), None, "how long a lease is is not known");
-    sidecar.handle(at(2), told(true));
+    sidecar.handle(at(2), spec_read(true));
     assert!(matches!(
-        sidecar.answer(at(500), &promise(4)),
+        sidecar.handle_request(at(500), &promise(4)),
         SidecarAnswer::Refused(_)
     ));
     assert_eq!(consent(&mut sidecar, 500), Some(Duration::from_millis(10_000)));
     assert!(matches!(
-        sidecar.answer(at(10_600), &promise(5)),
+        sidecar.handle_request(at(10_600), &promise(5)),
         SidecarAnswer::Promise(_)
     ));
 }
@@ -321,13 +344,16 @@ fn a_missing_record_is_waited_for() {
 /// duration. X-LEASE-01, X-LEASE-02
 #[test]
 fn no_writer_promises_to_another() {
-    let mut sidecar = holding();
+    let mut sidecar = renewed_sidecar();
     let before = consent(&mut sidecar, 50);
-    assert!(matches!(sidecar.answer(at(60), &promise(9)), SidecarAnswer::Refused(_)));
-    assert_eq!((before, consent(&mut sidecar, 70)), (Some(Duration::ZERO), before));
-    sidecar.handle(at(300), looked(290, false, false));
     assert!(matches!(
-        sidecar.answer(at(310), &promise(9)),
+        sidecar.handle_request(at(60), &promise(9)),
+        SidecarAnswer::Refused(_)
+    ));
+    assert_eq!((before, consent(&mut sidecar, 70)), (Some(Duration::ZERO), before));
+    sidecar.handle(at(300), probed(290, false, false));
+    assert!(matches!(
+        sidecar.handle_request(at(310), &promise(9)),
         SidecarAnswer::Promise(_)
     ));
 }

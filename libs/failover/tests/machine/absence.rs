@@ -1,7 +1,7 @@
 //! Runs whose topology manager is absent or not ready.
 
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::planned::absence::Manager;
+use bloodraven_failover::planned::absence::ManagerLiveness;
 use bloodraven_failover::planned::follow_up;
 use bloodraven_types::annotation::{CONFIRMED, MANAGER_ABSENT_SINCE};
 use bloodraven_types::{EventReason, Outcome, Phase, Reason, WaitReason};
@@ -16,7 +16,7 @@ fn a_run_without_a_manager_ends_after_five_minutes() {
     for phase in Phase::ALL.iter().copied().filter(|phase| phase.needs_claim()) {
         let mut world = World::at_phase(phase);
         let run_id = world.run().run_id;
-        world.hear(Manager::Absent, 29);
+        world.report_manager_for(ManagerLiveness::Absent, 29);
         let since = format!("{run_id}:since=20260420T143200Z");
         assert_eq!(
             world.group.annotation(MANAGER_ABSENT_SINCE),
@@ -24,20 +24,20 @@ fn a_run_without_a_manager_ends_after_five_minutes() {
             "{phase}"
         );
         assert_eq!(
-            world.count(EventReason::PlannedFailoverStalledManagerAbsent),
+            world.count_events(EventReason::PlannedFailoverStalledManagerAbsent),
             0,
             "{phase}"
         );
-        world.hear(Manager::Absent, 0);
+        world.report_manager_for(ManagerLiveness::Absent, 0);
         assert_eq!(
-            world.count(EventReason::PlannedFailoverStalledManagerAbsent),
+            world.count_events(EventReason::PlannedFailoverStalledManagerAbsent),
             1,
             "{phase}"
         );
-        world.hear(Manager::Absent, 268);
+        world.report_manager_for(ManagerLiveness::Absent, 268);
         assert_eq!(world.group.annotation(MANAGER_ABSENT_SINCE), Some(since.as_str()));
         assert_eq!(world.phase(), phase, "299 seconds are not five minutes");
-        world.hear(Manager::Absent, 0);
+        world.report_manager_for(ManagerLiveness::Absent, 0);
         let expected = if phase == Phase::Promoting {
             (Outcome::PromotedUnconfirmed, Some(Reason::ManagerUnavailable))
         } else if phase == Phase::RollingBack {
@@ -58,12 +58,12 @@ fn a_run_without_a_manager_ends_after_five_minutes() {
 /// A manager that returns in time resets the absence timer. spec: PF-DUR-09
 #[test]
 fn a_manager_that_comes_back_ends_the_count() {
-    for back in [Manager::Ready, Manager::NotReady] {
+    for back in [ManagerLiveness::Ready, ManagerLiveness::NotReady] {
         let mut world = World::at_phase(Phase::WaitingForLag);
-        world.hear(Manager::Absent, 200);
-        world.hear(back, 0);
+        world.report_manager_for(ManagerLiveness::Absent, 200);
+        world.report_manager_for(back, 0);
         assert_eq!(world.group.annotation(MANAGER_ABSENT_SINCE), None);
-        world.hear(Manager::Absent, 200);
+        world.report_manager_for(ManagerLiveness::Absent, 200);
         assert_eq!(world.phase(), Phase::WaitingForLag);
     }
 }
@@ -73,9 +73,9 @@ fn a_manager_that_comes_back_ends_the_count() {
 #[test]
 fn a_confirmed_promotion_succeeds_without_a_manager() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted_at(9));
+    world.deliver(facts::promoted_at(9));
     let mut rivalled = world.clone();
-    world.hear(Manager::Absent, 300);
+    world.report_manager_for(ManagerLiveness::Absent, 300);
     assert_eq!(world.ending(), (Outcome::Succeeded, None));
     assert_eq!(
         world.run().message,
@@ -89,7 +89,7 @@ fn a_confirmed_promotion_succeeds_without_a_manager() {
     );
     assert_eq!(world.run().dns, None);
     groups::annotate_failover(&mut rivalled.group, &at(20).to_string(), FRA);
-    rivalled.hear(Manager::Absent, 300);
+    rivalled.report_manager_for(ManagerLiveness::Absent, 300);
     rivalled.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
 }
 
@@ -99,31 +99,34 @@ fn a_confirmed_promotion_succeeds_without_a_manager() {
 fn a_run_without_the_claim_waits_for_its_manager() {
     let mut world = World::at_phase(Phase::Admitting);
     for (manager, reason) in [
-        (Manager::Absent, WaitReason::ManagerAbsent),
-        (Manager::NotReady, WaitReason::ManagerNotReady),
+        (ManagerLiveness::Absent, WaitReason::ManagerAbsent),
+        (ManagerLiveness::NotReady, WaitReason::ManagerNotReady),
     ] {
-        let delayed = world.count(EventReason::PlannedFailoverAdmissionDelayed);
-        world.hear(manager, 5);
+        let delayed = world.count_events(EventReason::PlannedFailoverAdmissionDelayed);
+        world.report_manager_for(manager, 5);
         assert_eq!(world.run().admission.wait_reason, Some(reason));
-        assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), delayed + 1);
+        assert_eq!(
+            world.count_events(EventReason::PlannedFailoverAdmissionDelayed),
+            delayed + 1
+        );
     }
-    world.hear(Manager::Ready, 5);
+    world.report_manager_for(ManagerLiveness::Ready, 5);
     assert_eq!(world.run().admission.wait_reason, None);
-    world.tell(facts::waiting(WaitReason::ManagerRetiring, "it ends"));
-    world.hear(Manager::Ready, 0);
+    world.deliver(facts::waiting(WaitReason::ManagerRetiring, "it ends"));
+    world.report_manager_for(ManagerLiveness::Ready, 0);
     assert_eq!(world.run().admission.wait_reason, None, "its successor answers");
-    world.tell(facts::waiting(WaitReason::PeerUnreadable, "fra"));
-    world.hear(Manager::Ready, 0);
+    world.deliver(facts::waiting(WaitReason::PeerUnreadable, "fra"));
+    world.report_manager_for(ManagerLiveness::Ready, 0);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::PeerUnreadable));
     for phase in [Phase::Deferred, Phase::Publishing, Phase::Succeeded, Phase::Failed] {
         let mut other = World::at_phase(phase);
         let before = other.group.clone();
-        other.hear(Manager::Absent, 400);
+        other.report_manager_for(ManagerLiveness::Absent, 400);
         assert_eq!(other.group, before, "{phase}");
     }
     let mut released = World::at_phase(Phase::Promoting);
-    released.set(CONFIRMED, &format!("{}:since=20260420T143209Z", released.run().run_id));
-    released.hear(Manager::Absent, 400);
+    released.set_annotation(CONFIRMED, &format!("{}:since=20260420T143209Z", released.run().run_id));
+    released.report_manager_for(ManagerLiveness::Absent, 400);
     assert_eq!(
         (released.phase(), released.run().target_site.clone()),
         (Phase::Promoting, site("pdx"))

@@ -29,7 +29,7 @@ fn only_candidates_are_targets() {
             world.annotate(target);
             assert_eq!(world.ending(), not_started(reason), "{target}");
             assert!(world.run().message.contains(target));
-            assert!(!world.request_stands());
+            assert!(!world.has_request());
             assert!(world.run().fence.is_none() && world.run().source_site.is_none());
         }
     }
@@ -58,7 +58,7 @@ fn each_refusal_ends_the_run_with_its_reason() {
             world.group.annotations.insert(RECLONE_SITE.to_owned(), value);
         }),
         (Reason::CooldownActive, |world| {
-            groups::failed_over(&mut world.group, IAD, world.now - 298)
+            groups::record_failover(&mut world.group, IAD, world.now - 298)
         }),
         (Reason::InvalidFailoverState, |world| {
             groups::annotate_failover(&mut world.group, "yesterday", IAD);
@@ -72,7 +72,7 @@ fn each_refusal_ends_the_run_with_its_reason() {
         cause(&mut world);
         world.annotate(PDX);
         assert_eq!(world.ending(), not_started(reason), "at the request");
-        assert_eq!(world.count(EventReason::PlannedFailoverRejected), 1);
+        assert_eq!(world.count_events(EventReason::PlannedFailoverRejected), 1);
 
         let mut world = World::orders();
         world.annotate(PDX);
@@ -84,14 +84,14 @@ fn each_refusal_ends_the_run_with_its_reason() {
 
 /// A refusal reported by the probes ends the run with the reported reason. spec: PF-ADM-02, PF-ADM-15
 #[test]
-fn a_told_refusal_ends_the_run() {
+fn a_reported_refusal_ends_the_run() {
     for reason in [
         Reason::KeyringRotation,
         Reason::ConcurrentOperation,
         Reason::TargetUnhealthy,
     ] {
         let mut world = World::at_phase(Phase::Admitting);
-        world.tell(facts::refused(reason));
+        world.deliver(facts::refused(reason));
         assert_eq!(world.ending(), not_started(reason));
     }
 }
@@ -103,7 +103,7 @@ fn a_target_that_was_just_promoted_is_already_active() {
     world.group.status.active_site = None;
     world.annotate(PDX);
     world.group.status.active_site = Some(site(PDX));
-    groups::failed_over(&mut world.group, PDX, 3);
+    groups::record_failover(&mut world.group, PDX, 3);
     world.tick_after(4);
     assert_eq!(world.ending(), not_started(Reason::AlreadyActive));
 }
@@ -111,10 +111,10 @@ fn a_target_that_was_just_promoted_is_already_active() {
 /// While another failover is in flight, the request waits and is validated only once authority settles.
 /// spec: PF-ADM-10, PF-ADM-12
 #[test]
-fn unsettled_authority_is_waited_for() {
+fn an_unsettled_primary_is_waited_for() {
     // The failover record is ahead of the status.
     let mut world = World::orders();
-    groups::failed_over(&mut world.group, FRA, -60);
+    groups::record_failover(&mut world.group, FRA, -60);
     groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
     world.annotate(PDX);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
@@ -126,11 +126,11 @@ fn unsettled_authority_is_waited_for() {
     assert_eq!(world.ending(), not_started(Reason::TargetUnhealthy));
     // A record older than two minutes no longer makes the request wait.
     let mut world = World::orders();
-    groups::failed_over(&mut world.group, FRA, -400);
+    groups::record_failover(&mut world.group, FRA, -400);
     world.annotate(PDX);
     assert_eq!(world.run().admission.wait_reason, None);
     // A record that is newer than the run makes the run wait again.
-    groups::failed_over(&mut world.group, FRA, 10);
+    groups::record_failover(&mut world.group, FRA, 10);
     world.tick_after(11);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
     world.group.status.active_site = Some(site(FRA));
@@ -145,15 +145,15 @@ fn unsettled_authority_is_waited_for() {
 fn an_ungranted_request_ends_after_two_minutes() {
     let mut world = World::at_phase(Phase::Admitting);
     assert_eq!(world.run().admission.deadline_time, Some(at(120)));
-    world.tell(facts::waiting(
+    world.deliver(facts::waiting(
         WaitReason::PeerUnreadable,
         "site \"fra\" does not answer",
     ));
     world.tick_after(119);
     assert_eq!(world.phase(), Phase::Admitting);
-    world.after(1);
+    world.advance_clock(1);
     let mut late = world.clone();
-    late.tell(facts::granted());
+    late.deliver(facts::granted());
     world.tick();
     for world in [world, late] {
         assert_eq!(world.ending(), not_started(Reason::AdmissionTimeout));
@@ -168,20 +168,20 @@ fn an_ungranted_request_ends_after_two_minutes() {
 fn an_old_grant_is_asked_for_again() {
     for wrong in [-6, 6] {
         let mut world = World::at_phase(Phase::Admitting);
-        world.after(40);
+        world.advance_clock(40);
         for _ in 0..3 {
-            world.tell(facts::granted_at(Some(at(40 + wrong))));
+            world.deliver(facts::granted_at(Some(at(40 + wrong))));
             assert_eq!(world.phase(), Phase::Admitting);
             assert!(matches!(world.command(), Command::ProbeGrant(_)));
         }
         assert_eq!(world.run().admission.wait_reason, Some(WaitReason::PreflightFailed));
         assert!(world.run().admission.wait_detail.as_ref().unwrap().contains("clock"));
-        assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 1);
-        world.tell(facts::granted_at(Some(at(39))));
+        assert_eq!(world.count_events(EventReason::PlannedFailoverAdmissionDelayed), 1);
+        world.deliver(facts::granted_at(Some(at(39))));
         assert_eq!(world.phase(), Phase::Fencing);
     }
     let mut older_release = World::at_phase(Phase::Admitting);
-    older_release.tell(facts::granted());
+    older_release.deliver(facts::granted());
     assert_eq!(older_release.phase(), Phase::Fencing);
 }
 
@@ -191,25 +191,25 @@ fn an_old_grant_is_asked_for_again() {
 fn a_waiting_run_stops_waiting_when_asked_again() {
     let mut world = World::at_phase(Phase::Admitting);
     let run_id = world.run().run_id;
-    world.tell(facts::waiting(WaitReason::FenceWouldBlock, "session 7 of app: DELETE"));
+    world.deliver(facts::waiting(WaitReason::FenceWouldBlock, "session 7 of app: DELETE"));
     world.annotate("pdx:endBlockers=true");
     assert_eq!(world.run().run_id, run_id);
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
     let Command::ProbeGrant(command) = world.command() else {
         panic!("{:?}", world.command())
     };
     assert!(command.end_blockers);
-    assert_eq!(world.count(EventReason::PlannedFailoverRejected), 0);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverRejected), 0);
 
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     world.annotate("pdx:endBlockers=true");
-    assert!(!world.request_stands());
-    assert_eq!(world.count(EventReason::PlannedFailoverRejected), 0, "a copy");
+    assert!(!world.has_request());
+    assert_eq!(world.count_events(EventReason::PlannedFailoverRejected), 0, "a copy");
 
     let mut fenced = World::at_phase(Phase::Fencing);
     fenced.annotate("pdx:endBlockers=true");
     assert_eq!(
-        fenced.count(EventReason::PlannedFailoverRejected),
+        fenced.count_events(EventReason::PlannedFailoverRejected),
         1,
         "too late for that"
     );
@@ -223,10 +223,10 @@ fn a_cooldown_rejects() {
         for annotated in [false, true] {
             let mut world = World::orders();
             if annotated {
-                groups::failed_over(&mut world.group, IAD, -5000);
+                groups::record_failover(&mut world.group, IAD, -5000);
                 groups::annotate_failover(&mut world.group, &at(seconds).to_string(), IAD);
             } else {
-                groups::failed_over(&mut world.group, IAD, seconds);
+                groups::record_failover(&mut world.group, IAD, seconds);
             }
             world.annotate(PDX);
             assert_eq!(world.phase(), if rejected { Phase::Failed } else { Phase::Admitting });
@@ -243,7 +243,7 @@ fn a_cooldown_rejects() {
 fn a_record_from_the_future_names_the_clock() {
     for (seconds, is_named) in [(600, true), (1, false), (-100, false)] {
         let mut world = World::orders();
-        groups::failed_over(&mut world.group, IAD, seconds);
+        groups::record_failover(&mut world.group, IAD, seconds);
         world.annotate(PDX);
         assert_eq!(world.ending(), not_started(Reason::CooldownActive));
         let message = &world.group.run().unwrap().message;
@@ -257,14 +257,14 @@ fn a_record_from_the_future_names_the_clock() {
 fn a_cooldown_defers() {
     let mut world = World::orders();
     world.group.spec.planned_failover.on_cooldown = OnCooldown::Defer;
-    groups::failed_over(&mut world.group, IAD, -100);
+    groups::record_failover(&mut world.group, IAD, -100);
     world.annotate(PDX);
     assert_eq!(world.phase(), Phase::Deferred);
     assert_eq!(world.run().admission.defer_reason, Some(DeferReason::CooldownActive));
     assert_eq!(world.run().admission.retry_time, Some(at(200)));
     assert_eq!(world.run().admission.deadline_time, None);
-    assert!(world.request_stands());
-    assert_eq!(world.count(EventReason::PlannedFailoverDeferred), 1);
+    assert!(world.has_request());
+    assert_eq!(world.count_events(EventReason::PlannedFailoverDeferred), 1);
     let deferred = bloodraven_failover::Effect::Deferred {
         reason: DeferReason::CooldownActive,
     };
@@ -275,7 +275,7 @@ fn a_cooldown_defers() {
     assert_eq!(world.phase(), Phase::Admitting);
     assert_eq!(world.run().admission.deadline_time, Some(at(320)));
     assert_eq!(world.run().start_time, at(0), "the run began when it got its id");
-    assert_eq!(world.count(EventReason::PlannedFailoverStarted), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverStarted), 1);
     assert!(matches!(world.command(), Command::ProbeGrant(_)));
 }
 
@@ -295,7 +295,7 @@ fn a_cooldown_found_while_waiting_defers_only_before_the_validation() {
             world.annotate(FRA);
         }
         world.group.status.active_site = Some(site(IAD));
-        groups::failed_over(&mut world.group, IAD, 2);
+        groups::record_failover(&mut world.group, IAD, 2);
         world.tick_after(5);
         if validated || !annotated {
             assert_eq!(
@@ -306,7 +306,7 @@ fn a_cooldown_found_while_waiting_defers_only_before_the_validation() {
         } else {
             assert_eq!(world.phase(), Phase::Deferred);
             assert_eq!(world.run().admission.retry_time, Some(at(302)));
-            assert!(world.request_stands());
+            assert!(world.has_request());
         }
     }
 }
@@ -321,7 +321,7 @@ fn a_failover_in_flight_moves_a_deferred_run_on() {
     assert_eq!(world.phase(), Phase::Admitting);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
     assert_eq!(world.run().admission.deadline_time, Some(at(130)));
-    assert!(world.request_stands());
+    assert!(world.has_request());
 }
 
 /// A wait is written and reported only when its reason or detail changes. spec: PF-ADM-12 report: B28
@@ -329,18 +329,18 @@ fn a_failover_in_flight_moves_a_deferred_run_on() {
 fn a_wait_is_written_only_when_it_changes() {
     let mut world = World::at_phase(Phase::Admitting);
     for _ in 0..100 {
-        world.tell(facts::waiting(
+        world.deliver(facts::waiting(
             WaitReason::TargetNotReady,
             "target \"pdx\" has an applier error: 1062",
         ));
     }
-    assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverAdmissionDelayed), 1);
     let revision = world.run().revision;
-    world.tell(facts::waiting(WaitReason::TargetNotReady, "something else"));
-    assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 2);
+    world.deliver(facts::waiting(WaitReason::TargetNotReady, "something else"));
+    assert_eq!(world.count_events(EventReason::PlannedFailoverAdmissionDelayed), 2);
     assert_eq!(world.run().revision, revision.next());
-    world.tell(facts::waiting(WaitReason::PeerUnreadable, "something else"));
-    assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 3);
+    world.deliver(facts::waiting(WaitReason::PeerUnreadable, "something else"));
+    assert_eq!(world.count_events(EventReason::PlannedFailoverAdmissionDelayed), 3);
     assert!(!EventReason::PlannedFailoverAdmissionDelayed.is_warning());
 }
 
@@ -351,9 +351,9 @@ fn two_reasons_to_wait_are_no_quarrel() {
     world.group.status.active_site = None;
     for _ in 0..20 {
         world.tick();
-        world.tell(facts::waiting(WaitReason::PeerUnreadable, "no answer"));
+        world.deliver(facts::waiting(WaitReason::PeerUnreadable, "no answer"));
     }
-    assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverAdmissionDelayed), 1);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
 }
 
@@ -375,7 +375,7 @@ fn only_a_validated_run_asks_for_the_claim() {
     world.annotate(PDX);
     assert_eq!(world.commands(), []);
     world.group.status.active_site = Some(site(IAD));
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     assert_eq!(world.phase(), Phase::Admitting);
     assert!(matches!(world.command(), Command::ProbeGrant(_)));
 }
@@ -385,15 +385,15 @@ fn only_a_validated_run_asks_for_the_claim() {
 fn a_grant_is_judged_against_the_object() {
     let mut world = World::at_phase(Phase::Admitting);
     world.group.status.active_site = None;
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     assert_eq!(world.phase(), Phase::Admitting, "the same wait again is no acceptance");
 
     let mut world = World::at_phase(Phase::Admitting);
     groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
     world.group.status.active_site = Some(site(FRA));
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
     assert!(world.run().fence.is_none());
 }
@@ -406,9 +406,9 @@ fn an_unhealed_fence_refuses_the_next_request() {
     let (old, run_id) = (world.run().clone(), world.run().run_id);
     world.annotate(PDX);
     assert_eq!(*world.run(), old);
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
     assert_eq!(
-        world.event(EventReason::PlannedFailoverRejected),
+        world.last_event_message(EventReason::PlannedFailoverRejected),
         format!(
             "planned failover refused: planned failover {run_id} left source \"iad\" fenced and the fence has not healed \
              yet; the topology manager re-asserts it, or unfence it by hand, then re-annotate"
@@ -426,10 +426,10 @@ fn a_healed_fence_refuses_nothing() {
     assert_eq!(others.warnings(), [Warning::FenceNotAttributable]);
     groups::status_of(&mut others.group, IAD).state = SiteState::ReadOnly;
     let mut failed_over = left_fenced();
-    groups::failed_over(&mut failed_over.group, PDX, 30);
+    groups::record_failover(&mut failed_over.group, PDX, 30);
     failed_over.group.status.active_site = Some(site(PDX));
     groups::status_of(&mut failed_over.group, PDX).state = SiteState::Writable;
-    failed_over.after(400);
+    failed_over.advance_clock(400);
     let mut opened_elsewhere = left_fenced();
     opened_elsewhere.group.status.active_site = Some(site(PDX));
     groups::status_of(&mut opened_elsewhere.group, PDX).state = SiteState::Writable;
@@ -458,14 +458,14 @@ fn an_edit_of_the_spec_does_not_change_a_run() {
     world.group.spec.planned_failover.max_lag_wait = ConfigDuration::seconds(1);
     world.group.spec.planned_failover.drain_timeout = ConfigDuration::seconds(1);
     groups::with_cache(&mut world.group, bloodraven_types::enums::OnSyncTimeout::Fail);
-    world.tell(facts::fenced());
-    world.tell(facts::drained());
+    world.deliver(facts::fenced());
+    world.deliver(facts::drained());
     assert_eq!(world.run().settings, settings);
     let Command::AwaitCatchUp(command) = world.command() else {
         panic!("{:?}", world.command())
     };
     assert_eq!(command.deadline, at(300));
-    world.tell(facts::caught_up());
+    world.deliver(facts::caught_up());
     assert_eq!(
         world.phase(),
         Phase::Promoting,
@@ -478,7 +478,7 @@ fn an_edit_of_the_spec_does_not_change_a_run() {
 fn validate_is_the_machines_own_judgement() {
     let mut group = groups::orders();
     assert_eq!(planned::validate(&group, &site(PDX), at(0)), Ok(()));
-    groups::failed_over(&mut group, IAD, 0);
+    groups::record_failover(&mut group, IAD, 0);
     assert_eq!(
         planned::validate(&group, &site(PDX), at(1)),
         Err(Refusal::Cooldown { until: at(300) })

@@ -8,27 +8,27 @@ use bloodraven_types::{Outcome, Phase, Reason};
 
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups};
 
-fn another_program_recorded_a_failover(world: &mut World) {
+fn record_other_failover(world: &mut World) {
     groups::annotate_failover(&mut world.group, &at(3).to_string(), FRA);
-    world.touch();
+    world.bump_resource_version();
 }
 
 /// A failover recorded by another controller blocks all statements immediately, before the status writer reacts.
 /// spec: PF-CLM-04, PF-CLM-05
 #[test]
-fn no_statement_is_sent_after_authority_moved() {
+fn no_statement_is_sent_after_another_failover() {
     for phase in Phase::ALL.iter().copied().filter(|phase| phase.needs_claim()) {
         let mut world = World::at_phase(phase);
         assert_eq!(
-            check_claimed(&world.group, &world.about(), None, at(0)),
+            check_claimed(&world.group, &world.run_ref(), None, at(0)),
             Ok(()),
             "{phase}"
         );
-        another_program_recorded_a_failover(&mut world);
+        record_other_failover(&mut world);
         assert!(
             matches!(
-                check_claimed(&world.group, &world.about(), None, at(0)),
-                Err(NotLive::AuthorityMoved { .. })
+                check_claimed(&world.group, &world.run_ref(), None, at(0)),
+                Err(NotLive::OtherFailoverRecorded { .. })
             ),
             "{phase}"
         );
@@ -47,21 +47,21 @@ fn before_the_promotion_the_run_goes_back() {
         Phase::PromotingDragonfly,
     ] {
         let mut world = World::at_phase(phase);
-        another_program_recorded_a_failover(&mut world);
+        record_other_failover(&mut world);
         world.tick();
         assert_eq!(world.phase(), Phase::RollingBack, "{phase}");
-        assert_eq!(world.turned_back_for(), Reason::AuthorityChanged);
-        let command = world.unfence();
+        assert_eq!(world.rollback_reason(), Reason::AuthorityChanged);
+        let command = world.unfence_command();
         assert!(!command.attributable);
         assert_eq!(
-            check_claimed(&world.group, &world.about(), None, at(0)),
+            check_claimed(&world.group, &world.run_ref(), None, at(0)),
             Ok(()),
             "to look"
         );
         let revision = world.run().revision;
         world.tick();
         assert_eq!(world.run().revision, revision, "turned once");
-        world.tell(facts::unfenced());
+        world.deliver(facts::unfenced());
         world.assert_ended(Outcome::RolledBack, Reason::AuthorityChanged);
     }
 }
@@ -71,8 +71,8 @@ fn before_the_promotion_the_run_goes_back() {
 #[test]
 fn after_the_intent_it_is_held() {
     let mut world = World::at_phase(Phase::Promoting);
-    another_program_recorded_a_failover(&mut world);
-    world.tell(facts::promoted());
+    record_other_failover(&mut world);
+    world.deliver(facts::promoted());
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
     assert_eq!(
         world.group.annotation(LAST_FAILOVER_TARGET),
@@ -86,8 +86,8 @@ fn after_the_intent_it_is_held() {
 #[test]
 fn the_own_record_is_no_foreign_one() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted());
-    assert!(history::authority_holds(&world.group, world.run()));
+    world.deliver(facts::promoted());
+    assert!(history::has_no_other_failover(&world.group, world.run()));
     world.tick();
     assert_eq!(world.phase(), Phase::Promoting);
     groups::annotate_failover(&mut world.group, &at(30).to_string(), FRA);
@@ -101,21 +101,21 @@ fn the_own_record_is_no_foreign_one() {
 fn a_run_that_goes_back_leaves_the_target_alone() {
     let going_back = || {
         let mut world = World::at_phase(Phase::Promoting);
-        world.tell(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
+        world.deliver(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
         world
     };
     let mut world = going_back();
-    world.tell(facts::restored());
-    let before = world.about();
-    another_program_recorded_a_failover(&mut world);
+    world.deliver(facts::restored());
+    let before = world.run_ref();
+    record_other_failover(&mut world);
     assert!(check_claimed(&world.group, &before, None, at(0)).is_err());
     world.tick();
-    let command = world.unfence();
+    let command = world.unfence_command();
     assert!(!command.attributable);
     assert_eq!(command.target_server_uuid, None);
 
     let mut world = going_back();
-    another_program_recorded_a_failover(&mut world);
+    record_other_failover(&mut world);
     world.tick();
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
 }
@@ -124,12 +124,12 @@ fn a_run_that_goes_back_leaves_the_target_alone() {
 #[test]
 fn an_unlooked_target_is_unconfirmed() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
+    world.deliver(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
     let mut looked_at = world.clone();
     world.drop_site(PDX);
     world.tick();
     world.assert_ended(Outcome::PromotedUnconfirmed, Reason::UnknownSite);
-    looked_at.tell(facts::restored());
+    looked_at.deliver(facts::restored());
     looked_at.drop_site(PDX);
     looked_at.tick();
     looked_at.assert_ended(Outcome::SourceLeftFenced, Reason::UnknownSite);
@@ -141,9 +141,9 @@ fn an_unlooked_target_is_unconfirmed() {
 fn an_invalid_copy_beside_a_valid_one_is_no_change() {
     let fencing = || {
         let mut world = World::orders();
-        groups::failed_over(&mut world.group, IAD, -5000);
+        groups::record_failover(&mut world.group, IAD, -5000);
         world.annotate(PDX);
-        world.tell(facts::granted());
+        world.deliver(facts::granted());
         world
     };
     for (time, target) in [("junk", IAD), ("2026-04-20T14:32:05Z", "gone")] {
@@ -167,7 +167,7 @@ fn a_fraction_of_a_second_is_no_change() {
     let mut world = World::orders();
     groups::annotate_failover(&mut world.group, "2026-04-19T09:10:44.731Z", IAD);
     world.annotate(PDX);
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     let status = serde_json::to_value(&world.group.status).unwrap();
     world.group.status = serde_json::from_value(status).unwrap();
     world.tick();

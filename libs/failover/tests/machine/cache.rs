@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use crate::kit::{World, at, facts, server};
 
-fn syncing(policy: bloodraven_types::enums::OnSyncTimeout) -> World {
+fn world_syncing_cache(policy: bloodraven_types::enums::OnSyncTimeout) -> World {
     let mut world = World::with_cache(policy);
     world.annotate("pdx");
-    world.tell_all([facts::granted(), facts::fenced(), facts::drained(), facts::caught_up()]);
+    world.deliver_all([facts::granted(), facts::fenced(), facts::drained(), facts::caught_up()]);
     assert_eq!(world.phase(), Phase::WaitingForDragonflySync);
     world
 }
 
-fn taking_over(policy: bloodraven_types::enums::OnSyncTimeout) -> World {
-    let mut world = syncing(policy);
-    world.tell(facts::cache_offset(Some(81_723)));
-    world.tell(facts::cache_synced(81_723));
+fn world_taking_over_cache(policy: bloodraven_types::enums::OnSyncTimeout) -> World {
+    let mut world = world_syncing_cache(policy);
+    world.deliver(facts::cache_offset(Some(81_723)));
+    world.deliver(facts::cache_synced(81_723));
     assert_eq!(world.phase(), Phase::PromotingDragonfly);
     world
 }
@@ -27,7 +27,7 @@ fn taking_over(policy: bloodraven_types::enums::OnSyncTimeout) -> World {
 /// spec: PF-DFY-01, PF-DFY-03
 #[test]
 fn a_cache_that_follows_is_taken_over() {
-    let mut world = syncing(Proceed);
+    let mut world = world_syncing_cache(Proceed);
     let offset_of = |world: &World| {
         let Command::SyncCache(command) = world.command() else {
             panic!("{:?}", world.command())
@@ -35,10 +35,10 @@ fn a_cache_that_follows_is_taken_over() {
         (command.source_offset, command.deadline)
     };
     assert_eq!(offset_of(&world), (None, at(30)));
-    world.tell(facts::cache_offset(Some(81_723)));
+    world.deliver(facts::cache_offset(Some(81_723)));
     assert_eq!(offset_of(&world), (Some(81_723), at(30)));
-    world.after(3);
-    world.tell(facts::cache_synced(81_800));
+    world.advance_clock(3);
+    world.deliver(facts::cache_synced(81_800));
     let dragonfly = world.run().dragonfly.clone().unwrap();
     assert_eq!(dragonfly.source_offset_state, Some(OffsetState::Captured));
     assert_eq!(dragonfly.sync_wait_seconds, Some(3));
@@ -52,7 +52,7 @@ fn a_cache_that_follows_is_taken_over() {
         (command.timeout_seconds, command.deadline),
         (1 + 3, at(3 + 40 + 30 + 12))
     );
-    world.tell(facts::cache_taken_over());
+    world.deliver(facts::cache_taken_over());
     let run = world.run();
     assert_eq!(run.phase, Phase::Promoting);
     let dragonfly = run.dragonfly.as_ref().unwrap();
@@ -89,22 +89,25 @@ fn the_takeovers_timeout_is_rounded_up() {
 fn a_skipped_cache_is_not_waited_for() {
     let mut world = World::with_cache(Proceed);
     world.annotate("pdx");
-    let granted = facts::granted_but(|grant| grant.cache_skip_reason = Some("it is not running".to_owned()));
-    world.tell_all([granted, facts::fenced()]);
+    let granted = facts::granted_with_change(|grant| grant.cache_skip_reason = Some("it is not running".to_owned()));
+    world.deliver_all([granted, facts::fenced()]);
     assert!(
         !world
             .commands()
             .iter()
             .any(|command| matches!(command, Command::SyncCache(_)))
     );
-    world.tell_all([facts::drained(), facts::caught_up()]);
+    world.deliver_all([facts::drained(), facts::caught_up()]);
     assert_eq!(world.phase(), Phase::Promoting);
     let cache = world.run().dragonfly.as_ref().unwrap();
     assert_eq!(
         (cache.sessions, cache.reason),
         (None, Some(Reason::DragonflySyncTimeout))
     );
-    assert_eq!(world.count(bloodraven_types::EventReason::DragonflySyncTimedOut), 1);
+    assert_eq!(
+        world.count_events(bloodraven_types::EventReason::DragonflySyncTimedOut),
+        1
+    );
 }
 
 /// A group without a cache at acceptance has no cache phases. spec: PF-DFY-01
@@ -118,8 +121,8 @@ fn without_a_cache_there_are_no_cache_phases() {
 /// An unreadable source offset counts as a failed sync, and is no evidence of lost sessions. spec: PF-DFY-02, PF-DFY-08
 #[test]
 fn an_offset_that_cannot_be_read_is_no_sync() {
-    let mut world = syncing(Proceed);
-    world.tell(facts::cache_offset(None));
+    let mut world = world_syncing_cache(Proceed);
+    world.deliver(facts::cache_offset(None));
     assert_eq!(world.phase(), Phase::Promoting);
     let dragonfly = world.run().dragonfly.as_ref().unwrap();
     assert_eq!(dragonfly.source_offset_state, Some(OffsetState::Unavailable));
@@ -127,21 +130,21 @@ fn an_offset_that_cannot_be_read_is_no_sync() {
         (dragonfly.sessions, dragonfly.reason),
         (None, Some(Reason::DragonflySyncTimeout))
     );
-    let mut world = syncing(Fail);
-    world.tell(facts::cache_offset(None));
-    assert_eq!(world.turned_back_for(), Reason::DragonflySyncTimeout);
+    let mut world = world_syncing_cache(Fail);
+    world.deliver(facts::cache_offset(None));
+    assert_eq!(world.rollback_reason(), Reason::DragonflySyncTimeout);
 }
 
 /// The cache is synced only once the target reaches the recorded offset.
 #[test]
 fn a_sync_without_the_recorded_offset_is_none() {
-    let mut world = syncing(Proceed);
-    world.tell(facts::cache_synced(81_723));
+    let mut world = world_syncing_cache(Proceed);
+    world.deliver(facts::cache_synced(81_723));
     assert_eq!(world.phase(), Phase::WaitingForDragonflySync, "no offset on the record");
-    world.tell(facts::cache_offset(Some(81_723)));
-    world.tell(facts::cache_synced(81_722));
+    world.deliver(facts::cache_offset(Some(81_723)));
+    world.deliver(facts::cache_synced(81_722));
     assert_eq!(world.phase(), Phase::WaitingForDragonflySync, "short of it");
-    world.tell(facts::cache_offset(Some(1)));
+    world.deliver(facts::cache_offset(Some(1)));
     let dragonfly = world.run().dragonfly.as_ref().unwrap();
     assert_eq!(dragonfly.source_offset, Some(81_723), "the first one stays");
 }
@@ -153,7 +156,7 @@ fn the_policy_decides_when_the_cache_fails() {
     type Cause = fn(&mut World);
     let told: Cause = |world| {
         let syncs = world.phase() == Phase::WaitingForDragonflySync;
-        world.tell(facts::cache_failed(if syncs {
+        world.deliver(facts::cache_failed(if syncs {
             Reason::DragonflySyncTimeout
         } else {
             Reason::DragonflyPromotionFailed
@@ -163,10 +166,10 @@ fn the_policy_decides_when_the_cache_fails() {
     for cause in [told, late] {
         for (begin, reason) in [
             (
-                syncing as fn(bloodraven_types::enums::OnSyncTimeout) -> World,
+                world_syncing_cache as fn(bloodraven_types::enums::OnSyncTimeout) -> World,
                 Reason::DragonflySyncTimeout,
             ),
-            (taking_over, Reason::DragonflyPromotionFailed),
+            (world_taking_over_cache, Reason::DragonflyPromotionFailed),
         ] {
             let mut world = begin(Proceed);
             cause(&mut world);
@@ -184,10 +187,10 @@ fn the_policy_decides_when_the_cache_fails() {
             let active = world.group.status.active_site.clone();
             let mut world = begin(Fail);
             cause(&mut world);
-            assert_eq!(world.turned_back_for(), reason);
+            assert_eq!(world.rollback_reason(), reason);
             assert!(world.run().promotion.is_none(), "nothing was intended for the target");
             assert!(matches!(world.command(), Command::Unfence(_)));
-            world.tell(facts::unfenced());
+            world.deliver(facts::unfenced());
             assert_eq!(world.ending(), (Outcome::RolledBack, Some(reason)));
             assert_eq!(world.group.status.active_site, active);
         }
@@ -198,7 +201,7 @@ fn the_policy_decides_when_the_cache_fails() {
 /// intent. spec: PF-DFY-07
 #[test]
 fn the_takeover_has_its_time() {
-    let mut world = taking_over(Proceed);
+    let mut world = world_taking_over_cache(Proceed);
     world.tick_after(84);
     assert_eq!(world.phase(), Phase::PromotingDragonfly);
     world.tick_after(1);
@@ -217,12 +220,12 @@ fn a_recorded_takeover_is_final() {
         facts::cache_taken_over(),
         facts::cache_failed(Reason::DragonflyPromotionFailed),
     ] {
-        let mut world = taking_over(Fail);
+        let mut world = world_taking_over_cache(Fail);
         let input = world.input_of(facts::cache_taken_over());
-        world.one_write(input).unwrap();
+        world.apply_first_write(input).unwrap();
         assert_eq!(world.phase(), Phase::PromotingDragonfly);
         assert_eq!(world.commands(), []);
-        world.tell(late);
+        world.deliver(late);
         assert_eq!(world.phase(), Phase::Promoting);
         let dragonfly = world.run().dragonfly.as_ref().unwrap();
         assert_eq!(dragonfly.takeover.as_ref().unwrap().state, StepState::Succeeded);
@@ -235,31 +238,31 @@ fn a_recorded_takeover_is_final() {
 fn a_cache_that_moved_alone_is_a_warning() {
     use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten};
     let promoting = || {
-        let mut world = taking_over(Proceed);
-        world.tell(facts::cache_taken_over());
+        let mut world = world_taking_over_cache(Proceed);
+        world.deliver(facts::cache_taken_over());
         world
     };
     let mut world = promoting();
-    world.tell(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
-    world.tell(facts::restored());
-    world.tell(facts::unfenced());
+    world.deliver(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
+    world.deliver(facts::restored());
+    world.deliver(facts::unfenced());
     assert_eq!(world.ending().0, Outcome::RolledBack);
     assert_eq!(world.warnings(), [Warning::DragonflySessionsLost]);
 
     let mut world = promoting();
-    world.tell(facts::promotion_failed(Reason::TargetLost, MayBeWritable));
+    world.deliver(facts::promotion_failed(Reason::TargetLost, MayBeWritable));
     assert_eq!(world.warnings(), [Warning::DragonflySessionsLost]);
 
     let mut world = promoting();
-    world.tell(facts::promoted());
-    world.tell(facts::published());
+    world.deliver(facts::promoted());
+    world.deliver(facts::published());
     assert_eq!(world.ending().0, Outcome::Succeeded);
     assert_eq!(world.warnings(), []);
 }
 
 /// Each outcome of the cache phases emits its Event and one metric sample. spec: PF-DFY-10
 #[test]
-fn the_caches_part_is_told_once() {
+fn the_cache_result_is_reported_once() {
     use bloodraven_failover::Effect;
     use bloodraven_types::EventReason::{
         DragonflyPromotionDeferred, DragonflyPromotionFailed, DragonflyPromotionStarted, DragonflyPromotionSucceeded,
@@ -275,26 +278,26 @@ fn the_caches_part_is_told_once() {
         });
         samples.collect()
     };
-    let mut world = taking_over(Proceed);
-    assert_eq!(world.count(DragonflyPromotionStarted), 1);
-    world.tell(facts::cache_taken_over());
-    assert_eq!(world.count(DragonflyPromotionSucceeded), 1);
+    let mut world = world_taking_over_cache(Proceed);
+    assert_eq!(world.count_events(DragonflyPromotionStarted), 1);
+    world.deliver(facts::cache_taken_over());
+    assert_eq!(world.count_events(DragonflyPromotionSucceeded), 1);
     assert_eq!(samples(&world), [Success]);
 
-    let mut world = syncing(Proceed);
-    world.tell(facts::cache_failed(Reason::DragonflySyncTimeout));
-    assert_eq!(world.count(DragonflySyncTimedOut), 1);
+    let mut world = world_syncing_cache(Proceed);
+    world.deliver(facts::cache_failed(Reason::DragonflySyncTimeout));
+    assert_eq!(world.count_events(DragonflySyncTimedOut), 1);
     assert_eq!(samples(&world), [Skipped]);
 
     for deferred in [false, true] {
-        let mut world = taking_over(Proceed);
+        let mut world = world_taking_over_cache(Proceed);
         let mut failed = facts::cache_failed(Reason::DragonflyPromotionFailed);
         if let bloodraven_types::Fact::CacheFailed(failed) = &mut failed {
             failed.deferred = deferred;
         }
-        world.tell(failed);
-        assert_eq!(world.count(DragonflyPromotionFailed), 1);
-        assert_eq!(world.count(DragonflyPromotionDeferred), usize::from(deferred));
+        world.deliver(failed);
+        assert_eq!(world.count_events(DragonflyPromotionFailed), 1);
+        assert_eq!(world.count_events(DragonflyPromotionDeferred), usize::from(deferred));
         assert_eq!(samples(&world), [Failed]);
     }
 }
@@ -305,9 +308,9 @@ fn the_caches_part_is_told_once() {
 fn a_capture_that_is_reached_at_once_is_one_write() {
     use bloodraven_types::Fact;
     use bloodraven_types::fact::CacheSynced;
-    let mut world = syncing(Proceed);
+    let mut world = world_syncing_cache(Proceed);
     let before = world.run().revision;
-    world.tell(Fact::CacheSynced(CacheSynced {
+    world.deliver(Fact::CacheSynced(CacheSynced {
         target_offset: 12,
         source_offset: Some(12),
         method: Some(TakeoverMethod::Failover),

@@ -1,7 +1,9 @@
 //! Cache restarts: which cache is the master afterwards, which caches are attached, and which Events are emitted.
 
 use bloodraven_failover::cache_topology::CacheProbe::{self, Gone, Loading};
-use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, Pairing, pairing, sites_to_compare};
+use bloodraven_failover::cache_topology::{
+    CacheAction, CachePromotionCause, Pairing, evaluate_pairing, sites_to_compare,
+};
 use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::status::summary;
 use bloodraven_types::EventReason::{DragonflyReplicaUnprotected, DragonflySessionsLost, DragonflyStaleMasterDetected};
@@ -10,16 +12,19 @@ use bloodraven_types::cache::{CacheEngine, CachePhase};
 use bloodraven_types::group::CACHE_READY_CONDITION;
 use bloodraven_types::{Reason, RunId};
 
-use crate::kit::caches::{Caches, followed, lead, master, reasons, replica, restarted, silent, with, with_keys};
+use crate::kit::caches::{
+    Caches, attached_master, event_reasons, master, promote_action, replica, restarted, unresponsive, with_keys,
+    with_report,
+};
 use crate::kit::{FRA, IAD, PDX, facts, groups, site};
 
 /// The master has restarted, and its replicas have kept their data.
 fn after_restart(look: CacheProbe) -> Caches {
     let kept = || replica(IAD, false, "one", 100);
     Caches::settled()
-        .is(IAD, restarted(look))
-        .is(PDX, kept())
-        .is(FRA, kept())
+        .set_probe(IAD, restarted(look))
+        .set_probe(PDX, kept())
+        .set_probe(FRA, kept())
 }
 
 /// The sampled keys decide whether a restarted master keeps its role, never its offset or its number of keys.
@@ -27,33 +32,42 @@ fn after_restart(look: CacheProbe) -> Caches {
 #[test]
 fn a_restarted_master_is_judged_by_its_keys() {
     let sampled = |keys, offset, has_keys| {
-        with(master(keys, "new", offset), |seen| {
+        with_report(master(keys, "new", offset), |seen| {
             seen.has_replica_keys = Some(has_keys)
         })
     };
     let mut complete = after_restart(sampled(9, 0, true));
     assert_eq!(
-        sites_to_compare(&complete.group, &complete.looks, complete.now()),
+        sites_to_compare(&complete.group, &complete.probes, complete.now()),
         Some((site(IAD), site(PDX)))
     );
-    let plan = complete.look();
-    assert_eq!((Caches::traffic(&plan), reasons(&plan)), (vec![IAD], vec![]));
+    let plan = complete.poll();
     assert_eq!(
-        followed(&complete.look()),
+        (Caches::sites_with_traffic(&plan), event_reasons(&plan)),
+        (vec![IAD], vec![])
+    );
+    assert_eq!(
+        attached_master(&complete.poll()),
         Some(IAD),
         "although the replicas count an expired key"
     );
 
-    let plan = after_restart(sampled(50, 900, false)).look();
-    assert_eq!(plan.action, lead(IAD, PDX, CachePromotionCause::Rewound));
+    let plan = after_restart(sampled(50, 900, false)).poll();
+    assert_eq!(
+        plan.action,
+        promote_action(IAD, PDX, CachePromotionCause::RestartedWithDataLoss)
+    );
 }
 
 /// A master that is down gets no traffic, so that no client writes to it if it restarts empty. report: B66
 #[test]
 fn a_master_that_is_down_loses_its_traffic() {
-    assert_eq!(Caches::traffic(&after_restart(Gone).look()), Vec::<&str>::new());
-    let refused_to_us_alone = Caches::settled().is(IAD, Gone).look();
-    assert_eq!(Caches::traffic(&refused_to_us_alone), [IAD]);
+    assert_eq!(
+        Caches::sites_with_traffic(&after_restart(Gone).poll()),
+        Vec::<&str>::new()
+    );
+    let refused_to_us_alone = Caches::settled().set_probe(IAD, Gone).poll();
+    assert_eq!(Caches::sites_with_traffic(&refused_to_us_alone), [IAD]);
 }
 
 /// A superseded master is disconnected from its clients and attached immediately, however much they wrote to it, and
@@ -62,19 +76,22 @@ fn a_master_that_is_down_loses_its_traffic() {
 fn a_superseded_master_is_attached() {
     let superseded = || {
         let caches = Caches::settled()
-            .moved_by(facts::cache_taken_over())
-            .is(PDX, master(10, "two", 0));
+            .record_planned_failover(facts::cache_taken_over())
+            .set_probe(PDX, master(10, "two", 0));
         caches
-            .is(IAD, restarted(master(5000, "old", 0)))
-            .is(FRA, replica(PDX, true, "two", 0))
+            .set_probe(IAD, restarted(master(5000, "old", 0)))
+            .set_probe(FRA, replica(PDX, true, "two", 0))
     };
-    let plan = superseded().look();
+    let plan = superseded().poll();
     assert_eq!(
-        (followed(&plan), &plan.cut, reasons(&plan)),
+        (attached_master(&plan), &plan.disconnect_sites, event_reasons(&plan)),
         (Some(PDX), &vec![site(IAD)], vec![])
     );
-    assert_eq!(Caches::traffic(&superseded().is(PDX, silent()).looks(5)), [PDX]);
-    let plan = superseded().is(PDX, master(0, "two", 0)).look();
+    assert_eq!(
+        Caches::sites_with_traffic(&superseded().set_probe(PDX, unresponsive()).poll_times(5)),
+        [PDX]
+    );
+    let plan = superseded().set_probe(PDX, master(0, "two", 0)).poll();
     assert_eq!(plan.action, None, "an empty master erases nothing");
 }
 
@@ -83,13 +100,16 @@ fn a_superseded_master_is_attached() {
 #[test]
 fn an_unconfirmed_takeover_is_settled() {
     let unconfirmed = || {
-        let caches = Caches::settled().moved_by(facts::cache_failed(Reason::DragonflyPromotionFailed));
-        caches.is(PDX, master(10, "two", 0))
+        let caches = Caches::settled().record_planned_failover(facts::cache_failed(Reason::DragonflyPromotionFailed));
+        caches.set_probe(PDX, master(10, "two", 0))
     };
     for source in [Gone, restarted(master(8, "old", 0))] {
-        assert_eq!(Caches::traffic(&unconfirmed().is(IAD, source).look()), [PDX]);
+        assert_eq!(
+            Caches::sites_with_traffic(&unconfirmed().set_probe(IAD, source).poll()),
+            [PDX]
+        );
     }
-    assert_eq!(followed(&unconfirmed().looks(2)), Some(IAD));
+    assert_eq!(attached_master(&unconfirmed().poll_times(2)), Some(IAD));
 }
 
 /// When all caches restart as masters, the recorded master keeps its role, unless it lost most of its data or does not
@@ -97,26 +117,33 @@ fn an_unconfirmed_takeover_is_settled() {
 #[test]
 fn caches_that_all_restart_get_one_master() {
     let all = |at_master| {
-        let caches = Caches::settled().is(IAD, restarted(at_master));
+        let caches = Caches::settled().set_probe(IAD, restarted(at_master));
         caches
-            .is(PDX, restarted(master(11, "b", 0)))
-            .is(FRA, restarted(master(9, "c", 0)))
+            .set_probe(PDX, restarted(master(11, "b", 0)))
+            .set_probe(FRA, restarted(master(9, "c", 0)))
     };
-    let plan = all(master(10, "a", 0)).look();
+    let plan = all(master(10, "a", 0)).poll();
     assert_eq!(
-        (Caches::traffic(&plan), followed(&plan), reasons(&plan)),
+        (
+            Caches::sites_with_traffic(&plan),
+            attached_master(&plan),
+            event_reasons(&plan)
+        ),
         (vec![IAD], Some(IAD), vec![])
     );
     assert_eq!(
-        all(master(1, "a", 0)).look().action,
-        lead(IAD, PDX, CachePromotionCause::Rewound)
+        all(master(1, "a", 0)).poll().action,
+        promote_action(IAD, PDX, CachePromotionCause::RestartedWithDataLoss)
     );
-    assert_eq!(all(Gone).looks(30).action, lead(IAD, PDX, CachePromotionCause::Gone));
-
-    let mut far_more = Caches::settled().is(PDX, restarted(master(21, "b", 0)));
-    let plan = far_more.look();
     assert_eq!(
-        (plan.action.is_none(), reasons(&plan)),
+        all(Gone).poll_times(30).action,
+        promote_action(IAD, PDX, CachePromotionCause::Gone)
+    );
+
+    let mut far_more = Caches::settled().set_probe(PDX, restarted(master(21, "b", 0)));
+    let plan = far_more.poll();
+    assert_eq!(
+        (plan.action.is_none(), event_reasons(&plan)),
         (true, vec![DragonflyStaleMasterDetected])
     );
 }
@@ -124,9 +151,14 @@ fn caches_that_all_restart_get_one_master() {
 /// A new master that fails before any replica is attached is replaced by a replica of its predecessor. spec: PF-TOP-08
 #[test]
 fn a_replica_of_the_previous_master_is_promoted() {
-    let caches = Caches::settled().moved_by(facts::cache_taken_over()).is(PDX, Gone);
-    let mut caches = caches.is(IAD, replica(PDX, false, "one", 100));
-    assert_eq!(caches.looks(3).action, lead(PDX, IAD, CachePromotionCause::Gone));
+    let caches = Caches::settled()
+        .record_planned_failover(facts::cache_taken_over())
+        .set_probe(PDX, Gone);
+    let mut caches = caches.set_probe(IAD, replica(PDX, false, "one", 100));
+    assert_eq!(
+        caches.poll_times(3).action,
+        promote_action(PDX, IAD, CachePromotionCause::Gone)
+    );
 }
 
 /// Session loss is reported once if the replicas copied an empty master, and not if they follow a master that kept its
@@ -135,27 +167,27 @@ fn a_replica_of_the_previous_master_is_promoted() {
 fn a_loss_is_reported_on_evidence() {
     for (keys, is_lost) in [(0, true), (10, false)] {
         let copied = with_keys(replica(IAD, true, "new", 0), Some(keys));
-        let mut caches = Caches::settled().is(IAD, restarted(master(keys, "new", 0)));
-        caches = caches.is(PDX, copied.clone()).is(FRA, restarted(copied));
-        let plan = caches.look();
+        let mut caches = Caches::settled().set_probe(IAD, restarted(master(keys, "new", 0)));
+        caches = caches.set_probe(PDX, copied.clone()).set_probe(FRA, restarted(copied));
+        let plan = caches.poll();
         let expected = [DragonflySessionsLost, DragonflyReplicaUnprotected];
         assert_eq!(
-            (reasons(&plan), plan.lost_sessions),
+            (event_reasons(&plan), plan.lost_sessions),
             (expected[usize::from(!is_lost)..].to_vec(), is_lost)
         );
-        assert_eq!(reasons(&caches.rests(CachePhase::Ready)), []);
+        assert_eq!(event_reasons(&caches.assert_stable(CachePhase::Ready)), []);
     }
 }
 
 /// Before the fence, a target is classified as linked, attachable, or blocked by a temporary or lasting obstacle.
 /// spec: X-CCH-02
 #[test]
-fn obstacles_are_told_apart() {
+fn obstacles_are_distinguished() {
     let judge = |caches: &Caches, source, target| {
-        pairing(
+        evaluate_pairing(
             &caches.group,
             SitePair::new(&site(source), &site(target)),
-            &caches.looks,
+            &caches.probes,
             caches.now(),
         )
     };
@@ -169,32 +201,35 @@ fn obstacles_are_told_apart() {
         replica(FRA, true, "one", 100),
         restarted(master(9, "b", 0)),
     ] {
-        assert_eq!(judge(&Caches::settled().is(PDX, look), IAD, PDX), Pairing::Attachable);
+        assert_eq!(
+            judge(&Caches::settled().set_probe(PDX, look), IAD, PDX),
+            Pairing::Attachable
+        );
     }
     for (name, look, expected) in [
         (PDX, Gone, Lasting),
-        (PDX, silent(), Lasting),
+        (PDX, unresponsive(), Lasting),
         (PDX, Loading, Temporary),
         (PDX, master(9, "theirs", 0), Lasting),
         (IAD, Gone, Lasting),
         (IAD, restarted(master(0, "new", 0)), Temporary),
     ] {
         assert_eq!(
-            kind(judge(&Caches::settled().is(name, look.clone()), IAD, PDX)),
+            kind(judge(&Caches::settled().set_probe(name, look.clone()), IAD, PDX)),
             Some(expected),
             "{name}: {look:?}"
         );
     }
     assert_eq!(kind(judge(&Caches::settled(), PDX, IAD)), Some(AtTarget));
 
-    let moved = Caches::settled().moved_by(facts::cache_taken_over());
-    let mut moved = moved.is(PDX, master(10, "two", 0)).is(IAD, Gone);
+    let moved = Caches::settled().record_planned_failover(facts::cache_taken_over());
+    let mut moved = moved.set_probe(PDX, master(10, "two", 0)).set_probe(IAD, Gone);
     assert_eq!(
         kind(judge(&moved, PDX, IAD)),
         Some(Temporary),
         "it is about to be started again"
     );
-    assert!((0..30).all(|_| !matches!(moved.look().action, Some(CacheAction::Lead { .. }))));
+    assert!((0..30).all(|_| !matches!(moved.poll().action, Some(CacheAction::Promote { .. }))));
     assert_eq!(kind(judge(&moved, PDX, IAD)), Some(Lasting));
 }
 
@@ -202,7 +237,7 @@ fn obstacles_are_told_apart() {
 #[test]
 fn the_condition_is_not_frozen_by_a_hold() {
     let condition = |caches: &mut Caches| {
-        caches.look();
+        caches.poll();
         caches.group.status.conditions = summary::conditions(&caches.group, caches.now());
         let condition = caches.group.condition(CACHE_READY_CONDITION).unwrap();
         format!("{} {}", condition.status, condition.reason)
@@ -211,26 +246,29 @@ fn the_condition_is_not_frozen_by_a_hold() {
     assert_eq!(condition(&mut caches), "True Replicating");
     caches.group.status.planned_failover_hold = Some(groups::hold(RunId::new(uuid::Uuid::from_u128(5))));
     assert_eq!(condition(&mut caches), "True Replicating");
-    assert_eq!(condition(&mut caches.is(IAD, Gone)), "False NoMaster");
+    assert_eq!(condition(&mut caches.set_probe(IAD, Gone)), "False NoMaster");
 }
 
 /// A master that only the controller cannot reach, or that refuses its password, stays behind the Service. report: B65
 #[test]
 fn an_unreadable_master_keeps_its_clients() {
-    for look in [silent(), CacheProbe::Refused("WRONGPASS".to_owned())] {
-        assert_eq!(Caches::traffic(&Caches::settled().is(IAD, look).looks(5)), [IAD]);
+    for look in [unresponsive(), CacheProbe::Refused("WRONGPASS".to_owned())] {
+        assert_eq!(
+            Caches::sites_with_traffic(&Caches::settled().set_probe(IAD, look).poll_times(5)),
+            [IAD]
+        );
     }
 }
 
 /// The status is degraded, with the cause, when a cache has another engine or cannot be attached for a minute.
 #[test]
 fn a_cache_that_cannot_replicate_degrades_the_status() {
-    let other_engine = with(replica(IAD, true, "one", 100), |seen| {
+    let other_engine = with_report(replica(IAD, true, "one", 100), |seen| {
         seen.observation.engine = CacheEngine::Redis
     });
     for (look, cause) in [(other_engine, "engine"), (restarted(master(0, "b", 0)), "password")] {
-        let mut caches = Caches::settled().is(PDX, look);
-        let status = (0..40).map(|_| caches.look().status).last().unwrap();
+        let mut caches = Caches::settled().set_probe(PDX, look);
+        let status = (0..40).map(|_| caches.poll().status).last().unwrap();
         assert_eq!(status.phase, CachePhase::Degraded, "{status:?}");
         assert!(status.message.contains(cause), "{status:?}");
     }

@@ -7,17 +7,20 @@ use bloodraven_types::group::ClaimKind;
 use bloodraven_types::record::TakeoverMethod;
 use bloodraven_types::{EventReason, Group, Phase, Reason, RunId, StepState};
 
-use crate::kit::caches::{Caches, followed, lead, master, reasons, replica, restarted, silent, with, with_keys};
+use crate::kit::caches::{
+    Caches, attached_master, event_reasons, master, promote_action, replica, restarted, unresponsive, with_keys,
+    with_report,
+};
 use crate::kit::{FRA, IAD, PDX, World, facts, groups, site};
 
 /// With one master, attached replicas and the Service pointing to the master, no action is taken.
 #[test]
 fn a_sound_group_is_left_alone() {
-    let plan = Caches::new().rests(CachePhase::Ready);
+    let plan = Caches::new().assert_stable(CachePhase::Ready);
     assert_eq!(Caches::role(&plan, IAD), CacheSiteRole::Master);
     assert_eq!(Caches::role(&plan, PDX), CacheSiteRole::Replica);
-    assert_eq!(Caches::traffic(&plan), [IAD]);
-    assert!(plan.events.is_empty() && plan.cut.is_empty());
+    assert_eq!(Caches::sites_with_traffic(&plan), [IAD]);
+    assert!(plan.events.is_empty() && plan.disconnect_sites.is_empty());
 }
 
 /// If all caches are empty masters, the cache at the primary's site stays master and the others are attached.
@@ -25,14 +28,14 @@ fn a_sound_group_is_left_alone() {
 fn fresh_caches_are_attached() {
     let fresh = |history| master(0, history, 0);
     let mut caches = Caches::new()
-        .is(IAD, fresh("a"))
-        .is(PDX, fresh("b"))
-        .is(FRA, fresh("c"));
+        .set_probe(IAD, fresh("a"))
+        .set_probe(PDX, fresh("b"))
+        .set_probe(FRA, fresh("c"));
     caches.group.status.dragonfly = None;
-    let plan = caches.looks(2);
+    let plan = caches.poll_times(2);
     assert_eq!(plan.status.active_site, Some(site(IAD)));
     assert_eq!(Caches::role(&plan, PDX), CacheSiteRole::Unconfigured);
-    assert_eq!(followed(&plan), Some(IAD));
+    assert_eq!(attached_master(&plan), Some(IAD));
 }
 
 /// An empty master is not chosen while replicas hold another master's data, even with no master on record, because the
@@ -41,11 +44,11 @@ fn fresh_caches_are_attached() {
 fn an_empty_master_wipes_no_data() {
     for pdx in [replica(FRA, false, "one", 90), master(0, "b", 0)] {
         let mut caches = Caches::new()
-            .is(IAD, master(0, "a", 0))
-            .is(PDX, pdx)
-            .is(FRA, replica(PDX, false, "one", 90));
+            .set_probe(IAD, master(0, "a", 0))
+            .set_probe(PDX, pdx)
+            .set_probe(FRA, replica(PDX, false, "one", 90));
         caches.group.status.dragonfly = None;
-        let plan = caches.looks(5);
+        let plan = caches.poll_times(5);
         assert_eq!((plan.action, plan.status.active_site), (None, None));
         assert!(
             plan.status.message.contains("a replica holds data"),
@@ -61,8 +64,8 @@ fn replicas_are_attached_again() {
     for look in [replica(PDX, true, "other", 3), replica(IAD, false, "one", 90)] {
         let (site, master) = (site(FRA), site(IAD));
         assert_eq!(
-            Caches::new().is(FRA, look).looks(2).action,
-            Some(CacheAction::Follow { site, master })
+            Caches::new().set_probe(FRA, look).poll_times(2).action,
+            Some(CacheAction::Attach { site, master })
         );
     }
 }
@@ -71,19 +74,19 @@ fn replicas_are_attached_again() {
 /// spec: PF-TOP-08, report: B67
 #[test]
 fn a_switch_is_followed() {
-    let mut caches = Caches::new().mysql_moved();
-    caches.look();
+    let mut caches = Caches::new().record_mysql_failover();
+    caches.poll();
     let mut caches = caches
-        .is(PDX, master(10, "two", 101))
-        .is(IAD, replica(PDX, true, "two", 101));
-    let plan = caches.look();
+        .set_probe(PDX, master(10, "two", 101))
+        .set_probe(IAD, replica(PDX, true, "two", 101));
+    let plan = caches.poll();
     assert_eq!(plan.status.active_site, Some(site(PDX)));
-    assert_eq!(Caches::traffic(&plan), [PDX]);
-    assert_eq!(plan.cut, [site(IAD)]);
-    let plan = caches.look();
+    assert_eq!(Caches::sites_with_traffic(&plan), [PDX]);
+    assert_eq!(plan.disconnect_sites, [site(IAD)]);
+    let plan = caches.poll();
     // The third cache still follows the old master and is repointed.
-    assert!(matches!(plan.action, Some(CacheAction::Follow { site: attached, .. }) if attached == site(FRA)));
-    let cuts: Vec<usize> = (0..3).map(|_| caches.look().cut.len()).collect();
+    assert!(matches!(plan.action, Some(CacheAction::Attach { site: attached, .. }) if attached == site(FRA)));
+    let cuts: Vec<usize> = (0..3).map(|_| caches.poll().disconnect_sites.len()).collect();
     assert_eq!(
         cuts,
         [1, 0, 0],
@@ -98,57 +101,63 @@ fn a_switch_is_followed() {
 fn a_lost_master_is_replaced() {
     let left = |look, offset| {
         // A disaster recovery site is never promoted, even if it has the most data.
-        let caches = Caches::new().is(IAD, look).is(PDX, replica(IAD, false, "one", offset));
-        caches.is(FRA, replica(IAD, false, "one", 100))
+        let caches = Caches::new()
+            .set_probe(IAD, look)
+            .set_probe(PDX, replica(IAD, false, "one", offset));
+        caches.set_probe(FRA, replica(IAD, false, "one", 100))
     };
     for (mut caches, looks, cause) in [
         (left(Gone, 90), 3, CachePromotionCause::Gone),
         (
-            Caches::new().mysql_moved().is(IAD, silent()),
+            Caches::new().record_mysql_failover().set_probe(IAD, unresponsive()),
             3,
             CachePromotionCause::SiteFenced,
         ),
-        (left(master(0, "fresh", 0), 100), 1, CachePromotionCause::Rewound),
+        (
+            left(master(0, "fresh", 0), 100),
+            1,
+            CachePromotionCause::RestartedWithDataLoss,
+        ),
     ] {
-        let plan = caches.looks(looks);
-        assert_eq!(plan.action, lead(IAD, PDX, cause));
+        let plan = caches.poll_times(looks);
+        assert_eq!(plan.action, promote_action(IAD, PDX, cause));
         if cause != CachePromotionCause::SiteFenced {
             assert_eq!(
-                Caches::traffic(&plan),
+                Caches::sites_with_traffic(&plan),
                 Vec::<&str>::new(),
                 "no client is led to the old master any more"
             );
         }
     }
     // The cache that restarted empty is then attached to the new master.
-    let mut caches = left(master(0, "fresh", 0), 100).is(PDX, master(10, "two", 100));
-    caches.known(PDX, None);
-    let plan = caches.looks(2);
+    let mut caches = left(master(0, "fresh", 0), 100).set_probe(PDX, master(10, "two", 100));
+    caches.set_recorded_master(PDX, None);
+    let plan = caches.poll_times(2);
     assert_eq!(Caches::role(&plan, IAD), CacheSiteRole::Unconfigured);
-    assert_eq!(followed(&plan), Some(PDX));
+    assert_eq!(attached_master(&plan), Some(PDX));
 }
 
 /// An unresponsive master may still be serving clients, so it keeps its role indefinitely and one Event is emitted.
 /// report: B65
 #[test]
-fn a_silent_master_keeps_the_role() {
+fn an_unresponsive_master_keeps_the_role() {
     // One that is loading refuses commands, and may have restarted with old data, so it gets no clients.
     for (look, served) in [
-        (silent(), &[IAD][..]),
+        (unresponsive(), &[IAD][..]),
         (Loading, &[]),
         (Refused("NOAUTH".to_owned()), &[IAD]),
     ] {
-        let mut caches = Caches::new().is(IAD, look);
+        let mut caches = Caches::new().set_probe(IAD, look);
         let mut told = 0;
         for _ in 0..100 {
-            let plan = caches.look();
+            let plan = caches.poll();
             assert_eq!(plan.action, None);
             let deferred = plan
                 .events
                 .iter()
                 .filter(|(reason, _)| *reason == EventReason::DragonflyPromotionDeferred);
             told += deferred.count();
-            assert_eq!(Caches::traffic(&plan), served);
+            assert_eq!(Caches::sites_with_traffic(&plan), served);
         }
         assert_eq!(told, 1);
     }
@@ -158,14 +167,14 @@ fn a_silent_master_keeps_the_role() {
 /// spec: PF-TOP-08
 #[test]
 fn the_cache_follows_the_primary() {
-    let mut caches = Caches::new().mysql_moved();
+    let mut caches = Caches::new().record_mysql_failover();
     let take_over = |timeout_seconds| CacheAction::TakeOver {
         source: site(IAD),
         target: site(PDX),
         method: TakeoverMethod::ReplTakeover,
         timeout_seconds,
     };
-    assert_eq!(caches.looks(3).action, Some(take_over(1)));
+    assert_eq!(caches.poll_times(3).action, Some(take_over(1)));
     // The failover was at -5: the attempts are at 3, 25 and 57.
     for (state, looks) in [(StepState::Intended, 22), (StepState::Failed, 32)] {
         caches.group.status.dragonfly.as_mut().unwrap().promotion = Some(CachePromotion {
@@ -176,7 +185,7 @@ fn the_cache_follows_the_primary() {
             intent_time: caches.now(),
             detail: String::new(),
         });
-        assert_eq!(caches.looks(looks).action, Some(take_over(5)));
+        assert_eq!(caches.poll_times(looks).action, Some(take_over(5)));
     }
 }
 
@@ -184,10 +193,10 @@ fn the_cache_follows_the_primary() {
 /// spec: PF-DFY-04, PF-TOP-08
 #[test]
 fn what_a_run_left_behind_follows_later() {
-    let mut caches = Caches::settled().moved_by(facts::cache_failed(Reason::DragonflyPromotionFailed));
-    let plan = caches.rests(CachePhase::Ready);
+    let mut caches = Caches::settled().record_planned_failover(facts::cache_failed(Reason::DragonflyPromotionFailed));
+    let plan = caches.assert_stable(CachePhase::Ready);
     assert!(plan.status.message.contains("will be retried at"), "{plan:?}");
-    let action = (0..20).find_map(|_| caches.look().action);
+    let action = (0..20).find_map(|_| caches.poll().action);
     assert!(matches!(action, Some(CacheAction::TakeOver { .. })), "{action:?}");
 }
 
@@ -196,20 +205,23 @@ fn what_a_run_left_behind_follows_later() {
 #[test]
 fn an_empty_master_wipes_no_earlier_history() {
     let fresh = || master(0, "fresh", 0);
-    let mut caches = Caches::new().is(IAD, fresh()).is(PDX, silent());
-    caches = caches.is(FRA, replica(PDX, false, "before", 40));
-    caches.waits_for_a_human();
+    let mut caches = Caches::new().set_probe(IAD, fresh()).set_probe(PDX, unresponsive());
+    caches = caches.set_probe(FRA, replica(PDX, false, "before", 40));
+    caches.assert_needs_administrator();
     caches
-        .is(FRA, replica(IAD, false, "one", 100))
-        .rests(CachePhase::Degraded);
+        .set_probe(FRA, replica(IAD, false, "one", 100))
+        .assert_stable(CachePhase::Degraded);
 
     let mut caches = Caches::settled()
-        .moved_by(facts::cache_taken_over())
-        .is(IAD, restarted(master(4, "old", 40)))
-        .is(PDX, restarted(fresh()));
-    caches = caches.is(FRA, replica(IAD, false, "one", 100));
+        .record_planned_failover(facts::cache_taken_over())
+        .set_probe(IAD, restarted(master(4, "old", 40)))
+        .set_probe(PDX, restarted(fresh()));
+    caches = caches.set_probe(FRA, replica(IAD, false, "one", 100));
     // New sessions on the empty master would make it look like the one to keep.
-    assert_eq!(Caches::traffic(&caches.waits_for_a_human()), Vec::<&str>::new());
+    assert_eq!(
+        Caches::sites_with_traffic(&caches.assert_needs_administrator()),
+        Vec::<&str>::new()
+    );
 }
 
 /// If the old master restarts empty before the first probe after a takeover, the cache that took over stays master,
@@ -218,17 +230,21 @@ fn an_empty_master_wipes_no_earlier_history() {
 #[test]
 fn an_old_master_that_is_back_at_once_changes_nothing() {
     let old = replica(IAD, false, "one", 100);
-    let caches = Caches::new().is(IAD, master(0, "fresh", 0)).is(FRA, old.clone());
-    let mut by_its_data = caches.is(PDX, master(10, "two", 100));
-    let plan = by_its_data.look();
+    let caches = Caches::new()
+        .set_probe(IAD, master(0, "fresh", 0))
+        .set_probe(FRA, old.clone());
+    let mut by_its_data = caches.set_probe(PDX, master(10, "two", 100));
+    let plan = by_its_data.poll();
     assert_eq!(plan.status.active_site, Some(site(PDX)));
-    assert_eq!(Caches::traffic(&plan), [PDX]);
+    assert_eq!(Caches::sites_with_traffic(&plan), [PDX]);
 
     let caches = Caches::new()
-        .moved_by(facts::cache_taken_over())
-        .is(IAD, master(0, "fresh", 0));
-    let mut by_the_record = caches.is(PDX, master(0, "two", 0)).is(FRA, with_keys(old, Some(0)));
-    assert_eq!(by_the_record.look().status.active_site, Some(site(PDX)));
+        .record_planned_failover(facts::cache_taken_over())
+        .set_probe(IAD, master(0, "fresh", 0));
+    let mut by_the_record = caches
+        .set_probe(PDX, master(0, "two", 0))
+        .set_probe(FRA, with_keys(old, Some(0)));
+    assert_eq!(by_the_record.poll().status.active_site, Some(site(PDX)));
 }
 
 /// A master that restarts with all the data its replicas have keeps its role.
@@ -236,10 +252,10 @@ fn an_old_master_that_is_back_at_once_changes_nothing() {
 fn a_restart_with_nothing_to_lose_is_followed() {
     let follows = || replica(IAD, true, "fresh", 200);
     let mut caches = Caches::new()
-        .is(IAD, master(10, "fresh", 200))
-        .is(PDX, follows())
-        .is(FRA, follows());
-    let plan = caches.look();
+        .set_probe(IAD, master(10, "fresh", 200))
+        .set_probe(PDX, follows())
+        .set_probe(FRA, follows());
+    let plan = caches.poll();
     assert_eq!(plan.action, None);
     assert_eq!(plan.status.master_replication_id.as_deref(), Some("fresh"));
 }
@@ -248,48 +264,58 @@ fn a_restart_with_nothing_to_lose_is_followed() {
 /// its data.
 #[test]
 fn a_stale_master_is_left_to_people() {
-    let mut caches = Caches::settled().is(PDX, master(4, "old", 40));
-    let plan = caches.looks(2);
+    let mut caches = Caches::settled().set_probe(PDX, master(4, "old", 40));
+    let plan = caches.poll_times(2);
     assert_eq!(Caches::role(&plan, PDX), CacheSiteRole::StaleMaster);
-    assert_eq!(plan.cut, [site(PDX)]);
+    assert_eq!(plan.disconnect_sites, [site(PDX)]);
     let told = |(reason, _): &(EventReason, String)| *reason == EventReason::DragonflyStaleMasterDetected;
     assert!(plan.events.iter().any(told));
     for _ in 0..10 {
-        let plan = caches.look();
-        assert_eq!((&plan.action, plan.events.len(), plan.cut.len()), (&None, 0, 0));
-        assert_eq!(Caches::traffic(&plan), [IAD]);
+        let plan = caches.poll();
+        assert_eq!(
+            (&plan.action, plan.events.len(), plan.disconnect_sites.len()),
+            (&None, 0, 0)
+        );
+        assert_eq!(Caches::sites_with_traffic(&plan), [IAD]);
     }
-    let mut caches = caches.is(IAD, silent());
+    let mut caches = caches.set_probe(IAD, unresponsive());
     assert_eq!(
-        Caches::traffic(&caches.looks(5)),
+        Caches::sites_with_traffic(&caches.poll_times(5)),
         [IAD],
         "it does not replace a silent master"
     );
-    let mut caches = caches.is(IAD, replica(PDX, true, "old", 40));
-    assert_eq!(Caches::traffic(&caches.look()), [PDX], "an administrator may choose it");
+    let mut caches = caches.set_probe(IAD, replica(PDX, true, "old", 40));
+    assert_eq!(
+        Caches::sites_with_traffic(&caches.poll()),
+        [PDX],
+        "an administrator may choose it"
+    );
 }
 
 /// While a run, a hold or another actor owns the group, no action is taken and no label changes.
 /// spec: PF-HLD-02, PF-CLM-02
 #[test]
-fn nothing_is_done_while_a_run_or_another_program_owns_the_group() {
-    type Own = fn(&mut Group);
-    let owners: [Own; 3] = [
+fn nothing_is_done_while_a_run_or_another_controller_owns_the_group() {
+    type TakeOwnership = fn(&mut Group);
+    let owners: [TakeOwnership; 3] = [
         |group| group.status.planned_failover = World::at_phase(Phase::Draining).group.status.planned_failover,
         |group| group.status.planned_failover_hold = Some(groups::hold(RunId::new(uuid::Uuid::from_u128(5)))),
-        |group| group.status.claim = Some(groups::claimed(ClaimKind::Emergency)),
+        |group| group.status.claim = Some(groups::other_claim(ClaimKind::Emergency)),
     ];
     for own in owners {
-        let mut caches = Caches::new().is(IAD, Gone).is(FRA, master(0, "c", 0));
+        let mut caches = Caches::new().set_probe(IAD, Gone).set_probe(FRA, master(0, "c", 0));
         own(&mut caches.group);
         for _ in 0..10 {
-            let plan = caches.look();
+            let plan = caches.poll();
             assert_eq!((plan.action, plan.labels), (None, None));
         }
         // The debounce restarts once the group is free.
         let status = &mut caches.group.status;
         (status.planned_failover, status.planned_failover_hold, status.claim) = (None, None, None);
-        assert!(matches!(caches.looks(3).action, None | Some(CacheAction::Lead { .. })));
+        assert!(matches!(
+            caches.poll_times(3).action,
+            None | Some(CacheAction::Promote { .. })
+        ));
     }
 }
 
@@ -300,17 +326,17 @@ fn a_cache_that_does_not_come_back_is_named() {
     for (look, advice) in [
         (Loading, "stuck in a takeover, so restart it"),
         (Gone, "start it"),
-        (silent(), "restart it"),
+        (unresponsive(), "restart it"),
         (replica(PDX, false, "two", 90), "password"),
     ] {
         let mut caches = Caches::new()
-            .mysql_moved()
-            .is(PDX, master(10, "two", 101))
-            .is(IAD, look);
-        caches = caches.is(FRA, replica(PDX, true, "two", 101));
+            .record_mysql_failover()
+            .set_probe(PDX, master(10, "two", 101))
+            .set_probe(IAD, look);
+        caches = caches.set_probe(FRA, replica(PDX, true, "two", 101));
         let mut told = Vec::new();
         for number in 1..=90 {
-            let plan = caches.look();
+            let plan = caches.poll();
             assert_eq!(plan.status.active_site, Some(site(PDX)));
             let named = plan
                 .events
@@ -328,29 +354,29 @@ fn a_cache_that_does_not_come_back_is_named() {
 /// An outdated engine is reported, and caches that another tool manages are left unchanged. spec: X-CCH-03
 #[test]
 fn caches_that_cannot_be_managed_are_degraded() {
-    let old = with(replica(IAD, true, "one", 100), |seen| {
+    let old = with_report(replica(IAD, true, "one", 100), |seen| {
         seen.observation.version = "df-v1.34.2".to_owned()
     });
-    let plan = Caches::new().is(PDX, old).rests(CachePhase::Degraded);
+    let plan = Caches::new().set_probe(PDX, old).assert_stable(CachePhase::Degraded);
     assert!(plan.status.message.contains("upgrade to 1.37"), "{plan:?}");
 
-    let monitored = with(replica(IAD, false, "one", 100), |seen| {
+    let monitored = with_report(replica(IAD, false, "one", 100), |seen| {
         seen.manager = Some("Sentinel".to_owned())
     });
     let plan = Caches::new()
-        .is(IAD, Gone)
-        .is(PDX, monitored)
-        .rests(CachePhase::Degraded);
+        .set_probe(IAD, Gone)
+        .set_probe(PDX, monitored)
+        .assert_stable(CachePhase::Degraded);
     assert!(plan.status.message.contains("Sentinel also manages"), "{plan:?}");
-    assert_eq!(reasons(&plan), []);
+    assert_eq!(event_reasons(&plan), []);
 }
 
 /// A replica of a replica has the master's data but cannot take over, so it is attached directly to the master.
 /// spec: X-VK-01
 #[test]
 fn a_chain_is_flattened() {
-    let mut caches = Caches::new().is(FRA, replica(PDX, true, "one", 100));
-    assert_eq!(followed(&caches.looks(2)), Some(IAD));
+    let mut caches = Caches::new().set_probe(FRA, replica(PDX, true, "one", 100));
+    assert_eq!(attached_master(&caches.poll_times(2)), Some(IAD));
 }
 
 /// If all caches are replicas (here the new master `pdx` restarted with its initial configuration and follows `iad`),
@@ -359,21 +385,25 @@ fn a_chain_is_flattened() {
 #[test]
 fn a_ring_of_replicas_gets_a_master() {
     let ring = || {
-        let mut caches = Caches::new().mysql_moved().is(IAD, replica(PDX, false, "two", 100));
-        caches.known(PDX, Some("two"));
+        let mut caches = Caches::new()
+            .record_mysql_failover()
+            .set_probe(IAD, replica(PDX, false, "two", 100));
+        caches.set_recorded_master(PDX, Some("two"));
         let started_again = with_keys(replica(IAD, false, "fresh", 0), Some(0));
-        caches.is(PDX, started_again).is(FRA, replica(IAD, true, "two", 100))
+        caches
+            .set_probe(PDX, started_again)
+            .set_probe(FRA, replica(IAD, true, "two", 100))
     };
-    let plan = ring().looks(3);
-    assert_eq!(plan.action, lead(PDX, IAD, CachePromotionCause::NoMaster));
-    assert_eq!(Caches::traffic(&plan), Vec::<&str>::new());
-    assert_eq!(ring().is(FRA, Gone).looks(3).action, plan.action);
+    let plan = ring().poll_times(3);
+    assert_eq!(plan.action, promote_action(PDX, IAD, CachePromotionCause::NoMaster));
+    assert_eq!(Caches::sites_with_traffic(&plan), Vec::<&str>::new());
+    assert_eq!(ring().set_probe(FRA, Gone).poll_times(3).action, plan.action);
     // The result is the same without the status.
     let mut caches = ring();
     caches.group.status.dragonfly = None;
-    assert!(matches!(caches.looks(3).action, Some(CacheAction::Lead { target, .. }) if target == site(IAD)));
-    for look in [silent(), Loading, replica("elsewhere", true, "theirs", 7)] {
-        assert_eq!(ring().is(FRA, look).looks(10).action, None);
+    assert!(matches!(caches.poll_times(3).action, Some(CacheAction::Promote { target, .. }) if target == site(IAD)));
+    for look in [unresponsive(), Loading, replica("elsewhere", true, "theirs", 7)] {
+        assert_eq!(ring().set_probe(FRA, look).poll_times(10).action, None);
     }
 }
 
@@ -383,12 +413,12 @@ fn a_ring_of_replicas_gets_a_master() {
 fn no_ring_is_ended_at_the_cost_of_data() {
     for (at_fra, leads) in [(Some(10), true), (Some(11), false), (None, false), (Some(0), true)] {
         let mut caches = Caches::new()
-            .is(IAD, with_keys(replica(PDX, false, "a", 1), Some(10)))
-            .is(PDX, with_keys(replica(IAD, false, "b", 9), Some(4)))
-            .is(FRA, with_keys(replica(IAD, false, "c", 9), at_fra));
-        let plans: Vec<CachePlan> = (0..5).map(|_| caches.look()).collect();
+            .set_probe(IAD, with_keys(replica(PDX, false, "a", 1), Some(10)))
+            .set_probe(PDX, with_keys(replica(IAD, false, "b", 9), Some(4)))
+            .set_probe(FRA, with_keys(replica(IAD, false, "c", 9), at_fra));
+        let plans: Vec<CachePlan> = (0..5).map(|_| caches.poll()).collect();
         let target = plans.iter().find_map(|plan| {
-            let Some(CacheAction::Lead { target, .. }) = &plan.action else {
+            let Some(CacheAction::Promote { target, .. }) = &plan.action else {
                 return None;
             };
             Some(target.as_str())
@@ -402,7 +432,7 @@ fn no_ring_is_ended_at_the_cost_of_data() {
 /// A replica is attached only if the master has its data, judged by replication history (including the one before a
 /// takeover) or key count; otherwise an Event is emitted. spec: X-CCH-01
 #[test]
-fn no_cache_is_told_to_copy_a_smaller_one() {
+fn no_cache_is_attached_to_a_smaller_one() {
     for (history, keys, attached) in [
         ("other", Some(10), true),
         ("other", Some(11), false),
@@ -410,9 +440,9 @@ fn no_cache_is_told_to_copy_a_smaller_one() {
         ("one", Some(11), true),
         ("before", Some(11), true),
     ] {
-        let mut caches = Caches::new().is(FRA, with_keys(replica(PDX, false, history, 3), keys));
+        let mut caches = Caches::new().set_probe(FRA, with_keys(replica(PDX, false, history, 3), keys));
         caches.group.status.dragonfly.as_mut().unwrap().former_replication_id = Some("before".to_owned());
-        let plans: Vec<CachePlan> = (0..70).map(|_| caches.look()).collect();
+        let plans: Vec<CachePlan> = (0..70).map(|_| caches.poll()).collect();
         assert_eq!(
             plans.iter().any(|plan| plan.action.is_some()),
             attached,

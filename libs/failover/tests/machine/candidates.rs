@@ -1,6 +1,6 @@
 //! Candidate selection in an emergency failover, based on the responses of servers and sidecars.
 
-use bloodraven_failover::emergency::{Choice, Selection, choose};
+use bloodraven_failover::emergency::{Choice, Selection, choose_target};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyWaitReason, RecoveryState, Unpromotable};
 use bloodraven_types::{ConfigDuration, SiteName};
@@ -10,7 +10,7 @@ use crate::kit::{FRA, IAD, PDX, groups, gtids, server, servers, site};
 /// A third candidate.
 const SEA: &str = "sea";
 
-fn has(name: &str, executed: &str) -> SurveyedSite {
+fn surveyed_site(name: &str, executed: &str) -> SurveyedSite {
     servers::surveyed(name, executed, "")
 }
 
@@ -23,26 +23,26 @@ fn without_consent(site: SurveyedSite) -> SurveyedSite {
     }
 }
 
-fn weigh(sites: Vec<SurveyedSite>) -> Selection {
-    weigh_named(sites, None)
+fn select(sites: Vec<SurveyedSite>) -> Selection {
+    select_with_override(sites, None)
 }
 
-fn weigh_named(sites: Vec<SurveyedSite>, named: Option<&SiteName>) -> Selection {
+fn select_with_override(sites: Vec<SurveyedSite>, named: Option<&SiteName>) -> Selection {
     let mut group = groups::orders();
     let mut third = group.spec.sites[1].clone();
     third.name = site(SEA);
     group.spec.sites.push(third);
-    choose(&group, &Surveyed { sites }, false, named)
+    choose_target(&group, &Surveyed { sites }, false, named)
 }
 
-fn promoted(weighed: &Selection) -> &str {
+fn promoted_site(weighed: &Selection) -> &str {
     match &weighed.choice {
         Choice::Promote { site, .. } => site.as_str(),
         Choice::Wait(told) => panic!("{told:?}"),
     }
 }
 
-fn waits(weighed: &Selection) -> (EmergencyWaitReason, &str) {
+fn wait_reason(weighed: &Selection) -> (EmergencyWaitReason, &str) {
     match &weighed.choice {
         Choice::Promote { site, .. } => panic!("{site}"),
         Choice::Wait(told) => (told.reason, &told.detail),
@@ -52,31 +52,39 @@ fn waits(weighed: &Selection) -> (EmergencyWaitReason, &str) {
 /// PF-TOP-01: the most complete candidate wins regardless of order, counting received and tagged transactions too.
 #[test]
 fn the_most_complete_candidate_wins() {
-    let weighed = weigh(vec![
-        has(PDX, &gtids(IAD, "1-90")),
+    let weighed = select(vec![
+        surveyed_site(PDX, &gtids(IAD, "1-90")),
         servers::surveyed(SEA, &gtids(IAD, "1-80"), &gtids(IAD, "1-95")),
     ]);
-    assert_eq!(promoted(&weighed), SEA);
+    assert_eq!(promoted_site(&weighed), SEA);
     let Choice::Promote { goal, applied, .. } = &weighed.choice else {
         panic!()
     };
     assert_eq!((goal.to_string(), *applied), (gtids(IAD, "1-95"), false));
     let tagged = gtids(IAD, "1-90:shop:1-2");
     assert_eq!(
-        promoted(&weigh(vec![has(PDX, &gtids(IAD, "1-90")), has(SEA, &tagged)])),
+        promoted_site(&select(vec![
+            surveyed_site(PDX, &gtids(IAD, "1-90")),
+            surveyed_site(SEA, &tagged)
+        ])),
         SEA
     );
 }
 
 /// Ties are broken by `sitePriorities`, then by the order in the spec.
 #[test]
-fn equals_are_told_apart_by_priority_and_then_by_place() {
-    let both = || vec![has(SEA, &gtids(IAD, "1-90")), has(PDX, &gtids(IAD, "1-90"))];
-    assert_eq!(promoted(&weigh(both())), PDX);
+fn ties_are_broken_by_priority_then_spec_order() {
+    let both = || {
+        vec![
+            surveyed_site(SEA, &gtids(IAD, "1-90")),
+            surveyed_site(PDX, &gtids(IAD, "1-90")),
+        ]
+    };
+    assert_eq!(promoted_site(&select(both())), PDX);
     let mut group = groups::orders();
     group.spec.split_brain_policy.site_priorities = vec![site(SEA)];
-    let weighed = choose(&group, &Surveyed { sites: both() }, false, None);
-    assert_eq!(promoted(&weighed), SEA);
+    let weighed = choose_target(&group, &Surveyed { sites: both() }, false, None);
+    assert_eq!(promoted_site(&weighed), SEA);
     assert_eq!(weighed.candidates[1].reason, Some(Unpromotable::LessPreferred));
 }
 
@@ -89,10 +97,10 @@ fn a_broken_applier_comes_last() {
         *applier_error = Some("1062: duplicate entry".to_owned());
     }
     assert_eq!(
-        promoted(&weigh(vec![broken.clone(), has(SEA, &gtids(IAD, "1-90"))])),
+        promoted_site(&select(vec![broken.clone(), surveyed_site(SEA, &gtids(IAD, "1-90"))])),
         SEA
     );
-    assert_eq!(promoted(&weigh(vec![broken])), PDX);
+    assert_eq!(promoted_site(&select(vec![broken])), PDX);
 }
 
 /// A site that needs a reclone may lack days of data, so it is promoted only if an administrator names it, and never
@@ -104,33 +112,40 @@ fn an_outdated_site_has_to_be_named() {
     third.name = site(SEA);
     group.spec.sites.push(third);
     groups::status_of(&mut group, PDX).recovery_state = Some(RecoveryState::NeedsReclone);
-    let old = || has(PDX, &gtids(IAD, "1-20"));
-    let choice = |sites, named: Option<&str>| choose(&group, &Surveyed { sites }, true, named.map(site).as_ref());
+    let old = || surveyed_site(PDX, &gtids(IAD, "1-20"));
+    let choice =
+        |sites, named: Option<&str>| choose_target(&group, &Surveyed { sites }, true, named.map(site).as_ref());
     let alone = choice(vec![old()], None);
-    let (reason, detail) = waits(&alone);
+    let (reason, detail) = wait_reason(&alone);
     assert_eq!(reason, EmergencyWaitReason::IncomparableCandidates);
     assert!(detail.contains("NeedsReclone"), "{detail}");
-    assert_eq!(promoted(&choice(vec![old()], Some(PDX))), PDX);
-    assert_eq!(promoted(&choice(vec![old(), has(SEA, &gtids(IAD, "1-90"))], None)), SEA);
+    assert_eq!(promoted_site(&choice(vec![old()], Some(PDX))), PDX);
+    assert_eq!(
+        promoted_site(&choice(vec![old(), surveyed_site(SEA, &gtids(IAD, "1-90"))], None)),
+        SEA
+    );
 }
 
 /// B09: transactions that a lone candidate wrote as a former primary do not count as divergence.
 #[test]
 fn a_lone_candidate_with_its_own_old_transactions_is_promoted() {
     let own = format!("{},{}:1-40", gtids(IAD, "1-90"), server(PDX));
-    assert_eq!(promoted(&weigh(vec![servers::unheard(IAD), has(PDX, &own)])), PDX);
+    assert_eq!(
+        promoted_site(&select(vec![servers::unreachable_site(IAD), surveyed_site(PDX, &own)])),
+        PDX
+    );
 }
 
 /// B11: with two diverged candidates and a third behind both, each is listed with its unique transactions, and the
 /// lagging one is not promoted automatically.
 #[test]
-fn parted_histories_are_all_named() {
-    let weighed = weigh(vec![
-        has(IAD, &gtids(IAD, "1-105")),
-        has(PDX, &format!("{},{}:1-3", gtids(IAD, "1-100"), server(PDX))),
-        has(SEA, &gtids(IAD, "1-80")),
+fn diverged_histories_are_all_named() {
+    let weighed = select(vec![
+        surveyed_site(IAD, &gtids(IAD, "1-105")),
+        surveyed_site(PDX, &format!("{},{}:1-3", gtids(IAD, "1-100"), server(PDX))),
+        surveyed_site(SEA, &gtids(IAD, "1-80")),
     ]);
-    let (reason, detail) = waits(&weighed);
+    let (reason, detail) = wait_reason(&weighed);
     assert_eq!(reason, EmergencyWaitReason::IncomparableCandidates);
     for part in [
         format!("only \"iad\" has 5 transactions ({})", gtids(IAD, "101-105")),
@@ -146,37 +161,43 @@ fn parted_histories_are_all_named() {
         .collect();
     assert_eq!(extra, [Some(5), Some(3), None]);
     let named = site(SEA);
-    let weighed = weigh_named(
-        vec![has(IAD, &gtids(IAD, "1-105")), has(SEA, &gtids(IAD, "1-80"))],
+    let weighed = select_with_override(
+        vec![
+            surveyed_site(IAD, &gtids(IAD, "1-105")),
+            surveyed_site(SEA, &gtids(IAD, "1-80")),
+        ],
         Some(&named),
     );
-    assert_eq!(promoted(&weighed), SEA, "a human may choose the one that lags");
+    assert_eq!(promoted_site(&weighed), SEA, "a human may choose the one that lags");
 }
 
 /// A candidate whose sidecar does not consent cannot be promoted, even if an administrator names it, and a candidate
 /// behind it is not promoted instead, because that would lose data.
 #[test]
 fn no_consent_no_promotion() {
-    let alone = weigh(vec![without_consent(has(PDX, &gtids(IAD, "1-90")))]);
-    assert_eq!(waits(&alone).0, EmergencyWaitReason::ConsentMissing);
+    let alone = select(vec![without_consent(surveyed_site(PDX, &gtids(IAD, "1-90")))]);
+    assert_eq!(wait_reason(&alone).0, EmergencyWaitReason::ConsentMissing);
     let named = site(PDX);
-    let alone = weigh_named(vec![without_consent(has(PDX, &gtids(IAD, "1-90")))], Some(&named));
-    assert_eq!(waits(&alone).0, EmergencyWaitReason::ConsentMissing);
-    let ahead = weigh(vec![
-        without_consent(has(PDX, &gtids(IAD, "1-90"))),
-        has(SEA, &gtids(IAD, "1-80")),
+    let alone = select_with_override(
+        vec![without_consent(surveyed_site(PDX, &gtids(IAD, "1-90")))],
+        Some(&named),
+    );
+    assert_eq!(wait_reason(&alone).0, EmergencyWaitReason::ConsentMissing);
+    let ahead = select(vec![
+        without_consent(surveyed_site(PDX, &gtids(IAD, "1-90"))),
+        surveyed_site(SEA, &gtids(IAD, "1-80")),
     ]);
-    let (reason, detail) = waits(&ahead);
+    let (reason, detail) = wait_reason(&ahead);
     assert_eq!(reason, EmergencyWaitReason::ConsentMissing);
     assert!(
         detail.contains(&format!("10 transactions ({})", gtids(IAD, "81-90"))),
         "{detail}"
     );
-    let behind = weigh(vec![
-        without_consent(has(PDX, &gtids(IAD, "1-80"))),
-        has(SEA, &gtids(IAD, "1-90")),
+    let behind = select(vec![
+        without_consent(surveyed_site(PDX, &gtids(IAD, "1-80"))),
+        surveyed_site(SEA, &gtids(IAD, "1-90")),
     ]);
-    assert_eq!(promoted(&behind), SEA, "nothing is lost without it");
+    assert_eq!(promoted_site(&behind), SEA, "nothing is lost without it");
 }
 
 /// X-LEASE-02: a site with an unexpired promise to the old primary is not promoted, unless the old primary is proven
@@ -187,27 +208,33 @@ fn a_running_promise_is_waited_for() {
         consent: Consent::Given {
             promise_left: ConfigDuration::seconds(4),
         },
-        ..has(PDX, &gtids(IAD, "1-90"))
+        ..surveyed_site(PDX, &gtids(IAD, "1-90"))
     };
     let surveyed = Surveyed { sites: vec![promised] };
-    let waiting = choose(&groups::orders(), &surveyed, false, None);
+    let waiting = choose_target(&groups::orders(), &surveyed, false, None);
     assert_eq!(waiting.candidates[0].reason, Some(Unpromotable::PromiseRunning));
-    assert_eq!(waits(&waiting).0, EmergencyWaitReason::ConsentMissing);
-    assert_eq!(promoted(&choose(&groups::orders(), &surveyed, true, None)), PDX);
+    assert_eq!(wait_reason(&waiting).0, EmergencyWaitReason::ConsentMissing);
+    assert_eq!(
+        promoted_site(&choose_target(&groups::orders(), &surveyed, true, None)),
+        PDX
+    );
 }
 
 /// No site is promoted while another is writable, and transactions that only a disaster recovery site has are reported
 /// as left behind.
 #[test]
 fn writable_sites_and_what_cannot_be_had() {
-    let mut writable = has(IAD, &gtids(IAD, "1-100"));
+    let mut writable = surveyed_site(IAD, &gtids(IAD, "1-100"));
     if let SurveyAnswer::Answered { writable, .. } = &mut writable.answer {
         *writable = true;
     }
-    let weighed = weigh(vec![writable, has(PDX, &gtids(IAD, "1-100"))]);
-    assert_eq!(waits(&weighed).0, EmergencyWaitReason::SiteWritable);
-    let weighed = weigh(vec![has(PDX, &gtids(IAD, "1-90")), has(FRA, &gtids(IAD, "1-92"))]);
-    assert_eq!(promoted(&weighed), PDX);
+    let weighed = select(vec![writable, surveyed_site(PDX, &gtids(IAD, "1-100"))]);
+    assert_eq!(wait_reason(&weighed).0, EmergencyWaitReason::SiteWritable);
+    let weighed = select(vec![
+        surveyed_site(PDX, &gtids(IAD, "1-90")),
+        surveyed_site(FRA, &gtids(IAD, "1-92")),
+    ]);
+    assert_eq!(promoted_site(&weighed), PDX);
     let Choice::Promote { left_behind, .. } = &weighed.choice else {
         panic!()
     };
@@ -219,10 +246,13 @@ fn writable_sites_and_what_cannot_be_had() {
 /// site was ruled out.
 #[test]
 fn unreadable_sets_and_no_candidate() {
-    let weighed = weigh(vec![has(PDX, "nonsense"), has(SEA, &gtids(IAD, "1-80"))]);
-    assert_eq!(waits(&weighed).0, EmergencyWaitReason::InvalidGTID);
-    let weighed = weigh(vec![servers::unheard(PDX)]);
-    let (reason, detail) = waits(&weighed);
+    let weighed = select(vec![
+        surveyed_site(PDX, "nonsense"),
+        surveyed_site(SEA, &gtids(IAD, "1-80")),
+    ]);
+    assert_eq!(wait_reason(&weighed).0, EmergencyWaitReason::InvalidGTID);
+    let weighed = select(vec![servers::unreachable_site(PDX)]);
+    let (reason, detail) = wait_reason(&weighed);
     assert_eq!(reason, EmergencyWaitReason::NoCandidate);
     assert!(detail.contains("no route"), "{detail}");
 }

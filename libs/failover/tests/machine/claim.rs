@@ -53,15 +53,15 @@ fn the_confirmed_annotation_frees_the_claim() {
 #[test]
 fn a_released_run_publishes_without_the_claim() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted());
-    world.one_write(world.input_of(facts::published())).unwrap();
+    world.deliver(facts::promoted());
+    world.apply_first_write(world.input_of(facts::published())).unwrap();
     assert_eq!(world.phase(), Phase::Promoting);
-    let emergency = groups::claimed(ClaimKind::Emergency);
+    let emergency = groups::other_claim(ClaimKind::Emergency);
     world.group.status.claim = Some(emergency.clone());
     groups::annotate_failover(&mut world.group, &at(20).to_string(), FRA);
     world.tick_after(20);
     assert_eq!(world.phase(), Phase::Promoting);
-    world.tell(facts::published());
+    world.deliver(facts::published());
     assert_eq!(world.phase(), Phase::Succeeded);
     assert_eq!(world.run().promotion.as_ref().unwrap().confirmation_time, Some(at(9)));
     assert_eq!(
@@ -113,7 +113,7 @@ fn a_hold_holds_the_claim() {
 /// A leftover planned-failover claim in the slot counts as free; another actor's claim does not, even without a holder
 /// name. spec: PF-CLM-01
 #[test]
-fn the_slot_tells_of_other_actors() {
+fn the_claim_slot_shows_other_actors() {
     let mut group = groups::orders();
     let mut slot = |kind: Option<ClaimKind>, named: bool| {
         group.status.claim = Some(ClaimStatus {
@@ -141,7 +141,7 @@ fn the_slot_tells_of_other_actors() {
 #[test]
 fn a_command_is_live_for_exactly_its_record() {
     let world = World::at_phase(Phase::Draining);
-    let about = world.about();
+    let about = world.run_ref();
     let check = |group: &Group, about: &RunRef| check_claimed(group, about, Some(at(30)), at(29));
     assert_eq!(check(&world.group, &about), Ok(()));
     assert!(matches!(
@@ -184,15 +184,15 @@ fn a_command_is_live_for_exactly_its_record() {
 fn a_run_without_the_claim_changes_no_role() {
     for phase in Phase::ALL.iter().copied() {
         let world = World::at_phase(phase);
-        let checked = check_claimed(&world.group, &world.about(), None, at(0));
+        let checked = check_claimed(&world.group, &world.run_ref(), None, at(0));
         assert_eq!(checked.is_ok(), phase.needs_claim(), "{phase}: {checked:?}");
-        let live = check_live(&world.group, &world.about(), None, at(0));
+        let live = check_live(&world.group, &world.run_ref(), None, at(0));
         assert_eq!(live.is_ok(), !phase.is_terminal(), "{phase}: {live:?}");
     }
     let mut world = World::at_phase(Phase::Promoting);
     world.group.status.planned_failover_hold = Some(groups::hold(world.run().run_id));
     assert!(matches!(
-        check_claimed(&world.group, &world.about(), None, at(0)),
+        check_claimed(&world.group, &world.run_ref(), None, at(0)),
         Err(NotLive::NotClaimed { .. })
     ));
 }
@@ -206,11 +206,11 @@ fn a_recreated_group_inherits_nothing() {
     group.uid = ObjectUid::new("uid-2");
     assert_eq!(holder(&group), Claim::Free);
     assert_eq!(group.epoch(), Epoch::default());
-    assert!(check_live(&group, &old.about(), None, at(0)).is_err());
+    assert!(check_live(&group, &old.run_ref(), None, at(0)).is_err());
     group.status = old.group.status.clone();
     assert!(
         matches!(
-            check_live(&group, &old.about(), None, at(0)),
+            check_live(&group, &old.run_ref(), None, at(0)),
             Err(NotLive::Recreated { .. })
         ),
         "even with the old status restored into it"

@@ -1,7 +1,7 @@
 //! The claim as other actors take, renew and release it.
 
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::ownership::claimant::{ClaimRefusal, Claimant, lapse, release, take};
+use bloodraven_failover::ownership::claimant::{ClaimRefusal, Claimant, expire, release, take};
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Epoch, EventReason, Group, Outcome, Phase, Reason, RunId, WaitReason};
 use uuid::Uuid;
@@ -18,7 +18,7 @@ fn claimant(kind: ClaimKind, owner: &str) -> Claimant {
 }
 
 /// The group after `owner` has taken the claim.
-fn taken(group: &Group, kind: ClaimKind, owner: &str) -> Group {
+fn claimed_group(group: &Group, kind: ClaimKind, owner: &str) -> Group {
     let mut group = group.clone();
     group.status = take(&group, &claimant(kind, owner), at(5)).unwrap().status;
     group
@@ -28,16 +28,16 @@ fn taken(group: &Group, kind: ClaimKind, owner: &str) -> Group {
 /// acquisition increments the epoch. spec: PF-CLM-01
 #[test]
 fn there_is_one_slot() {
-    for kind in groups::ACTORS {
+    for kind in groups::OTHER_CLAIM_KINDS {
         let free = groups::orders();
-        let held = taken(&free, kind, "updater");
+        let held = claimed_group(&free, kind, "updater");
         assert_eq!(held.epoch(), free.epoch().next());
         let expected = Claim::Other {
             kind,
             holder: "updater".to_owned(),
         };
         assert_eq!(holder(&held), expected);
-        for other in groups::ACTORS {
+        for other in groups::OTHER_CLAIM_KINDS {
             for owner in ["updater", "another"] {
                 let result = take(&held, &claimant(other, owner), at(9));
                 if (other, owner) == (kind, "updater") {
@@ -59,14 +59,14 @@ fn there_is_one_slot() {
             held.epoch(),
             "a later holder is never taken for this one"
         );
-        assert_eq!(taken(&freed, kind, "another").epoch(), held.epoch().next());
+        assert_eq!(claimed_group(&freed, kind, "another").epoch(), held.epoch().next());
     }
 }
 
 /// Only the holder can release a claim; other kinds and owners are told who holds it. spec: PF-CLM-01
 #[test]
 fn only_the_holder_releases() {
-    let held = taken(&groups::orders(), ClaimKind::Update, "updater");
+    let held = claimed_group(&groups::orders(), ClaimKind::Update, "updater");
     for (kind, owner) in [
         (ClaimKind::Update, "another"),
         (ClaimKind::Restore, "updater"),
@@ -146,19 +146,23 @@ fn another_actor_is_waited_for() {
         } else {
             World::orders()
         };
-        world.group = taken(&world.group, kind, "another-program");
+        world.group = claimed_group(&world.group, kind, "another-program");
         if !validated {
             world.annotate(PDX);
-            assert!(world.request_stands(), "it was not validated");
+            assert!(world.has_request(), "it was not validated");
             assert_eq!(world.run().admission.deadline_time, Some(at(120)));
         }
         for _ in 0..2 {
             world.tick();
             assert_eq!(world.run().admission.wait_reason, Some(reason), "{kind}");
-            world.tell(facts::granted());
+            world.deliver(facts::granted());
             assert_eq!(world.phase(), Phase::Admitting, "{kind}");
         }
-        assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 1, "{kind}");
+        assert_eq!(
+            world.count_events(EventReason::PlannedFailoverAdmissionDelayed),
+            1,
+            "{kind}"
+        );
         let mut late = world.clone();
         late.tick_after(120);
         late.assert_ended(Outcome::NotStarted, Reason::AdmissionTimeout);
@@ -167,8 +171,8 @@ fn another_actor_is_waited_for() {
         world.group.status = release(&world.group, kind, "another-program").unwrap();
         let before = world.group.epoch();
         world.tick();
-        assert!(!world.request_stands(), "validation has decided");
-        world.tell(facts::granted());
+        assert!(!world.has_request(), "validation has decided");
+        world.deliver(facts::granted());
         assert_eq!(
             (world.phase(), world.group.epoch()),
             (Phase::Fencing, before.next()),
@@ -182,8 +186,8 @@ fn another_actor_is_waited_for() {
 #[test]
 fn updates_and_restores_honour_deployment_holds() {
     let mut group = groups::orders();
-    group.holds = vec![groups::deployment("web", 60)];
-    for kind in groups::ACTORS {
+    group.holds = vec![groups::deployment_hold("web", 60)];
+    for kind in groups::OTHER_CLAIM_KINDS {
         let result = take(&group, &claimant(kind, "another-program"), at(5));
         let honours = matches!(kind, ClaimKind::Update | ClaimKind::Restore);
         match result {
@@ -255,16 +259,16 @@ fn a_claim_lapses_only_as_it_was_watched() {
     };
     let mut group = groups::orders();
     group.status = take(&group, &lasting, at(5)).unwrap().status;
-    assert_eq!(lapse(&group, Epoch::new(2), 0), None);
-    let lapsed = lapse(&group, Epoch::new(1), 0).unwrap();
+    assert_eq!(expire(&group, Epoch::new(2), 0), None);
+    let lapsed = expire(&group, Epoch::new(1), 0).unwrap();
     assert_eq!(lapsed.claim.as_ref().unwrap().kind, None);
     assert_eq!(lapsed.claim.as_ref().unwrap().epoch, Epoch::new(1));
     group.status = take(&group, &lasting, at(9)).unwrap().status;
-    assert_eq!(lapse(&group, Epoch::new(1), 0), None, "renewed");
-    assert!(lapse(&group, Epoch::new(1), 1).is_some());
-    let endless = taken(&groups::orders(), ClaimKind::Update, "updater");
-    assert_eq!(lapse(&endless, Epoch::new(1), 0), None);
+    assert_eq!(expire(&group, Epoch::new(1), 0), None, "renewed");
+    assert!(expire(&group, Epoch::new(1), 1).is_some());
+    let endless = claimed_group(&groups::orders(), ClaimKind::Update, "updater");
+    assert_eq!(expire(&endless, Epoch::new(1), 0), None);
     // A planned run's claim never expires.
     let world = World::at_phase(Phase::Draining);
-    assert_eq!(lapse(&world.group, world.group.epoch(), 0), None);
+    assert_eq!(expire(&world.group, world.group.epoch(), 0), None);
 }

@@ -12,44 +12,44 @@ use crate::kit::{IAD, World, facts, groups};
 #[derive(Clone)]
 enum Event {
     Annotate(&'static str),
-    Told(Fact),
-    After(i64),
+    Deliver(Fact),
+    AdvanceClock(i64),
 }
-use Event::{After, Annotate, Told};
+use Event::{AdvanceClock, Annotate, Deliver};
 
-fn stories() -> Vec<(&'static str, World, Vec<Event>)> {
+fn scenarios() -> Vec<(&'static str, World, Vec<Event>)> {
     let begin = || {
         vec![
             Annotate("pdx"),
-            Told(facts::granted()),
-            After(1),
-            Told(facts::fenced()),
-            Told(facts::drained()),
+            Deliver(facts::granted()),
+            AdvanceClock(1),
+            Deliver(facts::fenced()),
+            Deliver(facts::drained()),
         ]
     };
     let with = |more: Vec<Event>| [begin(), more].concat();
     let mut deferred = World::orders();
     deferred.group.spec.planned_failover.on_cooldown = OnCooldown::Defer;
-    groups::failed_over(&mut deferred.group, IAD, -100);
+    groups::record_failover(&mut deferred.group, IAD, -100);
     let mut unsettled = World::orders();
     unsettled.group.status.active_site = None;
     let end = vec![
-        Told(facts::promoted()),
-        Told(facts::published_dns(Some(StepState::Applied))),
+        Deliver(facts::promoted()),
+        Deliver(facts::published_dns(Some(StepState::Applied))),
     ];
     let cache = |fact| {
         with(vec![
-            Told(facts::caught_up()),
-            Told(facts::cache_offset(Some(7))),
-            Told(facts::cache_synced(7)),
-            Told(fact),
+            Deliver(facts::caught_up()),
+            Deliver(facts::cache_offset(Some(7))),
+            Deliver(facts::cache_synced(7)),
+            Deliver(fact),
         ])
     };
     vec![
         (
             "succeeded",
             World::orders(),
-            with([vec![Told(facts::caught_up())], end.clone()].concat()),
+            with([vec![Deliver(facts::caught_up())], end.clone()].concat()),
         ),
         (
             "succeeded with a cache",
@@ -66,7 +66,7 @@ fn stories() -> Vec<(&'static str, World, Vec<Event>)> {
             World::with_cache(Fail),
             [
                 cache(facts::cache_failed(Reason::DragonflyPromotionFailed)),
-                vec![Told(facts::unfenced())],
+                vec![Deliver(facts::unfenced())],
             ]
             .concat(),
         ),
@@ -74,46 +74,55 @@ fn stories() -> Vec<(&'static str, World, Vec<Event>)> {
             "rolled back after the intent",
             World::orders(),
             with(vec![
-                Told(facts::caught_up()),
-                Told(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten)),
-                Told(facts::restored()),
-                Told(facts::unfenced()),
+                Deliver(facts::caught_up()),
+                Deliver(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten)),
+                Deliver(facts::restored()),
+                Deliver(facts::unfenced()),
             ]),
         ),
         (
             "held",
             World::orders(),
             with(vec![
-                Told(facts::caught_up()),
-                Told(facts::promotion_failed(Reason::ForeignWritable, MayBeWritable)),
+                Deliver(facts::caught_up()),
+                Deliver(facts::promotion_failed(Reason::ForeignWritable, MayBeWritable)),
             ]),
         ),
         (
             "deferred and cancelled",
             deferred.clone(),
-            vec![Annotate("pdx"), After(50), After(300), Told(facts::granted())],
+            vec![
+                Annotate("pdx"),
+                AdvanceClock(50),
+                AdvanceClock(300),
+                Deliver(facts::granted()),
+            ],
         ),
         (
             "refused",
             World::orders(),
-            vec![Annotate("pdx"), Told(facts::refused(Reason::TargetUnhealthy))],
+            vec![Annotate("pdx"), Deliver(facts::refused(Reason::TargetUnhealthy))],
         ),
         ("refused at once", World::orders(), vec![Annotate("fra")]),
-        ("never settled", unsettled, vec![Annotate("pdx"), After(60), After(60)]),
+        (
+            "never settled",
+            unsettled,
+            vec![Annotate("pdx"), AdvanceClock(60), AdvanceClock(60)],
+        ),
     ]
 }
 
 impl World {
     /// Applies the event to the world and returns the resulting input.
-    fn stimulus(&mut self, event: &Event) -> Input {
+    fn apply_event(&mut self, event: &Event) -> Input {
         match event {
             Annotate(value) => {
                 self.write_request(value);
                 self.request()
             }
-            Told(fact) => self.input_of(fact.clone()),
-            After(seconds) => {
-                self.after(*seconds);
+            Deliver(fact) => self.input_of(fact.clone()),
+            AdvanceClock(seconds) => {
+                self.advance_clock(*seconds);
                 Input::Tick
             }
         }
@@ -124,23 +133,23 @@ impl World {
 #[derive(Clone, Copy, PartialEq)]
 enum Successor {
     /// The successor receives the same message again.
-    IsTold,
+    ReceivesAgain,
     /// The successor's timer fires before the message is redelivered.
-    LooksFirst,
+    TicksFirst,
 }
 
 /// Runs a scenario. The process is killed after `kill_after` writes in total, which drops its pending follow-up input.
-fn play(mut world: World, story: &[Event], kill_after: Option<u32>, successor: Successor) -> World {
+fn run_scenario(mut world: World, story: &[Event], kill_after: Option<u32>, successor: Successor) -> World {
     let mut killed = false;
     for event in story {
-        let told = world.stimulus(event);
+        let told = world.apply_event(event);
         let mut next = Some(told.clone());
         while let Some(input) = next.take() {
             let writes = world.writes;
-            next = world.one_write(input).unwrap_or(None);
+            next = world.apply_first_write(input).unwrap_or(None);
             if !killed && world.writes > writes && kill_after == Some(world.writes) {
                 killed = true;
-                if successor == Successor::LooksFirst {
+                if successor == Successor::TicksFirst {
                     world.tick();
                 }
                 next = Some(told.clone());
@@ -148,7 +157,7 @@ fn play(mut world: World, story: &[Event], kill_after: Option<u32>, successor: S
         }
     }
     // A request is redelivered under the same ID for as long as its annotation exists.
-    if world.request_stands() {
+    if world.has_request() {
         world.input(world.request()).unwrap();
     }
     // A starting process checks each group once.
@@ -160,11 +169,11 @@ fn play(mut world: World, story: &[Event], kill_after: Option<u32>, successor: S
 /// spec: PF-DUR-12, PF-DUR-01
 #[test]
 fn killed_after_any_write_the_run_ends_the_same() {
-    for (name, world, story) in stories() {
-        let undisturbed = play(world.clone(), &story, None, Successor::IsTold);
+    for (name, world, story) in scenarios() {
+        let undisturbed = run_scenario(world.clone(), &story, None, Successor::ReceivesAgain);
         for kill_after in 1..=undisturbed.writes {
-            for successor in [Successor::IsTold, Successor::LooksFirst] {
-                let killed = play(world.clone(), &story, Some(kill_after), successor);
+            for successor in [Successor::ReceivesAgain, Successor::TicksFirst] {
+                let killed = run_scenario(world.clone(), &story, Some(kill_after), successor);
                 let told = |group: &Group| (group.status.clone(), group.annotations.clone());
                 assert_eq!(
                     told(&killed.group),
@@ -179,11 +188,11 @@ fn killed_after_any_write_the_run_ends_the_same() {
 /// Redelivering all earlier messages at any point, in order, reversed and repeatedly, causes no write.
 /// spec: PF-DUR-12 report: B52
 #[test]
-fn what_was_told_may_come_again_at_any_point() {
-    for (name, mut world, story) in stories() {
+fn a_fact_may_be_redelivered_at_any_point() {
+    for (name, mut world, story) in scenarios() {
         let mut told = Vec::new();
         for event in &story {
-            let input = world.stimulus(event);
+            let input = world.apply_event(event);
             told.push(input.clone());
             let _placed = world.input(input);
             let (group, writes) = (world.group.clone(), world.writes);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::Effect;
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::ownership::hold::{HoldWatch, holding, is_revoked, stability};
+use bloodraven_failover::ownership::hold::{HoldWatch, check_stability, is_revoked, summarize_holds};
 use bloodraven_failover::status::history;
 use bloodraven_types::enums::{DeferReason, OnCooldown, UnstableReason};
 use bloodraven_types::group::{ClaimKind, FailoverRecord};
@@ -16,20 +16,20 @@ use bloodraven_types::{
 
 use crate::kit::{IAD, PDX, World, at, facts, groups, site};
 
-fn held(until: i64) -> World {
+fn world_with_hold(until: i64) -> World {
     let mut world = World::orders();
-    world.group.holds = vec![groups::deployment("web", until)];
+    world.group.holds = vec![groups::deployment_hold("web", until)];
     world.annotate(PDX);
     world
 }
 
-fn deferred_for(world: &World) -> Option<DeferReason> {
+fn defer_reason(world: &World) -> Option<DeferReason> {
     assert_eq!(world.phase(), Phase::Deferred);
     world.run().admission.defer_reason
 }
 
-fn claimed(world: &mut World, kind: ClaimKind) {
-    world.group.status.claim = Some(groups::claimed(kind));
+fn set_claim(world: &mut World, kind: ClaimKind) {
+    world.group.status.claim = Some(groups::other_claim(kind));
 }
 
 /// A hold defers a request regardless of `onCooldown`, names the operation and instance, and is retried at the earliest
@@ -40,15 +40,15 @@ fn a_hold_defers_whatever_on_cooldown_says() {
         let mut world = World::orders();
         world.group.spec.planned_failover.on_cooldown = on_cooldown;
         // The hold is checked before the cooldown.
-        groups::failed_over(&mut world.group, IAD, -10);
-        world.group.holds = vec![groups::deployment("web", 60), groups::deployment("api", 40)];
+        groups::record_failover(&mut world.group, IAD, -10);
+        world.group.holds = vec![groups::deployment_hold("web", 60), groups::deployment_hold("api", 40)];
         world.annotate(PDX);
-        assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
+        assert_eq!(defer_reason(&world), Some(DeferReason::DeploymentHold));
         assert_eq!(world.run().admission.retry_time, Some(at(40)));
         assert_eq!(world.run().admission.deadline_time, None);
-        assert!(world.request_stands(), "the annotation is kept");
+        assert!(world.has_request(), "the annotation is kept");
         assert_eq!(holder(&world.group), Claim::Free, "it owns nothing");
-        let said = world.event(EventReason::PlannedFailoverDeferred);
+        let said = world.last_event_message(EventReason::PlannedFailoverDeferred);
         for part in ["\"deploy\"", "\"web\"", "\"api\"", "ci"] {
             assert!(said.contains(part), "{said}");
         }
@@ -63,19 +63,19 @@ fn a_hold_defers_whatever_on_cooldown_says() {
 /// spec: PF-ADM-07
 #[test]
 fn a_renewal_extends_the_wait() {
-    let mut world = held(30);
+    let mut world = world_with_hold(30);
     world.tick_after(29);
     assert_eq!(world.run().admission.retry_time, Some(at(30)));
-    world.group.holds = vec![groups::deployment("web", 55)];
+    world.group.holds = vec![groups::deployment_hold("web", 55)];
     world.tick_after(1);
-    assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
+    assert_eq!(defer_reason(&world), Some(DeferReason::DeploymentHold));
     assert_eq!(world.run().admission.retry_time, Some(at(55)));
-    assert_eq!(world.count(EventReason::PlannedFailoverDeferred), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverDeferred), 1);
     let revision = world.run().revision;
     // The hold is past its expiry time, but stays in effect until admission removes it.
     world.tick_after(30);
     world.tick_after(1);
-    assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
+    assert_eq!(defer_reason(&world), Some(DeferReason::DeploymentHold));
     assert_eq!(world.run().revision, revision, "nothing new is written");
     world.group.holds.clear();
     world.tick_after(1);
@@ -88,7 +88,7 @@ fn a_renewal_extends_the_wait() {
 /// changes nothing. spec: PF-ADM-07
 #[test]
 fn a_lifted_hold_is_not_waited_out() {
-    let mut world = held(60);
+    let mut world = world_with_hold(60);
     let revision = world.run().revision;
     world.input(world.request()).unwrap();
     assert_eq!(world.run().revision, revision);
@@ -97,7 +97,7 @@ fn a_lifted_hold_is_not_waited_out() {
     assert_eq!(world.phase(), Phase::Deferred, "admission has not told of it yet");
     world.input(world.request()).unwrap();
     assert_eq!(world.phase(), Phase::Admitting);
-    assert!(!world.request_stands(), "validated");
+    assert!(!world.has_request(), "validated");
 }
 
 /// Redelivering the request does not shorten a cooldown deferral. spec: PF-ADM-05
@@ -105,20 +105,20 @@ fn a_lifted_hold_is_not_waited_out() {
 fn a_cooldown_is_waited_out() {
     let mut world = World::at_phase(Phase::Deferred);
     world.input(world.request()).unwrap();
-    assert_eq!(deferred_for(&world), Some(DeferReason::CooldownActive));
+    assert_eq!(defer_reason(&world), Some(DeferReason::CooldownActive));
 }
 
 /// A hold does not bypass validation: an invalid request is still rejected once the hold is over. spec: PF-ADM-07
 #[test]
 fn a_hold_relaxes_nothing() {
-    let mut world = held(30);
+    let mut world = world_with_hold(30);
     groups::status_of(&mut world.group, PDX).divergent_gtid = Some("x:1".to_owned());
     world.group.holds.clear();
     world.tick_after(30);
     world.assert_ended(Outcome::NotStarted, Reason::DivergentTarget);
     // A rejection that does not depend on the status is immediate.
     let mut world = World::orders();
-    world.group.holds = vec![groups::deployment("web", 60)];
+    world.group.holds = vec![groups::deployment_hold("web", 60)];
     world.annotate("nowhere");
     world.assert_ended(Outcome::NotStarted, Reason::UnknownSite);
 }
@@ -128,8 +128,8 @@ fn a_hold_relaxes_nothing() {
 fn a_hold_found_while_admitting_ends_the_run() {
     let concurrent = (Outcome::NotStarted, Some(Reason::ConcurrentOperation));
     let mut world = World::at_phase(Phase::Admitting);
-    world.group.holds = vec![groups::deployment("web", 60)];
-    world.tell(facts::granted());
+    world.group.holds = vec![groups::deployment_hold("web", 60)];
+    world.deliver(facts::granted());
     assert_eq!(world.ending(), concurrent);
     assert!(world.run().message.contains("\"web\""), "{}", world.run().message);
     assert!(world.run().fence.is_none());
@@ -138,10 +138,10 @@ fn a_hold_found_while_admitting_ends_the_run() {
     world.group.status.active_site = None;
     world.annotate(PDX);
     world.group.status.active_site = Some(site(IAD));
-    world.group.holds = vec![groups::deployment("web", 60)];
+    world.group.holds = vec![groups::deployment_hold("web", 60)];
     world.tick_after(1);
     assert_eq!(world.ending(), concurrent);
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
 }
 
 /// A request stays deferred by a hold even while a failover is in flight. spec: PF-ADM-07, PF-ADM-10
@@ -149,11 +149,11 @@ fn a_hold_found_while_admitting_ends_the_run() {
 fn a_failover_in_flight_does_not_lift_a_hold() {
     let mut world = World::orders();
     world.group.status.active_site = None;
-    world.group.holds = vec![groups::deployment("web", 60)];
+    world.group.holds = vec![groups::deployment_hold("web", 60)];
     world.annotate(PDX);
-    assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
+    assert_eq!(defer_reason(&world), Some(DeferReason::DeploymentHold));
     world.tick_after(10);
-    assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
+    assert_eq!(defer_reason(&world), Some(DeferReason::DeploymentHold));
     world.group.holds.clear();
     world.tick_after(1);
     assert_eq!(world.phase(), Phase::Admitting);
@@ -163,30 +163,30 @@ fn a_failover_in_flight_does_not_lift_a_hold() {
 /// When a hold ends during a cooldown, `Defer` reports the new deferral reason and `Reject` ends the run.
 /// spec: PF-ADM-08
 #[test]
-fn a_deferral_that_changes_its_reason_is_told_again() {
+fn a_deferral_with_a_new_reason_is_reported_again() {
     let mut world = World::orders();
     world.group.spec.planned_failover.on_cooldown = OnCooldown::Defer;
-    groups::failed_over(&mut world.group, IAD, -100);
-    world.group.holds = vec![groups::deployment("web", 30)];
+    groups::record_failover(&mut world.group, IAD, -100);
+    world.group.holds = vec![groups::deployment_hold("web", 30)];
     world.annotate(PDX);
     world.group.holds.clear();
     world.tick_after(30);
-    assert_eq!(deferred_for(&world), Some(DeferReason::CooldownActive));
+    assert_eq!(defer_reason(&world), Some(DeferReason::CooldownActive));
     assert_eq!(world.run().admission.retry_time, Some(at(200)));
-    assert_eq!(world.count(EventReason::PlannedFailoverDeferred), 2);
-    assert_eq!(world.count(EventReason::PlannedFailoverStarted), 0);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverDeferred), 2);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverStarted), 0);
     // The reverse case: a deployment begins during the cooldown.
-    world.group.holds = vec![groups::deployment("api", 230)];
+    world.group.holds = vec![groups::deployment_hold("api", 230)];
     world.tick_after(170);
-    assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
-    assert_eq!(world.count(EventReason::PlannedFailoverDeferred), 3);
+    assert_eq!(defer_reason(&world), Some(DeferReason::DeploymentHold));
+    assert_eq!(world.count_events(EventReason::PlannedFailoverDeferred), 3);
     world.group.holds.clear();
     world.tick_after(30);
     assert_eq!(world.phase(), Phase::Admitting);
 
     let mut world = World::orders();
-    groups::failed_over(&mut world.group, IAD, -100);
-    world.group.holds = vec![groups::deployment("web", 30)];
+    groups::record_failover(&mut world.group, IAD, -100);
+    world.group.holds = vec![groups::deployment_hold("web", 30)];
     world.annotate(PDX);
     world.group.holds.clear();
     world.tick_after(30);
@@ -201,26 +201,26 @@ fn a_refused_reservation_is_waited_for() {
         (ClaimKind::Update, WaitReason::UpdateInFlight),
         (ClaimKind::Restore, WaitReason::RestoreInFlight),
     ] {
-        let mut world = held(30);
+        let mut world = world_with_hold(30);
         world.group.holds.clear();
-        claimed(&mut world, kind);
+        set_claim(&mut world, kind);
         for _ in 0..5 {
             world.tick_after(30);
         }
-        assert_eq!(deferred_for(&world), Some(DeferReason::DeploymentHold));
+        assert_eq!(defer_reason(&world), Some(DeferReason::DeploymentHold));
         assert_eq!(world.run().admission.wait_reason, Some(reason));
         assert_eq!(
             world.run().message,
             format!("deferred; admission waiting ({reason}): the claim is held for {kind} by another-program")
         );
-        assert_eq!(world.count(EventReason::PlannedFailoverAdmissionDelayed), 1);
+        assert_eq!(world.count_events(EventReason::PlannedFailoverAdmissionDelayed), 1);
         world.group.status.claim = None;
         world.tick_after(1);
         assert_eq!(world.phase(), Phase::Admitting);
         assert_eq!(world.run().admission.wait_reason, None);
     }
     let mut world = World::orders();
-    claimed(&mut world, ClaimKind::Update);
+    set_claim(&mut world, ClaimKind::Update);
     world.annotate("nowhere");
     world.assert_ended(Outcome::NotStarted, Reason::UnknownSite);
 }
@@ -232,22 +232,22 @@ fn a_site_that_is_being_updated_is_waited_for() {
     for kind in [ClaimKind::Update, ClaimKind::Restore] {
         for (target, then) in [(PDX, None), (IAD, Some(Reason::AlreadyActive))] {
             let mut world = World::orders();
-            claimed(&mut world, kind);
+            set_claim(&mut world, kind);
             groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
             world.annotate(target);
             world.tick_after(1);
             assert_eq!(world.phase(), Phase::Admitting, "{kind} {target}");
             assert!(world.run().admission.wait_reason.is_some());
-            assert!(world.request_stands());
+            assert!(world.has_request());
             world.group.status.claim = None;
             groups::status_of(&mut world.group, PDX).state = SiteState::ReadOnly;
             world.tick_after(1);
             let ended = world.run().result.as_ref().map(|result| result.reason);
             assert_eq!(ended, then.map(Some), "{kind} {target}");
-            assert!(!world.request_stands());
+            assert!(!world.has_request());
         }
         let mut world = World::at_phase(Phase::Admitting);
-        claimed(&mut world, kind);
+        set_claim(&mut world, kind);
         groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
         world.tick_after(1);
         assert_eq!(world.phase(), Phase::Admitting, "a run that was validated before");
@@ -259,9 +259,9 @@ fn a_site_that_is_being_updated_is_waited_for() {
 #[test]
 fn other_actors_are_waited_for_in_admitting() {
     for kind in [ClaimKind::Emergency, ClaimKind::Bootstrap, ClaimKind::Recovery] {
-        let mut world = held(30);
+        let mut world = world_with_hold(30);
         world.group.holds.clear();
-        claimed(&mut world, kind);
+        set_claim(&mut world, kind);
         world.tick_after(30);
         assert_eq!(world.phase(), Phase::Admitting, "{kind}");
         assert!(world.run().admission.wait_reason.is_some());
@@ -290,23 +290,32 @@ fn lease(version: &str, duration: u64) -> DeploymentHold {
 fn expiry_is_watched_and_never_read() {
     let seconds = Duration::from_secs;
     let mut watch = HoldWatch::default();
-    assert_eq!(watch.left(&lease("7", 30), seconds(100), at(0)), seconds(30));
+    assert_eq!(watch.remaining_time(&lease("7", 30), seconds(100), at(0)), seconds(30));
     for wall in [-3600, 3600, -300, 86_400] {
-        assert_eq!(watch.left(&lease("7", 30), seconds(129), at(wall)), seconds(1));
-        assert_eq!(watch.standing(&lease("7", 30), seconds(129), at(wall)).until, at(30));
+        assert_eq!(
+            watch.remaining_time(&lease("7", 30), seconds(129), at(wall)),
+            seconds(1)
+        );
+        assert_eq!(watch.with_expiry(&lease("7", 30), seconds(129), at(wall)).until, at(30));
     }
-    assert_eq!(watch.left(&lease("7", 30), seconds(130), at(0)), Duration::ZERO);
     assert_eq!(
-        watch.left(&lease("8", 30), seconds(140), at(500)),
+        watch.remaining_time(&lease("7", 30), seconds(130), at(0)),
+        Duration::ZERO
+    );
+    assert_eq!(
+        watch.remaining_time(&lease("8", 30), seconds(140), at(500)),
         seconds(30),
         "renewed"
     );
-    assert_eq!(watch.standing(&lease("8", 30), seconds(141), at(0)).until, at(530));
+    assert_eq!(watch.with_expiry(&lease("8", 30), seconds(141), at(0)).until, at(530));
     let mut restarted = HoldWatch::default();
-    assert_eq!(restarted.left(&lease("8", 30), seconds(5), at(0)), seconds(30));
-    watch.keep([]);
     assert_eq!(
-        watch.left(&lease("8", 30), seconds(900), at(0)),
+        restarted.remaining_time(&lease("8", 30), seconds(5), at(0)),
+        seconds(30)
+    );
+    watch.retain([]);
+    assert_eq!(
+        watch.remaining_time(&lease("8", 30), seconds(900), at(0)),
         seconds(30),
         "forgotten"
     );
@@ -317,8 +326,10 @@ fn expiry_is_watched_and_never_read() {
 fn a_durations_bounds_are_ours() {
     let mut watch = HoldWatch::default();
     let mut left = |duration| {
-        watch.keep([]);
-        watch.left(&lease("1", duration), Duration::ZERO, at(0)).as_secs()
+        watch.retain([]);
+        watch
+            .remaining_time(&lease("1", duration), Duration::ZERO, at(0))
+            .as_secs()
     };
     assert_eq!((left(0), left(60), left(1_000_000)), (5, 60, 120));
 }
@@ -340,11 +351,11 @@ fn a_topology_change_revokes_the_holds_before_it() {
         target: site(target),
         promotion_gtid_executed: None,
     };
-    history::record(&mut group.status, failover(9, PDX));
+    history::store_failover_record(&mut group.status, failover(9, PDX));
     assert_eq!(group.status.topology_generation, 4);
     assert!(is_revoked(&lease("1", 30), &group));
-    history::record(&mut group.status, failover(9, PDX));
-    history::record(&mut group.status, failover(5, IAD));
+    history::store_failover_record(&mut group.status, failover(9, PDX));
+    history::store_failover_record(&mut group.status, failover(5, IAD));
     assert_eq!(
         group.status.topology_generation, 4,
         "no news and older news are no change"
@@ -366,8 +377,8 @@ fn a_succeeded_run_is_one_topology_change() {
 /// A group is unstable for deployments during a run, a hold or a claim, or without a settled primary; a deferred run
 /// does not count, because it waits for the deployment. spec: PF-OBS-07, PF-CLM-03
 #[test]
-fn deployments_are_told_why_a_group_is_unstable() {
-    let reason = |world: &World| stability(&world.group, at(world.now)).map_err(|unstable| unstable.reason);
+fn deployments_get_the_reason_a_group_is_unstable() {
+    let reason = |world: &World| check_stability(&world.group, at(world.now)).map_err(|unstable| unstable.reason);
     for phase in Phase::ALL.iter().copied() {
         let world = World::at_phase(phase);
         let expected = if phase.is_terminal() || phase == Phase::Deferred {
@@ -387,7 +398,7 @@ fn deployments_are_told_why_a_group_is_unstable() {
     world.group.status.planned_failover_hold = Some(groups::hold(bloodraven_types::RunId::new(uuid::Uuid::nil())));
     assert_eq!(reason(&world), Err(UnstableReason::AutomaticFailoverHeld));
     let mut world = World::orders();
-    claimed(&mut world, ClaimKind::Update);
+    set_claim(&mut world, ClaimKind::Update);
     assert_eq!(reason(&world), Err(UnstableReason::ClaimHeld));
     let mut world = World::orders();
     world.group.status.active_site = None;
@@ -397,5 +408,5 @@ fn deployments_are_told_why_a_group_is_unstable() {
 /// Without a hold there is nothing to wait for.
 #[test]
 fn nothing_holds_an_unheld_group() {
-    assert_eq!(holding(&groups::orders()), None);
+    assert_eq!(summarize_holds(&groups::orders()), None);
 }

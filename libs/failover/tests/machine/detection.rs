@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::{LastPrimary, Look, PrimarySight, SiteDetector, primary};
+use bloodraven_failover::health::detection::{
+    LastPrimary, PrimaryState, ProbeOutcome, SiteDetector, derive_primary_state,
+};
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::observation::{GtidMode, ServerObservation};
@@ -32,37 +34,37 @@ impl Watch {
             group,
             now: Duration::from_secs(1000),
         };
-        watch.polls(2, &[]);
+        watch.poll_times(2, &[]);
         watch
     }
 
     /// Polls the group `count` times. All sites are healthy except those in `but`.
-    fn polls(&mut self, count: u32, but: &[(&str, Look)]) {
+    fn poll_times(&mut self, count: u32, but: &[(&str, ProbeOutcome)]) {
         for _ in 0..count {
             self.poll(|name| match but.iter().find(|(site, _)| *site == name) {
                 Some((_, look)) => look.clone(),
-                None if name == IAD => answers(servers::primary(IAD)),
-                None => answers(servers::replica(name)),
+                None if name == IAD => responded(servers::primary(IAD)),
+                None => responded(servers::replica(name)),
             });
         }
     }
 
     /// Advances the clock by one second and probes each site.
-    fn poll(&mut self, look: impl Fn(&str) -> Look) {
+    fn poll(&mut self, look: impl Fn(&str) -> ProbeOutcome) {
         self.now += Duration::from_secs(1);
         for site in &self.group.spec.sites {
             let detector = self.detectors.get_mut(&site.name).unwrap();
             let look = look(site.name.as_str());
-            detector.look(&self.group.spec, site, &look, at(0), self.now);
+            detector.record_probe(&self.group.spec, site, &look, at(0), self.now);
         }
     }
 
-    fn sight(&self, lease: LeaseSight) -> PrimarySight {
+    fn primary_state(&self, lease: LeaseSight) -> PrimaryState {
         let last = LastPrimary {
             site: Some(site(IAD)),
             server_uuid: Some(server(IAD)),
         };
-        primary(&self.group.spec, &self.detectors, &last, lease, self.now)
+        derive_primary_state(&self.group.spec, &self.detectors, &last, lease, self.now)
     }
 
     fn state(&self, name: &str) -> SiteState {
@@ -70,10 +72,10 @@ impl Watch {
     }
 
     /// The number of polls until the primary is reported lost.
-    fn polls_until_lost(&mut self, look: impl Fn(&str) -> Look) -> usize {
+    fn polls_until_lost(&mut self, look: impl Fn(&str) -> ProbeOutcome) -> usize {
         for polls in 1..100 {
             self.poll(&look);
-            if matches!(self.sight(LeaseSight::Renewed), PrimarySight::Lost(_)) {
+            if matches!(self.primary_state(LeaseSight::Renewed), PrimaryState::Lost(_)) {
                 return polls;
             }
         }
@@ -81,19 +83,19 @@ impl Watch {
     }
 }
 
-fn answers(observation: ServerObservation) -> Look {
-    Look::Answered(Box::new(observation))
+fn responded(observation: ServerObservation) -> ProbeOutcome {
+    ProbeOutcome::Responded(Box::new(observation))
 }
 
-fn silent() -> Look {
-    Look::Silent("no answer within 1s".to_owned())
+fn unresponsive() -> ProbeOutcome {
+    ProbeOutcome::Unresponsive("no answer within 1s".to_owned())
 }
 
 /// A replica whose IO thread reports "running" and that last heard from `iad` `milliseconds` ago.
-fn heard(name: &str, milliseconds: u64) -> Look {
+fn replica_with_last_contact(name: &str, milliseconds: u64) -> ProbeOutcome {
     let mut replica = servers::replica(name);
     replica.channels[0].source_heard_milliseconds = Some(milliseconds);
-    answers(replica)
+    responded(replica)
 }
 
 /// PF-TOP-01: a primary is lost after exactly `failureThreshold` failed probes, and one successful probe is not enough
@@ -101,24 +103,30 @@ fn heard(name: &str, milliseconds: u64) -> Look {
 #[test]
 fn the_debounce_is_the_specs() {
     let mut watch = Watch::healthy();
-    assert_eq!(watch.sight(LeaseSight::Renewed), PrimarySight::Present(site(IAD)));
+    assert_eq!(
+        watch.primary_state(LeaseSight::Renewed),
+        PrimaryState::Present(site(IAD))
+    );
     for _ in 0..2 {
-        watch.polls(1, &[(IAD, silent())]);
-        assert_eq!(watch.sight(LeaseSight::Renewed), PrimarySight::Undecided);
+        watch.poll_times(1, &[(IAD, unresponsive())]);
+        assert_eq!(watch.primary_state(LeaseSight::Renewed), PrimaryState::Undecided);
     }
-    watch.polls(1, &[(IAD, silent())]);
-    let PrimarySight::Lost(lost) = watch.sight(LeaseSight::Renewed) else {
-        panic!("{:?}", watch.sight(LeaseSight::Renewed))
+    watch.poll_times(1, &[(IAD, unresponsive())]);
+    let PrimaryState::Lost(lost) = watch.primary_state(LeaseSight::Renewed) else {
+        panic!("{:?}", watch.primary_state(LeaseSight::Renewed))
     };
     assert_eq!(lost.cause, EmergencyCause::PrimaryUnreachable);
     assert_eq!(
         (lost.source, lost.source_server_uuid),
         (Some(site(IAD)), Some(server(IAD)))
     );
-    watch.polls(1, &[]);
+    watch.poll_times(1, &[]);
     assert_eq!(watch.state(IAD), SiteState::Unreachable, "one look is not enough");
-    watch.polls(1, &[]);
-    assert_eq!(watch.sight(LeaseSight::Renewed), PrimarySight::Present(site(IAD)));
+    watch.poll_times(1, &[]);
+    assert_eq!(
+        watch.primary_state(LeaseSight::Renewed),
+        PrimaryState::Present(site(IAD))
+    );
 }
 
 /// B36: heartbeats decide, not IO thread flags: the primary is lost within the debounce if no replica has heard from
@@ -127,20 +135,30 @@ fn the_debounce_is_the_specs() {
 fn heartbeats_count_and_thread_flags_do_not() {
     let mut watch = Watch::healthy();
     assert_eq!(
-        watch.polls_until_lost(|name| if name == IAD { silent() } else { heard(name, 3_200) }),
+        watch.polls_until_lost(|name| if name == IAD {
+            unresponsive()
+        } else {
+            replica_with_last_contact(name, 3_200)
+        }),
         3
     );
     let mut watch = Watch::healthy();
     for _ in 0..30 {
-        watch.poll(|name| if name == IAD { silent() } else { heard(name, 900) });
+        watch.poll(|name| {
+            if name == IAD {
+                unresponsive()
+            } else {
+                replica_with_last_contact(name, 900)
+            }
+        });
     }
-    let PrimarySight::Alive { site: alive, detail } = watch.sight(LeaseSight::Renewed) else {
-        panic!("{:?}", watch.sight(LeaseSight::Renewed))
+    let PrimaryState::Alive { site: alive, detail } = watch.primary_state(LeaseSight::Renewed) else {
+        panic!("{:?}", watch.primary_state(LeaseSight::Renewed))
     };
     assert_eq!(alive, site(IAD));
     assert!(detail.contains("was recently in contact with it"), "{detail}");
     assert!(
-        matches!(watch.sight(LeaseSight::Lapsed), PrimarySight::Lost(_)),
+        matches!(watch.primary_state(LeaseSight::Lapsed), PrimaryState::Lost(_)),
         "a primary that does not renew takes no writes, whatever its dump threads send"
     );
 }
@@ -148,19 +166,25 @@ fn heartbeats_count_and_thread_flags_do_not() {
 /// B38: a site that has been down for ten minutes does not slow the detection of a lost primary.
 #[test]
 fn a_second_fault_is_seen_as_fast_as_the_first() {
-    let one = Watch::healthy().polls_until_lost(|name| if name == IAD { silent() } else { heard(name, 9_000) });
+    let one = Watch::healthy().polls_until_lost(|name| {
+        if name == IAD {
+            unresponsive()
+        } else {
+            replica_with_last_contact(name, 9_000)
+        }
+    });
     let mut watch = Watch::healthy();
     for _ in 0..600 {
         watch.poll(|name| match name {
-            FRA => silent(),
-            IAD => answers(servers::primary(IAD)),
-            other => heard(other, 500),
+            FRA => unresponsive(),
+            IAD => responded(servers::primary(IAD)),
+            other => replica_with_last_contact(other, 500),
         });
     }
     assert_eq!(watch.state(FRA), SiteState::Unreachable);
     let two = watch.polls_until_lost(|name| match name {
-        FRA | IAD => silent(),
-        other => heard(other, 9_000),
+        FRA | IAD => unresponsive(),
+        other => replica_with_last_contact(other, 9_000),
     });
     assert_eq!(one, two);
 }
@@ -172,24 +196,36 @@ fn a_saturated_primary_is_not_lost() {
     let mut watch = Watch::healthy();
     for _ in 0..20 {
         watch.poll(|name| match name {
-            IAD => Look::Saturated("1040: Too many connections".to_owned()),
-            other => heard(other, 9_000),
+            IAD => ProbeOutcome::TooManyConnections("1040: Too many connections".to_owned()),
+            other => replica_with_last_contact(other, 9_000),
         });
     }
     assert_eq!(watch.state(IAD), SiteState::Saturated);
-    assert!(matches!(watch.sight(LeaseSight::Renewed), PrimarySight::Alive { .. }));
-    assert!(matches!(watch.sight(LeaseSight::Lapsed), PrimarySight::Lost(_)));
+    assert!(matches!(
+        watch.primary_state(LeaseSight::Renewed),
+        PrimaryState::Alive { .. }
+    ));
+    assert!(matches!(watch.primary_state(LeaseSight::Lapsed), PrimaryState::Lost(_)));
 }
 
 /// A lease released by the sidecar plus one failed probe detects mysqld's death without debouncing; a released lease
 /// alone does not.
 #[test]
-fn a_death_that_the_sidecar_has_told_needs_no_debounce() {
+fn an_exit_reported_by_the_sidecar_needs_no_debounce() {
     let mut watch = Watch::healthy();
-    assert_eq!(watch.sight(LeaseSight::Released), PrimarySight::Present(site(IAD)));
-    watch.poll(|name| if name == IAD { silent() } else { heard(name, 400) });
-    let PrimarySight::Lost(lost) = watch.sight(LeaseSight::Released) else {
-        panic!("{:?}", watch.sight(LeaseSight::Released))
+    assert_eq!(
+        watch.primary_state(LeaseSight::Released),
+        PrimaryState::Present(site(IAD))
+    );
+    watch.poll(|name| {
+        if name == IAD {
+            unresponsive()
+        } else {
+            replica_with_last_contact(name, 400)
+        }
+    });
+    let PrimaryState::Lost(lost) = watch.primary_state(LeaseSight::Released) else {
+        panic!("{:?}", watch.primary_state(LeaseSight::Released))
     };
     assert_eq!(lost.cause, EmergencyCause::PrimaryGone);
 }
@@ -198,10 +234,10 @@ fn a_death_that_the_sidecar_has_told_needs_no_debounce() {
 /// site, and no candidate to take over.
 #[test]
 fn what_is_no_loss() {
-    use PrimarySight::{ForeignWritable, NoPrimary, SplitBrain, TotalLoss};
-    let read_only = || answers(servers::replica(IAD));
-    let writable = |name| answers(servers::primary(name));
-    let none_but_a_reader = vec![(IAD, silent()), (PDX, silent()), (FRA, silent())];
+    use PrimaryState::{ForeignWritable, NoPrimary, SplitBrain, TotalLoss};
+    let read_only = || responded(servers::replica(IAD));
+    let writable = |name| responded(servers::primary(name));
+    let none_but_a_reader = vec![(IAD, unresponsive()), (PDX, unresponsive()), (FRA, unresponsive())];
     for (polls, looks, sight) in [
         (1, vec![(IAD, read_only())], NoPrimary),
         (5, none_but_a_reader, TotalLoss),
@@ -209,11 +245,11 @@ fn what_is_no_loss() {
         // PF-TOP-06: detected by the first probe.
         (1, vec![(FRA, writable(FRA))], ForeignWritable(vec![site(FRA)])),
         // No site could take over.
-        (5, vec![(IAD, silent()), (PDX, silent())], NoPrimary),
+        (5, vec![(IAD, unresponsive()), (PDX, unresponsive())], NoPrimary),
     ] {
         let mut watch = Watch::healthy();
-        watch.polls(polls, &looks);
-        assert_eq!(watch.sight(LeaseSight::Renewed), sight, "{looks:?}");
+        watch.poll_times(polls, &looks);
+        assert_eq!(watch.primary_state(LeaseSight::Renewed), sight, "{looks:?}");
     }
 }
 
@@ -225,9 +261,9 @@ fn a_server_that_is_shut_serves_no_application() {
     let shut = |name: &str| {
         let mut observation = servers::primary(name);
         observation.offline_mode = true;
-        answers(observation)
+        responded(observation)
     };
-    watch.polls(3, &[(IAD, shut(IAD)), (AMS, shut(AMS))]);
+    watch.poll_times(3, &[(IAD, shut(IAD)), (AMS, shut(AMS))]);
     assert_eq!(watch.state(IAD), SiteState::ReadOnly);
     assert_eq!(watch.state(AMS), SiteState::Writable);
 }
@@ -239,21 +275,21 @@ fn a_primary_that_applications_cannot_write_to_is_none() {
     let read_only = |name: &str| {
         let mut observation = servers::primary(name);
         observation.read_only = true;
-        answers(observation)
+        responded(observation)
     };
     let mut watch = Watch::healthy();
-    watch.polls(3, &[(IAD, read_only(IAD))]);
+    watch.poll_times(3, &[(IAD, read_only(IAD))]);
     assert_eq!(watch.state(IAD), SiteState::ReadOnly);
-    assert_eq!(watch.sight(LeaseSight::Renewed), PrimarySight::NoPrimary);
-    watch.polls(3, &[(PDX, read_only(PDX))]);
-    let sight = watch.sight(LeaseSight::Renewed);
-    assert!(matches!(sight, PrimarySight::SplitBrain(_)), "{sight:?}");
+    assert_eq!(watch.primary_state(LeaseSight::Renewed), PrimaryState::NoPrimary);
+    watch.poll_times(3, &[(PDX, read_only(PDX))]);
+    let sight = watch.primary_state(LeaseSight::Renewed);
+    assert!(matches!(sight, PrimaryState::SplitBrain(_)), "{sight:?}");
 }
 
 /// A server without `gtid_mode=ON` is reported outside any run, by name and with the fix, regardless of its role.
 /// spec: X-GTID-01
 #[test]
-fn a_server_without_gtids_is_told_at_rest() {
+fn a_server_without_gtids_is_reported_in_steady_state() {
     for name in [IAD, PDX] {
         let mut watch = Watch::healthy();
         assert_eq!(watch.detectors[&site(name)].status().message, None);
@@ -266,7 +302,7 @@ fn a_server_without_gtids_is_told_at_rest() {
             gtid_mode: GtidMode::OnPermissive,
             ..healthy
         };
-        watch.polls(1, &[(name, answers(permissive))]);
+        watch.poll_times(1, &[(name, responded(permissive))]);
         let told = watch.detectors[&site(name)]
             .status()
             .message
@@ -276,7 +312,7 @@ fn a_server_without_gtids_is_told_at_rest() {
             told.contains(&format!("ON_PERMISSIVE on \"{name}\"")) && told.contains("SET PERSIST gtid_mode = ON"),
             "{told}"
         );
-        watch.polls(1, &[]);
+        watch.poll_times(1, &[]);
         assert_eq!(watch.detectors[&site(name)].status().message, None, "it was mended");
     }
 }

@@ -1,8 +1,8 @@
 //! Semi-synchronous durability: which sites acknowledge a primary's commits, and what their state proves once the
 //! primary is lost.
 
-use bloodraven_failover::durability::{listed, quorum, revocable, semi_sync_event};
-use bloodraven_failover::emergency::{Choice, choose};
+use bloodraven_failover::durability::{ackers_to_stop, quorum, semi_sync_event, with_acker_listed};
+use bloodraven_failover::emergency::{Choice, choose_target};
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
@@ -11,7 +11,7 @@ use bloodraven_types::{EmergencyFailover, EventReason, Group, SiteName, SiteSpec
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 
 /// A group in which commits on `iad` wait for `wait_count` of `pdx` and `fra`.
-fn protected(wait_count: u32) -> Group {
+fn semi_sync_group(wait_count: u32) -> Group {
     let mut group = groups::orders();
     group.spec.durability = Durability::SemiSync;
     group.spec.semi_sync.wait_count = wait_count;
@@ -31,29 +31,29 @@ fn protected(wait_count: u32) -> Group {
 #[test]
 fn enough_ackers_are_all_but_the_spared_ones() {
     let needed = |group: &Group| quorum(group, &site(IAD)).map(|quorum| (quorum.ackers.len(), quorum.needed));
-    assert_eq!(needed(&protected(1)), Some((2, 2)));
-    assert_eq!(needed(&protected(2)), Some((2, 1)));
-    let mut lowered = protected(2);
+    assert_eq!(needed(&semi_sync_group(1)), Some((2, 2)));
+    assert_eq!(needed(&semi_sync_group(2)), Some((2, 1)));
+    let mut lowered = semi_sync_group(2);
     lowered.spec.semi_sync.wait_count = 1;
     assert_eq!(needed(&lowered), Some((2, 2)), "it may have been set up already");
-    let mut raised = protected(1);
+    let mut raised = semi_sync_group(1);
     raised.spec.semi_sync.wait_count = 2;
     assert_eq!(needed(&raised), Some((2, 2)), "it may not have been set up yet");
-    let mut not_set_up = protected(1);
+    let mut not_set_up = semi_sync_group(1);
     not_set_up.status.semi_sync = None;
     assert_eq!(
         needed(&not_set_up),
         Some((2, 2)),
         "without a record every eligible site may have acknowledged"
     );
-    let mut excluded = protected(1);
+    let mut excluded = semi_sync_group(1);
     excluded.status.semi_sync = excluded
         .status
         .semi_sync
         .as_ref()
-        .map(|status| bloodraven_failover::durability::excluded(&excluded, status, &site(FRA)));
+        .map(|status| bloodraven_failover::durability::with_site_excluded(&excluded, status, &site(FRA)));
     assert_eq!(needed(&excluded), Some((1, 1)));
-    let mut asynchronous = protected(1);
+    let mut asynchronous = semi_sync_group(1);
     asynchronous.spec.durability = Durability::Async;
     assert_eq!(needed(&asynchronous), None, "no commit waits for an acker any more");
 }
@@ -61,15 +61,15 @@ fn enough_ackers_are_all_but_the_spared_ones() {
 /// Stopping the ackers only stops the server whose commits were seen to wait for them. spec: X-LEASE-01
 #[test]
 fn another_server_is_not_stopped_by_them() {
-    let group = protected(1);
-    assert!(revocable(&group, &site(IAD), server(IAD)).is_some());
+    let group = semi_sync_group(1);
+    assert!(ackers_to_stop(&group, &site(IAD), server(IAD)).is_some());
     assert_eq!(
-        revocable(&group, &site(IAD), server(AMS)),
+        ackers_to_stop(&group, &site(IAD), server(AMS)),
         None,
         "another server at the site"
     );
     assert_eq!(
-        revocable(&group, &site(PDX), server(PDX)),
+        ackers_to_stop(&group, &site(PDX), server(PDX)),
         None,
         "promoted a moment ago"
     );
@@ -78,7 +78,7 @@ fn another_server_is_not_stopped_by_them() {
 /// A survey after the loss of `iad`. The sites in `answers` have received the given number of its transactions; the
 /// others are unreachable.
 fn survey(wait_count: u32, answers: &[(&str, u64)]) -> (Group, Surveyed) {
-    let mut group = protected(wait_count);
+    let mut group = semi_sync_group(wait_count);
     let run = serde_json::json!({
         "runID": uuid::Uuid::from_u128(9), "revision": 4, "epoch": 2, "phase": "Surveying", "cause": "PrimaryUnreachable",
         "sourceSite": IAD, "sourceServerUUID": server(IAD), "startTime": at(0),
@@ -88,7 +88,7 @@ fn survey(wait_count: u32, answers: &[(&str, u64)]) -> (Group, Surveyed) {
     let answer = |spec: &SiteSpec| {
         let name = spec.name.as_str();
         match answers.iter().find(|(site, _)| *site == name) {
-            None => servers::unheard(name),
+            None => servers::unreachable_site(name),
             Some((_, last)) => servers::surveyed(name, &gtids(IAD, "1-90"), &format!("{}:1-{last}", server(IAD))),
         }
     };
@@ -97,8 +97,8 @@ fn survey(wait_count: u32, answers: &[(&str, u64)]) -> (Group, Surveyed) {
 }
 
 /// The site that is promoted regardless of the lease, or the reason to wait.
-fn chosen(group: &Group, surveyed: &Surveyed, by_name: Option<&str>) -> Result<SiteName, EmergencyWaiting> {
-    match choose(group, surveyed, true, by_name.map(site).as_ref()).choice {
+fn choose_site(group: &Group, surveyed: &Surveyed, by_name: Option<&str>) -> Result<SiteName, EmergencyWaiting> {
+    match choose_target(group, surveyed, true, by_name.map(site).as_ref()).choice {
         Choice::Promote { site, .. } => Ok(site),
         Choice::Wait(told) => Err(told),
     }
@@ -107,10 +107,10 @@ fn chosen(group: &Group, surveyed: &Surveyed, by_name: Option<&str>) -> Result<S
 /// Asserts that the failover waits for an acker that may have missing transactions, unless an administrator names a
 /// site.
 fn assert_waits_for_ackers(group: &Group, surveyed: &Surveyed, says: &str) {
-    let told = chosen(group, surveyed, None).unwrap_err();
+    let told = choose_site(group, surveyed, None).unwrap_err();
     assert_eq!(told.reason, EmergencyWaitReason::AckersSilent);
     assert!(told.detail.contains(says), "{}", told.detail);
-    assert_eq!(chosen(group, surveyed, Some(PDX)), Ok(site(PDX)));
+    assert_eq!(choose_site(group, surveyed, Some(PDX)), Ok(site(PDX)));
 }
 
 /// Transactions that only a non-promotable site acknowledged are fetched to the target before the promotion.
@@ -125,7 +125,7 @@ fn the_target_gets_what_another_acker_has() {
         from,
         left_behind,
         ..
-    } = choose(&group, &surveyed, true, None).choice
+    } = choose_target(&group, &surveyed, true, None).choice
     else {
         panic!("no site is chosen");
     };
@@ -141,9 +141,9 @@ fn what_survives_anywhere_is_fetched() {
     let fetched = |change: &dyn Fn(&mut Group, &mut Surveyed)| {
         let (mut group, mut surveyed) = survey(1, &[(PDX, 90), (FRA, 90)]);
         group.spec.durability = Durability::Async;
-        executed(&mut surveyed, FRA, &gtids(IAD, "1-92"));
+        set_executed(&mut surveyed, FRA, &gtids(IAD, "1-92"));
         change(&mut group, &mut surveyed);
-        match choose(&group, &surveyed, true, None).choice {
+        match choose_target(&group, &surveyed, true, None).choice {
             Choice::Promote { from, left_behind, .. } => (from, left_behind.to_string()),
             Choice::Wait(told) => panic!("{told:?}"),
         }
@@ -160,11 +160,11 @@ fn what_survives_anywhere_is_fetched() {
     };
     assert_eq!(fetched(&parted), (None, left.clone()));
     let own = format!("{}:1-92,{}:1", server(IAD), server(FRA));
-    let (from, left_behind) = fetched(&|_, surveyed| executed(surveyed, FRA, &own));
+    let (from, left_behind) = fetched(&|_, surveyed| set_executed(surveyed, FRA, &own));
     assert_eq!((from, left_behind.contains(&server(FRA).to_string())), (None, true));
 }
 
-fn executed(surveyed: &mut Surveyed, name: &str, set: &str) {
+fn set_executed(surveyed: &mut Surveyed, name: &str, set: &str) {
     for site in &mut surveyed.sites {
         if let SurveyAnswer::Answered { executed, .. } = &mut site.answer
             && site.site.as_str() == name
@@ -177,21 +177,21 @@ fn executed(surveyed: &mut Surveyed, name: &str, set: &str) {
 /// While unreachable ackers may have transactions that no other site has, only a site that an administrator names is
 /// promoted. spec: SB-05
 #[test]
-fn silent_ackers_are_waited_for() {
+fn unresponsive_ackers_are_waited_for() {
     let (group, surveyed) = survey(1, &[(PDX, 99)]);
     assert_waits_for_ackers(&group, &surveyed, FRA);
     let (group, surveyed) = survey(2, &[(PDX, 99)]);
-    let waiting = chosen(&group, &surveyed, None).unwrap_err();
+    let waiting = choose_site(&group, &surveyed, None).unwrap_err();
     assert!(
         waiting.detail.starts_with("no commit could succeed"),
         "one site knows every write, but two have to acknowledge: {waiting:?}"
     );
-    assert_eq!(chosen(&group, &surveyed, Some(PDX)), Ok(site(PDX)));
+    assert_eq!(choose_site(&group, &surveyed, Some(PDX)), Ok(site(PDX)));
 }
 
 /// Makes `name` a restarted server that kept its applied transactions, lost its relay log and has not heard from a
 /// source.
-fn started_anew(surveyed: &mut Surveyed, name: &str) {
+fn restart_server(surveyed: &mut Surveyed, name: &str) {
     for site in &mut surveyed.sites {
         if let SurveyAnswer::Answered {
             heard_source, received, ..
@@ -207,16 +207,16 @@ fn started_anew(surveyed: &mut Surveyed, name: &str) {
 /// An acker that restarted and has not heard from a source since may have lost acknowledged transactions, so it counts
 /// as unreachable unless the old primary itself responds. An administrator can still name a site. spec: X-ACK-01
 #[test]
-fn an_acker_that_started_anew_tells_nothing() {
+fn a_restarted_acker_proves_nothing() {
     let (group, mut surveyed) = survey(1, &[(PDX, 99), (FRA, 99)]);
-    started_anew(&mut surveyed, PDX);
+    restart_server(&mut surveyed, PDX);
     assert_waits_for_ackers(&group, &surveyed, "pdx (its server or its receiver was restarted");
 
     let (group, mut surveyed) = survey(1, &[(IAD, 99), (PDX, 90)]);
-    executed(&mut surveyed, IAD, &gtids(IAD, "1-99"));
-    started_anew(&mut surveyed, PDX);
+    set_executed(&mut surveyed, IAD, &gtids(IAD, "1-99"));
+    restart_server(&mut surveyed, PDX);
     assert_eq!(
-        chosen(&group, &surveyed, None),
+        choose_site(&group, &surveyed, None),
         Ok(site(IAD)),
         "the old primary knows everything"
     );
@@ -230,8 +230,8 @@ fn what_the_primary_had_committed_must_be_there() {
     let (mut group, mut surveyed) = survey(1, &[(PDX, 90), (FRA, 80)]);
     group.status.emergency.as_mut().unwrap().source_gtid_set = Some(gtids(IAD, "1-95"));
     assert_waits_for_ackers(&group, &surveyed, &gtids(IAD, "91-95"));
-    executed(&mut surveyed, FRA, &gtids(IAD, "1-95"));
-    assert_eq!(chosen(&group, &surveyed, None), Ok(site(PDX)));
+    set_executed(&mut surveyed, FRA, &gtids(IAD, "1-95"));
+    assert_eq!(choose_site(&group, &surveyed, None), Ok(site(PDX)));
 }
 
 /// Among equal candidates, a primary that is merely read-only keeps its role, and the site that the promoter just
@@ -242,8 +242,8 @@ fn a_site_that_the_promoter_cannot_reach_comes_last() {
         let (mut group, surveyed) = survey(1, &[(IAD, 99), (PDX, 99)]);
         group.status.emergency.as_mut().unwrap().cause = cause;
         for expected in [IAD, PDX, IAD] {
-            assert_eq!(chosen(&group, &surveyed, None), Ok(site(expected)), "{cause}");
-            let candidates = choose(&group, &surveyed, true, None).candidates;
+            assert_eq!(choose_site(&group, &surveyed, None), Ok(site(expected)), "{cause}");
+            let candidates = choose_target(&group, &surveyed, true, None).candidates;
             let run = group.status.emergency.as_mut().unwrap();
             run.candidates = candidates;
             run.wait_reason = Some(EmergencyWaitReason::TargetUnreachable);
@@ -265,7 +265,7 @@ fn a_site_that_could_not_keep_the_lease_comes_later() {
             target: site(IAD),
             promotion_gtid_executed: None,
         });
-        assert_eq!(chosen(&group, &surveyed, None), Ok(site(expected)), "{opened}");
+        assert_eq!(choose_site(&group, &surveyed, None), Ok(site(expected)), "{opened}");
     }
 }
 
@@ -274,42 +274,49 @@ fn a_site_that_could_not_keep_the_lease_comes_later() {
 #[test]
 fn what_was_received_once_must_not_be_missing() {
     let (mut group, surveyed) = survey(1, &[(PDX, 99), (FRA, 90)]);
-    let first = choose(&group, &surveyed, true, None);
+    let first = choose_target(&group, &surveyed, true, None);
     assert!(matches!(first.choice, Choice::Promote { .. }));
     let remembered = first.candidates.iter().find(|candidate| candidate.name == site(PDX));
     assert_eq!(remembered.unwrap().unapplied_gtid, Some(gtids(IAD, "91-99")));
     group.status.emergency.as_mut().unwrap().candidates = first.candidates;
 
     let mut again = surveyed.clone();
-    started_anew(&mut again, PDX);
-    let weighed = choose(&group, &again, true, None);
+    restart_server(&mut again, PDX);
+    let weighed = choose_target(&group, &again, true, None);
     assert_waits_for_ackers(&group, &again, &gtids(IAD, "91-99"));
     group.status.emergency.as_mut().unwrap().candidates = weighed.candidates;
-    assert!(chosen(&group, &again, None).is_err(), "it is not forgotten");
-    let Choice::Promote { left_behind, .. } = choose(&group, &again, true, Some(&site(PDX))).choice else {
+    assert!(choose_site(&group, &again, None).is_err(), "it is not forgotten");
+    let Choice::Promote { left_behind, .. } = choose_target(&group, &again, true, Some(&site(PDX))).choice else {
         panic!("a human has chosen");
     };
     assert_eq!(left_behind.to_string(), gtids(IAD, "91-99"), "what that costs is named");
 
-    executed(&mut again, PDX, &gtids(IAD, "1-99"));
-    assert_eq!(chosen(&group, &again, None), Ok(site(PDX)), "it was applied before");
+    set_executed(&mut again, PDX, &gtids(IAD, "1-99"));
+    assert_eq!(
+        choose_site(&group, &again, None),
+        Ok(site(PDX)),
+        "it was applied before"
+    );
 }
 
 /// An acker is listed once, and removed once it is seen not to acknowledge.
 #[test]
 fn sites_are_listed_once() {
-    let once = listed(None, &site(PDX), true);
-    let twice = listed(Some(&once), &site(PDX), true);
+    let once = with_acker_listed(None, &site(PDX), true);
+    let twice = with_acker_listed(Some(&once), &site(PDX), true);
     assert_eq!(
         (once.ackers.as_slice(), twice.ackers.as_slice()),
         (&[site(PDX)][..], &[site(PDX)][..])
     );
-    assert_eq!(listed(Some(&twice), &site(PDX), false), SemiSyncStatus::default());
+    assert_eq!(
+        with_acker_listed(Some(&twice), &site(PDX), false),
+        SemiSyncStatus::default()
+    );
 }
 
 /// A site's semi-synchronous replication problem is reported once, and so is its resolution.
 #[test]
-fn a_problem_is_told_once() {
+fn a_problem_is_reported_once() {
     let of = |problem: Option<&str>| SiteStatus {
         name: PDX.to_owned(),
         semi_sync_problem: problem.map(str::to_owned),

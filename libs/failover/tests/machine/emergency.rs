@@ -13,10 +13,10 @@ use bloodraven_types::{
 };
 use uuid::Uuid;
 
-use crate::kit::dice::Dice;
+use crate::kit::dice::TestRng;
 use crate::kit::scene::{
-    Scene, drained, every_input, hold, loss, lost, not_drained, not_promoted, promoted, published, revocation, revoked,
-    stopped, surveyed, told,
+    EmergencyFixture, drained, every_input, loss, loss_input, lost, not_drained, not_promoted, promoted, published,
+    revocation, revoked, set_hold, stopped, surveyed,
 };
 use crate::kit::{IAD, PDX, at, groups, gtids, server, servers, site};
 
@@ -24,9 +24,9 @@ use crate::kit::{IAD, PDX, at, groups, gtids, server, servers, site};
 /// Events; the write that releases the claim also records the failover's time, target and watermark.
 #[test]
 fn an_emergency_goes_its_way_in_the_order_of_the_architecture() {
-    let mut scene = Scene::new();
+    let mut scene = EmergencyFixture::new();
     let before = scene.group.epoch();
-    scene.tell(lost());
+    scene.deliver(lost());
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
     assert_eq!(scene.run().epoch, before.next());
     assert!(matches!(
@@ -37,10 +37,10 @@ fn an_emergency_goes_its_way_in_the_order_of_the_architecture() {
         }
     ));
     assert!(matches!(scene.command(), Command::EndLease(_)));
-    scene.tell(revoked());
+    scene.deliver(revoked());
     assert_eq!(scene.run().wait_reason, Some(EmergencyWaitReason::LeaseNotEnded));
     scene.now = 11;
-    scene.tell(stopped(StopProof::LeaseEnded {
+    scene.deliver(stopped(StopProof::LeaseEnded {
         waited: ConfigDuration::seconds(10),
     }));
     assert_eq!(scene.run().wait_reason, None);
@@ -48,23 +48,23 @@ fn an_emergency_goes_its_way_in_the_order_of_the_architecture() {
         panic!("{:?}", scene.command())
     };
     assert_eq!((survey.lease_epoch, survey.stopped), (LeaseEpoch::new(9), false));
-    scene.tell(surveyed(&gtids(IAD, "1-90")));
+    scene.deliver(surveyed(&gtids(IAD, "1-90")));
     let Command::DrainRelay(drain) = scene.command() else {
         panic!("{:?}", scene.command())
     };
     assert_eq!(drain.gtid_set, gtids(IAD, "1-100"));
-    scene.tell(drained());
+    scene.deliver(drained());
     assert_eq!(scene.run().promotion.as_ref().unwrap().state, StepState::Intended);
     assert!(matches!(scene.command(), Command::PromoteCandidate(_)));
     scene.now = 12;
-    scene.tell(promoted());
+    scene.deliver(promoted());
     let record = scene.group.status.last_failover.clone().unwrap();
     assert_eq!((record.time, record.target), (at(12), site(PDX)));
     assert_eq!(record.promotion_gtid_executed, Some(gtids(IAD, "1-100")));
     assert_eq!(scene.group.status.topology_generation, 1);
     assert_eq!(claim::holder(&scene.group), Claim::Free);
     assert!(matches!(scene.command(), Command::PublishEmergency(_)));
-    scene.tell(published());
+    scene.deliver(published());
     assert_eq!(scene.outcome(), EmergencyOutcome::Promoted);
     assert!(commands(&scene.group).is_empty());
     assert_eq!(
@@ -81,14 +81,14 @@ fn an_emergency_goes_its_way_in_the_order_of_the_architecture() {
 /// acknowledgements count. spec: X-ACK-01
 #[test]
 fn the_lease_names_the_primary_that_the_loss_did_not_name() {
-    let mut scene = Scene::new();
+    let mut scene = EmergencyFixture::new();
     let lost = PrimaryLost {
         source: None,
         source_server_uuid: None,
         ..loss(IAD, EmergencyCause::PrimaryUnreachable, LeaseSight::Renewed)
     };
-    scene.tell(told(500, lost));
-    scene.tell(Input::Stopped(WriterStopped {
+    scene.deliver(loss_input(500, lost));
+    scene.deliver(Input::Stopped(WriterStopped {
         revoked: LeaseRevoked {
             holder: Some(HolderIdentity::new(site(IAD), server(IAD))),
             ..revocation()
@@ -106,14 +106,14 @@ fn the_lease_names_the_primary_that_the_loss_did_not_name() {
 /// another. spec: X-NOW-01
 #[test]
 fn a_loss_while_publishing_is_not_kept_waiting() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Publishing);
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Publishing);
     let of = |name| loss(name, EmergencyCause::PrimaryUnreachable, LeaseSight::Lapsed);
     assert!(!should_report_loss(&scene.group, &of(IAD)) && should_report_loss(&scene.group, &of(PDX)));
-    scene.tell(told(501, of(IAD)));
+    scene.deliver(loss_input(501, of(IAD)));
     assert_eq!(scene.phase(), EmergencyPhase::Publishing, "an old word");
-    scene.tell(told(502, of(PDX)));
+    scene.deliver(loss_input(502, of(PDX)));
     assert_eq!(scene.outcome(), EmergencyOutcome::Promoted);
-    scene.tell(told(503, of(PDX)));
+    scene.deliver(loss_input(503, of(PDX)));
     let source = scene.run().source_site.clone();
     assert_eq!((scene.phase(), source), (EmergencyPhase::Revoking, Some(site(PDX))));
 }
@@ -125,13 +125,13 @@ fn nothing_is_promoted_without_proof() {
     let inputs = every_input();
     let mut promotions = 0;
     for seed in 0..20_000 {
-        let mut dice = Dice::of(seed);
-        let mut scene = Scene::new();
+        let mut dice = TestRng::from_seed(seed);
+        let mut scene = EmergencyFixture::new();
         let mut proven = false;
-        for _ in 0..dice.throw(24) {
-            scene.now += i64::try_from(dice.throw(3)).unwrap();
-            let input = inputs[dice.throw(inputs.len())].clone();
-            let phase = |scene: &Scene| scene.group.status.emergency.as_ref().map(|run| run.phase);
+        for _ in 0..dice.next_below(24) {
+            scene.now += i64::try_from(dice.next_below(3)).unwrap();
+            let input = inputs[dice.next_below(inputs.len())].clone();
+            let phase = |scene: &EmergencyFixture| scene.group.status.emergency.as_ref().map(|run| run.phase);
             let waits = matches!(
                 phase(&scene),
                 Some(EmergencyPhase::Revoking | EmergencyPhase::WaitingForLease)
@@ -157,13 +157,13 @@ fn nothing_is_promoted_without_proof() {
 #[test]
 fn a_restart_gives_the_same_commands() {
     for phase in EmergencyPhase::ALL {
-        let scene = Scene::at_phase(*phase);
+        let scene = EmergencyFixture::at_phase(*phase);
         let again: Group = Group {
             status: serde_json::from_value(serde_json::to_value(&scene.group.status).unwrap()).unwrap(),
             ..scene.group.clone()
         };
         assert_eq!(commands(&again), commands(&scene.group), "{phase}");
-        let mut ticked = Scene::at_phase(*phase);
+        let mut ticked = EmergencyFixture::at_phase(*phase);
         let _ = ticked.input(Input::Tick);
         assert_eq!(ticked.group, scene.group, "{phase}");
     }
@@ -175,7 +175,7 @@ fn a_restart_gives_the_same_commands() {
 fn every_input_meets_every_phase() {
     for phase in EmergencyPhase::ALL {
         for input in every_input() {
-            let mut scene = Scene::at_phase(*phase);
+            let mut scene = EmergencyFixture::at_phase(*phase);
             let (before, name) = (scene.run().clone(), input.name());
             match scene.input(input) {
                 Ok(()) if scene.run().run_id == before.run_id && *scene.run() != before => {
@@ -192,11 +192,11 @@ fn every_input_meets_every_phase() {
 /// ID does.
 #[test]
 fn a_repeated_loss_begins_nothing() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Ended);
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Ended);
     let ended = scene.run().clone();
-    scene.tell(lost());
+    scene.deliver(lost());
     assert_eq!(*scene.run(), ended);
-    scene.tell(told(
+    scene.deliver(loss_input(
         501,
         loss(IAD, EmergencyCause::PrimaryUnreachable, LeaseSight::Released),
     ));
@@ -208,15 +208,15 @@ fn a_repeated_loss_begins_nothing() {
 /// once the hold is gone.
 #[test]
 fn a_hold_is_waited_for_and_the_emergency_starts_when_it_goes() {
-    let mut scene = Scene::new();
-    hold(&mut scene.group);
-    scene.tell(lost());
-    scene.tell(lost());
+    let mut scene = EmergencyFixture::new();
+    set_hold(&mut scene.group);
+    scene.deliver(lost());
+    scene.deliver(lost());
     assert_eq!(scene.run().wait_reason, Some(EmergencyWaitReason::AutomationHeld));
     assert_eq!(scene.run().epoch, Epoch::default(), "it owns nothing");
     assert_eq!(scene.events(), [EventReason::EmergencyFailoverWaiting], "told once");
     scene.group.status.planned_failover_hold = None;
-    scene.tell(lost());
+    scene.deliver(lost());
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
 }
 
@@ -224,8 +224,8 @@ fn a_hold_is_waited_for_and_the_emergency_starts_when_it_goes() {
 #[test]
 fn a_primary_that_is_back_ends_an_emergency_that_has_changed_nothing() {
     for phase in [EmergencyPhase::Detected, EmergencyPhase::Revoking] {
-        let mut scene = Scene::at_phase(phase);
-        scene.tell(Input::Back(PrimaryBack { site: site(IAD) }));
+        let mut scene = EmergencyFixture::at_phase(phase);
+        scene.deliver(Input::PrimaryRecovered(PrimaryBack { site: site(IAD) }));
         assert_eq!(scene.outcome(), EmergencyOutcome::NotNeeded);
         scene.group.status.planned_failover_hold = None;
         assert_eq!(claim::holder(&scene.group), Claim::Free);
@@ -247,14 +247,14 @@ fn the_cooldown_holds_only_while_the_lost_primary_may_live() {
         (PrimaryGone, LeaseSight::Unknown, false),
         (NoWriter, LeaseSight::Unknown, false),
     ] {
-        let mut scene = Scene::new();
-        groups::failed_over(&mut scene.group, IAD, -100);
-        scene.tell(told(500, loss(IAD, cause, lease)));
+        let mut scene = EmergencyFixture::new();
+        groups::record_failover(&mut scene.group, IAD, -100);
+        scene.deliver(loss_input(500, loss(IAD, cause, lease)));
         let waiting = scene.run().wait_reason == Some(EmergencyWaitReason::CooldownActive);
         assert_eq!(waiting, waits, "{cause} {lease:?}");
         scene.now = 200;
         if waits {
-            scene.tell(told(500, loss(IAD, cause, lease)));
+            scene.deliver(loss_input(500, loss(IAD, cause, lease)));
         }
         assert_eq!(scene.phase(), EmergencyPhase::Revoking, "{cause} {lease:?}");
     }
@@ -264,7 +264,7 @@ fn the_cooldown_holds_only_while_the_lost_primary_may_live() {
 /// lease is disabled and an annotation opts in, which exists to demonstrate why the lease is needed.
 #[test]
 fn only_a_group_that_asks_for_it_does_without_proof() {
-    let mut group = Scene::new().group;
+    let mut group = EmergencyFixture::new().group;
     let loss = |lease| loss(IAD, EmergencyCause::PrimaryUnreachable, lease);
     for (enabled, says_so, expected) in [(false, false, false), (false, true, true)] {
         group.spec.write_lease.enabled = enabled;
@@ -282,7 +282,7 @@ fn only_a_group_that_asks_for_it_does_without_proof() {
     }
     // If the lease is enabled but missing, the run is recorded but takes no claim, regardless of the annotation.
     group.spec.write_lease.enabled = true;
-    let input = bloodraven_failover::emergency::Input::Lost {
+    let input = bloodraven_failover::emergency::Input::PrimaryLost {
         run_id: bloodraven_types::RunId::UNKNOWN,
         lost: loss(LeaseSight::None),
     };
@@ -305,9 +305,9 @@ fn only_a_group_that_asks_for_it_does_without_proof() {
 /// survey.
 #[test]
 fn a_relay_log_that_cannot_be_applied_is_named_and_tried_again() {
-    let mut scene = Scene::at_phase(EmergencyPhase::DrainingRelay);
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::DrainingRelay);
     for _ in 0..3 {
-        scene.tell(not_drained());
+        scene.deliver(not_drained());
         assert_eq!(
             scene.phase(),
             EmergencyPhase::Surveying,
@@ -322,7 +322,7 @@ fn a_relay_log_that_cannot_be_applied_is_named_and_tried_again() {
                 .unwrap()
                 .contains(&gtids(IAD, "91-100"))
         );
-        scene.tell(surveyed(&gtids(IAD, "1-90")));
+        scene.deliver(surveyed(&gtids(IAD, "1-90")));
         assert_eq!(scene.phase(), EmergencyPhase::DrainingRelay);
     }
     let waits = scene
@@ -330,7 +330,7 @@ fn a_relay_log_that_cannot_be_applied_is_named_and_tried_again() {
         .into_iter()
         .filter(|reason| *reason == EventReason::EmergencyFailoverWaiting);
     assert_eq!(waits.count(), 2, "the lease and the relay log");
-    scene.tell(drained());
+    scene.deliver(drained());
     assert_eq!(scene.run().wait_reason, None);
 }
 
@@ -342,7 +342,7 @@ fn another_site_is_chosen_while_the_target_applies() {
         (Unpromotable::LessPreferred, EmergencyPhase::Surveying),
         (Unpromotable::Silent, EmergencyPhase::DrainingRelay),
     ] {
-        let mut scene = Scene::at_phase(EmergencyPhase::DrainingRelay);
+        let mut scene = EmergencyFixture::at_phase(EmergencyPhase::DrainingRelay);
         let run_id = scene.run().run_id;
         let run = scene.group.status.emergency.as_mut().unwrap();
         let mut other = run.candidates[0].clone();
@@ -350,7 +350,7 @@ fn another_site_is_chosen_while_the_target_applies() {
         run.candidates.push(other);
         let choice = format!("{run_id}:site=sea");
         scene.group.annotations.insert(EMERGENCY_CHOICE.to_owned(), choice);
-        scene.tell(Input::Tick);
+        scene.deliver(Input::Tick);
         assert_eq!(scene.phase(), phase, "{reason}");
     }
 }
@@ -359,8 +359,8 @@ fn another_site_is_chosen_while_the_target_applies() {
 /// another controller wrote is also revoked again.
 #[test]
 fn a_lost_target_is_the_next_primary_to_be_lost() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
-    scene.tell(not_promoted(EmergencyWaitReason::TargetUnreachable, true));
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Promoting);
+    scene.deliver(not_promoted(EmergencyWaitReason::TargetUnreachable, true));
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
     assert_eq!(scene.run().source_site, Some(site(PDX)));
     assert_eq!(scene.run().cause, EmergencyCause::PromotedSiteLost);
@@ -369,8 +369,8 @@ fn a_lost_target_is_the_next_primary_to_be_lost() {
         "what was proven of the first one counts no more"
     );
 
-    let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
-    scene.tell(not_promoted(EmergencyWaitReason::LeaseNotGranted, false));
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Promoting);
+    scene.deliver(not_promoted(EmergencyWaitReason::LeaseNotGranted, false));
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
     assert_eq!(scene.run().source_site, Some(site(IAD)));
     assert!(scene.run().lease.is_none());
@@ -380,34 +380,34 @@ fn a_lost_target_is_the_next_primary_to_be_lost() {
 /// later decisions do not use the previous failover record. spec: PF-TOP-01
 #[test]
 fn a_promoted_site_that_is_back_is_recorded() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
-    scene.tell(not_promoted(EmergencyWaitReason::TargetUnreachable, true));
-    scene.tell(Input::Back(PrimaryBack { site: site(PDX) }));
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Promoting);
+    scene.deliver(not_promoted(EmergencyWaitReason::TargetUnreachable, true));
+    scene.deliver(Input::PrimaryRecovered(PrimaryBack { site: site(PDX) }));
     assert_eq!(scene.phase(), EmergencyPhase::Publishing);
     let record = scene.group.status.last_failover.clone().unwrap();
     assert_eq!((record.target, record.promotion_gtid_executed), (site(PDX), None));
     assert_eq!(claim::holder(&scene.group), Claim::Free);
-    scene.tell(published());
+    scene.deliver(published());
     assert_eq!(scene.outcome(), EmergencyOutcome::Promoted);
 }
 
 /// A failover record that names a removed site does not block a later emergency failover. spec: X-NOW-01
 #[test]
 fn a_record_of_a_site_that_left_is_no_obstacle() {
-    let mut scene = Scene::new();
+    let mut scene = EmergencyFixture::new();
     scene.group.status.last_failover = Some(FailoverRecord {
         time: at(0),
         target: site("gone"),
         promotion_gtid_executed: None,
     });
-    scene.tell(lost());
+    scene.deliver(lost());
     assert_eq!(scene.phase(), EmergencyPhase::Revoking);
 }
 
 /// B11: with diverged histories, a site is promoted only by an administrator's choice that names this run.
 #[test]
-fn parted_histories_need_a_human() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Surveying);
+fn diverged_histories_need_an_administrator() {
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Surveying);
     let own = format!("{},{}:1-3", gtids(IAD, "1-100"), server(PDX));
     let parted = Input::Surveyed(Surveyed {
         sites: vec![
@@ -415,7 +415,7 @@ fn parted_histories_need_a_human() {
             servers::surveyed(PDX, &own, ""),
         ],
     });
-    scene.tell(parted.clone());
+    scene.deliver(parted.clone());
     assert_eq!(
         scene.run().wait_reason,
         Some(EmergencyWaitReason::IncomparableCandidates)
@@ -431,11 +431,11 @@ fn parted_histories_need_a_human() {
     );
     let choice = |run: RunId| Some((EMERGENCY_CHOICE.to_owned(), format!("{run}:site=pdx")));
     scene.group.annotations.extend(choice(RunId::new(Uuid::from_u128(1))));
-    scene.tell(parted.clone());
+    scene.deliver(parted.clone());
     assert_eq!(scene.phase(), EmergencyPhase::Surveying);
     let own_run = scene.run().run_id;
     scene.group.annotations.extend(choice(own_run));
-    scene.tell(parted);
+    scene.deliver(parted);
     assert_eq!(scene.run().target_site, Some(site(PDX)));
     assert_eq!(scene.run().left_behind, Some(gtids(IAD, "101-105")));
     assert!(scene.events().contains(&EventReason::DataLossDetected));
@@ -445,14 +445,14 @@ fn parted_histories_need_a_human() {
 /// place.
 #[test]
 fn another_claim_ends_the_emergency() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Promoting);
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Promoting);
     let claim = scene.group.status.claim.as_mut().unwrap();
     claim.epoch = claim.epoch.next();
     claim.holder = Some("another-program".to_owned());
     assert!(commands(&scene.group).is_empty());
     let about = RunRef::of_emergency(&scene.group).unwrap();
     check_claimed(&scene.group, &about).unwrap_err();
-    scene.tell(Input::Tick);
+    scene.deliver(Input::Tick);
     assert_eq!(scene.outcome(), EmergencyOutcome::Superseded);
     assert_eq!(
         scene.group.status.claim.as_ref().unwrap().holder.as_deref(),
@@ -463,12 +463,12 @@ fn another_claim_ends_the_emergency() {
 /// Role labels that could not be updated are reported in the final message. spec: PF-PUB-02
 #[test]
 fn labels_that_are_left_are_named_at_the_end() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Publishing);
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Publishing);
     let Input::Published(mut published) = published() else {
         panic!("not published")
     };
     published.label_error = Some("pods of \"pdx\": 403".to_owned());
-    scene.tell(Input::Published(published));
+    scene.deliver(Input::Published(published));
     assert_eq!(scene.outcome(), EmergencyOutcome::Promoted);
     assert_eq!(
         scene.run().message,
@@ -479,9 +479,9 @@ fn labels_that_are_left_are_named_at_the_end() {
 /// If no controller publishes the new primary, the run times out and ends with a warning.
 #[test]
 fn an_unpublished_emergency_ends_with_a_warning() {
-    let mut scene = Scene::at_phase(EmergencyPhase::Publishing);
+    let mut scene = EmergencyFixture::at_phase(EmergencyPhase::Publishing);
     scene.now += 20;
-    scene.tell(Input::Tick);
+    scene.deliver(Input::Tick);
     let result = scene.run().result.clone().unwrap();
     assert_eq!(result.outcome, EmergencyOutcome::Promoted);
     assert_eq!(result.warnings, [bloodraven_types::Warning::DNSUpdateFailed]);

@@ -8,7 +8,7 @@ use bloodraven_types::{Outcome, Phase, Reason};
 use crate::kit::{World, at, facts};
 
 /// The facts that a phase accepts, besides ticks and requests, which every phase accepts.
-fn place_for(phase: Phase) -> &'static [&'static str] {
+fn accepted_facts(phase: Phase) -> &'static [&'static str] {
     match phase {
         Phase::Admitting => &["granted", "waiting", "refused"],
         Phase::Deferred => &["cancelled"],
@@ -34,7 +34,7 @@ fn each_phase_takes_its_own_facts_and_no_others() {
             let name = fact.name();
             for seconds in [-1000, 0, 50, 1_000_000] {
                 let verdict = step(&world.group, world.input_of(fact.clone()), at(seconds));
-                let expected = place_for(phase).contains(&name) || name == "requested";
+                let expected = accepted_facts(phase).contains(&name) || name == "requested";
                 assert_eq!(verdict.is_ok(), expected, "{phase} {name}: {verdict:?}");
                 if let Err(illegal) = verdict {
                     assert_eq!(illegal.phase, Some(phase));
@@ -49,7 +49,7 @@ fn each_phase_takes_its_own_facts_and_no_others() {
     let facts = facts::one_of_each().into_iter();
     facts
         .filter(|fact| fact.name() != "requested")
-        .for_each(|fact| World::orders().no_place_for(fact));
+        .for_each(|fact| World::orders().assert_rejected(fact));
 }
 
 /// A takeover result before the takeover was requested, or an offset report after it, changes nothing.
@@ -94,8 +94,8 @@ fn an_ended_run_ignores_every_fact() {
 /// spec: PF-OBS-01
 #[test]
 fn a_record_that_contradicts_itself_ends() {
-    type Break = fn(&mut PlannedFailover);
-    let breaks: [(Phase, Break); 8] = [
+    type CorruptRecord = fn(&mut PlannedFailover);
+    let breaks: [(Phase, CorruptRecord); 8] = [
         (Phase::Fencing, |run| run.fence = None),
         (Phase::Draining, |run| run.drain = None),
         (Phase::WaitingForLag, |run| run.lag_wait = None),

@@ -12,11 +12,11 @@ use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, si
 #[test]
 fn one_write_takes_the_claim_and_announces_the_fence() {
     let mut world = World::orders();
-    groups::failed_over(&mut world.group, IAD, -5000);
+    groups::record_failover(&mut world.group, IAD, -5000);
     world.annotate(PDX);
     let (writes, revision) = (world.writes, world.run().revision);
-    world.after(4);
-    world.tell(facts::granted());
+    world.advance_clock(4);
+    world.deliver(facts::granted());
     assert_eq!(world.writes, writes + 1);
     let run = world.run();
     assert_eq!(run.revision, revision.next());
@@ -44,7 +44,7 @@ fn one_write_takes_the_claim_and_announces_the_fence() {
     assert_eq!((command.source, command.target), (site(IAD), site(PDX)));
     assert_eq!(command.source_server_uuid, server(IAD));
     assert_eq!(command.deadline, at(34));
-    let granted = world.event(EventReason::PlannedFailoverClaimGranted);
+    let granted = world.last_event_message(EventReason::PlannedFailoverClaimGranted);
     for name in [&world.run().run_id.to_string(), IAD, PDX] {
         assert!(granted.contains(name), "{granted}");
     }
@@ -54,15 +54,15 @@ fn one_write_takes_the_claim_and_announces_the_fence() {
 #[test]
 fn the_fenced_set_is_on_the_record_before_anything_rests_on_it() {
     let mut world = World::at_phase(Phase::Fencing);
-    world.after(2);
-    world.tell(facts::fenced());
+    world.advance_clock(2);
+    world.deliver(facts::fenced());
     let fence = world.run().fence.as_ref().unwrap();
     assert_eq!(fence.state, StepState::Applied);
     assert_eq!(fence.apply_time, Some(at(1)));
     assert_eq!(fence.gtid_set, Some(facts::fenced_set()));
     assert_eq!(world.phase(), Phase::Draining);
     assert_eq!(world.run().drain.as_ref().unwrap().start_time, at(2));
-    assert_eq!(world.count(EventReason::PlannedFailoverDrainStarted), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverDrainStarted), 1);
     let commands = world.commands();
     let [Command::Drain(command), Command::AwaitCatchUp(look)] = commands.as_slice() else {
         panic!("{commands:?}")
@@ -77,33 +77,35 @@ fn the_fenced_set_is_on_the_record_before_anything_rests_on_it() {
 #[test]
 fn an_empty_fenced_set_is_valid() {
     let mut world = World::at_phase(Phase::Fencing);
-    world.tell(facts::fenced_with(""));
-    world.tell(facts::drained());
+    world.deliver(facts::fenced_with(""));
+    world.deliver(facts::drained());
     assert_eq!(world.run().fence.as_ref().unwrap().gtid_set.as_deref(), Some(""));
     let mut diverged = world.clone();
-    world.tell(facts::caught_up_with(""));
+    world.deliver(facts::caught_up_with(""));
     assert_eq!(world.phase(), Phase::Promoting);
-    diverged.tell(facts::caught_up_with(&gtids(PDX, "1")));
-    assert_eq!(diverged.turned_back_for(), Reason::DivergentTarget);
+    diverged.deliver(facts::caught_up_with(&gtids(PDX, "1")));
+    assert_eq!(diverged.rollback_reason(), Reason::DivergentTarget);
 }
 
 /// A fence reported by a server other than the intended one does not count as the run's fence. spec: PF-FEN-05
 #[test]
 fn a_fence_of_another_server_is_no_fence() {
     let mut world = World::at_phase(Phase::Fencing);
-    world.tell(facts::fenced_but(|fence| fence.source_server_uuid = server("other")));
-    assert_eq!(world.turned_back_for(), Reason::AuthorityChanged);
+    world.deliver(facts::fenced_with_change(|fence| {
+        fence.source_server_uuid = server("other")
+    }));
+    assert_eq!(world.rollback_reason(), Reason::AuthorityChanged);
     assert_eq!(world.run().fence.as_ref().unwrap().state, StepState::Intended);
 }
 
 /// A source found replaced or read-only before the fence rolls the run back, and the run may not make that source
 /// writable. spec: PF-FEN-05, PF-RBK-06
 #[test]
-fn authority_lost_before_the_fence_leaves_the_source_alone() {
+fn another_failover_before_the_fence_leaves_the_source_alone() {
     let mut world = World::at_phase(Phase::Fencing);
-    world.tell(facts::fence_failed(Reason::AuthorityChanged));
+    world.deliver(facts::fence_failed(Reason::AuthorityChanged));
     assert_eq!(world.phase(), Phase::RollingBack);
-    let command = world.unfence();
+    let command = world.unfence_command();
     assert!(!command.attributable);
     assert_eq!(command.target_server_uuid, None);
 }
@@ -115,11 +117,11 @@ fn a_fence_that_is_not_proven_fails() {
     world.tick_after(32);
     assert_eq!(world.phase(), Phase::Fencing);
     world.tick_after(1);
-    assert_eq!(world.turned_back_for(), Reason::FenceFailed);
+    assert_eq!(world.rollback_reason(), Reason::FenceFailed);
     let mut world = World::at_phase(Phase::Fencing);
-    world.tell(facts::fence_failed(Reason::FenceFailed));
-    assert_eq!(world.turned_back_for(), Reason::FenceFailed);
-    let command = world.unfence();
+    world.deliver(facts::fence_failed(Reason::FenceFailed));
+    assert_eq!(world.rollback_reason(), Reason::FenceFailed);
+    let command = world.unfence_command();
     assert!(command.attributable, "its own fence may have been applied");
     assert_eq!(command.gtid_set, None);
 }
@@ -139,8 +141,8 @@ fn the_drain_ends_either_way() {
     ];
     for (remaining_connections, error, message) in ways {
         let mut world = World::at_phase(Phase::Draining);
-        world.after(8);
-        world.tell(Fact::Drained(Drained {
+        world.advance_clock(8);
+        world.deliver(Fact::Drained(Drained {
             remaining_connections,
             killed: 2,
             error: error.map(str::to_owned),
@@ -157,7 +159,7 @@ fn the_drain_ends_either_way() {
 /// If the fencer never reports, the run proceeds after the drain timeout plus the time needed to detect a lost source.
 /// spec: PF-DRN-02, PF-LOS-01
 #[test]
-fn a_silent_drain_does_not_hold_the_run_up() {
+fn an_unreported_drain_does_not_block_the_run() {
     let mut world = World::at_phase(Phase::Draining);
     world.tick_after(42);
     assert_eq!(world.phase(), Phase::Draining);
@@ -170,24 +172,28 @@ fn a_silent_drain_does_not_hold_the_run_up() {
 /// Peers that were unreachable at the grant or right after the fence produce a warning in every outcome.
 /// spec: PF-ADM-13
 #[test]
-fn silent_peers_are_a_warning_of_every_end() {
+fn unresponsive_peers_are_a_warning_of_every_end() {
     let mut fenced = World::at_phase(Phase::Fencing);
-    fenced.tell(facts::fenced_but(|fence| fence.unreachable_peers = vec![site(FRA)]));
+    fenced.deliver(facts::fenced_with_change(|fence| {
+        fence.unreachable_peers = vec![site(FRA)]
+    }));
     let mut granted = World::at_phase(Phase::Admitting);
-    granted.tell(facts::granted_but(|grant| grant.unreachable_readers = vec![site(AMS)]));
-    granted.tell(facts::fenced());
+    granted.deliver(facts::granted_with_change(|grant| {
+        grant.unreachable_readers = vec![site(AMS)]
+    }));
+    granted.deliver(facts::fenced());
     for begin in [fenced, granted] {
         let mut drained = begin.clone();
-        drained.tell(facts::drained());
+        drained.deliver(facts::drained());
         let mut promoting = drained.clone();
-        promoting.tell(facts::caught_up());
+        promoting.deliver(facts::caught_up());
 
         let mut succeeded = promoting.clone();
-        succeeded.tell_all([facts::promoted(), facts::published()]);
+        succeeded.deliver_all([facts::promoted(), facts::published()]);
         let mut rolled_back = begin.clone();
-        rolled_back.tell_all([facts::drain_failed(Reason::SourceUnfenced), facts::unfenced()]);
+        rolled_back.deliver_all([facts::drain_failed(Reason::SourceUnfenced), facts::unfenced()]);
         let mut left_fenced = begin.clone();
-        left_fenced.tell(facts::drain_failed(Reason::SourceLost));
+        left_fenced.deliver(facts::drain_failed(Reason::SourceLost));
         left_fenced.tick_after(60);
         let mut removed = drained.clone();
         removed.drop_site(IAD);
@@ -221,6 +227,6 @@ fn no_claim_is_taken_on_an_unreadable_baseline() {
         .group
         .annotations
         .insert(LAST_FAILOVER.to_owned(), "junk".to_owned());
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     world.assert_ended(Outcome::NotStarted, Reason::InvalidFailoverState);
 }

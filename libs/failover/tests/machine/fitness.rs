@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::settings::{Settings, assess};
 use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
-use bloodraven_failover::repair::reclone::{self, Asked};
+use bloodraven_failover::repair::reclone::{self, RequestDecision};
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
@@ -53,13 +53,13 @@ impl Monitor {
             settings: Some(settings),
         };
         self.tracker
-            .observed(&self.group, &site(name), &observation, now, monotonic);
+            .record_probe(&self.group, &site(name), &observation, now, monotonic);
         self.tracker
-            .inspected(&self.group, &site(name), inspection, now, monotonic);
+            .record_inspection(&self.group, &site(name), inspection, now, monotonic);
         let group = self.group.clone();
         for spec in &group.spec.sites {
             self.tracker
-                .describe(&group, spec, groups::status_of(&mut self.group, spec.name.as_str()));
+                .fill_site_status(&group, spec, groups::status_of(&mut self.group, spec.name.as_str()));
         }
     }
 
@@ -67,8 +67,8 @@ impl Monitor {
         self.poll(name, count, ServerSettings::default(), None);
     }
 
-    fn codes(&self, name: &str) -> Vec<String> {
-        let problems = fitness::recorded(&self.group, &site(name));
+    fn problem_codes(&self, name: &str) -> Vec<String> {
+        let problems = fitness::recorded_problems(&self.group, &site(name));
         problems.into_iter().map(|problem| problem.code).collect()
     }
 
@@ -78,7 +78,7 @@ impl Monitor {
     }
 }
 
-fn filtered() -> ServerSettings {
+fn settings_with_filter() -> ServerSettings {
     let mut settings = ServerSettings::default();
     settings
         .replication_filters
@@ -117,7 +117,7 @@ fn harmful_variables_rule_out_a_candidate() {
         };
         assert_eq!(with(safe), [], "{name}={safe}");
         let problems = with(harmful);
-        let problem = fitness::obstacle(&problems, SiteJob::Target).expect(name);
+        let problem = fitness::blocking_problem(&problems, SiteJob::Target).expect(name);
         assert!(problem.message.contains(name), "{problem:?}");
     }
 }
@@ -125,7 +125,7 @@ fn harmful_variables_rule_out_a_candidate() {
 /// A filter rules out only the jobs that the site's role can have.
 #[test]
 fn a_filter_affects_each_role_differently() {
-    let jobs = |name| problems_of(name, filtered()).remove(0).unfit_for;
+    let jobs = |name| problems_of(name, settings_with_filter()).remove(0).unfit_for;
     assert!(jobs(PDX).contains(&SiteJob::Target));
     assert_eq!(jobs(FRA), [SiteJob::Acknowledger, SiteJob::Donor]);
     assert_eq!(jobs(AMS), [SiteJob::Donor]);
@@ -137,21 +137,21 @@ fn a_filter_affects_each_role_differently() {
 fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
     let mut monitor = Monitor::new();
     monitor.poll_healthy(PDX, 5);
-    monitor.poll(PDX, 9, filtered(), None);
+    monitor.poll(PDX, 9, settings_with_filter(), None);
     monitor.restart();
     monitor.poll_healthy(PDX, 9);
     monitor.restart();
     monitor.poll_healthy(PDX, 10);
-    assert_eq!(monitor.codes(PDX), [code::DATA_MAY_DIFFER]);
+    assert_eq!(monitor.problem_codes(PDX), [code::DATA_MAY_DIFFER]);
 
     let accepted = format!("{PDX}={}", at(0));
     monitor.group.annotations.insert(ACCEPTED_DATA.to_owned(), accepted);
     monitor.poll_healthy(PDX, 10);
-    assert!(monitor.codes(PDX).is_empty());
+    assert!(monitor.problem_codes(PDX).is_empty());
 
-    monitor.poll(PDX, 11, filtered(), None);
+    monitor.poll(PDX, 11, settings_with_filter(), None);
     monitor.poll_healthy(PDX, 11);
-    assert_eq!(monitor.codes(PDX), [code::DATA_MAY_DIFFER]);
+    assert_eq!(monitor.problem_codes(PDX), [code::DATA_MAY_DIFFER]);
 }
 
 /// A filter under which no transaction was applied is forgotten once it is removed.
@@ -159,9 +159,9 @@ fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
 fn an_unused_filter_is_forgotten() {
     let mut monitor = Monitor::new();
     monitor.poll_healthy(PDX, 5);
-    monitor.poll(PDX, 5, filtered(), None);
+    monitor.poll(PDX, 5, settings_with_filter(), None);
     monitor.poll_healthy(PDX, 5);
-    assert!(monitor.codes(PDX).is_empty());
+    assert!(monitor.problem_codes(PDX).is_empty());
 }
 
 /// After a reset of the primary, its replicas stay unfit even once the primary passes its old transaction number.
@@ -173,8 +173,8 @@ fn a_reset_of_the_primary_outlasts_its_old_number() {
     monitor.poll_healthy(IAD, 2);
     monitor.poll_healthy(IAD, 500);
     monitor.poll_healthy(PDX, 500);
-    assert_eq!(monitor.codes(IAD), [code::HISTORY_SHRANK]);
-    assert_eq!(monitor.codes(PDX), [code::SOURCE_HISTORY_SHRANK]);
+    assert_eq!(monitor.problem_codes(IAD), [code::HISTORY_SHRANK]);
+    assert_eq!(monitor.problem_codes(PDX), [code::SOURCE_HISTORY_SHRANK]);
 }
 
 /// A replica that stays ahead of the primary's own GTIDs is remembered, but one that appears ahead only once is not.
@@ -189,7 +189,7 @@ fn only_a_lasting_lead_is_remembered() {
         monitor.poll_healthy(PDX, 9);
         monitor.poll_healthy(IAD, 20);
         monitor.poll_healthy(PDX, 20);
-        assert_eq!(monitor.codes(PDX) == [code::DATA_MAY_DIFFER], is_remembered);
+        assert_eq!(monitor.problem_codes(PDX) == [code::DATA_MAY_DIFFER], is_remembered);
     }
 }
 
@@ -206,7 +206,7 @@ fn only_a_reset_of_the_binary_log_counts() {
         let mut monitor = Monitor::new();
         monitor.poll(IAD, 5, log(0, "first"), None);
         monitor.poll(IAD, 9, log(1, event), None);
-        assert_eq!(monitor.codes(IAD) == [code::HISTORY_SHRANK], was_reset);
+        assert_eq!(monitor.problem_codes(IAD) == [code::HISTORY_SHRANK], was_reset);
     }
 }
 
@@ -220,8 +220,8 @@ fn the_last_acknowledger_is_not_recloned() {
     for has_other in [false, true] {
         groups::status_of(&mut group, PDX).replicating = true;
         groups::status_of(&mut group, FRA).replicating = has_other;
-        let asked = reclone::judge(&group, &request, "topology-manager 1");
-        assert_eq!(matches!(asked, Asked::Begin), has_other, "{asked:?}");
+        let asked = reclone::evaluate_request(&group, &request, "topology-manager 1");
+        assert_eq!(matches!(asked, RequestDecision::Begin), has_other, "{asked:?}");
     }
 }
 
@@ -234,7 +234,11 @@ fn a_replica_that_receives_nothing_becomes_stale() {
         monitor.seconds = seconds;
         monitor.poll_healthy(IAD, 9);
         monitor.poll_healthy(PDX, count);
-        assert_eq!(monitor.codes(PDX) == [code::STALE], is_stale, "after {seconds} s");
+        assert_eq!(
+            monitor.problem_codes(PDX) == [code::STALE],
+            is_stale,
+            "after {seconds} s"
+        );
     }
 }
 
@@ -256,7 +260,7 @@ fn only_a_lasting_stall_leads_to_a_failover() {
         }
         assert_eq!(monitor.is_failover_due(), is_due, "{cause:?}");
         assert_eq!(
-            monitor.codes(IAD) == [code::COMMITS_BLOCKED],
+            monitor.problem_codes(IAD) == [code::COMMITS_BLOCKED],
             progress == 0,
             "{cause:?}"
         );
@@ -275,8 +279,8 @@ fn a_blocked_primary_is_no_donor() {
     let mut ask = |has_replica: bool| {
         groups::status_of(&mut monitor.group, AMS).replicating = false;
         groups::status_of(&mut monitor.group, FRA).replicating = has_replica;
-        reclone::judge(&monitor.group, &request, "topology-manager 1")
+        reclone::evaluate_request(&monitor.group, &request, "topology-manager 1")
     };
-    assert!(matches!(ask(false), Asked::Refuse(cause) if cause.contains("Async")));
-    assert!(matches!(ask(true), Asked::Begin));
+    assert!(matches!(ask(false), RequestDecision::Refuse(cause) if cause.contains("Async")));
+    assert!(matches!(ask(true), RequestDecision::Begin));
 }

@@ -2,44 +2,45 @@
 
 use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{
-    Answers, Bound, GateRefusal, Peers, TargetState, gate, peers, promotable, target_state,
+    GateRefusal, Peers, ProbeResults, PromotionBinding, TargetState, check_pre_write_gate, check_promotable,
+    classify_peers, classify_target,
 };
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Reason, SiteRole};
 
-use crate::kit::servers::{answer, channel, detached, fenced, primary, replica, silence};
+use crate::kit::servers::{channel, detached, fenced, make_unreachable, observation_mut, primary, replica};
 use crate::kit::{AMS, FRA, IAD, PDX, facts, groups, gtids, server, site};
 
 /// A promotion bound to the servers of `iad` and `pdx` and to the `fenced` set.
-fn bound(fenced: &GtidSet) -> Bound<'_> {
-    Bound {
+fn binding(fenced: &GtidSet) -> PromotionBinding<'_> {
+    PromotionBinding {
         source_server_uuid: server(IAD),
         target_server_uuid: server(PDX),
         fenced,
     }
 }
 
-fn judged(target: &ServerObservation, answers: &Answers, fenced_set: &str) -> Result<Peers, GateRefusal> {
+fn check_gate(target: &ServerObservation, answers: &ProbeResults, fenced_set: &str) -> Result<Peers, GateRefusal> {
     let fenced = fenced_set.parse().unwrap();
-    gate(
+    check_pre_write_gate(
         &groups::orders(),
         SitePair::new(&site(IAD), &site(PDX)),
-        bound(&fenced),
+        binding(&fenced),
         target,
         answers,
     )
 }
 
 /// The gate's refusal after `change` is applied to the target or the responses.
-fn shut(change: impl FnOnce(&mut ServerObservation, &mut Answers)) -> GateRefusal {
+fn gate_refusal(change: impl FnOnce(&mut ServerObservation, &mut ProbeResults)) -> GateRefusal {
     let (mut target, mut answers) = (detached(PDX), fenced());
     change(&mut target, &mut answers);
-    judged(&target, &answers, &facts::fenced_set()).unwrap_err()
+    check_gate(&target, &answers, &facts::fenced_set()).unwrap_err()
 }
 
 fn state(target: &ServerObservation) -> TargetState {
-    target_state(target, bound(&facts::fenced_set().parse().unwrap()))
+    classify_target(target, binding(&facts::fenced_set().parse().unwrap()))
 }
 
 /// The gate opens for the recorded, detached target that has exactly the fenced set, if the source is fenced and the
@@ -47,7 +48,7 @@ fn state(target: &ServerObservation) -> TargetState {
 #[test]
 fn the_gate_opens_when_every_line_holds() {
     assert_eq!(
-        judged(&detached(PDX), &fenced(), &facts::fenced_set()),
+        check_gate(&detached(PDX), &fenced(), &facts::fenced_set()),
         Ok(Peers::default())
     );
 }
@@ -61,8 +62,8 @@ fn the_gate_compares_sets_as_sets() {
         let mut target = detached(PDX);
         target.gtid_executed = executed.to_owned();
         let mut answers = fenced();
-        answer(&mut answers, IAD).gtid_executed = fenced_set.to_owned();
-        judged(&target, &answers, fenced_set)
+        observation_mut(&mut answers, IAD).gtid_executed = fenced_set.to_owned();
+        check_gate(&target, &answers, fenced_set)
     };
     let twice = format!("{iad}:100-200,{iad}:300-400");
     assert!(open(&twice, &format!("{iad}:100-200:300-400")).is_ok());
@@ -88,9 +89,9 @@ fn the_gate_compares_sets_as_sets() {
 /// An unparsable GTID set on the source or the target keeps the gate closed. report: B04
 #[test]
 fn an_unreadable_set_keeps_the_gate_shut() {
-    let refused = shut(|target, _| target.gtid_executed = "mysqlsh".to_owned());
+    let refused = gate_refusal(|target, _| target.gtid_executed = "mysqlsh".to_owned());
     assert_eq!(refused.reason, Reason::InvalidGTID);
-    let refused = shut(|_, answers| answer(answers, IAD).gtid_executed = "mysqlsh".to_owned());
+    let refused = gate_refusal(|_, answers| observation_mut(answers, IAD).gtid_executed = "mysqlsh".to_owned());
     assert_eq!(refused.reason, Reason::InvalidGTID);
 }
 
@@ -99,7 +100,7 @@ fn an_unreadable_set_keeps_the_gate_shut() {
 #[test]
 fn a_target_with_any_channel_is_refused() {
     for (name, running) in [("", true), ("", false), ("analytics", true), ("analytics", false)] {
-        let refused = shut(|target, _| {
+        let refused = gate_refusal(|target, _| {
             let mut channel = channel();
             channel.name = name.to_owned();
             channel.io_running = running;
@@ -116,15 +117,15 @@ fn a_target_with_any_channel_is_refused() {
 fn a_target_that_changed_since_is_refused() {
     let extra = gtids(IAD, "1-101");
     assert_eq!(
-        shut(|target, _| target.gtid_executed = extra).reason,
+        gate_refusal(|target, _| target.gtid_executed = extra).reason,
         Reason::DivergentTarget
     );
     let own = format!("{}:1-100,{}:1", server(IAD), server(PDX));
     assert_eq!(
-        shut(|target, _| target.gtid_executed = own).reason,
+        gate_refusal(|target, _| target.gtid_executed = own).reason,
         Reason::DivergentTarget
     );
-    let replaced = shut(|target, _| target.server_uuid = server("other"));
+    let replaced = gate_refusal(|target, _| target.server_uuid = server("other"));
     assert_eq!(replaced.reason, Reason::TargetChanged);
     assert!(!replaced.transient);
 }
@@ -133,25 +134,25 @@ fn a_target_that_changed_since_is_refused() {
 /// transient refusal. spec: PF-PRO-02, PF-PRO-03 report: B21 report: B22
 #[test]
 fn the_source_must_still_hold() {
-    let refused = shut(|_, answers| answer(answers, IAD).super_read_only = false);
+    let refused = gate_refusal(|_, answers| observation_mut(answers, IAD).super_read_only = false);
     assert_eq!(
         (refused.reason, refused.transient),
         (Reason::SourceUnfenced, false),
         "read_only=ON is no fence"
     );
-    let refused = shut(|_, answers| {
+    let refused = gate_refusal(|_, answers| {
         answers.insert(site(IAD), Ok(primary(IAD)));
     });
     assert_eq!(refused.reason, Reason::SourceUnfenced);
-    let refused = shut(|_, answers| answer(answers, IAD).server_uuid = server("other"));
+    let refused = gate_refusal(|_, answers| observation_mut(answers, IAD).server_uuid = server("other"));
     assert_eq!((refused.reason, refused.transient), (Reason::AuthorityChanged, false));
     let past = gtids(IAD, "1-101");
-    let refused = shut(|_, answers| answer(answers, IAD).gtid_executed = past);
+    let refused = gate_refusal(|_, answers| observation_mut(answers, IAD).gtid_executed = past);
     assert_eq!(refused.reason, Reason::AuthorityChanged);
     assert!(refused.detail.contains(&gtids(IAD, "101")), "{}", refused.detail);
-    let refused = shut(|_, answers| silence(answers, IAD));
+    let refused = gate_refusal(|_, answers| make_unreachable(answers, IAD));
     assert_eq!((refused.reason, refused.transient), (Reason::SourceLost, true));
-    let refused = shut(|_, answers| {
+    let refused = gate_refusal(|_, answers| {
         answers.remove(&site(IAD));
     });
     assert_eq!((refused.reason, refused.transient), (Reason::SourceLost, true));
@@ -163,8 +164,8 @@ fn the_source_must_still_hold() {
 #[test]
 fn the_targets_own_writes_on_the_source_do_not_count() {
     let mut answers = fenced();
-    answer(&mut answers, IAD).gtid_executed = format!("{},{}:1-3", facts::fenced_set(), server(PDX));
-    assert!(judged(&detached(PDX), &answers, &facts::fenced_set()).is_ok());
+    observation_mut(&mut answers, IAD).gtid_executed = format!("{},{}:1-3", facts::fenced_set(), server(PDX));
+    assert!(check_gate(&detached(PDX), &answers, &facts::fenced_set()).is_ok());
 }
 
 /// Any other site with `super_read_only` off, even a reader, counts as writable and closes the gate.
@@ -172,7 +173,7 @@ fn the_targets_own_writes_on_the_source_do_not_count() {
 #[test]
 fn another_writable_site_shuts_the_gate() {
     for name in [FRA, AMS] {
-        let refused = shut(|_, answers| answer(answers, name).super_read_only = false);
+        let refused = gate_refusal(|_, answers| observation_mut(answers, name).super_read_only = false);
         assert_eq!((refused.reason, refused.transient), (Reason::ForeignWritable, false));
         assert_eq!(refused.ambiguous_sites, [site(name)]);
     }
@@ -181,18 +182,18 @@ fn another_writable_site_shuts_the_gate() {
 /// A required peer that is unreachable or unprobed closes the gate transiently; an unreachable reader is only reported.
 /// spec: PF-PRO-04, PF-ADM-13
 #[test]
-fn a_silent_peer_shuts_the_gate_for_the_moment() {
-    let refused = shut(|_, answers| silence(answers, FRA));
+fn an_unresponsive_peer_fails_the_gate_temporarily() {
+    let refused = gate_refusal(|_, answers| make_unreachable(answers, FRA));
     assert_eq!((refused.reason, refused.transient), (Reason::PeerUnreadable, true));
     assert_eq!(refused.ambiguous_sites, [site(FRA)]);
-    let refused = shut(|_, answers| {
+    let refused = gate_refusal(|_, answers| {
         answers.remove(&site(FRA));
     });
     assert_eq!(refused.reason, Reason::PeerUnreadable);
     let mut answers = fenced();
-    silence(&mut answers, AMS);
-    let peers = judged(&detached(PDX), &answers, &facts::fenced_set()).unwrap();
-    assert_eq!(peers.silent_readers, [site(AMS)]);
+    make_unreachable(&mut answers, AMS);
+    let peers = check_gate(&detached(PDX), &answers, &facts::fenced_set()).unwrap();
+    assert_eq!(peers.unresponsive_readers, [site(AMS)]);
 }
 
 /// A target whose role changed in the spec is refused before any other check. spec: PF-PRO-05
@@ -201,37 +202,43 @@ fn a_target_of_another_role_is_refused() {
     for role in [SiteRole::DisasterRecovery, SiteRole::ReadOnly] {
         let mut group = groups::orders();
         groups::spec_of(&mut group, PDX).role = role;
-        let refused = promotable(&group, &site(PDX)).unwrap_err();
+        let refused = check_promotable(&group, &site(PDX)).unwrap_err();
         assert_eq!(refused.reason, Reason::TargetNotPromotable);
         let fenced_set = facts::fenced_set().parse().unwrap();
         let (source, target) = (site(IAD), site(PDX));
         let sites = SitePair::new(&source, &target);
-        let refused = gate(&group, sites, bound(&fenced_set), &detached(PDX), &Answers::default());
+        let refused = check_pre_write_gate(
+            &group,
+            sites,
+            binding(&fenced_set),
+            &detached(PDX),
+            &ProbeResults::default(),
+        );
         assert_eq!(refused.unwrap_err().reason, Reason::TargetNotPromotable);
     }
-    assert!(promotable(&groups::orders(), &site(PDX)).is_ok());
-    assert!(promotable(&groups::orders(), &site("nowhere")).is_err());
+    assert!(check_promotable(&groups::orders(), &site(PDX)).is_ok());
+    assert!(check_promotable(&groups::orders(), &site("nowhere")).is_err());
 }
 
 /// A retry determines from the target alone how far an interrupted promotion got. spec: PF-PRO-06
 #[test]
-fn a_re_run_tells_how_far_it_got() {
+fn a_rerun_detects_its_earlier_progress() {
     assert_eq!(state(&replica(PDX)), TargetState::Replica);
     assert_eq!(state(&detached(PDX)), TargetState::Detached);
-    assert_eq!(state(&primary(PDX)), TargetState::Opened);
+    assert_eq!(state(&primary(PDX)), TargetState::Writable);
     let mut half_open = detached(PDX);
     half_open.super_read_only = false;
     assert_eq!(
         state(&half_open),
-        TargetState::Opened,
+        TargetState::Writable,
         "the first statement alone opens it"
     );
     let mut wrote = primary(PDX);
     wrote.gtid_executed = format!("{},{}:1-9", facts::fenced_set(), server(PDX));
-    assert_eq!(state(&wrote), TargetState::Opened, "with writes of its own");
+    assert_eq!(state(&wrote), TargetState::Writable, "with writes of its own");
 }
 
-/// A writable target in a state that the run cannot have produced is `Unexplained` and refused. spec: PF-PRO-09
+/// A writable target in a state that the run cannot have produced is `UnexpectedlyWritable` and refused. spec: PF-PRO-09
 #[test]
 fn a_writable_target_of_another_making_is_not_explained() {
     let mut with_channel = replica(PDX);
@@ -243,8 +250,11 @@ fn a_writable_target_of_another_making_is_not_explained() {
     let mut past = primary(PDX);
     past.gtid_executed = gtids(IAD, "1-101");
     for target in [with_channel, short, foreign, past] {
-        assert!(matches!(state(&target), TargetState::Unexplained { .. }), "{target:?}");
-        let refused = judged(&target, &fenced(), &facts::fenced_set()).unwrap_err();
+        assert!(
+            matches!(state(&target), TargetState::UnexpectedlyWritable { .. }),
+            "{target:?}"
+        );
+        let refused = check_gate(&target, &fenced(), &facts::fenced_set()).unwrap_err();
         assert_eq!(refused.reason, Reason::ExecuteFailed);
     }
 }
@@ -253,11 +263,11 @@ fn a_writable_target_of_another_making_is_not_explained() {
 #[test]
 fn peers_are_sorted_by_their_answer() {
     let mut answers = fenced();
-    silence(&mut answers, AMS);
+    make_unreachable(&mut answers, AMS);
     answers.remove(&site(FRA));
     let group = groups::orders();
-    let sorted = peers(&group, &[&site(IAD), &site(PDX)], &answers);
-    assert_eq!(sorted.silent_readers, [site(AMS)]);
+    let sorted = classify_peers(&group, &[&site(IAD), &site(PDX)], &answers);
+    assert_eq!(sorted.unresponsive_readers, [site(AMS)]);
     assert_eq!(sorted.unreadable, [(site(FRA), "not probed".to_owned())]);
     assert!(sorted.writable.is_empty());
 }
@@ -273,16 +283,16 @@ fn the_own_history_of_a_former_primary_is_not_errant() {
         target
     };
     assert_eq!(
-        target_state(&holding(replica(PDX), 7), bound(&fenced_set)),
+        classify_target(&holding(replica(PDX), 7), binding(&fenced_set)),
         TargetState::Replica
     );
     assert_eq!(
-        target_state(&holding(detached(PDX), 7), bound(&fenced_set)),
+        classify_target(&holding(detached(PDX), 7), binding(&fenced_set)),
         TargetState::Detached
     );
     let mut answers = fenced();
-    answer(&mut answers, IAD).gtid_executed = set(7);
-    let open = |own: u64| judged(&holding(detached(PDX), own), &answers, &set(7));
+    observation_mut(&mut answers, IAD).gtid_executed = set(7);
+    let open = |own: u64| check_gate(&holding(detached(PDX), own), &answers, &set(7));
     assert_eq!(open(7), Ok(Peers::default()));
     assert_eq!(open(8).unwrap_err().reason, Reason::DivergentTarget);
 }

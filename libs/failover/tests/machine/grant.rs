@@ -1,27 +1,27 @@
 //! Whether the claim can be granted, evaluated from the servers' responses.
 
-use bloodraven_failover::checks::judge::{Answers, Grant, grant};
+use bloodraven_failover::checks::judge::{Grant, ProbeResults, evaluate_admission};
 use bloodraven_failover::checks::preflight;
 use bloodraven_types::enums::Check;
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::{Group, WaitReason};
 
-use crate::kit::servers::{answer, healthy, silence};
+use crate::kit::servers::{healthy, make_unreachable, observation_mut};
 use crate::kit::{AMS, FRA, IAD, PDX, groups, server, site};
 
-fn granted(group: &Group, answers: &Answers) -> bloodraven_types::fact::Granted {
-    match grant(group, &site(PDX), answers) {
+fn expect_granted(group: &Group, answers: &ProbeResults) -> bloodraven_types::fact::Granted {
+    match evaluate_admission(group, &site(PDX), answers) {
         Grant::Granted(granted) => granted,
         Grant::Waiting(waiting) => panic!("{waiting:?}"),
     }
 }
 
 /// The wait reason and detail after `change` is applied to a healthy group's responses.
-fn waits(change: impl FnOnce(&mut Answers)) -> (WaitReason, String) {
+fn wait_reason_after(change: impl FnOnce(&mut ProbeResults)) -> (WaitReason, String) {
     let mut answers = healthy();
     change(&mut answers);
-    match grant(&groups::orders(), &site(PDX), &answers) {
+    match evaluate_admission(&groups::orders(), &site(PDX), &answers) {
         Grant::Waiting(waiting) => (waiting.reason, waiting.detail),
         Grant::Granted(granted) => panic!("{granted:?}"),
     }
@@ -30,7 +30,7 @@ fn waits(change: impl FnOnce(&mut Answers)) -> (WaitReason, String) {
 /// A healthy group grants the claim, bound to the servers that responded. spec: PF-ADM-11
 #[test]
 fn a_healthy_group_grants() {
-    let granted = granted(&groups::orders(), &healthy());
+    let granted = expect_granted(&groups::orders(), &healthy());
     assert_eq!(granted.source, site(IAD));
     assert_eq!(granted.source_server_uuid, server(IAD));
     assert_eq!(granted.target_server_uuid, server(PDX));
@@ -43,23 +43,27 @@ fn a_healthy_group_grants() {
 fn exactly_one_other_candidate_is_writable() {
     use WaitReason::AuthorityUnsettled;
     let open = |name: &'static str| {
-        move |answers: &mut Answers| {
-            answer(answers, name).read_only = false;
-            answer(answers, name).super_read_only = false;
+        move |answers: &mut ProbeResults| {
+            observation_mut(answers, name).read_only = false;
+            observation_mut(answers, name).super_read_only = false;
         }
     };
     for second in [PDX, FRA, AMS] {
-        let (reason, detail) = waits(open(second));
+        let (reason, detail) = wait_reason_after(open(second));
         assert_eq!(reason, AuthorityUnsettled);
         assert!(detail.contains(second) && detail.contains(IAD), "{detail}");
     }
-    let fence = |answers: &mut Answers| {
-        answer(answers, IAD).read_only = true;
-        answer(answers, IAD).super_read_only = true;
+    let fence = |answers: &mut ProbeResults| {
+        observation_mut(answers, IAD).read_only = true;
+        observation_mut(answers, IAD).super_read_only = true;
     };
-    assert_eq!(waits(fence).0, AuthorityUnsettled, "the source reads read-only");
+    assert_eq!(
+        wait_reason_after(fence).0,
+        AuthorityUnsettled,
+        "the source reads read-only"
+    );
     for only in [PDX, FRA] {
-        let (reason, detail) = waits(|answers| {
+        let (reason, detail) = wait_reason_after(|answers| {
             fence(answers);
             open(only)(answers);
         });
@@ -73,25 +77,25 @@ fn exactly_one_other_candidate_is_writable() {
 #[test]
 fn read_only_alone_is_not_proven_fenced() {
     for second in [PDX, FRA, AMS] {
-        let (reason, _) = waits(|answers| answer(answers, second).super_read_only = false);
+        let (reason, _) = wait_reason_after(|answers| observation_mut(answers, second).super_read_only = false);
         assert_eq!(reason, WaitReason::AuthorityUnsettled, "{second}");
     }
-    let (reason, detail) = waits(|answers| answer(answers, IAD).read_only = true);
+    let (reason, detail) = wait_reason_after(|answers| observation_mut(answers, IAD).read_only = true);
     assert_eq!(reason, WaitReason::AuthorityUnsettled);
     assert!(detail.contains("refuses application writes"), "{detail}");
-    let (_, detail) = waits(|answers| answer(answers, IAD).offline_mode = true);
+    let (_, detail) = wait_reason_after(|answers| observation_mut(answers, IAD).offline_mode = true);
     assert!(detail.contains("refuses application writes"), "{detail}");
 }
 
 /// A request waits for a required site that is unreachable or was not probed. spec: PF-ADM-14
 #[test]
-fn a_silent_peer_is_waited_for() {
+fn an_unresponsive_peer_is_waited_for() {
     for name in [IAD, FRA] {
-        let (reason, detail) = waits(|answers| silence(answers, name));
+        let (reason, detail) = wait_reason_after(|answers| make_unreachable(answers, name));
         assert_eq!(reason, WaitReason::PeerUnreadable, "{name}");
         assert!(detail.contains(name), "{detail}");
     }
-    let (reason, detail) = waits(|answers| {
+    let (reason, detail) = wait_reason_after(|answers| {
         answers.remove(&site(FRA));
     });
     assert_eq!(reason, WaitReason::PeerUnreadable);
@@ -101,11 +105,14 @@ fn a_silent_peer_is_waited_for() {
 /// An unreachable reader is reported but does not block the grant; a writable reader blocks it like any other site.
 /// spec: PF-ADM-13
 #[test]
-fn a_silent_reader_blocks_nothing() {
+fn an_unresponsive_reader_blocks_nothing() {
     let mut answers = healthy();
-    silence(&mut answers, AMS);
-    assert_eq!(granted(&groups::orders(), &answers).unreachable_readers, [site(AMS)]);
-    let (reason, _) = waits(|answers| answer(answers, AMS).super_read_only = false);
+    make_unreachable(&mut answers, AMS);
+    assert_eq!(
+        expect_granted(&groups::orders(), &answers).unreachable_readers,
+        [site(AMS)]
+    );
+    let (reason, _) = wait_reason_after(|answers| observation_mut(answers, AMS).super_read_only = false);
     assert_eq!(reason, WaitReason::AuthorityUnsettled);
 }
 
@@ -113,9 +120,12 @@ fn a_silent_reader_blocks_nothing() {
 /// spec: PF-ADM-11, PF-ADM-12 report: B27 report: B28 report: B33
 #[test]
 fn a_target_that_is_not_ready_is_waited_for() {
-    type Change = fn(&mut Answers);
+    type Change = fn(&mut ProbeResults);
     let cases: [(Change, &str); 9] = [
-        (|answers| silence(answers, PDX), "is unreachable: connection refused"),
+        (
+            |answers| make_unreachable(answers, PDX),
+            "is unreachable: connection refused",
+        ),
         (
             |answers| {
                 answers.remove(&site(PDX));
@@ -123,46 +133,46 @@ fn a_target_that_is_not_ready_is_waited_for() {
             "was not probed",
         ),
         (
-            |answers| answer(answers, PDX).channels.clear(),
+            |answers| observation_mut(answers, PDX).channels.clear(),
             "has 0 replication channels",
         ),
         (
             |answers| {
-                let second = answer(answers, PDX).channels[0].clone();
-                answer(answers, PDX).channels.push(second);
+                let second = observation_mut(answers, PDX).channels[0].clone();
+                observation_mut(answers, PDX).channels.push(second);
             },
             "has 2 replication channels",
         ),
         (
-            |answers| answer(answers, PDX).channels[0].sql_error = Some("1062 Duplicate entry".to_owned()),
+            |answers| observation_mut(answers, PDX).channels[0].sql_error = Some("1062 Duplicate entry".to_owned()),
             "has an applier error: 1062",
         ),
         (
-            |answers| answer(answers, PDX).channels[0].sql_running = false,
+            |answers| observation_mut(answers, PDX).channels[0].sql_running = false,
             "is not running both replication threads",
         ),
         (
             |answers| {
-                answer(answers, PDX).channels[0].io_running = false;
-                answer(answers, PDX).channels[0].io_error = Some("1236 purged".to_owned());
+                observation_mut(answers, PDX).channels[0].io_running = false;
+                observation_mut(answers, PDX).channels[0].io_error = Some("1236 purged".to_owned());
             },
             "1236 purged",
         ),
         (
-            |answers| answer(answers, PDX).channels[0].source_uuid = Some(server(FRA)),
+            |answers| observation_mut(answers, PDX).channels[0].source_uuid = Some(server(FRA)),
             "replicates from 00000000-0000-0000-0000-000000000003",
         ),
         (
-            |answers| answer(answers, PDX).channels[0].delay_seconds = 3600,
+            |answers| observation_mut(answers, PDX).channels[0].delay_seconds = 3600,
             "has a replication delay of 3600s",
         ),
     ];
     for (change, text) in cases {
-        let (reason, detail) = waits(change);
+        let (reason, detail) = wait_reason_after(change);
         assert_eq!(reason, WaitReason::TargetNotReady, "{text}");
         assert!(detail.contains(text), "{detail}");
     }
-    let (reason, detail) = waits(|answers| answer(answers, PDX).channels[0].source_uuid = None);
+    let (reason, detail) = wait_reason_after(|answers| observation_mut(answers, PDX).channels[0].source_uuid = None);
     assert_eq!(reason, WaitReason::TargetNotReady);
     assert!(detail.contains("an unknown server"), "{detail}");
 }
@@ -173,9 +183,9 @@ fn a_target_that_is_not_ready_is_waited_for() {
 fn rows_without_gtids_are_refused() {
     for name in [IAD, PDX, FRA, AMS] {
         for mode in [GtidMode::Off, GtidMode::OffPermissive, GtidMode::OnPermissive] {
-            let (reason, detail) = waits(|answers| {
-                answer(answers, name).gtid_mode = mode;
-                answer(answers, PDX).channels[0].io_running = false;
+            let (reason, detail) = wait_reason_after(|answers| {
+                observation_mut(answers, name).gtid_mode = mode;
+                observation_mut(answers, PDX).channels[0].io_running = false;
             });
             assert_eq!(reason, WaitReason::PreflightFailed);
             let named = format!("gtid_mode is {mode} on \"{name}\"");
@@ -191,7 +201,7 @@ fn rows_without_gtids_are_refused() {
 #[test]
 fn a_duplicate_server_uuid_waits() {
     for (one, other) in [(PDX, IAD), (FRA, IAD), (FRA, PDX), (AMS, FRA)] {
-        let (reason, detail) = waits(|answers| answer(answers, one).server_uuid = server(other));
+        let (reason, detail) = wait_reason_after(|answers| observation_mut(answers, one).server_uuid = server(other));
         assert_eq!(reason, WaitReason::AuthorityUnsettled);
         assert!(
             detail.contains("server UUID") && detail.contains(one) && detail.contains(other),
@@ -210,7 +220,7 @@ fn a_wait_stays_short() {
     };
     let mut findings: Vec<Finding> = (1..=300).map(session).collect();
     findings.push(Finding::blocks(Check::BackupLockHeld, "LOCK INSTANCE FOR BACKUP").at(&site(IAD)));
-    let detail = preflight::waiting(&findings).unwrap().detail;
+    let detail = preflight::wait_for_findings(&findings).unwrap().detail;
     assert_eq!(detail.matches("session").count(), 3, "{detail}");
     assert!(
         detail.contains("LOCK INSTANCE") && detail.ends_with("; and 297 more"),

@@ -9,13 +9,13 @@ use bloodraven_types::{Outcome, Phase, Reason, SiteRole, TerminalMarker, annotat
 
 use crate::kit::{FRA, IAD, PDX, World, at, facts, groups, server, site};
 
-fn unconfirmed(reason: Reason) -> World {
+fn world_with_unconfirmed_promotion(reason: Reason) -> World {
     let mut world = World::orders();
-    groups::failed_over(&mut world.group, IAD, -100_000);
+    groups::record_failover(&mut world.group, IAD, -100_000);
     world.annotate(PDX);
-    world.tell_all([facts::granted(), facts::fenced(), facts::drained(), facts::caught_up()]);
-    world.after(9);
-    world.tell(facts::promotion_failed(reason, MayBeWritable));
+    world.deliver_all([facts::granted(), facts::fenced(), facts::drained(), facts::caught_up()]);
+    world.advance_clock(9);
+    world.deliver(facts::promotion_failed(reason, MayBeWritable));
     assert_eq!(world.ending(), (Outcome::PromotedUnconfirmed, Some(reason)));
     world
 }
@@ -27,7 +27,7 @@ fn an_attributable_fence_is_named() {
     let named = fenced_source(&world.group).expect("named");
     assert_eq!((named.site, named.server_uuid), (site(IAD), server(IAD)));
     assert_eq!(named.gtid_set, Some(facts::fenced_set()));
-    assert_eq!(world.lines(), [&LogLine::NamedForReassert { site: site(IAD) }]);
+    assert_eq!(world.log_lines(), [&LogLine::NamedForReassert { site: site(IAD) }]);
     let position = |wanted: fn(&bloodraven_failover::Effect) -> bool| world.effects.iter().position(wanted);
     let named = position(|effect| matches!(effect, bloodraven_failover::Effect::Log(_)));
     let released = position(|effect| matches!(effect, bloodraven_failover::Effect::Released { .. }));
@@ -39,10 +39,13 @@ fn an_attributable_fence_is_named() {
 #[test]
 fn what_is_not_the_runs_is_never_named() {
     let not_ours = World::left_fenced(UnfenceObstacle::FenceNotAttributable);
-    assert_eq!((fenced_source(&not_ours.group), not_ours.lines()), (None, Vec::new()));
+    assert_eq!(
+        (fenced_source(&not_ours.group), not_ours.log_lines()),
+        (None, Vec::new())
+    );
     let mut moved = World::at_phase(Phase::Fencing);
-    moved.tell(facts::fence_failed(Reason::AuthorityChanged));
-    moved.tell(facts::unfence_failed(UnfenceObstacle::StatementsFailed));
+    moved.deliver(facts::fence_failed(Reason::AuthorityChanged));
+    moved.deliver(facts::unfence_failed(UnfenceObstacle::StatementsFailed));
     moved.assert_ended(Outcome::SourceLeftFenced, Reason::AuthorityChanged);
     assert_eq!(fenced_source(&moved.group), None);
     let mut gone = World::at_phase(Phase::WaitingForLag);
@@ -51,7 +54,7 @@ fn what_is_not_the_runs_is_never_named() {
     gone.assert_ended(Outcome::SourceLeftFenced, Reason::UnknownSite);
     assert_eq!(fenced_source(&gone.group), None);
     let mut back = World::at_phase(Phase::RollingBack);
-    back.tell(facts::unfenced());
+    back.deliver(facts::unfenced());
     assert_eq!(fenced_source(&back.group), None);
     let mut demoted = World::left_fenced(UnfenceObstacle::StatementsFailed);
     groups::spec_of(&mut demoted.group, IAD).role = SiteRole::DisasterRecovery;
@@ -63,12 +66,12 @@ fn what_is_not_the_runs_is_never_named() {
 #[test]
 fn another_sites_failover_takes_the_naming() {
     let mut world = World::left_fenced(UnfenceObstacle::StatementsFailed);
-    groups::failed_over(&mut world.group, IAD, 50);
+    groups::record_failover(&mut world.group, IAD, 50);
     assert!(fenced_source(&world.group).is_some());
-    groups::failed_over(&mut world.group, FRA, 60);
+    groups::record_failover(&mut world.group, FRA, 60);
     assert_eq!(fenced_source(&world.group), None);
     groups::annotate_failover(&mut world.group, "junk", FRA);
-    groups::failed_over(&mut world.group, "gone", 70);
+    groups::record_failover(&mut world.group, "gone", 70);
     assert_eq!(
         fenced_source(&world.group),
         None,
@@ -80,7 +83,7 @@ fn another_sites_failover_takes_the_naming() {
 /// replaces the run's status. spec: PF-HEA-03, PF-PUB-03
 #[test]
 fn an_unconfirmed_target_is_named() {
-    let mut world = unconfirmed(Reason::TargetLost);
+    let mut world = world_with_unconfirmed_promotion(Reason::TargetLost);
     let record = world.group.status.last_failover.clone().unwrap();
     assert_eq!(
         (record.target, record.time),
@@ -88,11 +91,11 @@ fn an_unconfirmed_target_is_named() {
         "no cooldown begins"
     );
     assert_eq!(last_failover_target(&world.group), Some(site(PDX)));
-    assert_eq!(world.lines(), Vec::<&LogLine>::new());
+    assert_eq!(world.log_lines(), Vec::<&LogLine>::new());
     world.annotate(FRA);
     assert_eq!(world.ending().0, Outcome::NotStarted);
     assert_eq!(unconfirmed_target(&world.group).unwrap().target, site(PDX));
-    groups::failed_over(&mut world.group, IAD, 100);
+    groups::record_failover(&mut world.group, IAD, 100);
     assert_eq!(unconfirmed_target(&world.group), None, "another failover was recorded");
     assert_eq!(last_failover_target(&world.group), Some(site(IAD)));
 }
@@ -124,7 +127,7 @@ fn another_failover_leaves_the_target_unnamed() {
     assert_eq!(unconfirmed_target(&others.group), None);
     assert_eq!(last_failover_target(&others.group), Some(site(FRA)));
     assert_eq!(
-        others.lines(),
+        others.log_lines(),
         [&LogLine::UnconfirmedTargetNotNamed { target: site(PDX) }]
     );
 
@@ -134,14 +137,14 @@ fn another_failover_leaves_the_target_unnamed() {
         world.group.annotations.insert(watermark, facts::fenced_set());
     });
     assert_eq!(unconfirmed_target(&own.group).unwrap().target, site(PDX));
-    assert_eq!(own.lines(), Vec::<&LogLine>::new());
+    assert_eq!(own.log_lines(), Vec::<&LogLine>::new());
     let undisturbed = marked(|_| {});
     assert_eq!(unconfirmed_target(&undisturbed.group).unwrap().target, site(PDX));
 }
 
 /// A run that ended without any controller checking the servers names no target. spec: PF-HEA-03, PF-CLM-07
 #[test]
-fn a_run_that_no_program_looked_at_names_nothing() {
+fn a_run_that_no_controller_probed_names_nothing() {
     let mut gone = World::at_phase(Phase::Promoting);
     gone.drop_site(IAD);
     gone.tick();

@@ -1,7 +1,7 @@
 //! The durable failover record.
 
 use bloodraven_failover::status::history::{
-    InvalidFailoverRecord, WATERMARK_LIMIT, baseline, failover_record, is_own, watermark,
+    InvalidFailoverRecord, MAX_WATERMARK_BYTES, baseline, failover_record, is_own_record, watermark,
 };
 use bloodraven_types::Phase;
 use bloodraven_types::annotation::LAST_FAILOVER_TARGET;
@@ -18,7 +18,7 @@ fn target(group: &bloodraven_types::Group) -> Option<String> {
 fn the_newest_copy_wins() {
     let mut group = groups::orders();
     assert_eq!(failover_record(&group), Ok(None));
-    groups::failed_over(&mut group, IAD, 10);
+    groups::record_failover(&mut group, IAD, 10);
     assert_eq!(target(&group).as_deref(), Some(IAD));
     for (seconds, winner) in [(9, IAD), (10, IAD), (11, PDX)] {
         groups::annotate_failover(&mut group, &at(seconds).to_string(), PDX);
@@ -44,7 +44,7 @@ fn an_invalid_copy_is_no_copy() {
         assert_eq!(failover_record(&group), Err(invalid.clone()));
         assert!(baseline(&group).is_err());
         assert!(invalid.to_string().contains(name));
-        groups::failed_over(&mut group, FRA, 0);
+        groups::record_failover(&mut group, FRA, 0);
         assert_eq!(target(&group).as_deref(), Some(FRA));
     }
     let mut group = groups::orders();
@@ -53,7 +53,7 @@ fn an_invalid_copy_is_no_copy() {
     assert!(failover_record(&group).is_err(), "a time without a target");
 
     let mut group = groups::orders();
-    groups::failed_over(&mut group, "gone", 0);
+    groups::record_failover(&mut group, "gone", 0);
     assert!(failover_record(&group).is_err(), "the status' copy too");
     groups::annotate_failover(&mut group, &at(-50).to_string(), FRA);
     assert_eq!(target(&group).as_deref(), Some(FRA));
@@ -64,14 +64,14 @@ fn an_invalid_copy_is_no_copy() {
 fn a_record_is_known_by_its_content() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let early = world.run().clone();
-    world.after(5);
-    world.tell(facts::caught_up());
+    world.advance_clock(5);
+    world.deliver(facts::caught_up());
     let own = FailoverRecord {
         time: at(5),
         target: site(PDX),
         promotion_gtid_executed: Some(facts::fenced_set()),
     };
-    assert!(is_own(world.run(), &own));
+    assert!(is_own_record(world.run(), &own));
     let others = [
         FailoverRecord {
             time: at(4),
@@ -91,15 +91,15 @@ fn a_record_is_known_by_its_content() {
         },
     ];
     for other in others {
-        assert!(!is_own(world.run(), &other), "{other:?}");
+        assert!(!is_own_record(world.run(), &other), "{other:?}");
     }
-    assert!(!is_own(&early, &own), "nothing was intended yet");
+    assert!(!is_own_record(&early, &own), "nothing was intended yet");
 }
 
 /// A GTID set over the size limit gets no watermark. spec: PF-DUR-08 report: B07
 #[test]
 fn the_watermark_has_a_limit() {
-    let fits = "x".repeat(WATERMARK_LIMIT);
+    let fits = "x".repeat(MAX_WATERMARK_BYTES);
     assert_eq!(watermark(&fits), Some(fits.clone()));
     assert_eq!(watermark(&format!("{fits}x")), None);
     assert_eq!(watermark(""), Some(String::new()));

@@ -10,10 +10,10 @@ use uuid::Uuid;
 
 use crate::kit::{IAD, PDX, World, at, facts, groups, site};
 
-fn held() -> World {
+fn world_with_hold() -> World {
     let mut world = World::at_phase(Phase::Promoting);
-    world.after(9);
-    world.tell(facts::promotion_failed(Reason::ForeignWritable, Writable));
+    world.advance_clock(9);
+    world.deliver(facts::promotion_failed(Reason::ForeignWritable, Writable));
     world
 }
 
@@ -24,9 +24,9 @@ fn the_hold_comes_in_the_same_write() {
     world.group.status.conditions = vec![condition("Ready"), condition("AutomaticFailoverHeld")];
     let (writes, run_id) = (world.writes, world.run().run_id);
     let claim = world.group.status.claim.clone();
-    world.after(9);
+    world.advance_clock(9);
     world
-        .one_write(world.input_of(facts::promotion_failed(Reason::ForeignWritable, Writable)))
+        .apply_first_write(world.input_of(facts::promotion_failed(Reason::ForeignWritable, Writable)))
         .unwrap();
     assert_eq!(world.writes, writes + 1);
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::ForeignWritable);
@@ -56,9 +56,12 @@ fn the_hold_comes_in_the_same_write() {
     );
     assert_eq!(holder(&world.group), Claim::Held { run_id: Some(run_id) });
     assert_eq!(world.group.status.claim, claim);
-    assert_eq!(world.count(EventReason::PlannedFailoverManualRecoveryRequired), 1);
-    assert_eq!(world.count(EventReason::PlannedFailoverFailed), 0);
-    assert_eq!(world.released(), Vec::<&str>::new());
+    assert_eq!(
+        world.count_events(EventReason::PlannedFailoverManualRecoveryRequired),
+        1
+    );
+    assert_eq!(world.count_events(EventReason::PlannedFailoverFailed), 0);
+    assert_eq!(world.release_reasons(), Vec::<&str>::new());
 }
 
 fn condition(kind: &str) -> Condition {
@@ -77,12 +80,12 @@ fn condition(kind: &str) -> Condition {
 #[test]
 fn a_hold_refuses_new_requests() {
     for target in [PDX, IAD] {
-        let mut world = held();
+        let mut world = world_with_hold();
         let block = world.run().clone();
         world.annotate(target);
         assert_eq!(*world.run(), block);
-        assert!(!world.request_stands());
-        let event = world.event(EventReason::PlannedFailoverRejected);
+        assert!(!world.has_request());
+        let event = world.last_event_message(EventReason::PlannedFailoverRejected);
         assert!(event.contains("ManualRecoveryPending"), "{event}");
         assert!(event.contains(&block.run_id.to_string()), "{event}");
     }
@@ -97,7 +100,7 @@ fn a_hold_ends_a_waiting_request() {
         let mut world = World::at_phase(Phase::Admitting);
         world.group.status.planned_failover_hold = Some(groups::hold(run_id));
         if grant {
-            world.tell(facts::granted());
+            world.deliver(facts::granted());
         } else {
             world.tick();
         }
@@ -108,7 +111,7 @@ fn a_hold_ends_a_waiting_request() {
 }
 
 fn acknowledge(world: &mut World, run: &str) {
-    world.set(ACKNOWLEDGE_HOLD, run);
+    world.set_annotation(ACKNOWLEDGE_HOLD, run);
 }
 
 fn held_condition(world: &World) -> (String, String) {
@@ -120,7 +123,7 @@ fn held_condition(world: &World) -> (String, String) {
 /// one Event. spec: PF-HLD-04
 #[test]
 fn an_acknowledgement_clears_the_hold() {
-    let mut world = held();
+    let mut world = world_with_hold();
     let (run_id, block) = (world.run().run_id, world.run().clone());
     acknowledge(&mut world, &run_id.to_string());
     world.tick_after(60);
@@ -137,9 +140,12 @@ fn an_acknowledgement_clears_the_hold() {
     );
     assert_eq!(*world.run(), block, "the run's own block is left as it is");
     assert_eq!(world.group.annotation(ACKNOWLEDGE_HOLD), None);
-    assert_eq!(world.count(EventReason::PlannedFailoverHoldAcknowledged), 1);
-    assert_eq!(world.count(EventReason::PlannedFailoverHoldAcknowledgmentIgnored), 0);
-    assert_eq!(world.released(), ["holdAcknowledged"]);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverHoldAcknowledged), 1);
+    assert_eq!(
+        world.count_events(EventReason::PlannedFailoverHoldAcknowledgmentIgnored),
+        0
+    );
+    assert_eq!(world.release_reasons(), ["holdAcknowledged"]);
     let claim = world.group.status.claim.clone().unwrap();
     assert_eq!((claim.kind, claim.holder, claim.epoch.get()), (None, None, 1));
 }
@@ -150,7 +156,10 @@ fn an_acknowledgement_clears_the_hold() {
 fn other_acknowledgements_are_ignored() {
     let other = "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10";
     let none = format!("no automation hold is standing for planned failover {other}; nothing was resumed");
-    let mut worlds = vec![(held(), "the automation hold belongs to planned failover".to_owned())];
+    let mut worlds = vec![(
+        world_with_hold(),
+        "the automation hold belongs to planned failover".to_owned(),
+    )];
     worlds.push((World::orders(), none.clone()));
     for phase in Phase::ALL.iter().copied() {
         worlds.push((World::at_phase(phase), none.clone()));
@@ -160,14 +169,17 @@ fn other_acknowledgements_are_ignored() {
         acknowledge(&mut world, other);
         world.tick();
         assert_eq!(world.group.annotation(ACKNOWLEDGE_HOLD), None);
-        assert_eq!(world.count(EventReason::PlannedFailoverHoldAcknowledgmentIgnored), 1);
-        let event = world.event(EventReason::PlannedFailoverHoldAcknowledgmentIgnored);
+        assert_eq!(
+            world.count_events(EventReason::PlannedFailoverHoldAcknowledgmentIgnored),
+            1
+        );
+        let event = world.last_event_message(EventReason::PlannedFailoverHoldAcknowledgmentIgnored);
         assert!(event.contains(&says), "{event}");
         assert_eq!(world.group.status.planned_failover_hold, hold);
         if claim != Claim::Free {
             assert_eq!(holder(&world.group), claim);
         }
-        assert_eq!(world.count(EventReason::PlannedFailoverHoldAcknowledged), 0);
+        assert_eq!(world.count_events(EventReason::PlannedFailoverHoldAcknowledged), 0);
     }
 }
 
@@ -177,22 +189,29 @@ fn other_acknowledgements_are_ignored() {
 fn an_acknowledgement_survives_a_kill_after_each_write() {
     for marked in [false, true] {
         for kill_after in 1..=3 {
-            let mut world = if marked { marked_hold() } else { held() };
+            let mut world = if marked {
+                world_with_marker_hold()
+            } else {
+                world_with_hold()
+            };
             let run_id = world.run().run_id;
             acknowledge(&mut world, &run_id.to_string());
             let mut next = Some(Input::Tick);
             for _ in 0..kill_after {
                 let Some(input) = next.take() else { break };
-                next = world.one_write(input).unwrap();
+                next = world.apply_first_write(input).unwrap();
             }
             world.tick();
             assert_eq!(holder(&world.group), Claim::Free);
             assert_eq!(
-                world.count(EventReason::PlannedFailoverHoldAcknowledged),
+                world.count_events(EventReason::PlannedFailoverHoldAcknowledged),
                 1,
                 "{kill_after}"
             );
-            assert_eq!(world.count(EventReason::PlannedFailoverHoldAcknowledgmentIgnored), 0);
+            assert_eq!(
+                world.count_events(EventReason::PlannedFailoverHoldAcknowledgmentIgnored),
+                0
+            );
             assert_eq!(world.group.annotations.len(), 0, "{:?}", world.group.annotations);
             assert_eq!(held_condition(&world).0, "False");
             assert!(world.phase().is_terminal());
@@ -201,7 +220,7 @@ fn an_acknowledgement_survives_a_kill_after_each_write() {
 }
 
 /// A hold that is recorded only in the terminal marker.
-fn marked_hold() -> World {
+fn world_with_marker_hold() -> World {
     let mut world = World::at_phase(Phase::Promoting);
     world.stall_for(&facts::promotion_failed(Reason::ForeignWritable, Writable), 121);
     assert!(world.group.status.planned_failover_hold.is_none() && !world.phase().is_terminal());
@@ -212,16 +231,16 @@ fn marked_hold() -> World {
 /// record and removes the marker. spec: PF-HLD-03, PF-HLD-04
 #[test]
 fn a_hold_on_the_marker_alone_holds() {
-    let world = marked_hold();
+    let world = world_with_marker_hold();
     let run_id = world.run().run_id;
     assert_eq!(holder(&world.group), Claim::Held { run_id: Some(run_id) });
     let mut asked = world.clone();
     asked.annotate(PDX);
     assert_eq!(asked.run().run_id, run_id, "the hold's block is kept");
-    assert!(!asked.request_stands());
+    assert!(!asked.has_request());
     assert!(
         asked
-            .event(EventReason::PlannedFailoverRejected)
+            .last_event_message(EventReason::PlannedFailoverRejected)
             .contains("ManualRecoveryPending")
     );
     let mut world = world;
@@ -230,7 +249,7 @@ fn a_hold_on_the_marker_alone_holds() {
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::ForeignWritable);
     assert_eq!(world.group.annotation(TERMINAL), None);
     assert_eq!(holder(&world.group), Claim::Free);
-    world.after(600);
+    world.advance_clock(600);
     world.annotate(PDX);
     assert_eq!(world.phase(), Phase::Admitting);
 }
@@ -249,7 +268,10 @@ fn a_condition_alone_holds_and_cannot_be_acknowledged() {
     let run_id = world.run().run_id.to_string();
     acknowledge(&mut world, &run_id);
     world.tick();
-    assert_eq!(world.count(EventReason::PlannedFailoverHoldAcknowledgmentIgnored), 1);
+    assert_eq!(
+        world.count_events(EventReason::PlannedFailoverHoldAcknowledgmentIgnored),
+        1
+    );
     assert_eq!(holder(&world.group), Claim::Held { run_id: None });
     world.group.status.conditions[0].status = "False".to_owned();
     assert_eq!(holder(&world.group), Claim::Free);
@@ -271,13 +293,14 @@ fn a_hold_of_an_older_block_refuses_with_a_block() {
 /// spec: PF-HLD-05
 #[test]
 fn reminders_are_due_every_ten_minutes() {
-    let world = held();
-    let standing = bloodraven_failover::ownership::automation_hold::standing(&world.group).unwrap();
-    let due = |seconds: i64| bloodraven_failover::ownership::automation_hold::reminders(standing, at(9 + seconds));
+    let world = world_with_hold();
+    let standing = bloodraven_failover::ownership::automation_hold::active_hold(&world.group).unwrap();
+    let due =
+        |seconds: i64| bloodraven_failover::ownership::automation_hold::due_reminder_count(standing, at(9 + seconds));
     assert_eq!([0, 599, 600, 1199, 1200, 36_000].map(due), [0, 0, 1, 1, 2, 60]);
     assert_eq!(due(-100), 0, "a clock that went back");
     let Effect::Event { reason, message } =
-        bloodraven_failover::ownership::automation_hold::reminder(&world.group, standing)
+        bloodraven_failover::ownership::automation_hold::reminder_event(&world.group, standing)
     else {
         panic!("an Event")
     };

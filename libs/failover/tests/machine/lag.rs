@@ -29,14 +29,14 @@ fn a_target_that_holds_the_fenced_set_is_promoted_next() {
     };
     assert_eq!(command.gtid_set, facts::fenced_set());
     assert_eq!(command.deadline, at(300));
-    world.after(7);
-    world.tell(facts::caught_up());
+    world.advance_clock(7);
+    world.deliver(facts::caught_up());
     assert_eq!(world.phase(), Phase::Promoting);
     assert_eq!(world.run().lag_wait.as_ref().unwrap().catch_up_time, Some(at(7)));
     let promotion = world.run().promotion.as_ref().unwrap();
     assert_eq!((promotion.state, promotion.intent_time), (StepState::Intended, at(7)));
     assert_eq!(promotion.target_server_uuid, server(PDX));
-    assert_eq!(world.count(EventReason::PlannedFailoverTargetCaughtUp), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverTargetCaughtUp), 1);
     let Command::Promote(command) = world.command() else {
         panic!("{:?}", world.command())
     };
@@ -63,7 +63,7 @@ fn sets_are_compared_as_sets() {
         (&tagged, tagged.clone(), true),
     ] {
         let mut world = World::at_phase(Phase::Fencing);
-        world.tell_all([
+        world.deliver_all([
             facts::fenced_with(fenced),
             facts::drained(),
             facts::caught_up_with(&executed),
@@ -78,7 +78,7 @@ fn sets_are_compared_as_sets() {
 fn a_transaction_outside_the_fenced_set_turns_the_run_back() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let extra = format!("{}:1-100,{}:1", server(IAD), server(PDX));
-    world.tell(facts::caught_up_with(&extra));
+    world.deliver(facts::caught_up_with(&extra));
     let rollback = world.run().rollback.as_ref().unwrap();
     assert_eq!(rollback.reason, Reason::DivergentTarget);
     assert!(rollback.detail.contains(&gtids(PDX, "1")), "{}", rollback.detail);
@@ -90,16 +90,16 @@ fn a_transaction_outside_the_fenced_set_turns_the_run_back() {
 #[test]
 fn an_unreadable_fenced_set_turns_the_run_back_at_once() {
     let mut world = World::at_phase(Phase::Fencing);
-    world.tell(facts::fenced_with("mysqlsh"));
+    world.deliver(facts::fenced_with("mysqlsh"));
     assert_eq!(world.phase(), Phase::RollingBack);
-    assert_eq!(world.turned_back_for(), Reason::InvalidGTID);
+    assert_eq!(world.rollback_reason(), Reason::InvalidGTID);
     assert_eq!(world.run().fence.as_ref().unwrap().state, StepState::Applied);
-    let command = world.unfence();
+    let command = world.unfence_command();
     assert!(command.attributable);
 
     let mut world = World::at_phase(Phase::WaitingForLag);
-    world.tell(facts::caught_up_with("mysqlsh"));
-    assert_eq!(world.turned_back_for(), Reason::InvalidGTID);
+    world.deliver(facts::caught_up_with("mysqlsh"));
+    assert_eq!(world.rollback_reason(), Reason::InvalidGTID);
 }
 
 /// A target that does not catch up within the run's `maxLagWait` rolls the run back. spec: PF-LAG-01
@@ -107,11 +107,11 @@ fn an_unreadable_fenced_set_turns_the_run_back_at_once() {
 fn a_target_that_does_not_catch_up_in_time_turns_the_run_back() {
     let mut world = World::orders();
     world.annotate("pdx:maxLagWait=30s");
-    world.tell_all([facts::granted(), facts::fenced(), facts::drained()]);
+    world.deliver_all([facts::granted(), facts::fenced(), facts::drained()]);
     world.tick_after(32);
     assert_eq!(world.phase(), Phase::WaitingForLag);
     world.tick_after(1);
-    assert_eq!(world.turned_back_for(), Reason::LagTimeout);
+    assert_eq!(world.rollback_reason(), Reason::LagTimeout);
 }
 
 /// A lag report is informational and causes no write.
@@ -119,7 +119,7 @@ fn a_target_that_does_not_catch_up_in_time_turns_the_run_back() {
 fn lag_changes_nothing() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let writes = world.writes;
-    world.tell(Fact::Lagging(bloodraven_types::fact::Lagging {
+    world.deliver(Fact::Lagging(bloodraven_types::fact::Lagging {
         missing_transactions: 9,
     }));
     assert_eq!(world.writes, writes);
@@ -128,11 +128,11 @@ fn lag_changes_nothing() {
 /// The lag wait is measured exactly once per run, however it ends. spec: PF-OBS-03
 #[test]
 fn the_lag_wait_is_measured_once_whichever_way_it_ends() {
-    type Way = fn(&mut World);
-    let ways: [Way; 6] = [
-        |world| world.tell(facts::caught_up()),
-        |world| world.tell(facts::catch_up_failed(Reason::TargetLost)),
-        |world| world.tell(facts::caught_up_with(&gtids(IAD, "1-101"))),
+    type Scenario = fn(&mut World);
+    let ways: [Scenario; 6] = [
+        |world| world.deliver(facts::caught_up()),
+        |world| world.deliver(facts::catch_up_failed(Reason::TargetLost)),
+        |world| world.deliver(facts::caught_up_with(&gtids(IAD, "1-101"))),
         |world| world.tick_after(400),
         |world| {
             world.drop_site(PDX);
@@ -145,7 +145,7 @@ fn the_lag_wait_is_measured_once_whichever_way_it_ends() {
     ];
     for (number, way) in ways.into_iter().enumerate() {
         let mut world = World::at_phase(Phase::WaitingForLag);
-        world.after(5);
+        world.advance_clock(5);
         way(&mut world);
         for _ in 0..8 {
             for fact in facts::one_of_each() {
@@ -165,7 +165,7 @@ fn the_promotion_takes_the_fences_warnings_over() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let run = world.run_mut();
     run.fence.as_mut().unwrap().warnings = vec![Warning::UnreachablePeers];
-    world.tell(facts::caught_up());
+    world.deliver(facts::caught_up());
     assert_eq!(
         world.run().promotion.as_ref().unwrap().warnings,
         [Warning::UnreachablePeers]

@@ -1,6 +1,6 @@
 //! Status blocks written by an older operator are refused explicitly and never resumed.
 
-use bloodraven_failover::needs_attention;
+use bloodraven_failover::needs_ticks;
 use bloodraven_failover::ownership::claimant::{Claimant, take};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{EventReason, Outcome, Phase, Reason};
@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::kit::{IAD, PDX, World, at, site};
 
-fn with_block(phase: &str) -> World {
+fn world_with_legacy_run(phase: &str) -> World {
     let mut world = World::orders();
     world.group.status.legacy_run = Some(json!({
         "phase": phase, "targetSite": PDX, "sourcePrimary": IAD, "startTime": "2026-04-20T14:00:00Z",
@@ -45,7 +45,7 @@ fn an_older_block_is_refused() {
         .iter()
         .flat_map(|(phases, outcome, rest)| phases.map(|phase| (phase, *outcome, rest)));
     for (phase, outcome, rest) in cases {
-        let mut world = with_block(phase);
+        let mut world = world_with_legacy_run(phase);
         assert_eq!(world.commands(), []);
         world.tick();
         assert_eq!(world.ending(), (outcome, Some(Reason::LegacyRunRefused)), "{phase}");
@@ -56,7 +56,7 @@ fn an_older_block_is_refused() {
         assert_eq!(world.run().target_site, site(PDX));
         assert_eq!(world.group.status.legacy_run, None);
         assert_eq!(world.group.status.claim, None);
-        assert_eq!(world.count(EventReason::PlannedFailoverLegacyRunRefused), 1);
+        assert_eq!(world.count_events(EventReason::PlannedFailoverLegacyRunRefused), 1);
         assert_eq!(
             bloodraven_failover::planned::follow_up::fenced_source(&world.group),
             None
@@ -74,32 +74,36 @@ fn an_older_block_is_refused() {
 #[test]
 fn a_deferred_request_of_an_older_block_runs_again() {
     for (phase, runs) in [("Deferred", true), ("Pending", false)] {
-        let mut world = with_block(phase);
+        let mut world = world_with_legacy_run(phase);
         world.write_request(PDX);
         world.tick();
-        assert_eq!(world.request_stands(), runs, "{phase}");
+        assert_eq!(world.has_request(), runs, "{phase}");
         if runs {
             world.input(world.request()).unwrap();
             assert_eq!(world.phase(), Phase::Admitting);
         }
     }
-    let mut told_first = with_block("Deferred");
+    let mut told_first = world_with_legacy_run("Deferred");
     told_first.annotate(PDX);
     assert_eq!(told_first.phase(), Phase::Admitting);
-    assert_eq!(told_first.count(EventReason::PlannedFailoverLegacyRunRefused), 1);
+    assert_eq!(told_first.count_events(EventReason::PlannedFailoverLegacyRunRefused), 1);
 }
 
 /// A finished run from any other release blocks nothing: other actors can take the claim, and a new run replaces it.
 /// spec: PF-DUR-10, PF-REQ-09
 #[test]
 fn an_ended_older_block_is_replaced() {
-    let mut newer = with_block("AndThenSomething");
+    let mut newer = world_with_legacy_run("AndThenSomething");
     newer.group.status.legacy_run.as_mut().unwrap()["result"] =
         json!({ "outcome": "Odd", "reason": "OfANewerRelease" });
-    for mut world in [with_block("Succeeded"), with_block("Failed"), newer] {
+    for mut world in [
+        world_with_legacy_run("Succeeded"),
+        world_with_legacy_run("Failed"),
+        newer,
+    ] {
         world.tick();
         assert!(world.group.status.legacy_run.is_some(), "nothing is refused");
-        assert!(!needs_attention(&world.group), "nothing is left to be done");
+        assert!(!needs_ticks(&world.group), "nothing is left to be done");
         let claimant = Claimant {
             kind: ClaimKind::Emergency,
             owner: "run".to_owned(),

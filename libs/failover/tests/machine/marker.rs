@@ -3,9 +3,9 @@
 
 use bloodraven_failover::ownership::claim::{Claim, check_live, has_ended, holder, live_run};
 use bloodraven_failover::planned::follow_up;
-use bloodraven_failover::planned::marked::awaits_record;
+use bloodraven_failover::planned::marked::is_terminal_record_pending;
 use bloodraven_failover::planned::stall;
-use bloodraven_failover::{Input, LogLine, needs_attention};
+use bloodraven_failover::{Input, LogLine, needs_ticks};
 use bloodraven_types::annotation::{
     CONFIRMED, ENDED, LAST_FAILOVER, PLANNED_FAILOVER, STALL_SINCE, STATUS_FENCE, TERMINAL,
 };
@@ -36,7 +36,7 @@ fn next_fact(phase: Phase) -> Fact {
     }
 }
 
-fn stalled(phase: Phase) -> World {
+fn stalled_world(phase: Phase) -> World {
     let mut world = World::at_phase(phase);
     world.stall_for(&next_fact(phase), 121);
     world
@@ -52,7 +52,7 @@ fn marker(world: &World) -> Value {
 fn a_stall_is_counted_from_its_first_failure() {
     let mut world = World::at_phase(Phase::Draining);
     let run_id = world.run().run_id;
-    world.set(
+    world.set_annotation(
         STALL_SINCE,
         "6f1c2a4e-4b7d-4a1f-9a0e-2d5b8c3f7e10:since=20200101T000000Z",
     );
@@ -62,9 +62,9 @@ fn a_stall_is_counted_from_its_first_failure() {
     world.stall_for(&facts::drained(), 110);
     assert_eq!(world.group.annotation(STALL_SINCE), Some(value.as_str()));
     assert_eq!(world.group.annotation(TERMINAL), None);
-    assert_eq!(stall::status_written(&World::orders().group), None);
-    world.tell(facts::drained());
-    let step = stall::status_written(&world.group).expect("a write has committed");
+    assert_eq!(stall::clear_stall_annotation(&World::orders().group), None);
+    world.deliver(facts::drained());
+    let step = stall::clear_stall_annotation(&world.group).expect("a write has committed");
     assert_eq!(
         step.write,
         bloodraven_failover::Write::Annotations([(STALL_SINCE.to_owned(), None)].into_iter().collect())
@@ -89,7 +89,7 @@ fn a_stalled_run_ends_by_its_marker() {
             | Phase::PromotingDragonfly
             | Phase::RollingBack => ("SourceLeftFenced", Some("StatusStalled")),
         };
-        let world = stalled(phase);
+        let world = stalled_world(phase);
         let mut expected = json!({ "schemaVersion": 1, "runID": world.run().run_id.to_string(), "outcome": outcome });
         if let Some(reason) = reason {
             expected["reason"] = json!(reason);
@@ -101,14 +101,14 @@ fn a_stalled_run_ends_by_its_marker() {
         assert!(has_ended(&world.group, world.run()) && live_run(&world.group).is_none());
         assert_eq!(world.commands(), [], "{phase}");
         assert_eq!(holder(&world.group), Claim::Free, "{phase}");
-        assert!(check_live(&world.group, &world.about(), None, at(0)).is_err());
-        assert!(needs_attention(&world.group) && awaits_record(&world.group));
-        assert_eq!(world.count(EventReason::PlannedFailoverStatusStalled), 1);
+        assert!(check_live(&world.group, &world.run_ref(), None, at(0)).is_err());
+        assert!(needs_ticks(&world.group) && is_terminal_record_pending(&world.group));
+        assert_eq!(world.count_events(EventReason::PlannedFailoverStatusStalled), 1);
         let told = |line: &&&LogLine| matches!(line, LogLine::StatusStalled { .. });
-        assert_eq!(world.lines().iter().filter(told).count(), 1);
+        assert_eq!(world.log_lines().iter().filter(told).count(), 1);
         let released = !matches!(phase, Phase::Admitting | Phase::Publishing);
-        assert_eq!(world.released().contains(&"terminalMarker"), released, "{phase}");
-        assert_eq!(world.counted().len(), 1, "{phase}");
+        assert_eq!(world.release_reasons().contains(&"terminalMarker"), released, "{phase}");
+        assert_eq!(world.counted_outcomes().len(), 1, "{phase}");
     }
 }
 
@@ -127,7 +127,7 @@ fn a_stall_is_given_its_whole_time() {
 #[test]
 fn a_released_run_stalls_for_ten_seconds() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted());
+    world.deliver(facts::promoted());
     world.stall_for(&facts::published(), 9);
     assert!(world.group.annotation(CONFIRMED).is_some(), "released by an annotation");
     assert_eq!(
@@ -144,14 +144,14 @@ fn a_released_run_stalls_for_ten_seconds() {
 #[test]
 fn success_needs_a_durable_failover_record() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted());
+    world.deliver(facts::promoted());
     let large = format!("{}:1-100", "x".repeat(70_000));
     let fence = world.run_mut().fence.as_mut().unwrap();
     fence.gtid_set = Some(large);
-    world.unset(bloodraven_types::annotation::LAST_FAILOVER_WATERMARK);
+    world.remove_annotation(bloodraven_types::annotation::LAST_FAILOVER_WATERMARK);
     world.stall_for(&facts::published(), 200);
     assert_eq!(world.group.annotation(TERMINAL), None, "no marker can stand for it");
-    assert!(world.lines().contains(&&LogLine::FailoverRecordNotDurable));
+    assert!(world.log_lines().contains(&&LogLine::FailoverRecordNotDurable));
     assert!(live_run(&world.group).is_some());
 }
 
@@ -173,7 +173,7 @@ fn a_fence_that_was_never_sent_is_rolled_back() {
 /// The marker carries an outcome that was decided but could not be written, including the evidence for a hold.
 /// spec: PF-DUR-04, PF-HLD-03
 #[test]
-fn a_decided_end_is_what_the_marker_tells() {
+fn the_marker_records_a_decided_result() {
     let mut world = World::at_phase(Phase::Promoting);
     let run_id = world.run().run_id;
     let Fact::PromotionFailed(mut failed) = facts::promotion_failed(Reason::ForeignWritable, Writable) else {
@@ -184,7 +184,7 @@ fn a_decided_end_is_what_the_marker_tells() {
     assert_eq!(marker(&world)["outcome"], "ManualRecoveryRequired");
     assert_eq!(marker(&world)["reason"], "ForeignWritable");
     assert_eq!(holder(&world.group), Claim::Held { run_id: Some(run_id) });
-    assert_eq!(world.released(), Vec::<&str>::new(), "the claim is a hold now");
+    assert_eq!(world.release_reasons(), Vec::<&str>::new(), "the claim is a hold now");
     world.tick();
     let hold = world.hold();
     assert_eq!(hold.ambiguous_sites, [site(IAD), site(PDX), site(FRA)]);
@@ -206,11 +206,11 @@ fn the_record_follows_the_marker() {
         if matches!(phase, Phase::Deferred | Phase::Succeeded | Phase::Failed) {
             continue;
         }
-        let mut world = stalled(phase);
-        world.set(STATUS_FENCE, "17");
+        let mut world = stalled_world(phase);
+        world.set_annotation(STATUS_FENCE, "17");
         let (told, ended_at) = (world.effects.len(), world.now);
         let outcome = marker(&world)["outcome"].as_str().unwrap().to_owned();
-        world.after(300);
+        world.advance_clock(300);
         world.tick();
         assert_eq!(world.ending().0.to_string(), outcome, "{phase}");
         assert!(world.warnings().contains(&Warning::StatusStalled), "{phase}");
@@ -222,7 +222,7 @@ fn the_record_follows_the_marker() {
         assert_eq!(holder(&world.group), Claim::Free);
         world.annotate(FRA);
         assert_eq!(
-            world.count(EventReason::PlannedFailoverRejected),
+            world.count_events(EventReason::PlannedFailoverRejected),
             1 + usize::from(phase == Phase::Admitting)
         );
     }
@@ -233,9 +233,9 @@ fn the_record_follows_the_marker() {
 #[test]
 fn a_marked_success_records_its_failover() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted_at(9));
+    world.deliver(facts::promoted_at(9));
     world.stall_for(&facts::published(), 20);
-    world.unset(ENDED);
+    world.remove_annotation(ENDED);
     world.tick();
     assert_eq!(world.ending(), (Outcome::Succeeded, None));
     let record = world.group.status.last_failover.clone().expect("a record");
@@ -255,19 +255,19 @@ fn a_marker_removed_by_hand_changes_nothing() {
         Phase::Promoting,
         Phase::RollingBack,
     ] {
-        let mut with = stalled(phase);
+        let mut with = stalled_world(phase);
         let mut without = with.clone();
-        without.unset(TERMINAL);
+        without.remove_annotation(TERMINAL);
         assert_eq!(without.commands(), []);
-        assert!(check_live(&without.group, &without.about(), None, at(0)).is_err());
-        without.no_place_for(next_fact(phase));
+        assert!(check_live(&without.group, &without.run_ref(), None, at(0)).is_err());
+        without.assert_rejected(next_fact(phase));
         with.tick();
         without.tick();
         assert_eq!(with.run(), without.run(), "{phase}");
     }
     let mut held = World::at_phase(Phase::Promoting);
     held.stall_for(&facts::promotion_failed(Reason::ForeignWritable, Writable), 121);
-    held.unset(TERMINAL);
+    held.remove_annotation(TERMINAL);
     let run_id = held.run().run_id;
     assert_eq!(holder(&held.group), Claim::Held { run_id: Some(run_id) });
     held.tick();
@@ -288,12 +288,12 @@ fn a_marker_of_another_form_proves_nothing() {
         &good.replace(":1,", ":2,"),
         &good.replace("\"schemaVersion\":1,", ""),
     ] {
-        world.set(TERMINAL, bad);
+        world.set_annotation(TERMINAL, bad);
         assert!(live_run(&world.group).is_some(), "{bad}");
         assert!(!world.commands().is_empty());
     }
     let mut ended = world.clone();
-    ended.set(TERMINAL, &good);
+    ended.set_annotation(TERMINAL, &good);
     assert_eq!((live_run(&ended.group), ended.commands()), (None, Vec::new()));
     world.stall_for(&facts::drained(), 121);
     assert_eq!(marker(&world)["schemaVersion"], 1);
@@ -308,7 +308,7 @@ fn anothers_hold_marker_is_never_replaced() {
         let mut world = World::at_phase(Phase::Draining);
         let value =
             json!({ "schemaVersion": 1, "runID": other.to_string(), "outcome": outcome, "reason": "ForeignWritable" });
-        world.set(TERMINAL, &value.to_string());
+        world.set_annotation(TERMINAL, &value.to_string());
         world.stall_for(&facts::drained(), 121);
         world
     };
@@ -316,9 +316,9 @@ fn anothers_hold_marker_is_never_replaced() {
     let run_id = world.run().run_id;
     assert_eq!(marker(&world)["runID"], other.to_string());
     assert_eq!(holder(&world.group), Claim::Planned { run_id });
-    assert!(world.lines().contains(&&LogLine::HoldMarkerStands { held: other }));
+    assert!(world.log_lines().contains(&&LogLine::HoldMarkerStands { held: other }));
     assert!(!world.commands().is_empty(), "it is tried again");
-    world.tell(facts::drained());
+    world.deliver(facts::drained());
     assert_eq!(world.phase(), Phase::WaitingForLag);
     assert_eq!(marker(&of_another("SourceLeftFenced"))["runID"], run_id.to_string());
 }
@@ -326,16 +326,19 @@ fn anothers_hold_marker_is_never_replaced() {
 /// The marked run's record is written before a new request replaces it. spec: PF-DUR-06, PF-DUR-07
 #[test]
 fn a_request_lets_the_record_land_first() {
-    let mut world = stalled(Phase::Promoting);
+    let mut world = stalled_world(Phase::Promoting);
     let ended = world.run().run_id;
     world.write_request(PDX);
-    let follows = world.one_write(world.request()).unwrap().expect("the request follows");
+    let follows = world
+        .apply_first_write(world.request())
+        .unwrap()
+        .expect("the request follows");
     assert_eq!(
         (world.run().run_id, world.ending().0),
         (ended, Outcome::PromotedUnconfirmed)
     );
     assert!(matches!(follows, Input::Requested { .. }));
-    world.after(200);
+    world.advance_clock(200);
     world.input(follows).unwrap();
     assert_ne!(world.run().run_id, ended);
 }
@@ -346,12 +349,12 @@ fn a_stalled_request_goes() {
     let mut world = World::orders();
     world.group.status.active_site = None;
     world.annotate(PDX);
-    assert!(world.request_stands());
+    assert!(world.has_request());
     world.group.status.active_site = Some(site(IAD));
     let input = Input::Tick;
     for _ in 0..=121 {
         world.input_without_status(input.clone());
-        world.after(1);
+        world.advance_clock(1);
     }
     assert_eq!(marker(&world)["outcome"], "NotStarted");
     assert_eq!(world.group.annotation(PLANNED_FAILOVER), None);
@@ -362,14 +365,14 @@ fn a_stalled_request_goes() {
 #[test]
 fn a_marked_end_keeps_its_warnings() {
     let mut world = World::at_phase(Phase::Fencing);
-    world.tell(facts::fence_failed(Reason::AuthorityChanged));
+    world.deliver(facts::fence_failed(Reason::AuthorityChanged));
     world.stall_for(
         &facts::unfence_failed(bloodraven_types::fact::UnfenceObstacle::FenceNotAttributable),
         121,
     );
     assert_eq!(marker(&world)["warnings"], json!(["FenceNotAttributable"]));
     assert_eq!(follow_up::fenced_source(&world.group), None);
-    world.unset(ENDED);
+    world.remove_annotation(ENDED);
     world.tick();
     assert_eq!(
         world.warnings(),
@@ -383,7 +386,7 @@ fn a_marked_end_keeps_its_warnings() {
 fn a_hold_from_the_marker_alone_lists_every_site() {
     let mut world = World::at_phase(Phase::Promoting);
     world.stall_for(&facts::promotion_failed(Reason::ForeignWritable, Writable), 121);
-    world.unset(ENDED);
+    world.remove_annotation(ENDED);
     let run_id = world.run().run_id;
     assert_eq!(holder(&world.group), Claim::Held { run_id: Some(run_id) });
     world.tick();

@@ -18,9 +18,9 @@ use bloodraven_types::{Command, Fact, Group, Outcome, Phase, Reason, RunRef, Ste
 use crate::kit::{World, at, facts, groups};
 
 /// Seconds that exceed every phase's deadline.
-const LATE: i64 = 1000;
+const PAST_DEADLINE_SECONDS: i64 = 1000;
 /// A run has no more phases than this, so more late timers change nothing.
-const MOST_LATE_TIMERS: i64 = 4;
+const MAX_LATE_TIMERS: i64 = 4;
 
 /// One state of the whole system.
 #[derive(Clone)]
@@ -33,86 +33,91 @@ struct State {
 }
 
 /// An actor's step: the new state of the source's fence, the new write state of the target, and the reported fact.
-struct Act(Option<bool>, Option<bool>, Option<Fact>);
+struct ActorStep(Option<bool>, Option<bool>, Option<Fact>);
 
-impl Act {
-    fn tells(fact: Fact) -> Self {
+impl ActorStep {
+    fn report(fact: Fact) -> Self {
         Self(None, None, Some(fact))
     }
 
-    fn fences(fenced: bool, tells: Option<Fact>) -> Self {
+    fn set_fenced(fenced: bool, tells: Option<Fact>) -> Self {
         Self(Some(fenced), None, tells)
     }
 
-    fn opens(open: bool, tells: Option<Fact>) -> Self {
+    fn set_writable(open: bool, tells: Option<Fact>) -> Self {
         Self(None, Some(open), tells)
     }
 }
 
 /// Every step that an actor may take, and truthfully report, for a command.
-fn acts(state: &State, command: &Command) -> Vec<Act> {
+fn possible_steps(state: &State, command: &Command) -> Vec<ActorStep> {
     match command {
-        Command::ProbeGrant(_) => vec![Act::tells(facts::granted())],
+        Command::ProbeGrant(_) => vec![ActorStep::report(facts::granted())],
         Command::Fence(_) => vec![
-            Act::fences(true, Some(facts::fenced())),
-            Act::fences(true, Some(facts::fenced_with("mysqlsh"))),
-            Act::fences(true, Some(facts::fence_failed(Reason::FenceFailed))),
-            Act::fences(true, None),
-            Act::tells(facts::fence_failed(Reason::AuthorityChanged)),
+            ActorStep::set_fenced(true, Some(facts::fenced())),
+            ActorStep::set_fenced(true, Some(facts::fenced_with("mysqlsh"))),
+            ActorStep::set_fenced(true, Some(facts::fence_failed(Reason::FenceFailed))),
+            ActorStep::set_fenced(true, None),
+            ActorStep::report(facts::fence_failed(Reason::AuthorityChanged)),
         ],
         Command::Drain(_) => vec![
-            Act::tells(facts::drained()),
-            Act::tells(facts::drain_failed(Reason::SourceLost)),
-            Act::tells(facts::drain_failed(Reason::AuthorityChanged)),
+            ActorStep::report(facts::drained()),
+            ActorStep::report(facts::drain_failed(Reason::SourceLost)),
+            ActorStep::report(facts::drain_failed(Reason::AuthorityChanged)),
         ],
         Command::AwaitCatchUp(_) => vec![
-            Act::tells(facts::caught_up()),
-            Act::tells(facts::caught_up_with("")),
-            Act::tells(facts::catch_up_failed(Reason::TargetLost)),
+            ActorStep::report(facts::caught_up()),
+            ActorStep::report(facts::caught_up_with("")),
+            ActorStep::report(facts::catch_up_failed(Reason::TargetLost)),
         ],
         Command::SyncCache(command) if command.source_offset.is_none() => {
             vec![
-                Act::tells(facts::cache_offset(Some(7))),
-                Act::tells(facts::cache_offset(None)),
+                ActorStep::report(facts::cache_offset(Some(7))),
+                ActorStep::report(facts::cache_offset(None)),
             ]
         }
-        Command::SyncCache(_) => vec![Act::tells(facts::cache_synced(7))],
+        Command::SyncCache(_) => vec![ActorStep::report(facts::cache_synced(7))],
         Command::TakeOverCache(_) => vec![
-            Act::tells(facts::cache_taken_over()),
-            Act::tells(facts::cache_failed(Reason::DragonflyPromotionFailed)),
+            ActorStep::report(facts::cache_taken_over()),
+            ActorStep::report(facts::cache_failed(Reason::DragonflyPromotionFailed)),
         ],
         Command::Promote(_) => {
             let mut acts = vec![
-                Act::opens(true, Some(facts::promoted())),
-                Act::opens(true, Some(facts::promotion_failed(Reason::TargetLost, MayBeWritable))),
-                Act::opens(true, None),
+                ActorStep::set_writable(true, Some(facts::promoted())),
+                ActorStep::set_writable(true, Some(facts::promotion_failed(Reason::TargetLost, MayBeWritable))),
+                ActorStep::set_writable(true, None),
             ];
             if !state.target_open {
                 // Reported by a process that has not made the target writable; another process may still do so before
                 // the report arrives.
-                acts.push(Act::tells(facts::promotion_failed(
+                acts.push(ActorStep::report(facts::promotion_failed(
                     Reason::PeerUnreadable,
                     NothingWritten,
                 )));
             }
             acts
         }
-        Command::RestoreTarget(_) => vec![Act::opens(false, Some(facts::restored())), Act::opens(false, None)],
+        Command::RestoreTarget(_) => vec![
+            ActorStep::set_writable(false, Some(facts::restored())),
+            ActorStep::set_writable(false, None),
+        ],
         Command::Unfence(command) if !command.attributable => {
-            vec![Act::tells(facts::unfence_failed(UnfenceObstacle::FenceNotAttributable))]
+            vec![ActorStep::report(facts::unfence_failed(
+                UnfenceObstacle::FenceNotAttributable,
+            ))]
         }
         Command::Unfence(command) => {
             let mut acts = vec![
-                Act::fences(false, Some(facts::unfenced())),
-                Act::fences(false, None),
-                Act::tells(facts::unfence_failed(UnfenceObstacle::StatementsFailed)),
+                ActorStep::set_fenced(false, Some(facts::unfenced())),
+                ActorStep::set_fenced(false, None),
+                ActorStep::report(facts::unfence_failed(UnfenceObstacle::StatementsFailed)),
             ];
             if command.target_server_uuid.is_some() {
-                acts.push(Act::tells(facts::unfence_failed(UnfenceObstacle::BothWritable)));
+                acts.push(ActorStep::report(facts::unfence_failed(UnfenceObstacle::BothWritable)));
             }
             acts
         }
-        Command::Publish(_) => vec![Act::tells(facts::published())],
+        Command::Publish(_) => vec![ActorStep::report(facts::published())],
         other @ (Command::EndLease(_)
         | Command::SurveyCandidates(_)
         | Command::DrainRelay(_)
@@ -137,7 +142,7 @@ impl State {
 
     /// Drops facts that the current phase rejects. A run never returns to an earlier phase, so they can never apply
     /// again.
-    fn without_stragglers(mut self) -> Self {
+    fn without_stale_facts(mut self) -> Self {
         let (group, now) = (self.group.clone(), at(self.now));
         self.told.retain(|_, (about, fact)| {
             step(&group, Input::from_fact(about.run_id, fact.clone()).unwrap(), now).is_ok()
@@ -147,7 +152,7 @@ impl State {
 
     /// All possible next states.
     fn successors(&self) -> Vec<Self> {
-        let mut next: Vec<Self> = self.acted().into_iter().map(|(state, _)| state).collect();
+        let mut next: Vec<Self> = self.after_actor_steps().into_iter().map(|(state, _)| state).collect();
         for (about, fact) in self.told.values() {
             let record = RunRef::of(&self.group);
             let belongs = record.is_some_and(|record| record.epoch == about.epoch && about.revision <= record.revision);
@@ -156,26 +161,26 @@ impl State {
             }
         }
         next.extend(self.after_each_write(Input::Tick));
-        next.extend(self.disturbed());
-        if self.now < LATE * MOST_LATE_TIMERS {
+        next.extend(self.external_changes());
+        if self.now < PAST_DEADLINE_SECONDS * MAX_LATE_TIMERS {
             let mut late = self.clone();
-            late.now += LATE;
+            late.now += PAST_DEADLINE_SECONDS;
             next.extend(late.after_each_write(Input::Tick));
         }
         next
     }
 
     /// The changes that others may make to the object, each at most once.
-    fn disturbed(&self) -> Vec<Self> {
+    fn external_changes(&self) -> Vec<Self> {
         let mut recorded = self.clone();
-        groups::failed_over(&mut recorded.group, "fra", 5);
+        groups::record_failover(&mut recorded.group, "fra", 5);
         let mut removed = self.clone();
         removed.group.spec.sites.retain(|site| site.name.as_str() != "pdx");
         vec![recorded, removed]
     }
 
     /// The state after each possible actor step on the current record, with the reported fact.
-    fn acted(&self) -> Vec<(Self, Option<Fact>)> {
+    fn after_actor_steps(&self) -> Vec<(Self, Option<Fact>)> {
         let about = RunRef::of(&self.group).unwrap();
         let mut next = Vec::new();
         for command in commands(&self.group) {
@@ -186,7 +191,7 @@ impl State {
             if changes_a_role && check_claimed(&self.group, &about, None, at(self.now)).is_err() {
                 continue;
             }
-            for Act(source_fenced, target_open, tells) in acts(self, &command) {
+            for ActorStep(source_fenced, target_open, tells) in possible_steps(self, &command) {
                 let mut state = self.clone();
                 state.source_fenced = source_fenced.unwrap_or(self.source_fenced);
                 state.target_open = target_open.unwrap_or(self.target_open);
@@ -210,14 +215,14 @@ impl State {
                 break;
             };
             groups::apply(&mut state.group, step.write);
-            next = step.then;
+            next = step.next_input;
             states.push(state.clone());
         }
         states
     }
 
     /// Asserts the invariants of every state.
-    fn check(&self) {
+    fn assert_invariants(&self) {
         let run = self.group.run().unwrap();
         let fence = run.fence.as_ref();
         let applied = fence.is_some_and(|fence| fence.state == StepState::Applied && fence.gtid_set.is_some());
@@ -251,19 +256,22 @@ impl State {
     }
 
     /// Whether the run ends once every controller is healthy again: actors act, their facts arrive, and timers fire.
-    fn ends(&self) -> bool {
+    fn does_terminate(&self) -> bool {
         let mut state = self.clone();
         for _ in 0..12 {
             if state.group.run().unwrap().phase.is_terminal() {
                 return true;
             }
             let run_id = state.group.run().unwrap().run_id;
-            let acted = state.acted().into_iter().find_map(|(next, tells)| Some((next, tells?)));
+            let acted = state
+                .after_actor_steps()
+                .into_iter()
+                .find_map(|(next, tells)| Some((next, tells?)));
             if let Some((next, fact)) = acted {
                 let written = next.after_each_write(Input::from_fact(run_id, fact).unwrap());
                 state = written.last().cloned().unwrap_or(next);
             }
-            state.now += LATE;
+            state.now += PAST_DEADLINE_SECONDS;
             state = state.after_each_write(Input::Tick).last().cloned().unwrap_or(state);
         }
         false
@@ -285,12 +293,12 @@ fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<P
     let mut open = VecDeque::from([first]);
     let (mut outcomes, mut phases) = (BTreeSet::new(), BTreeSet::new());
     while let Some(state) = open.pop_front() {
-        state.check();
-        assert!(state.ends(), "a run that cannot end: {:?}", state.group.run());
+        state.assert_invariants();
+        assert!(state.does_terminate(), "a run that cannot end: {:?}", state.group.run());
         let run = state.group.run().unwrap();
         phases.insert(run.phase);
         outcomes.extend(run.result.as_ref().map(|result| result.outcome));
-        for next in state.successors().into_iter().map(State::without_stragglers) {
+        for next in state.successors().into_iter().map(State::without_stale_facts) {
             if seen.insert(next.key()) {
                 open.push_back(next);
             }

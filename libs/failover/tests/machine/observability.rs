@@ -13,7 +13,7 @@ use crate::kit::{IAD, PDX, World, at, facts, groups};
 #[test]
 fn a_run_ends_with_its_documented_block() {
     let mut world = World::with_cache(Proceed);
-    groups::failed_over(&mut world.group, IAD, -105_676);
+    groups::record_failover(&mut world.group, IAD, -105_676);
     world.annotate(PDX);
     let times = [
         (1, facts::granted()),
@@ -28,7 +28,7 @@ fn a_run_ends_with_its_documented_block() {
     ];
     for (seconds, fact) in times {
         world.now = seconds;
-        world.tell(fact);
+        world.deliver(fact);
     }
     let mut block = serde_json::to_value(world.run()).unwrap();
     let revision = block.as_object_mut().unwrap().remove("revision");
@@ -138,7 +138,7 @@ fn each_event_has_its_documented_type() {
 
 /// Each outcome emits its Events and is counted and timed once. spec: PF-OBS-03, PF-OBS-04
 #[test]
-fn every_end_is_told_and_counted_once() {
+fn every_end_is_reported_and_counted_once() {
     use EventReason::{
         PlannedFailoverFailed, PlannedFailoverManualRecoveryRequired, PlannedFailoverPromotionConfirmationFailed,
         PlannedFailoverRejected, PlannedFailoverSucceeded,
@@ -176,11 +176,11 @@ fn every_end_is_told_and_counted_once() {
     ];
     for (phase, told, outcome, events) in ways {
         let mut world = World::at_phase(phase);
-        told.into_iter().for_each(|fact| world.tell(fact));
+        told.into_iter().for_each(|fact| world.deliver(fact));
         assert_eq!(world.ending().0, outcome);
         let said: Vec<EventReason> = world.events().into_iter().map(|(reason, _)| reason).collect();
         assert!(said.ends_with(events), "{outcome}: {said:?}");
-        assert_eq!(world.counted(), [(PDX, outcome)]);
+        assert_eq!(world.counted_outcomes(), [(PDX, outcome)]);
         let timed = |effect: &Effect| matches!(effect, Effect::Ended { duration: Some(_), .. });
         assert!(world.effects.iter().any(timed), "{outcome}");
         if let Some(reason) = world.ending().1 {

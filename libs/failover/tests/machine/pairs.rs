@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bloodraven_failover::planned::absence::Manager;
+use bloodraven_failover::planned::absence::ManagerLiveness;
 use bloodraven_types::enums::OnSyncTimeout::Fail;
 use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten, Writable};
 use bloodraven_types::fact::{Fact, UnfenceObstacle};
@@ -20,7 +20,7 @@ fn pairs() -> impl Iterator<Item = (Outcome, Reason)> {
 }
 
 /// The reasons that may accompany the outcome `wanted`.
-pub(crate) fn reasons_beside(wanted: Outcome) -> impl Iterator<Item = Reason> {
+pub(crate) fn reasons_for(wanted: Outcome) -> impl Iterator<Item = Reason> {
     pairs()
         .filter(move |(outcome, _)| *outcome == wanted)
         .map(|(_, reason)| reason)
@@ -43,22 +43,22 @@ fn refused(change: impl FnOnce(&mut World)) -> World {
 }
 
 /// The two endings of a run that `fact` rolls back: with the source writable again, and with the source left fenced.
-fn turned_back(world: &World, fact: Fact) -> [World; 2] {
+fn rollback_endings(world: &World, fact: Fact) -> [World; 2] {
     let mut turned = world.clone();
-    turned.tell(fact);
+    turned.deliver(fact);
     assert_eq!(turned.phase(), Phase::RollingBack);
     if turned.run().promotion.is_some() {
-        turned.tell(facts::restored());
+        turned.deliver(facts::restored());
     }
     let mut fenced = turned.clone();
-    turned.tell(facts::unfenced());
-    fenced.tell(facts::unfence_failed(UnfenceObstacle::StatementsFailed));
+    turned.deliver(facts::unfenced());
+    fenced.deliver(facts::unfence_failed(UnfenceObstacle::StatementsFailed));
     [turned, fenced]
 }
 
-fn told(phase: Phase, fact: Fact) -> World {
+fn world_after_fact(phase: Phase, fact: Fact) -> World {
     let mut world = World::at_phase(phase);
-    world.tell(fact);
+    world.deliver(fact);
     world
 }
 
@@ -66,7 +66,7 @@ fn told(phase: Phase, fact: Fact) -> World {
 fn stalled(phase: Phase, fact: &Fact) -> World {
     let mut world = World::at_phase(phase);
     world.stall_for(fact, 121);
-    world.after(11);
+    world.advance_clock(11);
     world.tick();
     world
 }
@@ -74,7 +74,7 @@ fn stalled(phase: Phase, fact: &Fact) -> World {
 /// A run whose topology manager is absent.
 fn without_manager(phase: Phase) -> World {
     let mut world = World::at_phase(phase);
-    world.hear(Manager::Absent, 300);
+    world.report_manager_for(ManagerLiveness::Absent, 300);
     world
 }
 
@@ -97,13 +97,13 @@ fn not_started() -> Vec<World> {
     promoted_meanwhile.group.status.active_site = Some(site(PDX));
     promoted_meanwhile.tick();
     let mut held_meanwhile = World::at_phase(Phase::Admitting);
-    held_meanwhile.group.holds = vec![groups::deployment("web", 60)];
-    held_meanwhile.tell(facts::granted());
+    held_meanwhile.group.holds = vec![groups::deployment_hold("web", 60)];
+    held_meanwhile.deliver(facts::granted());
     let mut expected_elsewhere = World::orders();
     expected_elsewhere.annotate(&format!("{PDX}:expect={FRA}"));
     let mut never_granted = World::at_phase(Phase::Admitting);
     never_granted.tick_after(120);
-    let mut after_a_hold = told(
+    let mut after_a_hold = world_after_fact(
         Phase::Promoting,
         facts::promotion_failed(Reason::ExecuteFailed, Writable),
     );
@@ -121,13 +121,13 @@ fn not_started() -> Vec<World> {
         refused(|world| groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable),
         refused(|world| groups::status_of(&mut world.group, PDX).divergent_gtid = Some("x:1".to_owned())),
         refused(|world| {
-            let rotation = groups::claimed(ClaimKind::KeyringRotation);
+            let rotation = groups::other_claim(ClaimKind::KeyringRotation);
             world.group.status.claim = Some(ClaimStatus {
                 site: Some(site(PDX)),
                 ..rotation
             });
         }),
-        refused(|world| groups::failed_over(&mut world.group, IAD, -10)),
+        refused(|world| groups::record_failover(&mut world.group, IAD, -10)),
         refused(|world| groups::annotate_failover(&mut world.group, "yesterday", IAD)),
         expected_elsewhere,
         legacy("Pending"),
@@ -136,7 +136,7 @@ fn not_started() -> Vec<World> {
 }
 
 /// Runs that roll back before anything was written to their target.
-fn turned_back_all() -> Vec<World> {
+fn rolled_back_runs() -> Vec<World> {
     let cached = |phase| {
         let mut world = World::at_phase(phase);
         let run = world.run_mut();
@@ -172,19 +172,19 @@ fn turned_back_all() -> Vec<World> {
         (of(Phase::Promoting), nothing(Reason::PromotionAborted)),
     ];
     ways.into_iter()
-        .flat_map(|(world, fact)| turned_back(&world, fact))
+        .flat_map(|(world, fact)| rollback_endings(&world, fact))
         .collect()
 }
 
 /// Runs that end without a rollback, or whose rollback meets another problem.
-fn otherwise() -> Vec<World> {
+fn other_endings() -> Vec<World> {
     let removed = |phase| {
         let mut world = World::at_phase(phase);
         world.drop_site(IAD);
         world.tick();
         world
     };
-    let opened = |reason| told(Phase::Promoting, facts::promotion_failed(reason, MayBeWritable));
+    let opened = |reason| world_after_fact(Phase::Promoting, facts::promotion_failed(reason, MayBeWritable));
     let mut moved = World::at_phase(Phase::Promoting);
     groups::annotate_failover(&mut moved.group, &at(5).to_string(), FRA);
     moved.tick();
@@ -195,7 +195,7 @@ fn otherwise() -> Vec<World> {
         removed(Phase::Promoting),
         moved,
         unconfirmed,
-        told(
+        world_after_fact(
             Phase::RollingBack,
             facts::unfence_failed(UnfenceObstacle::ForeignWritable),
         ),
@@ -222,7 +222,7 @@ fn otherwise() -> Vec<World> {
 #[test]
 fn every_pair_of_the_tables_is_made() {
     let wanted: BTreeSet<(Outcome, Reason)> = pairs().collect();
-    let worlds = [not_started(), turned_back_all(), otherwise()];
+    let worlds = [not_started(), rolled_back_runs(), other_endings()];
     let made: BTreeSet<(Outcome, Reason)> = worlds
         .iter()
         .flatten()

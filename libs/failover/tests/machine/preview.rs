@@ -6,10 +6,10 @@ use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest};
 use bloodraven_types::enums::SiteState;
 use bloodraven_types::{ConfigDuration, Group, RunId};
 
-use crate::kit::groups::{IAD, PDX, at, failed_over, orders, status_of};
+use crate::kit::groups::{IAD, PDX, at, orders, record_failover, status_of};
 
 /// Whether a real request would ask for the claim immediately.
-fn accepted(group: &Group, value: &str) -> bool {
+fn is_accepted(group: &Group, value: &str) -> bool {
     let mut asked = group.clone();
     asked.annotations.insert(PLANNED_FAILOVER.to_owned(), value.to_owned());
     let input = Input::Requested {
@@ -30,7 +30,7 @@ fn accepted(group: &Group, value: &str) -> bool {
 /// A dry run finds no problem exactly when a real request would be accepted, and otherwise names the reason.
 /// spec: X-PRE-01, X-DRY-01, X-CAS-01
 #[test]
-fn a_preview_says_what_a_request_would_meet() {
+fn a_preview_predicts_the_result_of_a_request() {
     type Change = fn(&mut Group);
     let cases: [(Change, &str, Option<&str>); 11] = [
         (|_| {}, PDX, None),
@@ -40,7 +40,7 @@ fn a_preview_says_what_a_request_would_meet() {
         (|_| {}, "sjc", Some("UnknownSite")),
         (|_| {}, IAD, Some("AlreadyActive")),
         (|group| group.status.active_site = None, PDX, Some("AuthorityUnsettled")),
-        (|group| failed_over(group, IAD, -60), PDX, Some("CooldownActive")),
+        (|group| record_failover(group, IAD, -60), PDX, Some("CooldownActive")),
         (
             |group| group.spec.planned_failover.max_lag_wait = ConfigDuration::seconds(0),
             PDX,
@@ -62,7 +62,7 @@ fn a_preview_says_what_a_request_would_meet() {
         change(&mut group);
         let request = PlannedFailoverRequest::parse(value).unwrap();
         let found = preview(&group, &request, at(0));
-        assert_eq!(found.is_none(), accepted(&group, value), "{value} {found:?}");
+        assert_eq!(found.is_none(), is_accepted(&group, value), "{value} {found:?}");
         match (&found, refused) {
             (Some(finding), Some(reason)) => assert!(finding.detail.contains(reason), "{value} {finding:?}"),
             (found, reason) => assert_eq!(found.is_some(), reason.is_some(), "{value} {found:?}"),

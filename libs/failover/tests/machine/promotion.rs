@@ -18,7 +18,7 @@ use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, server, site};
 fn the_tail_goes_in_its_order() {
     let mut world = World::at_phase(Phase::Promoting);
     let run_id = world.run().run_id;
-    let follows = world.one_write(world.input_of(facts::promoted_at(9))).unwrap();
+    let follows = world.apply_first_write(world.input_of(facts::promoted_at(9))).unwrap();
     assert_eq!(world.group.annotation(LAST_FAILOVER), Some(at(9).to_string().as_str()));
     assert_eq!(world.group.annotation(LAST_FAILOVER_TARGET), Some(PDX));
     assert_eq!(
@@ -35,11 +35,11 @@ fn the_tail_goes_in_its_order() {
     };
     assert_eq!((command.target, command.source), (site(PDX), site(IAD)));
     let writes = world.writes;
-    assert_eq!(world.one_write(follows.unwrap()).unwrap(), None);
+    assert_eq!(world.apply_first_write(follows.unwrap()).unwrap(), None);
     assert_eq!(world.writes, writes, "recorded once");
 
-    world.after(2);
-    let follows = world.one_write(world.input_of(facts::published_dns(Some(StepState::Applied))));
+    world.advance_clock(2);
+    let follows = world.apply_first_write(world.input_of(facts::published_dns(Some(StepState::Applied))));
     let confirmed = format!("{run_id}:since={}", at(9).to_compact_string());
     assert_eq!(world.group.annotation(CONFIRMED), Some(confirmed.as_str()));
     assert_eq!(claim::holder(&world.group), claim::Claim::Free);
@@ -49,7 +49,7 @@ fn the_tail_goes_in_its_order() {
     assert_eq!(world.effects.iter().filter(|effect| **effect == released).count(), 1);
     assert_eq!(world.phase(), Phase::Promoting);
 
-    let follows = world.one_write(follows.unwrap().unwrap()).unwrap();
+    let follows = world.apply_first_write(follows.unwrap().unwrap()).unwrap();
     assert_eq!(world.phase(), Phase::Publishing);
     let promotion = world.run().promotion.as_ref().unwrap();
     assert_eq!(
@@ -71,7 +71,7 @@ fn the_tail_goes_in_its_order() {
         None,
         "the run's own annotations are tidied"
     );
-    assert_eq!(world.count(EventReason::PlannedFailoverSucceeded), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverSucceeded), 1);
     let duration = std::time::Duration::from_secs(2);
     assert!(world.effects.contains(&Effect::Ended {
         target: site(PDX),
@@ -85,18 +85,18 @@ fn the_tail_goes_in_its_order() {
 #[test]
 fn dns_that_does_not_follow_is_a_warning() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted());
-    world.tell(facts::published_dns(Some(StepState::Failed)));
+    world.deliver(facts::promoted());
+    world.deliver(facts::published_dns(Some(StepState::Failed)));
     assert_eq!(world.ending(), (Outcome::Succeeded, None));
     assert_eq!(world.warnings(), [Warning::DNSUpdateFailed]);
     assert_eq!(World::at_phase(Phase::Succeeded).run().dns, None);
     let dns = world.run().dns.as_ref().unwrap();
     assert_eq!(dns.state, StepState::Failed);
     assert_eq!(dns.last_error.as_deref(), Some("the zone answers 503"));
-    assert_eq!(world.count(EventReason::PlannedFailoverDNSUpdateFailed), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverDNSUpdateFailed), 1);
     assert!(
         world
-            .event(EventReason::PlannedFailoverSucceeded)
+            .last_event_message(EventReason::PlannedFailoverSucceeded)
             .contains("DNSUpdateFailed")
     );
 }
@@ -106,32 +106,32 @@ fn dns_that_does_not_follow_is_a_warning() {
 #[test]
 fn labels_that_are_left_are_named_at_the_end() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted());
-    world.tell(facts::published_but(|published| {
+    world.deliver(facts::promoted());
+    world.deliver(facts::published_with_change(|published| {
         published.label_error = Some("pods of \"pdx\": 403".to_owned());
     }));
     assert_eq!(world.ending(), (Outcome::Succeeded, None));
     let message = "promoted \"pdx\"; the role labels have not been updated yet: pods of \"pdx\": 403";
     assert_eq!(world.run().message, message);
-    assert_eq!(world.event(EventReason::PlannedFailoverSucceeded), message);
+    assert_eq!(world.last_event_message(EventReason::PlannedFailoverSucceeded), message);
 }
 
 /// A peer that is unreachable at the confirmation produces a warning on a successful run. spec: PF-ADM-13
 #[test]
-fn a_peer_silent_at_the_confirmation_is_a_warning() {
+fn a_peer_unresponsive_at_the_confirmation_is_a_warning() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted_but(|promotion| {
+    world.deliver(facts::promoted_with_change(|promotion| {
         promotion.unreachable_peers = vec![site(AMS)]
     }));
     assert_eq!(
         world.run().promotion.as_ref().unwrap().warnings,
         [Warning::UnreachablePeers]
     );
-    world.tell(facts::published());
+    world.deliver(facts::published());
     assert_eq!(world.warnings(), [Warning::UnreachablePeers]);
     assert!(
         world
-            .event(EventReason::PlannedFailoverSucceeded)
+            .last_event_message(EventReason::PlannedFailoverSucceeded)
             .contains("UnreachablePeers")
     );
 }
@@ -141,8 +141,8 @@ fn a_peer_silent_at_the_confirmation_is_a_warning() {
 fn the_failover_record_never_moves_back() {
     let mut world = World::orders();
     world.annotate(PDX);
-    world.after(20);
-    world.tell_all([
+    world.advance_clock(20);
+    world.deliver_all([
         facts::granted(),
         facts::fenced(),
         facts::drained(),
@@ -152,7 +152,7 @@ fn the_failover_record_never_moves_back() {
     assert_eq!(world.group.annotation(LAST_FAILOVER), Some(at(20).to_string().as_str()));
 
     let mut world = World::at_phase(Phase::Publishing);
-    groups::failed_over(&mut world.group, FRA, 30);
+    groups::record_failover(&mut world.group, FRA, 30);
     world.tick();
     assert_eq!(world.ending().0, Outcome::Succeeded);
     assert_eq!(world.group.status.last_failover.as_ref().unwrap().target, site(FRA));
@@ -164,14 +164,14 @@ fn the_failover_record_never_moves_back() {
 
 /// A failover in the same second as the previous one is recorded as the later of the two. spec: PF-PUB-03
 #[test]
-fn two_failovers_in_a_second_are_told_apart() {
+fn two_failovers_in_a_second_are_distinguished() {
     let mut world = World::at_phase(Phase::Promoting);
-    groups::failed_over(&mut world.group, IAD, 9);
+    groups::record_failover(&mut world.group, IAD, 9);
     let baseline = history::baseline(&world.group).unwrap();
     world.run_mut().claim_baseline = Some(baseline);
-    world.tell(facts::promoted_at(9));
+    world.deliver(facts::promoted_at(9));
     assert_eq!(world.group.annotation(LAST_FAILOVER), Some(at(10).to_string().as_str()));
-    world.tell(facts::published());
+    world.deliver(facts::published());
     assert_eq!(world.phase(), Phase::Succeeded);
     assert_eq!(world.group.status.last_failover.as_ref().unwrap().target, site(PDX));
 }
@@ -198,7 +198,7 @@ fn after_a_possible_write_nothing_is_guessed() {
     for reached in [MayBeWritable, Writable] {
         for (told, outcome, reason) in pairs {
             let mut world = World::at_phase(Phase::Promoting);
-            world.tell(facts::promotion_failed(told, reached));
+            world.deliver(facts::promotion_failed(told, reached));
             assert_eq!(world.ending(), (outcome, Some(reason)), "{told}");
             assert_eq!(
                 world.group.status.planned_failover_hold.is_some(),
@@ -214,7 +214,7 @@ fn after_a_possible_write_nothing_is_guessed() {
 #[test]
 fn a_promotion_of_another_server_is_held() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promoted_but(|promotion| {
+    world.deliver(facts::promoted_with_change(|promotion| {
         promotion.target_server_uuid = server("other")
     }));
     assert_eq!(world.ending().0, Outcome::ManualRecoveryRequired);
@@ -224,14 +224,17 @@ fn a_promotion_of_another_server_is_held() {
 /// If the promoter does not report within two minutes plus a grace period, the promotion is unconfirmed, not assumed to
 /// have failed. spec: PF-PRO-08
 #[test]
-fn a_silent_promoter_is_not_taken_to_have_done_nothing() {
+fn an_unresponsive_promoter_may_have_written() {
     let mut world = World::at_phase(Phase::Promoting);
     world.tick_after(132);
     assert_eq!(world.phase(), Phase::Promoting);
     world.tick_after(1);
     world.assert_ended(Outcome::PromotedUnconfirmed, Reason::PromotionUnconfirmed);
-    assert_eq!(world.count(EventReason::PlannedFailoverPromotionConfirmationFailed), 1);
-    assert_eq!(world.count(EventReason::PlannedFailoverFailed), 1);
+    assert_eq!(
+        world.count_events(EventReason::PlannedFailoverPromotionConfirmationFailed),
+        1
+    );
+    assert_eq!(world.count_events(EventReason::PlannedFailoverFailed), 1);
 }
 
 /// Once the promotion is recorded, neither another attempt's failure nor a deadline undoes it. spec: PF-CLM-06
@@ -239,8 +242,8 @@ fn a_silent_promoter_is_not_taken_to_have_done_nothing() {
 fn a_recorded_promotion_is_final() {
     for reached in [NothingWritten, MayBeWritable] {
         let mut world = World::at_phase(Phase::Promoting);
-        world.tell(facts::promoted());
-        world.tell(facts::promotion_failed(Reason::ForeignWritable, reached));
+        world.deliver(facts::promoted());
+        world.deliver(facts::promotion_failed(Reason::ForeignWritable, reached));
         world.tick_after(5000);
         assert_eq!(world.ending().0, Outcome::Succeeded);
     }
@@ -258,7 +261,7 @@ fn a_publication_that_never_comes_keeps_no_claim() {
         rfc2136: None,
     });
     let run_id = world.run().run_id;
-    world.tell(facts::promoted());
+    world.deliver(facts::promoted());
     world.tick_after(40);
     assert_eq!(claim::holder(&world.group), claim::Claim::Planned { run_id });
     world.tick_after(15);
@@ -272,8 +275,8 @@ fn a_publication_that_never_comes_keeps_no_claim() {
 #[test]
 fn a_promotion_that_gave_its_claim_back_ends_without_a_publisher() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.one_write(world.input_of(facts::promoted())).unwrap();
-    world.one_write(world.input_of(facts::published())).unwrap();
+    world.apply_first_write(world.input_of(facts::promoted())).unwrap();
+    world.apply_first_write(world.input_of(facts::published())).unwrap();
     assert_eq!(claim::holder(&world.group), claim::Claim::Free);
     assert_eq!(world.run().phase, Phase::Promoting);
     world.tick_after(60);
@@ -285,7 +288,7 @@ fn a_promotion_that_gave_its_claim_back_ends_without_a_publisher() {
 fn an_unrecorded_promotion_is_not_published() {
     let mut world = World::at_phase(Phase::Promoting);
     let before = world.group.clone();
-    world.tell(facts::published());
+    world.deliver(facts::published());
     assert_eq!(world.group, before);
 }
 
@@ -293,7 +296,7 @@ fn an_unrecorded_promotion_is_not_published() {
 #[test]
 fn the_hold_lists_what_the_failing_step_classified() {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(Fact::PromotionFailed(PromotionFailed {
+    world.deliver(Fact::PromotionFailed(PromotionFailed {
         reason: Reason::ForeignWritable,
         detail: "another site answers writable: fra".to_owned(),
         reached: MayBeWritable,
@@ -311,21 +314,21 @@ fn a_huge_fenced_set_is_recorded_without_a_watermark() {
         .map(|number| format!(":{}", 2 * number + 1_000_000))
         .collect::<String>();
     let huge = format!("{}{huge}", server(IAD));
-    assert!(huge.len() > bloodraven_failover::status::history::WATERMARK_LIMIT / 2);
+    assert!(huge.len() > bloodraven_failover::status::history::MAX_WATERMARK_BYTES / 2);
     let huge = format!("{huge},{}", huge.replace(":1", ":21"));
-    assert!(huge.len() > bloodraven_failover::status::history::WATERMARK_LIMIT);
+    assert!(huge.len() > bloodraven_failover::status::history::MAX_WATERMARK_BYTES);
     let mut world = World::at_phase(Phase::Fencing);
-    world.tell(facts::fenced_with(&huge));
-    world.tell(facts::drained());
-    world.tell(facts::caught_up_with(&huge));
-    world.tell(facts::promoted());
+    world.deliver(facts::fenced_with(&huge));
+    world.deliver(facts::drained());
+    world.deliver(facts::caught_up_with(&huge));
+    world.deliver(facts::promoted());
     assert_eq!(world.group.annotation(LAST_FAILOVER_TARGET), Some(PDX));
     assert_eq!(world.group.annotation(LAST_FAILOVER_WATERMARK), None);
     assert_eq!(
         promotion_stage(&world.group, world.run()),
         PromotionStage::Recorded { at: at(9) }
     );
-    world.tell(facts::published());
+    world.deliver(facts::published());
     let record = world.group.status.last_failover.as_ref().unwrap();
     assert_eq!(record.promotion_gtid_executed.as_ref(), Some(&huge));
 }

@@ -19,7 +19,7 @@ use crate::pairs;
 
 /// The facts that controllers may report in `phase`, with every reason. Facts that advance the run are repeated to make
 /// them more likely.
-fn words_of(phase: Phase) -> Vec<Fact> {
+fn possible_facts(phase: Phase) -> Vec<Fact> {
     use Reason::{AuthorityChanged, FenceFailed, LagTimeout, SourceLost, SourceUnfenced, TargetLost};
     let (goes_on, others) = match phase {
         Phase::Admitting => {
@@ -89,7 +89,7 @@ fn promotions() -> Vec<Fact> {
         facts::promotion_failed(Reason::PromotionUnconfirmed, MayBeWritable),
         facts::promotion_failed(Reason::ExecuteFailed, Writable),
     ]);
-    for reason in pairs::reasons_beside(Outcome::RolledBack) {
+    for reason in pairs::reasons_for(Outcome::RolledBack) {
         for reached in [NothingWritten, NothingWritten, MayBeWritable, Writable] {
             words.push(facts::promotion_failed(reason, reached));
         }
@@ -101,12 +101,12 @@ fn promotions() -> Vec<Fact> {
 const CHOICES: usize = 32 * 720_720;
 
 /// Takes one step of a walk. `choice` selects the action and its variant.
-fn wander(world: &mut World, choice: usize) {
+fn take_random_step(world: &mut World, choice: usize) {
     let (what, how) = (choice % 32, choice / 32);
     let phase = world.group.run().map(|run| run.phase);
     match what {
         0..=23 => {
-            let words = words_of(phase.unwrap_or(Phase::Deferred));
+            let words = possible_facts(phase.unwrap_or(Phase::Deferred));
             let input = world.input_of(words[how % words.len()].clone());
             let _placed = world.input(input);
         }
@@ -134,12 +134,12 @@ fn wander(world: &mut World, choice: usize) {
             world.tick();
         }
         30 if how.is_multiple_of(4) => world.write_request("pdx:colour=red"),
-        _ => disturb(world, how),
+        _ => change_group(world, how),
     }
 }
 
 /// Changes the group during the run.
-fn disturb(world: &mut World, how: usize) {
+fn change_group(world: &mut World, how: usize) {
     let second = at(world.now).to_string();
     match how % 28 {
         0 => world.group.status.active_site = None,
@@ -172,7 +172,7 @@ fn disturb(world: &mut World, how: usize) {
             let epoch = world.group.epoch().next();
             world.group.status.claim = Some(ClaimStatus {
                 epoch,
-                ..groups::claimed(ClaimKind::Emergency)
+                ..groups::other_claim(ClaimKind::Emergency)
             });
         }
         26 | 27 => {
@@ -185,12 +185,12 @@ fn disturb(world: &mut World, how: usize) {
             candidate.role = SiteRole::PrimaryCandidate;
         }
     }
-    world.touch();
+    world.bump_resource_version();
 }
 
 /// Asserts the invariants after each step. `World` itself checks each write's revision and epoch, that others' fields
 /// and claims are untouched, and that a terminal record is final.
-fn check(world: &World) {
+fn assert_invariants(world: &World) {
     let Some(run) = world.group.run() else { return };
     let fence = run.fence.as_ref();
     let applied = fence.is_some_and(|fence| fence.state == StepState::Applied && fence.gtid_set.is_some());
@@ -213,14 +213,14 @@ fn check(world: &World) {
 }
 
 /// The initial world: a group with a cache, without one, or in a cooldown that defers requests.
-fn beginning(of: usize) -> World {
+fn initial_world(of: usize) -> World {
     match of {
         0 => World::with_cache(Fail),
         1 => World::with_cache(Proceed),
         2 => {
             let mut world = World::orders();
             world.group.spec.planned_failover.on_cooldown = OnCooldown::Defer;
-            groups::failed_over(&mut world.group, IAD, -100);
+            groups::record_failover(&mut world.group, IAD, -100);
             world
         }
         _ => World::orders(),
@@ -236,11 +236,11 @@ proptest! {
     /// spec: PF-DUR-01, PF-CLM-01, PF-OBS-01 report: B37
     #[test]
     fn any_walk_keeps_the_rules(begins in 0_usize..6, choices in prop::collection::vec(0_usize..CHOICES, 1..200)) {
-        let mut world = beginning(begins);
+        let mut world = initial_world(begins);
         let mut ended = BTreeSet::new();
         for choice in choices {
-            wander(&mut world, choice);
-            check(&world);
+            take_random_step(&mut world, choice);
+            assert_invariants(&world);
             ended.extend(world.group.run().filter(|run| run.result.is_some()).map(|run| run.run_id));
         }
         let told = |effect: &&Effect| matches!(effect, Effect::Ended { duration: Some(_), .. });

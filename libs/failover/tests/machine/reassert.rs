@@ -1,16 +1,18 @@
 //! The re-assert: which site is named, and which live responses allow making it writable.
 
-use bloodraven_failover::checks::judge::{Answers, ProbeError};
-use bloodraven_failover::repair::reassert::{NotNow, judge, named, not_before};
-use bloodraven_failover::repair::{Named, NamedBy};
-use bloodraven_failover::status::summary::due;
+use bloodraven_failover::checks::judge::{ProbeError, ProbeResults};
+use bloodraven_failover::repair::reassert::{
+    ReassertObstacle, check_preconditions, earliest_retry_time, identify_primary,
+};
+use bloodraven_failover::repair::{IdentifiedPrimary, PrimaryEvidence};
+use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::{
     ConfigDuration, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, ObjectUid, Outcome, Reason, ResourceVersion,
     SiteRole, SiteState, StepState, WriteLease,
 };
 
-use crate::kit::{AMS, FRA, IAD, PDX, World, at, dice::Dice, facts, groups, gtids, server, servers, site};
+use crate::kit::{AMS, FRA, IAD, PDX, World, at, dice::TestRng, facts, groups, gtids, server, servers, site};
 
 fn lease_of(name: &str, state: LeaseState) -> WriteLease {
     WriteLease {
@@ -25,18 +27,18 @@ fn lease_of(name: &str, state: LeaseState) -> WriteLease {
 }
 
 /// The situation that the re-assert repairs: `iad` is fenced and all other sites replicate from it.
-fn all_sites_read_only() -> Answers {
+fn all_sites_read_only() -> ProbeResults {
     let mut answers = servers::healthy();
     answers.insert(site(IAD), Ok(servers::detached(IAD)));
     answers
 }
 
-fn iad() -> Named {
-    Named {
+fn iad() -> IdentifiedPrimary {
+    IdentifiedPrimary {
         site: site(IAD),
         server_uuid: Some(server(IAD)),
         gtid_set: Some(facts::fenced_set()),
-        by: NamedBy::WriteLease,
+        evidence: PrimaryEvidence::WriteLease,
     }
 }
 
@@ -46,14 +48,17 @@ fn iad() -> Named {
 #[test]
 fn the_most_specific_naming_counts() {
     let group = groups::orders();
-    assert_eq!(named(&group, None), None, "a start-up is for a human");
+    assert_eq!(identify_primary(&group, None), None, "a start-up is for a human");
     for state in [LeaseState::Held, LeaseState::Revoked, LeaseState::Released] {
-        let by_lease = named(&group, Some(&lease_of(PDX, state))).unwrap();
-        assert_eq!((by_lease.site, by_lease.by), (site(PDX), NamedBy::WriteLease));
+        let by_lease = identify_primary(&group, Some(&lease_of(PDX, state))).unwrap();
+        assert_eq!(
+            (by_lease.site, by_lease.evidence),
+            (site(PDX), PrimaryEvidence::WriteLease)
+        );
         assert_eq!(by_lease.server_uuid, Some(server(PDX)));
     }
     assert_eq!(
-        named(&group, Some(&lease_of(FRA, LeaseState::Held))),
+        identify_primary(&group, Some(&lease_of(FRA, LeaseState::Held))),
         None,
         "never promoted"
     );
@@ -63,29 +68,32 @@ fn the_most_specific_naming_counts() {
     let followers = followed.status.sites.iter_mut().filter(|status| status.name != IAD);
     followers.for_each(|status| status.source_host = Some("iad:3306".to_owned()));
     assert_eq!(
-        named(&followed, None),
+        identify_primary(&followed, None),
         None,
         "without a lease an administrator has fenced it"
     );
     followed.spec.write_lease.enabled = true;
-    let by_followers = named(&followed, None).unwrap();
-    assert_eq!((by_followers.site, by_followers.by), (site(IAD), NamedBy::Followers));
+    let by_followers = identify_primary(&followed, None).unwrap();
+    assert_eq!(
+        (by_followers.site, by_followers.evidence),
+        (site(IAD), PrimaryEvidence::Replicas)
+    );
 
     let mut failed_over = group.clone();
-    groups::failed_over(&mut failed_over, IAD, -10);
+    groups::record_failover(&mut failed_over, IAD, -10);
     failed_over
         .status
         .last_failover
         .as_mut()
         .unwrap()
         .promotion_gtid_executed = Some(facts::fenced_set());
-    let other = named(&failed_over, Some(&lease_of(PDX, LeaseState::Released))).unwrap();
+    let other = identify_primary(&failed_over, Some(&lease_of(PDX, LeaseState::Released))).unwrap();
     assert_eq!(
-        (other.site, other.by, other.server_uuid),
-        (site(IAD), NamedBy::LastFailover, None)
+        (other.site, other.evidence, other.server_uuid),
+        (site(IAD), PrimaryEvidence::LastFailover, None)
     );
     assert_eq!(other.gtid_set, Some(facts::fenced_set()));
-    let same = named(&failed_over, Some(&lease_of(IAD, LeaseState::Released))).unwrap();
+    let same = identify_primary(&failed_over, Some(&lease_of(IAD, LeaseState::Released))).unwrap();
     assert_eq!(
         same.server_uuid,
         Some(server(IAD)),
@@ -94,15 +102,18 @@ fn the_most_specific_naming_counts() {
 
     let fenced = World::left_fenced(UnfenceObstacle::StatementsFailed).group;
     let run_id = fenced.run().unwrap().run_id;
-    let by_run = named(&fenced, Some(&lease_of(PDX, LeaseState::Held))).unwrap();
-    assert_eq!((by_run.site, by_run.by), (site(IAD), NamedBy::Run(run_id)));
+    let by_run = identify_primary(&fenced, Some(&lease_of(PDX, LeaseState::Held))).unwrap();
+    assert_eq!(
+        (by_run.site, by_run.evidence),
+        (site(IAD), PrimaryEvidence::Run(run_id))
+    );
     assert_eq!(by_run.server_uuid, Some(server(IAD)));
 
     let mut unreadable = failed_over;
     unreadable.status.last_failover = None;
     groups::annotate_failover(&mut unreadable, "junk", IAD);
     assert_eq!(
-        named(&unreadable, Some(&lease_of(IAD, LeaseState::Held))),
+        identify_primary(&unreadable, Some(&lease_of(IAD, LeaseState::Held))),
         None,
         "the history is unknown"
     );
@@ -111,18 +122,21 @@ fn the_most_specific_naming_counts() {
 /// No controller lifts a fence that a run could not attribute, whatever else names the site, until a later failover is
 /// recorded. spec: PF-RBK-06, PF-HEA-01
 #[test]
-fn an_unattributable_fence_is_lifted_by_no_program() {
+fn an_unattributable_fence_is_lifted_by_no_controller() {
     let mut group = World::left_fenced(UnfenceObstacle::FenceNotAttributable).group;
     let lease = lease_of(IAD, LeaseState::Released);
-    assert_eq!(named(&group, Some(&lease)), None);
-    groups::failed_over(&mut group, IAD, -500);
+    assert_eq!(identify_primary(&group, Some(&lease)), None);
+    groups::record_failover(&mut group, IAD, -500);
     assert_eq!(
-        named(&group, Some(&lease)),
+        identify_primary(&group, Some(&lease)),
         None,
         "a failover from before it says nothing"
     );
-    groups::failed_over(&mut group, IAD, 50_000);
-    assert_eq!(named(&group, Some(&lease)).unwrap().by, NamedBy::LastFailover);
+    groups::record_failover(&mut group, IAD, 50_000);
+    assert_eq!(
+        identify_primary(&group, Some(&lease)).unwrap().evidence,
+        PrimaryEvidence::LastFailover
+    );
 }
 
 /// A fence that only an administrator may lift (a foreign one, or a legacy run's on any site) stays protected even
@@ -138,11 +152,11 @@ fn what_is_left_to_people_outlives_its_block() {
     for mut world in [others, legacy] {
         world.group.status.active_site = None;
         groups::status_of(&mut world.group, IAD).state = SiteState::ReadOnly;
-        assert_eq!(named(&world.group, Some(&lease)), None);
+        assert_eq!(identify_primary(&world.group, Some(&lease)), None);
         world.annotate("nowhere");
         world.assert_ended(Outcome::NotStarted, Reason::UnknownSite);
         assert_eq!(
-            named(&world.group, Some(&lease)),
+            identify_primary(&world.group, Some(&lease)),
             None,
             "the refused request changes nothing"
         );
@@ -151,13 +165,13 @@ fn what_is_left_to_people_outlives_its_block() {
         world.group.status.active_site = Some(site(IAD));
         let source = groups::status_of(&mut world.group, IAD);
         (source.state, source.last_seen) = (SiteState::Writable, Some(at(20)));
-        if let Some(status) = due(&world.group, at(21)) {
+        if let Some(status) = updated_summary(&world.group, at(21)) {
             world.group.status = status;
         }
-        assert_eq!(named(&world.group, Some(&lease)), None);
+        assert_eq!(identify_primary(&world.group, Some(&lease)), None);
         groups::status_of(&mut world.group, IAD).last_seen = Some(at(60));
-        world.group.status = due(&world.group, at(61)).unwrap();
-        assert_eq!(named(&world.group, Some(&lease)).unwrap().site, site(IAD));
+        world.group.status = updated_summary(&world.group, at(61)).unwrap();
+        assert_eq!(identify_primary(&world.group, Some(&lease)).unwrap().site, site(IAD));
     }
 }
 
@@ -166,40 +180,46 @@ fn what_is_left_to_people_outlives_its_block() {
 #[test]
 fn one_thing_amiss_keeps_it_shut() {
     let group = groups::orders();
-    assert_eq!(judge(&group, &iad(), &all_sites_read_only()), Ok(server(IAD)));
+    assert_eq!(
+        check_preconditions(&group, &iad(), &all_sites_read_only()),
+        Ok(server(IAD))
+    );
 
     for name in [IAD, PDX, FRA, AMS] {
         let mut silent = all_sites_read_only();
-        servers::silence(&mut silent, name);
-        let refused = judge(&group, &iad(), &silent).unwrap_err();
+        servers::make_unreachable(&mut silent, name);
+        let refused = check_preconditions(&group, &iad(), &silent).unwrap_err();
         assert!(
-            matches!(refused, NotNow::Unreachable { site: of, .. } if of == site(name)),
+            matches!(refused, ReassertObstacle::Unreachable { site: of, .. } if of == site(name)),
             "{name}"
         );
         let mut unasked = all_sites_read_only();
         unasked.remove(&site(name));
         assert!(
-            matches!(judge(&group, &iad(), &unasked), Err(NotNow::Unreachable { .. })),
+            matches!(
+                check_preconditions(&group, &iad(), &unasked),
+                Err(ReassertObstacle::Unreachable { .. })
+            ),
             "{name}"
         );
 
         let mut writable = all_sites_read_only();
-        servers::answer(&mut writable, name).super_read_only = false;
-        let judged = judge(&group, &iad(), &writable);
+        servers::observation_mut(&mut writable, name).super_read_only = false;
+        let judged = check_preconditions(&group, &iad(), &writable);
         let expected = if name == IAD {
             // Only administrators can write to the named server, so it still needs to be opened to applications.
             Ok(server(IAD))
         } else {
-            Err(NotNow::Writable { site: site(name) })
+            Err(ReassertObstacle::Writable { site: site(name) })
         };
         assert_eq!(judged, expected, "read_only alone is no fence (report B21)");
     }
 
     for (name, opened) in [(IAD, true), (PDX, false)] {
         let mut shut_out = all_sites_read_only();
-        let answer = servers::answer(&mut shut_out, name);
+        let answer = servers::observation_mut(&mut shut_out, name);
         (answer.read_only, answer.super_read_only, answer.offline_mode) = (false, false, true);
-        let judged = judge(&group, &iad(), &shut_out);
+        let judged = check_preconditions(&group, &iad(), &shut_out);
         assert_eq!(
             judged.is_ok(),
             opened,
@@ -208,22 +228,28 @@ fn one_thing_amiss_keeps_it_shut() {
     }
 
     let mut replaced = all_sites_read_only();
-    servers::answer(&mut replaced, IAD).server_uuid = server("elsewhere");
-    assert!(matches!(judge(&group, &iad(), &replaced), Err(NotNow::Replaced { .. })));
+    servers::observation_mut(&mut replaced, IAD).server_uuid = server("elsewhere");
+    assert!(matches!(
+        check_preconditions(&group, &iad(), &replaced),
+        Err(ReassertObstacle::Replaced { .. })
+    ));
     let mut twins = all_sites_read_only();
-    servers::answer(&mut twins, AMS).server_uuid = server(IAD);
-    assert!(matches!(judge(&group, &iad(), &twins), Err(NotNow::SameServer { .. })));
+    servers::observation_mut(&mut twins, AMS).server_uuid = server(IAD);
+    assert!(matches!(
+        check_preconditions(&group, &iad(), &twins),
+        Err(ReassertObstacle::SameServer { .. })
+    ));
     let mut follows = all_sites_read_only();
-    servers::answer(&mut follows, IAD).channels = vec![servers::channel()];
+    servers::observation_mut(&mut follows, IAD).channels = vec![servers::channel()];
     assert_eq!(
-        judge(&group, &iad(), &follows),
-        Err(NotNow::Follows { site: site(IAD) })
+        check_preconditions(&group, &iad(), &follows),
+        Err(ReassertObstacle::IsReplica { site: site(IAD) })
     );
     let mut gone = group.clone();
     gone.spec.sites.retain(|spec| spec.name != site(IAD));
     assert!(matches!(
-        judge(&gone, &iad(), &all_sites_read_only()),
-        Err(NotNow::Unreachable { .. })
+        check_preconditions(&gone, &iad(), &all_sites_read_only()),
+        Err(ReassertObstacle::Unreachable { .. })
     ));
 }
 
@@ -235,32 +261,39 @@ fn it_must_lack_nothing() {
     let more = gtids(IAD, "1-103");
     for name in [PDX, FRA, AMS] {
         let mut executed = all_sites_read_only();
-        servers::answer(&mut executed, name).gtid_executed.clone_from(&more);
+        servers::observation_mut(&mut executed, name)
+            .gtid_executed
+            .clone_from(&more);
         let mut received = all_sites_read_only();
-        servers::answer(&mut received, name).channels[0].retrieved_gtid_set = more.clone();
+        servers::observation_mut(&mut received, name).channels[0].retrieved_gtid_set = more.clone();
         for answers in [executed, received] {
-            let Err(NotNow::Incomplete { missing, count, of, .. }) = judge(&group, &iad(), &answers) else {
+            let Err(ReassertObstacle::Incomplete { missing, count, of, .. }) =
+                check_preconditions(&group, &iad(), &answers)
+            else {
                 panic!("{name} has more")
             };
             assert_eq!((missing, count), (gtids(IAD, "101-103"), 3));
             assert_eq!(of, format!("site \"{name}\""));
         }
         let mut junk = all_sites_read_only();
-        servers::answer(&mut junk, name).gtid_executed = "junk".to_owned();
-        assert!(matches!(judge(&group, &iad(), &junk), Err(NotNow::InvalidGtid { .. })));
+        servers::observation_mut(&mut junk, name).gtid_executed = "junk".to_owned();
+        assert!(matches!(
+            check_preconditions(&group, &iad(), &junk),
+            Err(ReassertObstacle::InvalidGtid { .. })
+        ));
     }
-    let recorded = Named {
+    let recorded = IdentifiedPrimary {
         gtid_set: Some(more),
         ..iad()
     };
     assert!(matches!(
-        judge(&group, &recorded, &all_sites_read_only()),
-        Err(NotNow::Incomplete { .. })
+        check_preconditions(&group, &recorded, &all_sites_read_only()),
+        Err(ReassertObstacle::Incomplete { .. })
     ));
     let mut ahead = all_sites_read_only();
-    servers::answer(&mut ahead, IAD).gtid_executed = gtids(IAD, "1-200");
+    servers::observation_mut(&mut ahead, IAD).gtid_executed = gtids(IAD, "1-200");
     assert_eq!(
-        judge(&group, &recorded, &ahead),
+        check_preconditions(&group, &recorded, &ahead),
         Ok(server(IAD)),
         "its own tail is no obstacle"
     );
@@ -273,24 +306,24 @@ fn no_answers_open_it_wrongly() {
     let group = groups::orders();
     let mut opened = 0;
     for seed in 0..20_000 {
-        let mut dice = Dice::of(seed);
-        let mut answers = Answers::new();
+        let mut dice = TestRng::from_seed(seed);
+        let mut answers = ProbeResults::new();
         for spec in &group.spec.sites {
-            let answer = if dice.once_in(12) {
+            let answer = if dice.one_in(12) {
                 Err(ProbeError::Failed("no answer".to_owned()))
             } else {
                 let mut answer = servers::detached(spec.name.as_str());
-                answer.super_read_only = !dice.once_in(12);
-                answer.read_only = answer.super_read_only || dice.once_in(2);
-                answer.gtid_executed = format!("{}:1-{}", server(IAD), 98 + dice.throw(4));
-                if dice.once_in(12) {
+                answer.super_read_only = !dice.one_in(12);
+                answer.read_only = answer.super_read_only || dice.one_in(2);
+                answer.gtid_executed = format!("{}:1-{}", server(IAD), 98 + dice.next_below(4));
+                if dice.one_in(12) {
                     answer.server_uuid = server("elsewhere");
                 }
                 Ok(answer)
             };
             answers.insert(spec.name.clone(), answer);
         }
-        let Ok(found) = judge(&group, &iad(), &answers) else {
+        let Ok(found) = check_preconditions(&group, &iad(), &answers) else {
             continue;
         };
         opened += 1;
@@ -322,7 +355,7 @@ fn no_answers_open_it_wrongly() {
 #[test]
 fn no_cooldown_keeps_a_group_without_its_writer() {
     let mut group = groups::orders();
-    assert_eq!(not_before(&group, at(10)), None);
+    assert_eq!(earliest_retry_time(&group, at(10)), None);
     for state in [StepState::Intended, StepState::Applied] {
         group.status.reassert = Some(Box::new(bloodraven_types::Reassert {
             site: site(IAD),
@@ -331,9 +364,9 @@ fn no_cooldown_keeps_a_group_without_its_writer() {
             time: at(7),
             state,
         }));
-        assert_eq!(not_before(&group, at(10)), Some(at(17)));
-        assert_eq!(not_before(&group, at(-600)), None, "the clock was set back");
+        assert_eq!(earliest_retry_time(&group, at(10)), Some(at(17)));
+        assert_eq!(earliest_retry_time(&group, at(-600)), None, "the clock was set back");
     }
     groups::spec_of(&mut group, IAD).role = SiteRole::DisasterRecovery;
-    assert_eq!(named(&group, Some(&lease_of(IAD, LeaseState::Held))), None);
+    assert_eq!(identify_primary(&group, Some(&lease_of(IAD, LeaseState::Held))), None);
 }

@@ -1,6 +1,6 @@
 //! The return of a former primary: how its divergent tail is classified and reported.
 
-use bloodraven_failover::repair::rejoin::{recovery_event, state, tail};
+use bloodraven_failover::repair::rejoin::{classify_divergent_tail, derive_recovery_state, recovery_event};
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::AckersHeard;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, DivergentTail, RecoveryState};
@@ -11,7 +11,7 @@ use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
 
 /// A group in which an emergency failover replaced `iad` with `pdx`, heard from the ackers in `heard`, and left
 /// `left_behind` behind.
-fn replaced(heard: &[&str], left_behind: &str) -> Group {
+fn group_after_emergency(heard: &[&str], left_behind: &str) -> Group {
     let mut group = groups::orders();
     let text = serde_json::json!({
         "runID": uuid::Uuid::from_u128(9), "revision": 9, "epoch": 2, "phase": "Ended", "cause": "PrimaryUnreachable",
@@ -30,13 +30,13 @@ fn replaced(heard: &[&str], left_behind: &str) -> Group {
         wait_count: 1,
     });
     group.status.emergency = Some(Box::new(run));
-    groups::failed_over(&mut group, PDX, 9);
+    groups::record_failover(&mut group, PDX, 9);
     group
 }
 
-const HEARD: [&str; 2] = [PDX, FRA];
+const RESPONDING_ACKERS: [&str; 2] = [PDX, FRA];
 
-fn set(text: &str) -> GtidSet {
+fn gtid_set(text: &str) -> GtidSet {
     text.parse().unwrap()
 }
 
@@ -44,43 +44,58 @@ fn set(text: &str) -> GtidSet {
 /// consists of that server's transactions, and includes none that the ackers had. spec: PF-TOP-03; report: B12
 #[test]
 fn a_tail_that_no_acker_had_was_never_acknowledged() {
-    let own = set(&gtids(IAD, "101-103"));
-    let group = replaced(&HEARD, "");
-    assert_eq!(tail(&group, &site(IAD), &own), DivergentTail::NeverAcknowledged);
+    let own = gtid_set(&gtids(IAD, "101-103"));
+    let group = group_after_emergency(&RESPONDING_ACKERS, "");
+    assert_eq!(
+        classify_divergent_tail(&group, &site(IAD), &own),
+        DivergentTail::NeverAcknowledged
+    );
 
     let possible = DivergentTail::AcknowledgedPossible;
-    assert_eq!(tail(&group, &site(FRA), &own), possible, "another site");
-    let others = set(&format!("{}:101-103,{}:1", server(IAD), server(FRA)));
     assert_eq!(
-        tail(&group, &site(IAD), &others),
+        classify_divergent_tail(&group, &site(FRA), &own),
+        possible,
+        "another site"
+    );
+    let others = gtid_set(&format!("{}:101-103,{}:1", server(IAD), server(FRA)));
+    assert_eq!(
+        classify_divergent_tail(&group, &site(IAD), &others),
         possible,
         "another server's transaction is in it"
     );
-    let seen = replaced(&HEARD, &gtids(IAD, "102"));
-    assert_eq!(tail(&seen, &site(IAD), &own), possible, "an acker had one of them");
-    let unknown = replaced(&HEARD, "junk");
+    let seen = group_after_emergency(&RESPONDING_ACKERS, &gtids(IAD, "102"));
     assert_eq!(
-        tail(&unknown, &site(IAD), &own),
+        classify_divergent_tail(&seen, &site(IAD), &own),
+        possible,
+        "an acker had one of them"
+    );
+    let unknown = group_after_emergency(&RESPONDING_ACKERS, "junk");
+    assert_eq!(
+        classify_divergent_tail(&unknown, &site(IAD), &own),
         possible,
         "what the ackers had is unknown"
     );
     assert_eq!(
-        tail(&replaced(&[], ""), &site(IAD), &own),
+        classify_divergent_tail(&group_after_emergency(&[], ""), &site(IAD), &own),
         possible,
         "stopped ackers alone say nothing of what they had: one may have lost it at a restart"
     );
-    let mut later = replaced(&HEARD, "");
-    groups::failed_over(&mut later, FRA, 50);
+    let mut later = group_after_emergency(&RESPONDING_ACKERS, "");
+    groups::record_failover(&mut later, FRA, 50);
     assert_eq!(
-        tail(&later, &site(IAD), &own),
+        classify_divergent_tail(&later, &site(IAD), &own),
         possible,
         "another site was promoted since"
     );
-    let mut live = replaced(&HEARD, "");
+    let mut live = group_after_emergency(&RESPONDING_ACKERS, "");
     live.status.emergency.as_mut().unwrap().result = None;
-    assert_eq!(tail(&live, &site(IAD), &own), possible, "it has not ended");
     assert_eq!(
-        tail(&groups::orders(), &site(IAD), &own),
+        classify_divergent_tail(&live, &site(IAD), &own),
+        possible,
+        "it has not ended"
+    );
+    assert_eq!(
+        classify_divergent_tail(&groups::orders(), &site(IAD), &own),
         possible,
         "no emergency at all"
     );
@@ -103,7 +118,11 @@ fn the_state_follows_from_the_convergence() {
                 ) => Some(RecoveryState::NeedsReclone),
                 _ => None,
             };
-            assert_eq!(state(convergence, reason), expected, "{convergence} {reason}");
+            assert_eq!(
+                derive_recovery_state(convergence, reason),
+                expected,
+                "{convergence} {reason}"
+            );
         }
     }
 }
@@ -111,7 +130,7 @@ fn the_state_follows_from_the_convergence() {
 /// Each divergent set and each completed recovery is reported once, and a state already in the object is not reported
 /// again. spec: PF-TOP-03
 #[test]
-fn a_return_is_told_once() {
+fn a_return_is_reported_once() {
     let diverged = |text: &str| SiteStatus {
         name: IAD.to_owned(),
         recovery_state: Some(RecoveryState::RecoveryBlocked),

@@ -17,7 +17,7 @@ fn findings(group: &Group, versions: [&str; 3]) -> Vec<(SiteName, Severity)> {
         own.variables.insert("version".to_owned(), version.to_owned());
         settings.insert(site(name), own);
     }
-    planned::findings(group, &site(IAD), &site(PDX), &settings)
+    planned::collect_findings(group, &site(IAD), &site(PDX), &settings)
         .into_iter()
         .filter(|finding| finding.code.as_deref() == Some(code::OLDER_RELEASE_SERIES))
         .map(|finding| (finding.site.unwrap(), finding.severity))

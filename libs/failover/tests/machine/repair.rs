@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::health::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::ownership::claim::Claim;
 use bloodraven_failover::ownership::claimant::{Claimant, take};
-use bloodraven_failover::repair::{KeptBy, NamedBy, Resolution, Seen, Wanted, split, wanted};
+use bloodraven_failover::repair::{
+    KeepReason, ObservedState, PrimaryEvidence, RepairDecision, Resolution, choose_repair, split,
+};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, EventReason, Group, Phase, SiteName, SiteRole, Timestamp};
@@ -13,52 +15,52 @@ use bloodraven_types::{ConfigDuration, EventReason, Group, Phase, SiteName, Site
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, groups, server, site};
 
 const OWNER: &str = "topology-manager 1";
-const LONG: Duration = Duration::from_secs(60);
+const LONG_DURATION: Duration = Duration::from_secs(60);
 
-fn ask(group: &Group, sight: &PrimarySight, lasting: Duration, now: Timestamp) -> Wanted {
-    let seen = Seen {
-        sight,
-        lasting,
+fn decide_at(group: &Group, sight: &PrimaryState, lasting: Duration, now: Timestamp) -> RepairDecision {
+    let seen = ObservedState {
+        primary_state: sight,
+        duration: lasting,
         lease: None,
         owner: OWNER,
     };
-    wanted(group, &seen, now)
+    choose_repair(group, &seen, now)
 }
 
-fn asked(group: &Group, sight: &PrimarySight) -> Wanted {
-    ask(group, sight, LONG, at(1000))
+fn decide(group: &Group, sight: &PrimaryState) -> RepairDecision {
+    decide_at(group, sight, LONG_DURATION, at(1000))
 }
 
-fn both() -> PrimarySight {
-    PrimarySight::SplitBrain(vec![site(IAD), site(PDX)])
+fn split_brain() -> PrimaryState {
+    PrimaryState::SplitBrain(vec![site(IAD), site(PDX)])
 }
 
-fn foreign(names: &[&str]) -> PrimarySight {
-    PrimarySight::ForeignWritable(names.iter().map(|name| site(name)).collect())
+fn foreign(names: &[&str]) -> PrimaryState {
+    PrimaryState::ForeignWritable(names.iter().map(|name| site(name)).collect())
 }
 
 /// A group whose last failover promoted `iad`.
-fn promoted() -> Group {
+fn group_after_failover() -> Group {
     let mut group = groups::orders();
-    groups::failed_over(&mut group, IAD, -10_000);
+    groups::record_failover(&mut group, IAD, -10_000);
     group
 }
 
 /// One group for each claim holder: a run, a hold, and every other claim kind.
-fn claimed() -> Vec<Group> {
+fn claimed_groups() -> Vec<Group> {
     let mut groups = vec![
         World::at_phase(Phase::Fencing).group,
         World::at_phase(Phase::Promoting).group,
     ];
-    let mut held = promoted();
+    let mut held = group_after_failover();
     held.status.planned_failover_hold = Some(groups::hold(bloodraven_types::RunId::new(uuid::Uuid::from_u128(7))));
     groups.push(held);
-    for kind in groups::ACTORS {
-        let mut group = promoted();
+    for kind in groups::OTHER_CLAIM_KINDS {
+        let mut group = group_after_failover();
         let of_pdx = Some(site(PDX));
         group.status.claim = Some(ClaimStatus {
             site: of_pdx,
-            ..groups::claimed(kind)
+            ..groups::other_claim(kind)
         });
         groups.push(group);
     }
@@ -70,38 +72,44 @@ fn claimed() -> Vec<Group> {
 #[test]
 fn the_history_names_the_writer_to_keep() {
     let mut group = groups::orders();
-    let Wanted::UndecidedSplit(sites) = asked(&group, &both()) else {
+    let RepairDecision::UndecidedSplit(sites) = decide(&group, &split_brain()) else {
         panic!("nothing tells")
     };
     assert_eq!(sites, [site(IAD), site(PDX)]);
-    let (reason, message) = asked(&group, &both()).to_event().unwrap();
+    let (reason, message) = decide(&group, &split_brain()).to_event().unwrap();
     assert_eq!(reason, EventReason::SplitBrainDetected);
     assert!(message.contains("spec.splitBrainPolicy.sitePriorities"), "{message}");
 
     let resolution = |keep: &str, by, fence: &str| {
-        Wanted::ResolveSplit(Resolution {
+        RepairDecision::ResolveSplit(Resolution {
             keep: site(keep),
-            by,
+            reason: by,
             fence: vec![site(fence)],
         })
     };
     group.spec.split_brain_policy.site_priorities = vec![site(FRA), site(PDX), site(IAD)];
-    assert_eq!(asked(&group, &both()), resolution(PDX, KeptBy::Priorities, IAD));
-    groups::failed_over(&mut group, IAD, -10);
-    assert_eq!(asked(&group, &both()), resolution(IAD, KeptBy::History, PDX));
-    let (reason, message) = asked(&group, &both()).to_event().unwrap();
+    assert_eq!(
+        decide(&group, &split_brain()),
+        resolution(PDX, KeepReason::Priorities, IAD)
+    );
+    groups::record_failover(&mut group, IAD, -10);
+    assert_eq!(
+        decide(&group, &split_brain()),
+        resolution(IAD, KeepReason::LastPromoted, PDX)
+    );
+    let (reason, message) = decide(&group, &split_brain()).to_event().unwrap();
     assert_eq!(reason, EventReason::SplitBrainDetected);
     assert!(message.contains("keeping \"iad\""), "{message}");
     groups::annotate_failover(&mut group, "junk", IAD);
     assert_eq!(
-        asked(&group, &both()),
-        resolution(IAD, KeptBy::History, PDX),
+        decide(&group, &split_brain()),
+        resolution(IAD, KeepReason::LastPromoted, PDX),
         "one copy can be read"
     );
     group.status.last_failover = None;
     assert_eq!(
-        asked(&group, &both()),
-        Wanted::UndecidedSplit(vec![site(IAD), site(PDX)]),
+        decide(&group, &split_brain()),
+        RepairDecision::UndecidedSplit(vec![site(IAD), site(PDX)]),
         "a history that cannot be read is not passed over for the priorities"
     );
 }
@@ -110,13 +118,13 @@ fn the_history_names_the_writer_to_keep() {
 /// spec: PF-TOP-02, PF-TOP-06; report: B73
 #[test]
 fn one_address_for_two_sites_fences_nothing() {
-    for (twin, sight) in [(PDX, both()), (AMS, foreign(&[AMS]))] {
-        let mut group = promoted();
-        assert_ne!(asked(&group, &sight), Wanted::Nothing, "{twin}");
+    for (twin, sight) in [(PDX, split_brain()), (AMS, foreign(&[AMS]))] {
+        let mut group = group_after_failover();
+        assert_ne!(decide(&group, &sight), RepairDecision::Nothing, "{twin}");
         let of_iad = groups::spec_of(&mut group, IAD).clone();
         let spec = groups::spec_of(&mut group, twin);
         (spec.host, spec.port) = (of_iad.host.to_ascii_uppercase(), of_iad.port);
-        assert_eq!(asked(&group, &sight), Wanted::Nothing, "{twin}");
+        assert_eq!(decide(&group, &sight), RepairDecision::Nothing, "{twin}");
     }
 }
 
@@ -126,7 +134,7 @@ fn one_address_for_two_sites_fences_nothing() {
 fn all_but_one_are_fenced() {
     let mut group = groups::orders();
     groups::spec_of(&mut group, FRA).role = SiteRole::PrimaryCandidate;
-    groups::failed_over(&mut group, PDX, -10);
+    groups::record_failover(&mut group, PDX, -10);
     let all = [site(FRA), site(PDX), site(IAD), site(AMS)];
     let resolution = split::resolve(&group, &all).unwrap();
     assert_eq!(
@@ -136,7 +144,10 @@ fn all_but_one_are_fenced() {
     assert_eq!(split::resolve(&group, &[site(IAD), site(FRA)]), None);
     group.spec.split_brain_policy.site_priorities = vec![site(FRA)];
     let resolution = split::resolve(&group, &[site(IAD), site(FRA)]).unwrap();
-    assert_eq!((resolution.keep, resolution.by), (site(FRA), KeptBy::Priorities));
+    assert_eq!(
+        (resolution.keep, resolution.reason),
+        (site(FRA), KeepReason::Priorities)
+    );
     assert_eq!(split::resolve(&group, &[site(PDX)]), None, "one writer is no split");
 }
 
@@ -144,17 +155,17 @@ fn all_but_one_are_fenced() {
 /// spec: PF-TOP-02, PF-HEA-02, PF-CLM-02, PF-HLD-02
 #[test]
 fn never_under_a_claim_or_a_hold() {
-    for group in claimed() {
-        for sight in [both(), PrimarySight::NoPrimary] {
-            let found = asked(&group, &sight);
+    for group in claimed_groups() {
+        for sight in [split_brain(), PrimaryState::NoPrimary] {
+            let found = decide(&group, &sight);
             assert!(
-                matches!(found, Wanted::Deferred { .. }),
+                matches!(found, RepairDecision::Deferred { .. }),
                 "{found:?} of {:?}",
                 group.status.claim
             );
         }
     }
-    let mut own = promoted();
+    let mut own = group_after_failover();
     let claimant = Claimant {
         kind: ClaimKind::Recovery,
         owner: OWNER.to_owned(),
@@ -163,7 +174,7 @@ fn never_under_a_claim_or_a_hold() {
     };
     own.status = take(&own, &claimant, at(999)).unwrap().status;
     assert!(
-        matches!(asked(&own, &PrimarySight::NoPrimary), Wanted::Reassert(_)),
+        matches!(decide(&own, &PrimaryState::NoPrimary), RepairDecision::Reassert(_)),
         "its own claim is not in the topology manager's way"
     );
 }
@@ -173,12 +184,12 @@ fn never_under_a_claim_or_a_hold() {
 #[test]
 fn an_emergency_under_way_goes_first() {
     for phase in EmergencyPhase::ALL.iter().copied() {
-        let mut group = promoted();
+        let mut group = group_after_failover();
         group.status.emergency = Some(Box::new(emergency(phase)));
-        let found = asked(&group, &PrimarySight::NoPrimary);
+        let found = decide(&group, &PrimaryState::NoPrimary);
         match phase {
             EmergencyPhase::Detected | EmergencyPhase::Ended => {
-                assert!(matches!(found, Wanted::Reassert(_)), "{phase}: {found:?}");
+                assert!(matches!(found, RepairDecision::Reassert(_)), "{phase}: {found:?}");
             }
             EmergencyPhase::Revoking
             | EmergencyPhase::WaitingForLease
@@ -186,7 +197,7 @@ fn an_emergency_under_way_goes_first() {
             | EmergencyPhase::DrainingRelay
             | EmergencyPhase::Promoting
             | EmergencyPhase::Publishing => {
-                let Wanted::Deferred {
+                let RepairDecision::Deferred {
                     claim: Claim::Other { kind, .. },
                 } = found
                 else {
@@ -211,12 +222,12 @@ fn emergency(phase: EmergencyPhase) -> bloodraven_types::EmergencyFailover {
 #[test]
 fn a_writable_reader_is_fenced_under_any_claim() {
     let none = Duration::ZERO;
-    let mut groups = claimed();
+    let mut groups = claimed_groups();
     groups.push(groups::orders());
     for group in &groups {
         assert_eq!(
-            ask(group, &foreign(&[FRA, AMS]), none, at(0)),
-            Wanted::FenceForeign(vec![site(FRA), site(AMS)]),
+            decide_at(group, &foreign(&[FRA, AMS]), none, at(0)),
+            RepairDecision::FenceForeign(vec![site(FRA), site(AMS)]),
             "{:?}",
             group.status.claim
         );
@@ -229,12 +240,16 @@ fn a_writable_reader_is_fenced_under_any_claim() {
     ] {
         let mut group = groups::orders();
         let mut hold_for = |about: Option<SiteName>| {
-            group.status.claim = Some(groups::claimed(kind));
+            group.status.claim = Some(groups::other_claim(kind));
             group.status.claim.as_mut().unwrap().site = about;
-            ask(&group, &foreign(&[AMS]), none, at(0))
+            decide_at(&group, &foreign(&[AMS]), none, at(0))
         };
-        let fenced = Wanted::FenceForeign(vec![site(AMS)]);
-        let expected = if spared { Wanted::Nothing } else { fenced.clone() };
+        let fenced = RepairDecision::FenceForeign(vec![site(AMS)]);
+        let expected = if spared {
+            RepairDecision::Nothing
+        } else {
+            fenced.clone()
+        };
         assert_eq!(hold_for(Some(site(AMS))), expected, "{kind}");
         assert_eq!(hold_for(None), expected, "{kind} of an unknown site");
         assert_eq!(hold_for(Some(site(FRA))), fenced, "{kind} of another site");
@@ -242,8 +257,8 @@ fn a_writable_reader_is_fenced_under_any_claim() {
     let mut promoted = groups::orders();
     groups::spec_of(&mut promoted, FRA).role = SiteRole::PrimaryCandidate;
     assert_eq!(
-        ask(&promoted, &foreign(&[FRA]), none, at(0)),
-        Wanted::Nothing,
+        decide_at(&promoted, &foreign(&[FRA]), none, at(0)),
+        RepairDecision::Nothing,
         "its role was changed meanwhile"
     );
 }
@@ -252,20 +267,23 @@ fn a_writable_reader_is_fenced_under_any_claim() {
 /// spaced apart, and a delayed or unnamed one is reported. spec: PF-HEA-02, X-NOW-01
 #[test]
 fn a_sight_has_to_last() {
-    let mut group = promoted();
+    let mut group = group_after_failover();
     let poll = group.spec.poll_interval.get();
     let moment = poll * group.spec.failure_threshold;
-    let just = |sight: &PrimarySight, lasting| ask(&group, sight, lasting, at(1000));
+    let just = |sight: &PrimaryState, lasting| decide_at(&group, sight, lasting, at(1000));
     assert_eq!(
-        just(&PrimarySight::NoPrimary, moment - Duration::from_millis(1)),
-        Wanted::Nothing
+        just(&PrimaryState::NoPrimary, moment - Duration::from_millis(1)),
+        RepairDecision::Nothing
     );
-    let Wanted::Reassert(named) = just(&PrimarySight::NoPrimary, moment) else {
+    let RepairDecision::Reassert(named) = just(&PrimaryState::NoPrimary, moment) else {
         panic!("it lasts")
     };
-    assert_eq!((named.site, named.by), (site(IAD), NamedBy::LastFailover));
-    assert_eq!(just(&both(), poll - Duration::from_millis(1)), Wanted::Nothing);
-    assert!(matches!(just(&both(), poll), Wanted::ResolveSplit(_)));
+    assert_eq!((named.site, named.evidence), (site(IAD), PrimaryEvidence::LastFailover));
+    assert_eq!(
+        just(&split_brain(), poll - Duration::from_millis(1)),
+        RepairDecision::Nothing
+    );
+    assert!(matches!(just(&split_brain(), poll), RepairDecision::ResolveSplit(_)));
 
     group.status.reassert = Some(Box::new(bloodraven_types::Reassert {
         site: site(IAD),
@@ -274,36 +292,40 @@ fn a_sight_has_to_last() {
         time: at(995),
         state: bloodraven_types::StepState::Applied,
     }));
-    let early = asked(&group, &PrimarySight::NoPrimary);
+    let early = decide(&group, &PrimaryState::NoPrimary);
     assert!(
-        matches!(early, Wanted::ReassertLater { until, .. } if until == at(1005)),
+        matches!(early, RepairDecision::ReassertLater { until, .. } if until == at(1005)),
         "{early:?}"
     );
     assert_eq!(early.to_event().unwrap().0, EventReason::NoPrimaryDetected);
     assert!(matches!(
-        ask(&group, &PrimarySight::NoPrimary, LONG, at(1005)),
-        Wanted::Reassert(_)
+        decide_at(&group, &PrimaryState::NoPrimary, LONG_DURATION, at(1005)),
+        RepairDecision::Reassert(_)
     ));
-    let unnamed = asked(&groups::orders(), &PrimarySight::NoPrimary);
+    let unnamed = decide(&groups::orders(), &PrimaryState::NoPrimary);
     assert_eq!(
         (unnamed.to_event().unwrap().0, unnamed),
-        (EventReason::NoPrimaryDetected, Wanted::NoPrimaryNamed)
+        (EventReason::NoPrimaryDetected, RepairDecision::PrimaryUnknown)
     );
 }
 
 /// No other observed state triggers a repair. spec: PF-TOP-02
 #[test]
 fn other_sights_want_nothing() {
-    let alive = PrimarySight::Alive {
+    let alive = PrimaryState::Alive {
         site: site(IAD),
         detail: "heard of".to_owned(),
     };
     for sight in [
-        PrimarySight::Present(site(IAD)),
-        PrimarySight::Undecided,
+        PrimaryState::Present(site(IAD)),
+        PrimaryState::Undecided,
         alive,
-        PrimarySight::TotalLoss,
+        PrimaryState::TotalLoss,
     ] {
-        assert_eq!(asked(&promoted(), &sight), Wanted::Nothing, "{sight:?}");
+        assert_eq!(
+            decide(&group_after_failover(), &sight),
+            RepairDecision::Nothing,
+            "{sight:?}"
+        );
     }
 }

@@ -18,16 +18,20 @@ fn an_annotation_begins_a_run() {
     let Input::Requested { run_id, .. } = world.request() else {
         panic!("a request")
     };
-    let follows = world.one_write(world.request()).unwrap();
+    let follows = world.apply_first_write(world.request()).unwrap();
     assert_eq!(world.run().run_id, run_id);
     assert_eq!(world.run().revision, Revision::new(1));
     assert_eq!(world.phase(), Phase::Admitting);
     assert_eq!(world.run().target_site, site(PDX));
     assert!(world.run().admission.validation_time.is_some());
-    assert!(world.request_stands(), "its removal is a write of its own");
+    assert!(world.has_request(), "its removal is a write of its own");
     world.input(follows.unwrap()).unwrap();
-    assert!(!world.request_stands());
-    assert!(world.event(EventReason::PlannedFailoverStarted).contains(PDX));
+    assert!(!world.has_request());
+    assert!(
+        world
+            .last_event_message(EventReason::PlannedFailoverStarted)
+            .contains(PDX)
+    );
 }
 
 /// An override in the annotation applies to the run, and the other settings come from the spec.
@@ -59,9 +63,13 @@ fn a_malformed_value_leaves_no_block() {
         let mut world = World::orders();
         world.annotate(value);
         assert!(world.group.run().is_none(), "{value}");
-        assert!(!world.request_stands(), "{value}");
-        assert_eq!(world.count(EventReason::PlannedFailoverRejected), 1, "{value}");
-        assert_eq!(world.counted(), [(counted_under, Outcome::NotStarted)], "{value}");
+        assert!(!world.has_request(), "{value}");
+        assert_eq!(world.count_events(EventReason::PlannedFailoverRejected), 1, "{value}");
+        assert_eq!(
+            world.counted_outcomes(),
+            [(counted_under, Outcome::NotStarted)],
+            "{value}"
+        );
     }
 }
 
@@ -104,8 +112,8 @@ fn a_timer_out_of_bounds_refuses_the_request() {
             world.annotate(PDX);
             assert_eq!(world.group.run().is_none(), refused, "{field} {seconds}");
             if refused {
-                assert!(!world.request_stands());
-                assert_eq!(world.counted(), [(PDX, Outcome::NotStarted)]);
+                assert!(!world.has_request());
+                assert_eq!(world.counted_outcomes(), [(PDX, Outcome::NotStarted)]);
                 let (event, message) = world.events()[0];
                 assert_eq!(event, EventReason::PlannedFailoverRejected);
                 let named = format!(
@@ -121,7 +129,7 @@ fn a_timer_out_of_bounds_refuses_the_request() {
     world.tick_after(600);
     world.assert_ended(Outcome::NotStarted, Reason::InvalidAnnotation);
     assert!(world.run().message.contains("drainTimeout"), "{}", world.run().message);
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
 }
 
 /// A request for the active site is removed with a normal Event, without recording a run. spec: PF-REQ-05
@@ -130,10 +138,10 @@ fn the_active_site_is_skipped() {
     let mut world = World::orders();
     world.annotate(IAD);
     assert!(world.group.run().is_none());
-    assert!(!world.request_stands());
-    assert_eq!(world.count(EventReason::PlannedFailoverSkipped), 1);
+    assert!(!world.has_request());
+    assert_eq!(world.count_events(EventReason::PlannedFailoverSkipped), 1);
     assert!(!EventReason::PlannedFailoverSkipped.is_warning());
-    assert!(world.counted().is_empty());
+    assert!(world.counted_outcomes().is_empty());
 }
 
 /// In every active phase, a duplicate of the run's own request is removed silently. spec: PF-REQ-06
@@ -144,7 +152,7 @@ fn a_copy_of_the_own_request_goes_silently() {
             let mut world = World::at_phase(phase);
             let before = (world.run().clone(), world.effects.len());
             world.annotate(copy);
-            assert!(!world.request_stands(), "{phase} {copy}");
+            assert!(!world.has_request(), "{phase} {copy}");
             assert_eq!(before, (world.run().clone(), world.effects.len()), "{phase} {copy}");
         }
     }
@@ -159,11 +167,14 @@ fn another_request_is_ignored_beside_a_live_run() {
             let mut world = World::at_phase(phase);
             let before = world.run().clone();
             world.annotate(other);
-            assert!(!world.request_stands(), "{phase} {other}");
+            assert!(!world.has_request(), "{phase} {other}");
             assert_eq!(before, *world.run(), "{phase} {other}");
-            assert!(world.counted().is_empty(), "{phase} {other}: ignored, not ended");
+            assert!(
+                world.counted_outcomes().is_empty(),
+                "{phase} {other}: ignored, not ended"
+            );
             assert_eq!(
-                world.event(EventReason::PlannedFailoverRejected),
+                world.last_event_message(EventReason::PlannedFailoverRejected),
                 "planned-failover annotation ignored: a previous planned failover is still running"
             );
         }
@@ -185,18 +196,18 @@ fn a_wait_before_the_validation_keeps_the_annotation() {
     assert_eq!(world.phase(), Phase::Admitting);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::AuthorityUnsettled));
     world.input(world.request()).unwrap();
-    assert!(world.request_stands());
+    assert!(world.has_request());
     world.group.status.active_site = Some(site(IAD));
     world.tick_after(5);
     assert!(world.run().admission.validation_time.is_some());
-    assert!(!world.request_stands(), "validation has accepted");
+    assert!(!world.has_request(), "validation has accepted");
 
     let mut world = World::orders();
     world.group.status.active_site = None;
     world.annotate(PDX);
     world.annotate("pdx:maxLagWait=30s");
-    assert!(!world.request_stands());
-    assert_eq!(world.count(EventReason::PlannedFailoverRejected), 1);
+    assert!(!world.has_request());
+    assert_eq!(world.count_events(EventReason::PlannedFailoverRejected), 1);
 }
 
 /// A run that ends as `NotStarted` removes the annotation that it evaluated. spec: PF-REQ-10
@@ -207,14 +218,14 @@ fn a_run_that_did_not_start_takes_its_annotation_along() {
     groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
     world.annotate("pdx:maxLagWait=30s");
     world.assert_ended(Outcome::NotStarted, Reason::TargetUnhealthy);
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
     // Rejected after waiting for validation.
     let mut world = World::orders();
     world.group.status.active_site = None;
     world.annotate(PDX);
     world.tick_after(120);
     world.assert_ended(Outcome::NotStarted, Reason::AdmissionTimeout);
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
 }
 
 /// A value written while another was being evaluated is left for the next pass. spec: PF-REQ-08
@@ -242,9 +253,9 @@ fn a_value_written_meanwhile_is_left() {
     let mut world = World::orders();
     world.write_request(FRA);
     world.input(Input::RemoveRequest { value: PDX.to_owned() }).unwrap();
-    assert!(world.request_stands());
+    assert!(world.has_request());
     world.input(Input::RemoveRequest { value: FRA.to_owned() }).unwrap();
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
 }
 
 /// A deferred run resumes with the annotation's current target and settings. spec: PF-REQ-07, PF-SET-02
@@ -255,7 +266,7 @@ fn a_deferred_run_resumes_with_the_annotation_of_then() {
     groups::spec_of(&mut world.group, FRA).role = bloodraven_types::SiteRole::PrimaryCandidate;
     world.annotate("fra:maxLagWait=30s");
     assert_eq!(world.phase(), Phase::Deferred, "the annotation is kept");
-    assert!(world.request_stands());
+    assert!(world.has_request());
     assert_eq!(world.run().target_site, site(PDX));
     world.group.spec.planned_failover.drain_timeout = ConfigDuration::seconds(9);
     world.tick_after(200);
@@ -264,7 +275,7 @@ fn a_deferred_run_resumes_with_the_annotation_of_then() {
     assert_eq!(world.run().target_site, site(FRA));
     assert_eq!(world.run().settings.max_lag_wait, ConfigDuration::seconds(30));
     assert_eq!(world.run().settings.drain_timeout, ConfigDuration::seconds(9));
-    assert!(!world.request_stands(), "validation has accepted");
+    assert!(!world.has_request(), "validation has accepted");
 }
 
 /// Removing a deferred run's annotation cancels the run, whether a message or a tick detects the removal.
@@ -275,7 +286,7 @@ fn a_deferred_run_is_cancelled_by_removing_its_annotation() {
         let mut world = World::at_phase(Phase::Deferred);
         world.remove_request();
         if told {
-            world.tell(Fact::Cancelled(bloodraven_types::fact::Cancelled {}));
+            world.deliver(Fact::Cancelled(bloodraven_types::fact::Cancelled {}));
         } else {
             world.tick();
         }
@@ -283,7 +294,7 @@ fn a_deferred_run_is_cancelled_by_removing_its_annotation() {
     }
     // A late cancellation is ignored when the annotation is present again.
     let mut world = World::at_phase(Phase::Deferred);
-    world.tell(Fact::Cancelled(bloodraven_types::fact::Cancelled {}));
+    world.deliver(Fact::Cancelled(bloodraven_types::fact::Cancelled {}));
     assert_eq!(world.phase(), Phase::Deferred);
 }
 
@@ -292,25 +303,25 @@ fn a_deferred_run_is_cancelled_by_removing_its_annotation() {
 fn a_waiting_run_is_cancelled_by_its_name() {
     for told in [None, Some(facts::granted())] {
         let mut world = World::at_phase(Phase::Admitting);
-        world.set(CANCEL, "another");
+        world.set_annotation(CANCEL, "another");
         world.tick();
         assert_eq!(world.phase(), Phase::Admitting, "no user has withdrawn this one");
         let run_id = world.run().run_id.to_string();
-        world.set(CANCEL, &run_id);
+        world.set_annotation(CANCEL, &run_id);
         // A grant already in flight does not override the cancellation.
         match told {
-            Some(granted) => world.tell(granted),
+            Some(granted) => world.deliver(granted),
             None => world.tick(),
         }
         world.assert_ended(Outcome::NotStarted, Reason::Canceled);
-        assert!(!world.request_stands());
+        assert!(!world.has_request());
         world.tick();
         assert_eq!(world.group.annotation(CANCEL), None);
     }
     // A run that has started fencing continues.
     let mut world = World::at_phase(Phase::Fencing);
     let run_id = world.run().run_id.to_string();
-    world.set(CANCEL, &run_id);
+    world.set_annotation(CANCEL, &run_id);
     world.tick();
     assert_eq!(world.phase(), Phase::Fencing);
 }
@@ -323,7 +334,7 @@ fn a_run_that_keeps_its_annotation_is_cancelled_by_its_removal() {
         let mut world = World::orders();
         world.group.status.active_site = None;
         world.annotate(PDX);
-        assert!(world.request_stands());
+        assert!(world.has_request());
         world
     };
     for later in [&[][..], &[FRA, PDX]] {
@@ -339,7 +350,7 @@ fn a_run_that_keeps_its_annotation_is_cancelled_by_its_removal() {
         let mut world = waiting();
         world.annotate(other);
         world.tick();
-        assert!(!world.request_stands(), "{other}");
+        assert!(!world.has_request(), "{other}");
         assert_eq!(world.phase(), Phase::Admitting, "{other}");
         world.tick_after(121);
         world.tick();
@@ -354,8 +365,8 @@ fn a_malformed_value_ends_a_deferred_run() {
     world.write_request("pdx:maxLagWait=2h");
     world.tick_after(200);
     world.assert_ended(Outcome::NotStarted, Reason::InvalidAnnotation);
-    assert!(!world.request_stands());
-    assert_eq!(world.count(EventReason::PlannedFailoverRejected), 1);
+    assert!(!world.has_request());
+    assert_eq!(world.count_events(EventReason::PlannedFailoverRejected), 1);
 }
 
 /// Only a new request replaces a finished run's status. spec: PF-REQ-09
@@ -382,7 +393,7 @@ fn an_unexpected_active_site_refuses_the_request() {
     world.annotate("pdx:expect=fra");
     world.assert_ended(Outcome::NotStarted, Reason::UnexpectedActiveSite);
     assert!(world.run().message.contains("\"fra\"") && world.run().message.contains(IAD));
-    assert!(!world.request_stands());
+    assert!(!world.has_request());
 
     let mut world = World::orders();
     world.annotate("pdx:expect=iad");
@@ -390,11 +401,11 @@ fn an_unexpected_active_site_refuses_the_request() {
 
     let mut world = World::orders();
     world.group.spec.planned_failover.on_cooldown = OnCooldown::Defer;
-    groups::failed_over(&mut world.group, IAD, -100);
+    groups::record_failover(&mut world.group, IAD, -100);
     world.annotate("pdx:expect=iad");
     assert_eq!(world.phase(), Phase::Deferred);
     world.group.status.active_site = Some(site(FRA));
-    groups::failed_over(&mut world.group, FRA, -90);
+    groups::record_failover(&mut world.group, FRA, -90);
     world.tick_after(300);
     world.assert_ended(Outcome::NotStarted, Reason::UnexpectedActiveSite);
 }

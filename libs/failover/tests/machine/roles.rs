@@ -10,7 +10,7 @@ use bloodraven_types::{Reason, SiteName, SiteRole, SiteState};
 use crate::kit::{AMS, FRA, IAD, PDX, World, facts, groups, site};
 use PublishedRole::{Fenced, Primary, Replica};
 
-fn of(world: &World) -> Vec<(String, PublishedRole)> {
+fn roles_of(world: &World) -> Vec<(String, PublishedRole)> {
     published_roles(&world.group)
         .into_iter()
         .map(|(site, role)| (site.to_string(), role))
@@ -29,7 +29,7 @@ fn roles(iad: PublishedRole, pdx: PublishedRole) -> Vec<(String, PublishedRole)>
 #[test]
 fn the_source_is_shed_at_once_and_the_target_leads_once_it_is_recorded() {
     for phase in [Phase::Admitting, Phase::Deferred, Phase::Failed] {
-        assert_eq!(of(&World::at_phase(phase)), roles(Primary, Replica), "{phase}");
+        assert_eq!(roles_of(&World::at_phase(phase)), roles(Primary, Replica), "{phase}");
     }
     for phase in [
         Phase::Fencing,
@@ -41,15 +41,15 @@ fn the_source_is_shed_at_once_and_the_target_leads_once_it_is_recorded() {
         Phase::RollingBack,
     ] {
         let world = World::at_phase(phase);
-        assert_eq!(of(&world), roles(Fenced, Replica), "{phase}");
+        assert_eq!(roles_of(&world), roles(Fenced, Replica), "{phase}");
         assert_eq!(published_primary(&world.group), None, "{phase}");
     }
     let mut world = World::at_phase(Phase::Promoting);
-    world.one_write(world.input_of(facts::promoted())).unwrap();
-    assert_eq!(of(&world), roles(Fenced, Primary), "recorded");
-    world.one_write(world.input_of(facts::published())).unwrap();
-    assert_eq!(of(&world), roles(Replica, Primary), "released");
-    assert_eq!(of(&World::at_phase(Phase::Publishing)), roles(Replica, Primary));
+    world.apply_first_write(world.input_of(facts::promoted())).unwrap();
+    assert_eq!(roles_of(&world), roles(Fenced, Primary), "recorded");
+    world.apply_first_write(world.input_of(facts::published())).unwrap();
+    assert_eq!(roles_of(&world), roles(Replica, Primary), "released");
+    assert_eq!(roles_of(&World::at_phase(Phase::Publishing)), roles(Replica, Primary));
 }
 
 /// After a rollback the source is primary again even before it is probed, unless a second writer is observed.
@@ -58,10 +58,10 @@ fn the_source_is_shed_at_once_and_the_target_leads_once_it_is_recorded() {
 fn a_rollback_gives_the_role_back() {
     let mut world = World::at_phase(Phase::RollingBack);
     world.group.status.active_site = None;
-    world.tell(facts::unfenced());
-    assert_eq!(of(&world), roles(Primary, Replica));
+    world.deliver(facts::unfenced());
+    assert_eq!(roles_of(&world), roles(Primary, Replica));
     groups::status_of(&mut world.group, PDX).state = SiteState::Writable;
-    assert!(of(&world).is_empty());
+    assert!(roles_of(&world).is_empty());
 }
 
 /// An observation from before a run ended never takes the role from the target, however late the next one comes; a
@@ -79,15 +79,19 @@ fn an_older_observation_takes_no_role_back() {
         for known in [IAD, PDX, FRA, AMS] {
             groups::status_of(&mut world.group, known).last_seen = seen;
         }
-        assert_eq!(of(&world), roles(Replica, Primary), "{seen:?}");
+        assert_eq!(roles_of(&world), roles(Replica, Primary), "{seen:?}");
         let mut unsettled = world.clone();
         unsettled.group.status.active_site = None;
-        assert_eq!(of(&unsettled), roles(Replica, Primary), "{seen:?}");
+        assert_eq!(roles_of(&unsettled), roles(Replica, Primary), "{seen:?}");
     }
     groups::status_of(&mut world.group, PDX).last_seen = Some(promoted.after(Duration::from_secs(1)));
-    assert_eq!(of(&world), roles(Primary, Replica), "an administrator moved the role");
+    assert_eq!(
+        roles_of(&world),
+        roles(Primary, Replica),
+        "an administrator moved the role"
+    );
     world.group.status.active_site = None;
-    assert!(of(&world).is_empty());
+    assert!(roles_of(&world).is_empty());
 }
 
 /// After a run, or without one, the roles follow the active site.
@@ -95,20 +99,20 @@ fn an_older_observation_takes_no_role_back() {
 fn at_rest_the_roles_follow_the_active_site() {
     let mut world = World::at_phase(Phase::Succeeded);
     world.group.status.active_site = Some(site(PDX));
-    assert_eq!(of(&world), roles(Replica, Primary));
-    assert_eq!(of(&World::orders()), roles(Primary, Replica));
+    assert_eq!(roles_of(&world), roles(Replica, Primary));
+    assert_eq!(roles_of(&World::orders()), roles(Primary, Replica));
 }
 
 /// With no known primary and no run in progress, the labels are left unchanged.
 #[test]
-fn without_a_primary_nothing_is_said() {
+fn without_a_primary_nothing_is_published() {
     let mut world = World::orders();
     world.group.status.active_site = None;
-    assert!(of(&world).is_empty());
+    assert!(roles_of(&world).is_empty());
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promotion_failed(Reason::TargetLost, MayBeWritable));
+    world.deliver(facts::promotion_failed(Reason::TargetLost, MayBeWritable));
     world.group.status.active_site = None;
-    assert!(of(&world).is_empty());
+    assert!(roles_of(&world).is_empty());
 }
 
 /// Nodes are tainted read-only at every site with a selector except the primary's and the readers', and no taint

@@ -8,9 +8,9 @@ use crate::kit::{FRA, IAD, PDX, World, at, facts, server, site};
 use crate::pairs;
 
 /// A run that rolls back after its promotion intent.
-fn from_promoting() -> World {
+fn rollback_from_promoting() -> World {
     let mut world = World::at_phase(Phase::Promoting);
-    world.tell(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
+    world.deliver(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
     world
 }
 
@@ -20,16 +20,16 @@ fn from_promoting() -> World {
 fn the_intent_comes_first() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let writes = world.writes;
-    world.after(10);
-    world.tell(facts::catch_up_failed(Reason::TargetLost));
+    world.advance_clock(10);
+    world.deliver(facts::catch_up_failed(Reason::TargetLost));
     assert_eq!(world.writes, writes + 1);
     let rollback = world.run().rollback.as_ref().unwrap();
     assert_eq!((rollback.reason, rollback.intent_time), (Reason::TargetLost, at(10)));
-    let command = world.unfence();
+    let command = world.unfence_command();
     assert_eq!(command.deadline, at(40));
     assert_eq!(command.source_server_uuid, server(IAD));
     assert!(command.attributable && command.retry);
-    assert_eq!(world.count(EventReason::PlannedFailoverRollbackStarted), 1);
+    assert_eq!(world.count_events(EventReason::PlannedFailoverRollbackStarted), 1);
     assert!(EventReason::PlannedFailoverRollbackStarted.is_warning());
 }
 
@@ -38,8 +38,8 @@ fn the_intent_comes_first() {
 /// spec: PF-LOS-01, PF-LOS-02, PF-LAG-01, PF-PRO-03, PF-PRO-04, PF-PRO-05, PF-PRO-07, PF-PRO-10
 #[test]
 fn a_failure_turns_the_run_back_with_its_reason() {
-    type Tell = fn(Reason) -> Fact;
-    let ways: [(Phase, Tell); 6] = [
+    type MakeFact = fn(Reason) -> Fact;
+    let ways: [(Phase, MakeFact); 6] = [
         (Phase::Fencing, facts::fence_failed),
         (Phase::Draining, facts::drain_failed),
         (Phase::WaitingForLag, facts::catch_up_failed),
@@ -50,18 +50,18 @@ fn a_failure_turns_the_run_back_with_its_reason() {
         }),
     ];
     let of_the_cache = [Reason::DragonflySyncTimeout, Reason::DragonflyPromotionFailed];
-    let reasons = pairs::reasons_beside(Outcome::RolledBack).filter(|reason| !of_the_cache.contains(reason));
+    let reasons = pairs::reasons_for(Outcome::RolledBack).filter(|reason| !of_the_cache.contains(reason));
     for (reason, (phase, tell)) in reasons.flat_map(|reason| ways.map(|way| (reason, way))) {
         let mut world = World::at_phase(phase);
-        world.tell(tell(reason));
-        assert_eq!((world.phase(), world.turned_back_for()), (Phase::RollingBack, reason));
+        world.deliver(tell(reason));
+        assert_eq!((world.phase(), world.rollback_reason()), (Phase::RollingBack, reason));
         assert!(world.group.status.planned_failover_hold.is_none());
         let cache = world.run().dragonfly.as_ref();
         assert!(cache.is_none_or(|cache| cache.reason.is_none()), "{phase} {reason}");
         if phase == Phase::Promoting {
             assert!(matches!(world.command(), Command::RestoreTarget(_)), "{reason}");
         } else {
-            let unfence = world.unfence();
+            let unfence = world.unfence_command();
             assert_eq!(unfence.retry, reason != Reason::SourceLost, "{phase} {reason}");
             assert_eq!(unfence.target_server_uuid, None, "nothing was intended for it");
         }
@@ -73,10 +73,10 @@ fn a_failure_turns_the_run_back_with_its_reason() {
 fn a_writable_source_ends_rolled_back() {
     for already_writable in [false, true] {
         let mut world = World::at_phase(Phase::RollingBack);
-        world.tell(facts::source_writable(IAD, already_writable, facts::target(true, true)));
+        world.deliver(facts::source_writable(IAD, already_writable, facts::target(true, true)));
         world.assert_ended(Outcome::RolledBack, Reason::TargetLost);
         assert_eq!(world.warnings(), []);
-        assert_eq!(world.count(EventReason::PlannedFailoverFailed), 1);
+        assert_eq!(world.count_events(EventReason::PlannedFailoverFailed), 1);
         assert!(world.run().message.contains("\"iad\""));
     }
 }
@@ -85,17 +85,17 @@ fn a_writable_source_ends_rolled_back() {
 /// spec: PF-RBK-02, PF-RBK-07
 #[test]
 fn the_target_comes_before_the_source() {
-    let mut world = from_promoting();
+    let mut world = rollback_from_promoting();
     let Command::RestoreTarget(command) = world.command() else {
         panic!("{:?}", world.command())
     };
     assert_eq!(command.target_server_uuid, server(PDX));
     assert_eq!(command.gtid_set, facts::fenced_set());
-    world.tell(facts::restored());
-    let command = world.unfence();
+    world.deliver(facts::restored());
+    let command = world.unfence_command();
     assert_eq!(command.target_server_uuid, Some(server(PDX)));
     let before = world.group.clone();
-    world.tell(Fact::TargetRestored(facts::target(false, false)));
+    world.deliver(Fact::TargetRestored(facts::target(false, false)));
     assert_eq!(world.group, before, "the first word on the target stays");
 }
 
@@ -106,9 +106,9 @@ fn the_target_comes_before_the_source() {
 fn a_target_that_is_not_whole_is_a_warning() {
     use Warning::{TargetReplicationNotRestored, TargetSuperReadOnlyNotRestored};
     for target in [facts::target(true, false), facts::target(false, false)] {
-        let mut world = from_promoting();
-        world.tell(Fact::TargetRestored(target));
-        world.tell(facts::unfenced());
+        let mut world = rollback_from_promoting();
+        world.deliver(Fact::TargetRestored(target));
+        world.deliver(facts::unfenced());
         world.assert_ended(Outcome::RolledBack, Reason::PeerUnreadable);
         assert_eq!(world.warnings(), [TargetReplicationNotRestored]);
     }
@@ -121,9 +121,9 @@ fn a_target_that_is_not_whole_is_a_warning() {
         ),
         (false, facts::target(false, false), vec![TargetReplicationNotRestored]),
     ] {
-        let mut world = from_promoting();
-        world.tell(facts::restored());
-        world.tell(facts::source_writable(IAD, already_writable, target));
+        let mut world = rollback_from_promoting();
+        world.deliver(facts::restored());
+        world.deliver(facts::source_writable(IAD, already_writable, target));
         assert_eq!(world.warnings(), warnings, "found at the unfence");
     }
 }
@@ -133,7 +133,7 @@ fn a_target_that_is_not_whole_is_a_warning() {
 #[test]
 fn a_replaced_source_is_a_warning() {
     let mut world = World::at_phase(Phase::RollingBack);
-    world.tell(facts::source_writable("other", true, facts::target(true, true)));
+    world.deliver(facts::source_writable("other", true, facts::target(true, true)));
     assert_eq!(world.ending().0, Outcome::RolledBack);
     assert_eq!(
         world.warnings(),
@@ -159,8 +159,8 @@ fn each_obstacle_has_its_outcome() {
         (FenceNotAttributable, SourceLeftFenced, Reason::PeerUnreadable),
         (StatementsFailed, SourceLeftFenced, Reason::PeerUnreadable),
     ] {
-        let mut world = from_promoting();
-        world.tell_all([facts::restored(), facts::unfence_failed(obstacle)]);
+        let mut world = rollback_from_promoting();
+        world.deliver_all([facts::restored(), facts::unfence_failed(obstacle)]);
         assert_eq!(world.ending(), (outcome, Some(reason)), "{obstacle:?}");
         let not_ours = (obstacle == FenceNotAttributable).then_some(Warning::FenceNotAttributable);
         assert_eq!(world.warnings(), Vec::from_iter(not_ours), "{obstacle:?}");
@@ -180,27 +180,27 @@ fn a_replaced_source_that_stays_fenced_is_a_warning() {
         (server(IAD), vec![Warning::FenceNotAttributable]),
     ] {
         let mut world = World::at_phase(Phase::RollingBack);
-        let failed = facts::unfence_failed_but(UnfenceObstacle::FenceNotAttributable, |failed| {
+        let failed = facts::unfence_failed_with_change(UnfenceObstacle::FenceNotAttributable, |failed| {
             failed.source_server_uuid = Some(found);
         });
-        world.tell(failed);
+        world.deliver(failed);
         assert_eq!(world.warnings(), warnings);
     }
 }
 
 /// A run that leaves the source fenced also warns if the target is not replicating. spec: PF-RBK-02, PF-OBS-02
 #[test]
-fn a_target_without_a_channel_is_said_so() {
+fn a_target_without_a_channel_is_reported() {
     let mut world = World::at_phase(Phase::RollingBack);
-    let failed = facts::unfence_failed_but(UnfenceObstacle::StatementsFailed, |failed| {
+    let failed = facts::unfence_failed_with_change(UnfenceObstacle::StatementsFailed, |failed| {
         failed.target_replicating = false;
     });
-    world.tell(failed);
+    world.deliver(failed);
     assert_eq!(world.warnings(), [Warning::TargetReplicationNotRestored]);
 
-    let mut world = from_promoting();
-    world.tell(Fact::TargetRestored(facts::target(true, false)));
-    world.tell(facts::unfence_failed(UnfenceObstacle::StatementsFailed));
+    let mut world = rollback_from_promoting();
+    world.deliver(Fact::TargetRestored(facts::target(true, false)));
+    world.deliver(facts::unfence_failed(UnfenceObstacle::StatementsFailed));
     assert_eq!(world.warnings(), [Warning::TargetReplicationNotRestored]);
 }
 
@@ -208,19 +208,23 @@ fn a_target_without_a_channel_is_said_so() {
 #[test]
 fn an_unattributable_fence_comes_with_advice() {
     let mut world = World::at_phase(Phase::RollingBack);
-    world.tell(facts::unfence_failed(UnfenceObstacle::FenceNotAttributable));
+    world.deliver(facts::unfence_failed(UnfenceObstacle::FenceNotAttributable));
     let advice = "check which site is writable; if none is, unfence the site with the most complete GTID set by hand \
                   (confirm no other site is writable first); re-annotate only once a site is writable";
     assert!(world.run().message.contains(advice), "{}", world.run().message);
-    assert!(world.event(EventReason::PlannedFailoverFailed).contains(advice));
+    assert!(
+        world
+            .last_event_message(EventReason::PlannedFailoverFailed)
+            .contains(advice)
+    );
 }
 
 /// Two writable sites after a promotion intent cause a hold that names both. spec: PF-RBK-04, PF-HLD-01
 #[test]
 fn two_writable_sites_are_held() {
-    let mut world = from_promoting();
-    world.tell(facts::restored());
-    world.tell(Fact::UnfenceFailed(UnfenceFailed {
+    let mut world = rollback_from_promoting();
+    world.deliver(facts::restored());
+    world.deliver(Fact::UnfenceFailed(UnfenceFailed {
         cause: UnfenceObstacle::BothWritable,
         detail: "the rollback found another writable site beside the writable source".to_owned(),
         target_replicating: false,
@@ -248,12 +252,12 @@ fn silence_ends_the_way_back() {
     world.tick_after(1);
     world.assert_ended(Outcome::SourceLeftFenced, Reason::TargetLost);
 
-    let mut world = from_promoting();
+    let mut world = rollback_from_promoting();
     world.tick_after(33);
     world.assert_ended(Outcome::PromotedUnconfirmed, Reason::TargetLost);
 
-    let mut world = from_promoting();
-    world.tell(facts::restored());
+    let mut world = rollback_from_promoting();
+    world.deliver(facts::restored());
     world.tick_after(33);
     world.assert_ended(Outcome::SourceLeftFenced, Reason::PeerUnreadable);
 }
@@ -262,11 +266,11 @@ fn silence_ends_the_way_back() {
 #[test]
 fn a_lost_source_is_left_fenced_unless_it_answers_writable() {
     let mut world = World::at_phase(Phase::Draining);
-    world.tell(facts::drain_failed(Reason::SourceLost));
+    world.deliver(facts::drain_failed(Reason::SourceLost));
     let mut back = world.clone();
-    world.tell(facts::unfence_failed(UnfenceObstacle::SourceLost));
+    world.deliver(facts::unfence_failed(UnfenceObstacle::SourceLost));
     world.assert_ended(Outcome::SourceLeftFenced, Reason::SourceLost);
-    back.tell(facts::source_writable(IAD, true, facts::target(true, true)));
+    back.deliver(facts::source_writable(IAD, true, facts::target(true, true)));
     back.assert_ended(Outcome::RolledBack, Reason::SourceLost);
 }
 
@@ -275,7 +279,7 @@ fn a_lost_source_is_left_fenced_unless_it_answers_writable() {
 fn every_end_releases_the_claim() {
     let mut world = World::at_phase(Phase::RollingBack);
     let epoch = world.group.epoch();
-    world.tell(facts::unfenced());
+    world.deliver(facts::unfenced());
     let claim = world.group.status.claim.as_ref().unwrap();
     assert_eq!((claim.kind, claim.holder.as_deref(), claim.epoch), (None, None, epoch));
     let released = bloodraven_failover::Effect::Released { why: "terminalRecord" };

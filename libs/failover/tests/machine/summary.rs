@@ -1,6 +1,6 @@
 //! The `Ready` and `Degraded` conditions: how they summarize the sites, and when they are written.
 
-use bloodraven_failover::status::summary::due;
+use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{Condition, SpecProblem};
 use bloodraven_types::{Group, Phase, SiteState, WaitReason};
@@ -8,7 +8,7 @@ use bloodraven_types::{Group, Phase, SiteState, WaitReason};
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
 
 /// A group in which the topology manager reports that all sites replicate from `iad`.
-fn observed() -> Group {
+fn observed_group() -> Group {
     let mut group = groups::orders();
     for name in [PDX, FRA, AMS] {
         groups::status_of(&mut group, name).source_convergence_state = Some(ConvergenceState::Converged);
@@ -21,8 +21,8 @@ fn condition(group: &Group, kind: &str) -> Condition {
 }
 
 /// The status and reason of `Ready` and `Degraded`.
-fn told(group: &Group, seconds: i64) -> [(String, String); 2] {
-    let status = due(group, at(seconds)).unwrap();
+fn summary_conditions(group: &Group, seconds: i64) -> [(String, String); 2] {
+    let status = updated_summary(group, at(seconds)).unwrap();
     let group = Group {
         status,
         ..group.clone()
@@ -111,10 +111,10 @@ fn each_trouble_has_its_reason() {
         ),
     ];
     for (what, change, [ready, degraded, trouble]) in cases {
-        let mut group = observed();
+        let mut group = observed_group();
         change(&mut group);
         assert_eq!(
-            told(&group, 5),
+            summary_conditions(&group, 5),
             [(ready, "TopologyPolled"), (degraded, trouble)].map(|(one, other)| (one.to_owned(), other.to_owned())),
             "{what}"
         );
@@ -125,18 +125,18 @@ fn each_trouble_has_its_reason() {
 /// probe.
 #[test]
 fn a_group_at_rest_is_written_to_once() {
-    let mut group = observed();
-    group.status = due(&group, at(5)).unwrap();
-    assert_eq!(due(&group, at(6)), None);
+    let mut group = observed_group();
+    group.status = updated_summary(&group, at(5)).unwrap();
+    assert_eq!(updated_summary(&group, at(6)), None);
     groups::status_of(&mut group, PDX).seconds_behind_source = Some(7);
     groups::status_of(&mut group, PDX).last_seen = Some(at(60));
-    assert_eq!(due(&group, at(61)), None, "lags and times are no news");
+    assert_eq!(updated_summary(&group, at(61)), None, "lags and times are no news");
 
     groups::status_of(&mut group, PDX).replicating = false;
-    group.status = due(&group, at(70)).unwrap();
+    group.status = updated_summary(&group, at(70)).unwrap();
     assert_eq!(condition(&group, "Ready").last_transition_time, at(70));
     groups::status_of(&mut group, FRA).replicating = false;
-    group.status = due(&group, at(80)).unwrap();
+    group.status = updated_summary(&group, at(80)).unwrap();
     let ready = condition(&group, "Ready");
     assert_eq!(ready.last_transition_time, at(70), "it was not ready before either");
     assert!(ready.message.contains("\"fra\""), "{}", ready.message);
@@ -144,19 +144,19 @@ fn a_group_at_rest_is_written_to_once() {
 
     let mut unobserved = groups::orders();
     unobserved.status.sites.clear();
-    assert_eq!(due(&unobserved, at(5)), None);
+    assert_eq!(updated_summary(&unobserved, at(5)), None);
 }
 
 /// A run updates the conditions within its own writes: `Ready` is false from the fence until the new primary is
 /// observed and the replicas follow it.
 #[test]
-fn a_run_carries_the_summary() {
+fn a_run_updates_the_summary() {
     let mut world = World::orders();
-    world.group = observed();
-    world.group.status = due(&world.group, at(0)).unwrap();
+    world.group = observed_group();
+    world.group.status = updated_summary(&world.group, at(0)).unwrap();
     world.annotate(PDX);
     assert_eq!(condition(&world.group, "Ready").status, "True", "nothing is owned yet");
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     assert_eq!(world.phase(), Phase::Fencing);
     assert_eq!(condition(&world.group, "Ready").status, "False");
     assert_eq!(
@@ -164,8 +164,12 @@ fn a_run_carries_the_summary() {
         "False",
         "a planned move is no trouble"
     );
-    assert_eq!(due(&world.group, at(3)), None, "nothing is written beside a run");
-    world.tell_all([
+    assert_eq!(
+        updated_summary(&world.group, at(3)),
+        None,
+        "nothing is written beside a run"
+    );
+    world.deliver_all([
         facts::fenced(),
         facts::drained(),
         facts::caught_up(),
@@ -182,21 +186,21 @@ fn a_run_carries_the_summary() {
     former.state = SiteState::ReadOnly;
     former.replicating = true;
     former.source_convergence_state = Some(ConvergenceState::Converged);
-    world.group.status = due(&world.group, at(20)).unwrap();
+    world.group.status = updated_summary(&world.group, at(20)).unwrap();
     assert_eq!(condition(&world.group, "Ready").status, "True");
 }
 
 /// An invalid spec is reported in `Ready` and makes a request wait, without fencing, until it is fixed. spec: PF-SET-01
 #[test]
-fn an_invalid_spec_is_told_and_fences_nothing() {
+fn an_invalid_spec_is_reported_and_fences_nothing() {
     let problem = SpecProblem {
         field: "spec.sites[1].port".to_owned(),
         detail: "is 0, which is no port; write a number from 1 to 65535".to_owned(),
     };
     let mut world = World::orders();
-    world.group = observed();
+    world.group = observed_group();
     world.group.problems = vec![problem.clone()];
-    world.group.status = due(&world.group, at(0)).unwrap();
+    world.group.status = updated_summary(&world.group, at(0)).unwrap();
     let ready = condition(&world.group, "Ready");
     assert_eq!((ready.status.as_str(), ready.reason.as_str()), ("False", "InvalidSpec"));
     assert_eq!(ready.message, problem.to_string());
@@ -211,7 +215,7 @@ fn an_invalid_spec_is_told_and_fences_nothing() {
     assert_eq!(world.commands(), [], "no program is asked for the claim");
     world.group.problems.clear();
     world.tick();
-    world.tell(facts::granted());
+    world.deliver(facts::granted());
     assert_eq!(world.phase(), Phase::Fencing, "once it is mended the request goes on");
 
     let mut unpublished = World::orders();
@@ -228,7 +232,7 @@ fn an_invalid_spec_is_told_and_fences_nothing() {
 
     let mut asked = World::at_phase(Phase::Admitting);
     asked.group.problems = vec![problem];
-    asked.tell(facts::granted());
+    asked.deliver(facts::granted());
     assert_eq!(
         asked.phase(),
         Phase::Admitting,

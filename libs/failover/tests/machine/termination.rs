@@ -30,7 +30,7 @@ fn marking(value: Option<&str>) -> BTreeMap<String, Option<String>> {
 fn the_primary_waits_longer_once_a_handover_can_begin() {
     let mut world = World::orders();
     assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_START_TIMEOUT);
-    world.set(TERMINATING_PRIMARY, IAD);
+    world.set_annotation(TERMINATING_PRIMARY, IAD);
     assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_TIMEOUT);
     groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
     assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_START_TIMEOUT);
@@ -54,7 +54,7 @@ fn a_server_with_nothing_to_hand_over_does_not_wait() {
 fn a_claimed_run_is_not_disturbed() {
     for phase in [Phase::Fencing, Phase::Draining, Phase::Promoting, Phase::RollingBack] {
         let mut world = World::at_phase(phase);
-        world.set(TERMINATING_PRIMARY, IAD);
+        world.set_annotation(TERMINATING_PRIMARY, IAD);
         assert_eq!(trigger(&world, &[IAD]), None, "{phase}");
         for name in [IAD, PDX, FRA] {
             assert_eq!(stop_delay(&world.group, &site(name)), HANDOVER_TIMEOUT, "{phase}");
@@ -93,9 +93,9 @@ fn the_target_keeps_running_and_has_not_just_failed() {
 #[test]
 fn a_pending_request_is_kept() {
     let mut world = World::orders();
-    world.set(PLANNED_FAILOVER, PDX);
+    world.set_annotation(PLANNED_FAILOVER, PDX);
     assert_eq!(trigger(&world, &[IAD]).unwrap().changes, marking(Some(IAD)));
-    world.set(TERMINATING_PRIMARY, IAD);
+    world.set_annotation(TERMINATING_PRIMARY, IAD);
     assert_eq!(trigger(&world, &[IAD]), None);
 }
 
@@ -106,7 +106,7 @@ fn the_annotation_is_removed_afterwards() {
         (World::orders(), vec![]),
         (World::at_phase(Phase::Succeeded), vec![IAD]),
     ] {
-        world.set(TERMINATING_PRIMARY, IAD);
+        world.set_annotation(TERMINATING_PRIMARY, IAD);
         assert_eq!(trigger(&world, &terminating).unwrap().changes, marking(None));
     }
 }
@@ -115,10 +115,10 @@ fn the_annotation_is_removed_afterwards() {
 #[test]
 fn only_the_active_site_bypasses_the_cooldown_and_holds() {
     let (mut cooling, mut held) = (World::orders(), World::orders());
-    groups::failed_over(&mut cooling.group, IAD, -10);
-    held.group.holds = vec![groups::deployment("web", 60)];
+    groups::record_failover(&mut cooling.group, IAD, -10);
+    held.group.holds = vec![groups::deployment_hold("web", 60)];
     let check = |world: &mut World, named: &str| {
-        world.set(TERMINATING_PRIMARY, named);
+        world.set_annotation(TERMINATING_PRIMARY, named);
         validate(&world.group, &site(PDX), at(0))
     };
     assert_eq!(check(&mut cooling, PDX), Err(Refusal::Cooldown { until: at(290) }));
@@ -131,12 +131,12 @@ fn only_the_active_site_bypasses_the_cooldown_and_holds() {
 #[test]
 fn a_deferred_run_resumes() {
     let mut held = World::orders();
-    held.group.holds = vec![groups::deployment("web", 60)];
+    held.group.holds = vec![groups::deployment_hold("web", 60)];
     held.annotate(PDX);
     for mut world in [held, World::at_phase(Phase::Deferred)] {
         world.tick_after(1);
         assert_eq!(world.phase(), Phase::Deferred);
-        world.set(TERMINATING_PRIMARY, IAD);
+        world.set_annotation(TERMINATING_PRIMARY, IAD);
         world.tick();
         assert_eq!(world.phase(), Phase::Admitting);
         assert!(world.run().admission.validation_time.is_some());

@@ -1,7 +1,7 @@
 //! The topology derived from the probes of all sites.
 
-use bloodraven_failover::health::topology::{Convergence, active_site, convergence, serves_reads};
-use bloodraven_failover::status::roles::readable;
+use bloodraven_failover::health::topology::{Convergence, active_site, can_serve_reads, decide_convergence};
+use bloodraven_failover::status::roles::readable_sites;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Phase, SiteState};
@@ -30,29 +30,29 @@ fn the_active_site_is_the_unique_writable_candidate() {
 /// A replica with transactions that the primary lacks is blocked, one that replicates from the primary is converged,
 /// and any other is repointed. spec: PF-TOP-04
 #[test]
-fn a_follower_converges_on_the_primary() {
+fn a_replica_converges_on_the_primary() {
     let set = |text: String| text.parse().unwrap();
     let primary = set(gtids(IAD, "1-10"));
     let behind = set(gtids(IAD, "1-7"));
     let diverged = set(format!("{}:1-7,{}:1", server(IAD), server(FRA)));
     let done = Convergence::Done(ConvergenceState::Converged, ConvergenceReason::DirectSource);
     let blocked = Convergence::Done(ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
-    assert_eq!(convergence(&behind, &primary, true, true), done);
-    assert_eq!(convergence(&behind, &primary, true, false), Convergence::Repoint);
+    assert_eq!(decide_convergence(&behind, &primary, true, true), done);
+    assert_eq!(decide_convergence(&behind, &primary, true, false), Convergence::Repoint);
     assert_eq!(
-        convergence(&behind, &primary, false, true),
+        decide_convergence(&behind, &primary, false, true),
         Convergence::Repoint,
         "a chained source, though its threads run"
     );
     for (follows, running) in [(true, true), (true, false), (false, true), (false, false)] {
-        assert_eq!(convergence(&diverged, &primary, follows, running), blocked);
+        assert_eq!(decide_convergence(&diverged, &primary, follows, running), blocked);
     }
 }
 
 /// A site serves reads only if it is known to be read-only, replicating from the primary and within the lag limit. The
 /// limit is the readers' own, or else the alerting limit, and zero allows no lag. spec: PF-TOP-05
 #[test]
-fn readers_are_sent_to_close_followers() {
+fn reads_go_to_replicas_with_low_lag() {
     let mut spec = groups::orders().spec;
     let fit = SiteStatus {
         name: FRA.to_owned(),
@@ -62,19 +62,22 @@ fn readers_are_sent_to_close_followers() {
         seconds_behind_source: Some(300),
         ..SiteStatus::default()
     };
-    assert!(serves_reads(&spec, &fit));
+    assert!(can_serve_reads(&spec, &fit));
     let behind = |seconds| SiteStatus {
         seconds_behind_source: seconds,
         ..fit.clone()
     };
-    assert!(!serves_reads(&spec, &behind(Some(301))));
-    assert!(!serves_reads(&spec, &behind(None)), "an unknown lag is none to go by");
+    assert!(!can_serve_reads(&spec, &behind(Some(301))));
+    assert!(
+        !can_serve_reads(&spec, &behind(None)),
+        "an unknown lag is none to go by"
+    );
     spec.replication.read_only_max_lag_seconds = Some(0);
-    assert!(!serves_reads(&spec, &behind(Some(1))));
-    assert!(serves_reads(&spec, &behind(Some(0))));
+    assert!(!can_serve_reads(&spec, &behind(Some(1))));
+    assert!(can_serve_reads(&spec, &behind(Some(0))));
     spec.replication.read_only_max_lag_seconds = None;
     spec.replication.max_lag_seconds = 5;
-    assert!(!serves_reads(&spec, &behind(Some(6))));
+    assert!(!can_serve_reads(&spec, &behind(Some(6))));
 
     let fit = behind(Some(0));
     for state in [
@@ -83,19 +86,19 @@ fn readers_are_sent_to_close_followers() {
         SiteState::Unreachable,
         SiteState::Saturated,
     ] {
-        assert!(!serves_reads(&spec, &SiteStatus { state, ..fit.clone() }), "{state}");
+        assert!(!can_serve_reads(&spec, &SiteStatus { state, ..fit.clone() }), "{state}");
     }
     let stopped = SiteStatus {
         replicating: false,
         ..fit.clone()
     };
-    assert!(!serves_reads(&spec, &stopped));
+    assert!(!can_serve_reads(&spec, &stopped));
     for convergence in [None, Some(ConvergenceState::Pending), Some(ConvergenceState::Blocked)] {
         let elsewhere = SiteStatus {
             source_convergence_state: convergence,
             ..fit.clone()
         };
-        assert!(!serves_reads(&spec, &elsewhere), "{convergence:?}");
+        assert!(!can_serve_reads(&spec, &elsewhere), "{convergence:?}");
     }
 }
 
@@ -105,14 +108,14 @@ fn readers_are_sent_to_close_followers() {
 fn only_replicas_are_read_from() {
     let mut group = groups::orders();
     assert!(
-        readable(&group).values().all(|readable| !readable),
+        readable_sites(&group).values().all(|readable| !readable),
         "nothing was seen yet"
     );
     for name in [IAD, PDX, FRA, AMS] {
         groups::status_of(&mut group, name).serves_reads = true;
     }
     let of = |group: &bloodraven_types::Group| -> Vec<String> {
-        let readable = readable(group).into_iter().filter(|(_, readable)| *readable);
+        let readable = readable_sites(group).into_iter().filter(|(_, readable)| *readable);
         readable.map(|(site, _)| site.to_string()).collect()
     };
     assert_eq!(of(&group), [AMS, FRA, PDX]);

@@ -14,14 +14,14 @@ pub(crate) type Model = BTreeSet<(Uuid, Option<Tag>, u64)>;
 
 /// A set as the model sees it and as text.
 #[derive(Clone, Debug)]
-pub(crate) struct Spelled {
+pub(crate) struct SetWithText {
     pub(crate) model: Model,
     pub(crate) text: String,
 }
 
-impl Spelled {
+impl SetWithText {
     /// Parses the text.
-    pub(crate) fn parsed(&self) -> GtidSet {
+    pub(crate) fn to_gtid_set(&self) -> GtidSet {
         match self.text.parse() {
             Ok(set) => set,
             Err(error) => panic!("{:?}: {error}", self.text),
@@ -45,7 +45,7 @@ pub(crate) fn model_of(set: &GtidSet) -> Model {
     let sources = UUIDS.into_iter().flat_map(|uuid| tags().map(move |tag| (uuid, tag)));
     let gtids = sources.flat_map(|(uuid, tag)| {
         let uuid = Uuid::from_u128(uuid);
-        (1..=NUMBERS).map(move |number| (uuid, tag.clone(), shifted(uuid, number)))
+        (1..=NUMBERS).map(move |number| (uuid, tag.clone(), shift_number(uuid, number)))
     });
     gtids
         .filter(|(uuid, tag, number)| set.contains_gtid(*uuid, tag.as_ref(), *number))
@@ -53,13 +53,13 @@ pub(crate) fn model_of(set: &GtidSet) -> Model {
 }
 
 /// A random, possibly empty set: unordered members, repeated UUIDs and tags, whitespace, upper case, leading zeros.
-pub(crate) fn spelled() -> impl Strategy<Value = Spelled> {
+pub(crate) fn set_with_text() -> impl Strategy<Value = SetWithText> {
     (vec(member(), 0..6), blank(), select(vec!["", ",", " ,\n"])).prop_map(|(members, blank, last)| {
         let separator = format!("{blank},{blank}");
         let (models, texts): (Vec<_>, Vec<_>) = members.into_iter().unzip();
         let last = if texts.is_empty() { "" } else { last };
         let text = format!("{blank}{}{last}{blank}", texts.join(&separator));
-        Spelled {
+        SetWithText {
             model: models.into_iter().flatten().collect(),
             text,
         }
@@ -79,7 +79,7 @@ fn member() -> impl Strategy<Value = (Model, String)> {
                 return None;
             }
             let uuid = Uuid::from_u128(uuid);
-            let (mut model, mut text) = (Model::new(), spell_uuid(uuid, spelling));
+            let (mut model, mut text) = (Model::new(), format_uuid(uuid, spelling));
             append(&mut model, &mut text, uuid, None, &untagged, blank);
             for (name, intervals) in tagged {
                 let name_text = if spelling == 0 {
@@ -98,7 +98,7 @@ fn member() -> impl Strategy<Value = (Model, String)> {
 /// Adds the intervals of one source to a member's model and text.
 fn append(model: &mut Model, text: &mut String, uuid: Uuid, tag: Option<Tag>, intervals: &[(u64, u64)], blank: &str) {
     for &(start, end) in intervals {
-        let (start, end) = (shifted(uuid, start), shifted(uuid, end));
+        let (start, end) = (shift_number(uuid, start), shift_number(uuid, end));
         model.extend((start..=end).map(|number| (uuid, tag.clone(), number)));
         if start == end {
             text.push_str(&format!("{blank}:{blank}{start:02}"));
@@ -116,7 +116,7 @@ fn blank() -> impl Strategy<Value = &'static str> {
     select(vec!["", "", " ", "\n", "\t", " \r\n"])
 }
 
-fn spell_uuid(uuid: Uuid, spelling: u8) -> String {
+fn format_uuid(uuid: Uuid, spelling: u8) -> String {
     match spelling {
         0 => uuid.to_string(),
         1 => uuid.hyphenated().to_string().to_uppercase(),
@@ -125,7 +125,7 @@ fn spell_uuid(uuid: Uuid, spelling: u8) -> String {
 }
 
 /// Moves the numbers of the last UUID up to the end of the range.
-fn shifted(uuid: Uuid, number: u64) -> u64 {
+fn shift_number(uuid: Uuid, number: u64) -> u64 {
     let is_last = UUIDS.last().is_some_and(|&last| Uuid::from_u128(last) == uuid);
     if is_last {
         MAXIMUM_SEQUENCE_NUMBER - NUMBERS + number

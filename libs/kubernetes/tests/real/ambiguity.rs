@@ -7,7 +7,7 @@ use bloodraven_ports::{GroupStore, StoreError};
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::{Epoch, Group, GroupStatus};
 
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, wait_for_group};
 
 fn status(group: &Group) -> GroupStatus {
     let mut status = group.status.clone();
@@ -35,12 +35,12 @@ async fn a_silent_server_makes_a_write_ambiguous() {
     cluster.lab.resume(&ProcessName::KubeApiserver).await.unwrap();
 
     // The request was in the server's socket when it paused, so it may commit late. That is why it is ambiguous.
-    let now = until(&store, &key, |_| true).await;
+    let now = wait_for_group(&store, &key, |_| true).await;
     if now.resource_version == group.resource_version {
         let again = store.write_status(&now, &status(&now)).await;
         assert!(matches!(again, Ok(_) | Err(StoreError::Conflict { .. })), "{again:?}");
     }
-    let committed = until(&store, &key, |group| group.epoch() == Epoch::new(1)).await;
+    let committed = wait_for_group(&store, &key, |group| group.epoch() == Epoch::new(1)).await;
     let conflict = store.write_status(&group, &status(&group)).await;
     assert!(matches!(conflict, Err(StoreError::Conflict { .. })), "{conflict:?}");
     assert_eq!(store.get(&key).await.unwrap(), committed);
@@ -62,7 +62,7 @@ async fn a_server_that_is_gone_is_ambiguous_and_comes_back() {
     assert!(matches!(read, Err(StoreError::Ambiguous { .. })), "{read:?}");
     assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
     cluster.lab.start(&ProcessName::KubeApiserver).await.unwrap();
-    let same = until(&store, &key, |_| true).await;
+    let same = wait_for_group(&store, &key, |_| true).await;
     assert_eq!(same, group);
     store.write_status(&same, &status(&same)).await.unwrap();
 }

@@ -39,7 +39,7 @@ impl Cluster {
     pub(crate) async fn client(&self, identity: &str) -> Client {
         let options = ConnectOptions {
             kubeconfig: Some(self.lab.kubeconfig(identity).unwrap()),
-            program: "test",
+            component: "test",
         };
         connect(&options).await.unwrap()
     }
@@ -103,7 +103,7 @@ impl Cluster {
 }
 
 /// Polls a group until `wanted` returns true.
-pub(crate) async fn until(store: &KubernetesStore, key: &GroupKey, wanted: impl Fn(&Group) -> bool) -> Group {
+pub(crate) async fn wait_for_group(store: &KubernetesStore, key: &GroupKey, wanted: impl Fn(&Group) -> bool) -> Group {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
     loop {
         if let Ok(group) = store.get(key).await

@@ -18,10 +18,12 @@ async fn events_are_shown_and_counted() {
     let group = store.get(&key).await.unwrap();
     for _ in 0..3 {
         store
-            .emit(&group, EventReason::PlannedFailoverRejected, "no such site")
+            .emit_event(&group, EventReason::PlannedFailoverRejected, "no such site")
             .await;
     }
-    store.emit(&group, EventReason::PlannedFailoverStarted, "to pdx").await;
+    store
+        .emit_event(&group, EventReason::PlannedFailoverStarted, "to pdx")
+        .await;
     assert!(store.flush_events(Duration::from_secs(20)).await);
 
     let events = cluster.json(&["get", "events.v1.events.k8s.io"]);
@@ -63,7 +65,7 @@ async fn a_stuck_server_holds_no_program_up() {
     let started = Instant::now();
     for number in 0..1000 {
         store
-            .emit(&group, EventReason::PlannedFailoverFailed, &number.to_string())
+            .emit_event(&group, EventReason::PlannedFailoverFailed, &number.to_string())
             .await;
     }
     assert!(!store.flush_events(Duration::from_millis(100)).await);

@@ -52,7 +52,11 @@ async fn a_hold_is_ended_only_as_it_was_watched() {
         .replace(&watched.name, &PostParams::default(), &renewed)
         .await
         .unwrap();
-    assert_eq!(admission.end_hold(watched).await, Ok(false), "it was renewed meanwhile");
+    assert_eq!(
+        admission.delete_hold(watched).await,
+        Ok(false),
+        "it was renewed meanwhile"
+    );
     let standing = writer.deployment_holds(&group).await.unwrap();
     assert_eq!(standing.len(), 1);
     assert_ne!(standing[0].resource_version, watched.resource_version);
@@ -62,8 +66,8 @@ async fn a_hold_is_ended_only_as_it_was_watched() {
     let inherited = writer.deployment_holds(&again).await.unwrap();
     assert!(inherited.is_empty(), "a group made again inherits no hold");
 
-    assert_eq!(admission.end_hold(&standing[0]).await, Ok(true));
-    assert_eq!(admission.end_hold(&standing[0]).await, Ok(false), "it is gone");
+    assert_eq!(admission.delete_hold(&standing[0]).await, Ok(true));
+    assert_eq!(admission.delete_hold(&standing[0]).await, Ok(false), "it is gone");
     assert!(writer.deployment_holds(&group).await.unwrap().is_empty());
     let gone = async {
         loop {

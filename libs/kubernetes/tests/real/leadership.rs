@@ -51,14 +51,19 @@ async fn one_write_over_a_version_is_accepted() {
     let conflict = |result: Result<_, LeaderError>| matches!(result, Err(LeaderError::Conflict { .. }));
     let mut changes = Box::pin(one.changes());
     changes.next().await.unwrap();
-    assert_eq!(one.read_leader().await.unwrap(), None);
-    let made = one.write_leader(None, &content(Some("a/1"), 0)).await.unwrap();
+    assert_eq!(one.read_leader_lease().await.unwrap(), None);
+    let made = one.write_leader_lease(None, &content(Some("a/1"), 0)).await.unwrap();
     assert_eq!(made.content, content(Some("a/1"), 0));
-    assert_eq!(other.read_leader().await.unwrap().as_ref(), Some(&made));
-    assert!(conflict(other.write_leader(None, &content(Some("b/1"), 0)).await));
-    let taken = other.write_leader(Some(&made), &content(Some("b/1"), 1)).await.unwrap();
-    assert!(conflict(one.write_leader(Some(&made), &content(Some("a/1"), 0)).await));
-    let released = other.write_leader(Some(&taken), &content(None, 1)).await.unwrap();
+    assert_eq!(other.read_leader_lease().await.unwrap().as_ref(), Some(&made));
+    assert!(conflict(other.write_leader_lease(None, &content(Some("b/1"), 0)).await));
+    let taken = other
+        .write_leader_lease(Some(&made), &content(Some("b/1"), 1))
+        .await
+        .unwrap();
+    assert!(conflict(
+        one.write_leader_lease(Some(&made), &content(Some("a/1"), 0)).await
+    ));
+    let released = other.write_leader_lease(Some(&taken), &content(None, 1)).await.unwrap();
     assert_eq!(released.content, content(None, 1));
     tokio::time::timeout(TIMEOUT, changes.next()).await.unwrap();
 
@@ -69,14 +74,17 @@ async fn one_write_over_a_version_is_accepted() {
         )
         .unwrap();
     assert!(conflict(
-        one.write_leader(Some(&released), &content(Some("a/1"), 2)).await
+        one.write_leader_lease(Some(&released), &content(Some("a/1"), 2)).await
     ));
-    one.write_leader(None, &content(Some("a/1"), 0)).await.unwrap();
+    one.write_leader_lease(None, &content(Some("a/1"), 0)).await.unwrap();
     assert!(conflict(
-        one.write_leader(Some(&released), &content(Some("a/1"), 2)).await
+        one.write_leader_lease(Some(&released), &content(Some("a/1"), 2)).await
     ));
     let stranger = leaders(&cluster, "bloodraven-claimant").await;
-    assert!(matches!(stranger.read_leader().await, Err(LeaderError::Failed { .. })));
+    assert!(matches!(
+        stranger.read_leader_lease().await,
+        Err(LeaderError::Failed { .. })
+    ));
 }
 
 /// A process that has lost leadership can still read, but its writes are not sent. report: B42
@@ -90,7 +98,7 @@ async fn who_leads_no_more_writes_nothing() {
         Leadership::new(move || asked.load(Ordering::Acquire)),
     );
     let own = leaders(&cluster, "bloodraven-fencer").await;
-    let made = own.write_leader(None, &content(Some("a/1"), 0)).await.unwrap();
+    let made = own.write_leader_lease(None, &content(Some("a/1"), 0)).await.unwrap();
     let api: Api<Lease> = Api::namespaced(client, NAMESPACE);
     let patch = |value: &str| Patch::Merge(json!({ "metadata": { "annotations": { "of-a-test": value } } }));
     let params = PatchParams::default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bloodraven_kubernetes::KubernetesPublication;
-use bloodraven_ports::{GroupStore, PodLabels, PodRole, Publication, StaleDecision, stands};
+use bloodraven_ports::{GroupStore, PodLabels, PodRole, Publication, StaleDecision, always_valid};
 use bloodraven_types::SiteName;
 use futures::FutureExt as _;
 use serde_json::Value;
@@ -18,7 +18,7 @@ fn pod(name: &str, labels: &str) -> String {
     )
 }
 
-fn usual(program: &str, site: &str) -> String {
+fn default_labels(program: &str, site: &str) -> String {
     format!(
         "app.kubernetes.io/name: {program}, app.kubernetes.io/instance: orders, \
          shipstream.io/failover-group: orders, shipstream.io/site: {site}"
@@ -54,11 +54,11 @@ async fn only_differing_labels_are_changed(cluster: &Cluster) {
         .await
         .unwrap();
     let pods = [
-        pod("iad-0", &usual("mysql", "iad")),
-        pod("iad-1", &usual("mysql", "iad")),
-        pod("pdx-0", &usual("mysql", "pdx")),
+        pod("iad-0", &default_labels("mysql", "iad")),
+        pod("iad-1", &default_labels("mysql", "iad")),
+        pod("pdx-0", &default_labels("mysql", "pdx")),
         pod("ord-0", "tier: archive"),
-        pod("cache-0", &usual("dragonfly", "iad")),
+        pod("cache-0", &default_labels("dragonfly", "iad")),
         pod(
             "other-0",
             "app.kubernetes.io/name: mysql, app.kubernetes.io/instance: users, shipstream.io/site: iad",
@@ -112,7 +112,7 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
     let path = "/apis/externaldns.k8s.io/v1alpha1/namespaces/default/dnsendpoints/bloodraven-orders";
     let record = || cluster.raw(path);
 
-    assert!(publication.set_dns(&group, &"iad".into(), &stands).await.unwrap());
+    assert!(publication.set_dns(&group, &"iad".into(), &always_valid).await.unwrap());
     let first = record();
     let endpoint = &first["spec"]["endpoints"][0];
     assert_eq!(endpoint["dnsName"], "orders.example.com");
@@ -128,12 +128,12 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
     );
     assert_eq!(first["metadata"]["managedFields"][0]["manager"], "bloodraven");
 
-    assert!(!publication.set_dns(&group, &"iad".into(), &stands).await.unwrap());
+    assert!(!publication.set_dns(&group, &"iad".into(), &always_valid).await.unwrap());
     assert_eq!(
         record()["metadata"]["resourceVersion"],
         first["metadata"]["resourceVersion"]
     );
-    assert!(publication.set_dns(&group, &"pdx".into(), &stands).await.unwrap());
+    assert!(publication.set_dns(&group, &"pdx".into(), &always_valid).await.unwrap());
     assert_eq!(
         record()["spec"]["endpoints"][0]["targets"],
         serde_json::json!(["192.0.2.20"])
@@ -149,7 +149,7 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
         by_hand,
     ];
     cluster.kubectl(&patch, None).unwrap();
-    assert!(publication.set_dns(&group, &"pdx".into(), &stands).await.unwrap());
+    assert!(publication.set_dns(&group, &"pdx".into(), &always_valid).await.unwrap());
     let repaired = record();
     assert_eq!(repaired["spec"]["endpoints"].as_array().unwrap().len(), 1);
     assert_eq!(
@@ -158,14 +158,19 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
     );
 
     let problem = publication
-        .set_dns(&group, &"ord".into(), &stands)
+        .set_dns(&group, &"ord".into(), &always_valid)
         .await
         .unwrap_err()
         .to_string();
     assert!(problem.contains("ord has no lbIP"), "{problem}");
     let mut without = group.clone();
     without.spec.dns = None;
-    assert!(!publication.set_dns(&without, &"pdx".into(), &stands).await.unwrap());
+    assert!(
+        !publication
+            .set_dns(&without, &"pdx".into(), &always_valid)
+            .await
+            .unwrap()
+    );
 }
 
 /// A publisher with a stale decision changes nothing, whether its check says so or the record changes during the check.
@@ -178,7 +183,7 @@ async fn an_old_decision_changes_no_record(cluster: &Cluster) {
     let names = || cluster.raw(path)["spec"]["endpoints"][0]["targets"][0].clone();
     let moved_on = || async { Err(StaleDecision::RunNotLive("the run has moved on".into())) }.boxed();
 
-    assert!(publication.set_dns(&group, &"iad".into(), &stands).await.unwrap());
+    assert!(publication.set_dns(&group, &"iad".into(), &always_valid).await.unwrap());
     let told = publication.set_dns(&group, &"pdx".into(), &moved_on).await.unwrap_err();
     assert!(told.to_string().contains("the run has moved on"), "{told}");
     assert_eq!(names(), "192.0.2.10");
@@ -190,7 +195,7 @@ async fn an_old_decision_changes_no_record(cluster: &Cluster) {
             if asked.fetch_add(1, Ordering::Relaxed) > 0 {
                 return Err(StaleDecision::RunNotLive("the run has moved on".into()));
             }
-            let run = publication.set_dns(&group, &"pdx".into(), &stands).await;
+            let run = publication.set_dns(&group, &"pdx".into(), &always_valid).await;
             run.map(drop).map_err(|error| StaleDecision::RunNotLive(error.into()))
         }
         .boxed()
@@ -209,7 +214,7 @@ async fn new_pods_are_found(cluster: &Cluster) {
     let key = cluster.create_example();
     let group = cluster.store("bloodraven-publisher").await.get(&key).await.unwrap();
     let create = |name: &str, site: &str| {
-        let pod = pod(name, &usual("mysql", site));
+        let pod = pod(name, &default_labels("mysql", site));
         cluster.kubectl(&["create"], Some(&pod)).unwrap();
     };
     create("iad-0", "iad");
@@ -242,8 +247,8 @@ async fn the_readers_label_comes_and_goes(cluster: &Cluster) {
     let key = cluster.create_example();
     let group = cluster.store("bloodraven-publisher").await.get(&key).await.unwrap();
     let pods = [
-        pod("iad-0", &usual("mysql", "iad")),
-        pod("pdx-0", &usual("mysql", "pdx")),
+        pod("iad-0", &default_labels("mysql", "iad")),
+        pod("pdx-0", &default_labels("mysql", "pdx")),
     ];
     cluster.kubectl(&["create"], Some(&pods.concat())).unwrap();
     let publication = KubernetesPublication::new(cluster.client("bloodraven-publisher").await);

@@ -65,7 +65,7 @@ fn expected_rights() -> BTreeMap<&'static str, BTreeSet<String>> {
     expected
 }
 
-async fn allowed(client: &Client, verb: &str, group: &str, resource: &str, subresource: &str) -> bool {
+async fn is_allowed(client: &Client, verb: &str, group: &str, resource: &str, subresource: &str) -> bool {
     let attributes = ResourceAttributes {
         namespace: Some("default".to_owned()),
         verb: Some(verb.to_owned()),
@@ -88,7 +88,7 @@ async fn allowed(client: &Client, verb: &str, group: &str, resource: &str, subre
 
 /// With `k8s/rbac` applied, the API server grants each ServiceAccount its listed permissions and no others.
 #[tokio::test]
-async fn rights_are_exactly_those_listed() {
+async fn permissions_are_exactly_those_listed() {
     let cluster = Cluster::up("rights").await;
     for (binary, listed) in expected_rights() {
         let client = cluster.client(&format!("bloodraven-{binary}")).await;
@@ -100,7 +100,7 @@ async fn rights_are_exactly_those_listed() {
                 format!("{resource}/{subresource}")
             };
             for verb in VERBS {
-                if allowed(&client, verb, group, resource, subresource).await {
+                if is_allowed(&client, verb, group, resource, subresource).await {
                     found.insert(format!("{verb} {name}"));
                 }
             }

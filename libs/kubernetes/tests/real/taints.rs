@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, EXAMPLE};
 
 /// The additional permissions that the publisher needs for taints.
-const RIGHTS: &str = include_str!("../../../../k8s/optional/node-taints.yaml");
+const TAINT_RBAC: &str = include_str!("../../../../k8s/optional/node-taints.yaml");
 
 /// Creates a node in each of two zones, one in both and one in neither, and a group whose sites select them.
-async fn tainting(cluster: &Cluster) -> (Group, KubernetesTaints) {
+async fn set_up_nodes_and_group(cluster: &Cluster) -> (Group, KubernetesTaints) {
     let sites = [("iad", "mysql-orders-iad"), ("pdx", "mysql-orders-pdx")];
     let example = sites.iter().fold(EXAMPLE.to_owned(), |text, (site, host)| {
         let host = format!("      host: {host}");
@@ -44,12 +44,12 @@ async fn tainting(cluster: &Cluster) -> (Group, KubernetesTaints) {
     (group, taints)
 }
 
-/// Grants [`RIGHTS`] and waits until the API server's authorizer applies them.
-async fn grant_rights(cluster: &Cluster) {
+/// Grants [`TAINT_RBAC`] and waits until the API server's authorizer applies them.
+async fn grant_permissions(cluster: &Cluster) {
     let taints = KubernetesTaints::new(cluster.client("bloodraven-publisher").await);
-    cluster.kubectl(&["create"], Some(RIGHTS)).unwrap();
+    cluster.kubectl(&["create"], Some(TAINT_RBAC)).unwrap();
     let deadline = Instant::now() + Duration::from_secs(20);
-    while let Err(refusal) = taints.tainting_groups().await {
+    while let Err(refusal) = taints.list_groups_with_taints().await {
         assert!(Instant::now() < deadline, "{refusal}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -99,7 +99,7 @@ fn changes(outcome: &TaintOutcome) -> Vec<(String, TaintAction)> {
 async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
     const OURS: &str = "shipstream.io/db-readonly-orders";
     const FOREIGN: &str = "example.com/gpu";
-    let (group, taints) = tainting(cluster).await;
+    let (group, taints) = set_up_nodes_and_group(cluster).await;
     let of = |east: &[&str], west: &[&str]| -> BTreeMap<String, Vec<String>> {
         let nodes: [(&str, &[&str]); 4] = [("east", east), ("west", west), ("both", &[]), ("elsewhere", &[FOREIGN])];
         let owned = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect();
@@ -161,14 +161,19 @@ async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
 /// The next publisher finds and removes a deleted group's taint, unless a group of the same name in another namespace
 /// still needs it.
 async fn the_taint_goes_with_its_group(cluster: &Cluster) {
-    let (group, taints) = tainting(cluster).await;
+    let (group, taints) = set_up_nodes_and_group(cluster).await;
     let mut twin = group.clone();
     twin.key = GroupKey::new("other", "orders");
     for tainting in [&group, &twin] {
         taints.set_taints(tainting, Some(&with_primary("iad"))).await;
     }
     assert_eq!(
-        taints.tainting_groups().await.unwrap().into_iter().collect::<Vec<_>>(),
+        taints
+            .list_groups_with_taints()
+            .await
+            .unwrap()
+            .into_iter()
+            .collect::<Vec<_>>(),
         [group.key.clone(), twin.key.clone()]
     );
     let next = KubernetesTaints::new(cluster.client("bloodraven-publisher").await);
@@ -179,7 +184,7 @@ async fn the_taint_goes_with_its_group(cluster: &Cluster) {
         [("west for pdx".to_owned(), TaintAction::Remove)]
     );
     assert_eq!(keys(cluster)["west"], Vec::<String>::new());
-    assert!(next.tainting_groups().await.unwrap().is_empty());
+    assert!(next.list_groups_with_taints().await.unwrap().is_empty());
     let west = cluster.json(&["get", "node", "west"]);
     for part in ["labels", "annotations"] {
         assert!(!west["metadata"][part].to_string().contains("db-readonly"), "{west:#}");
@@ -188,7 +193,7 @@ async fn the_taint_goes_with_its_group(cluster: &Cluster) {
 
 /// Taints that others add concurrently are never lost.
 async fn taints_of_others_survive_a_race(cluster: &Cluster) {
-    let (group, taints) = tainting(cluster).await;
+    let (group, taints) = set_up_nodes_and_group(cluster).await;
     let others = |number: usize| {
         let mut other = group.clone();
         other.key = GroupKey::new("default", format!("orders-{number}"));
@@ -215,7 +220,7 @@ fn create_pod(cluster: &Cluster, application: &str, scheduling: &str) {
 async fn the_taint_spares_the_groups_own_pods(cluster: &Cluster) {
     const TOLERANT: &str = "nodeName: west, tolerations: [{key: shipstream.io/db-readonly-orders, operator: Exists}]";
     const UNSCHEDULABLE: &str = r#"--patch={"status":{"conditions":[{"type":"PodScheduled","status":"False"}]}}"#;
-    let (mut group, taints) = tainting(cluster).await;
+    let (mut group, taints) = set_up_nodes_and_group(cluster).await;
     for site in &mut group.spec.sites {
         site.dragonfly = Some(serde_json::from_value(json!({})).unwrap());
     }
@@ -242,23 +247,23 @@ async fn the_taint_spares_the_groups_own_pods(cluster: &Cluster) {
 }
 
 /// Without permission to read nodes, the error names the manifest that grants it.
-async fn a_missing_right_is_told(cluster: &Cluster) {
-    let (group, taints) = tainting(cluster).await;
+async fn a_missing_permission_is_reported(cluster: &Cluster) {
+    let (group, taints) = set_up_nodes_and_group(cluster).await;
     let outcome = taints.set_taints(&group, Some(&with_primary("iad"))).await;
     let told = outcome.problem.unwrap().to_string();
     assert!(
         told.contains("forbidden") && told.contains("k8s/optional/node-taints.yaml"),
         "{told}"
     );
-    assert!(taints.tainting_groups().await.is_err());
+    assert!(taints.list_groups_with_taints().await.is_err());
 }
 
 /// Taints mark the read-only sites in each case above. The permissions are granted after the case that lacks them.
 #[tokio::test]
 async fn taints_follow_the_roles() {
     let cluster = Cluster::up("taints").await;
-    a_missing_right_is_told(&cluster).await;
-    grant_rights(&cluster).await;
+    a_missing_permission_is_reported(&cluster).await;
+    grant_permissions(&cluster).await;
     cluster.clear();
     the_taint_moves_with_the_primary(&cluster).await;
     cluster.clear();

@@ -29,16 +29,16 @@ async fn next<T>(events: &mut Events, wanted: impl Fn(GroupEvent) -> Option<T>) 
     found.unwrap_or_else(|_| panic!("the watch did not show what was waited for"))
 }
 
-fn applied(event: GroupEvent) -> Option<Group> {
+fn applied_group(event: GroupEvent) -> Option<Group> {
     match event {
         GroupEvent::Applied(group) => Some(*group),
         GroupEvent::Deleted { .. } | GroupEvent::Unreadable { .. } | GroupEvent::Listed => None,
     }
 }
 
-fn requested(value: &str) -> impl Fn(GroupEvent) -> Option<Group> {
+fn group_with_request(value: &str) -> impl Fn(GroupEvent) -> Option<Group> {
     let value = value.to_owned();
-    move |event| applied(event).filter(|group| group.annotation(annotation::PLANNED_FAILOVER) == Some(&value))
+    move |event| applied_group(event).filter(|group| group.annotation(annotation::PLANNED_FAILOVER) == Some(&value))
 }
 
 /// Whether the server responds with 410 to a watch from this version.
@@ -56,9 +56,9 @@ async fn kubectl_is_seen() {
     let client = cluster.client("bloodraven-admission").await;
     let mut events: Events = watch_groups(client, Some("default"));
     cluster.create_example();
-    let group = next(&mut events, applied).await;
+    let group = next(&mut events, applied_group).await;
     cluster.annotate(&format!("{}=pdx:maxLagWait=30s", annotation::PLANNED_FAILOVER));
-    let seen = next(&mut events, requested("pdx:maxLagWait=30s")).await;
+    let seen = next(&mut events, group_with_request("pdx:maxLagWait=30s")).await;
     assert_eq!(seen.uid, group.uid);
 
     // A duration that matches the pattern but is too large to parse, stored while the server did not enforce the rules.
@@ -112,22 +112,22 @@ async fn a_gap_in_the_history_is_listed_again() {
     cluster.kubectl(&["create"], Some(&second)).unwrap();
     let client = cluster.client("bloodraven-admission").await;
     let mut events: Events = watch_groups(client, None);
-    let listed = next(&mut events, applied).await;
-    next(&mut events, applied).await;
+    let listed = next(&mut events, applied_group).await;
+    next(&mut events, applied_group).await;
 
     cluster.lab.kill(&ProcessName::KubeApiserver).await.unwrap();
     cluster.lab.start(&ProcessName::KubeApiserver).await.unwrap();
     let request = |value: Option<&str>| {
         AnnotationChanges::from([(annotation::PLANNED_FAILOVER.to_owned(), value.map(str::to_owned))])
     };
-    let group = crate::cluster::until(&store, &key, |_| true).await;
+    let group = crate::cluster::wait_for_group(&store, &key, |_| true).await;
     let group = store.write_annotations(&group, &request(Some("ord"))).await.unwrap();
     let group = store.write_annotations(&group, &request(None)).await.unwrap();
     store.write_annotations(&group, &request(Some("pdx"))).await.unwrap();
     cluster.kubectl(&["delete", "mfg", "users"], None).unwrap();
     assert!(is_gone(&cluster, listed.resource_version.as_str()).await);
 
-    next(&mut events, requested("pdx")).await;
+    next(&mut events, group_with_request("pdx")).await;
     let deleted = next(&mut events, |event| match event {
         GroupEvent::Deleted { key, .. } => Some(key.name),
         GroupEvent::Applied(_) | GroupEvent::Unreadable { .. } | GroupEvent::Listed => None,

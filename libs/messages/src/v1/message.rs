@@ -200,11 +200,11 @@ impl GroupRecord {
             planned_failover: run.clone(),
             left_out: Vec::new(),
         };
-        record.leave_out_long_sets();
+        record.omit_long_sets();
         Some(record)
     }
 
-    fn leave_out_long_sets(&mut self) {
+    fn omit_long_sets(&mut self) {
         let fence = self.planned_failover.fence.as_mut().map(|fence| &mut fence.gtid_set);
         let failover = self
             .last_failover

@@ -7,13 +7,13 @@
 
 use std::fmt::{self, Write as _};
 
-use super::inquiry::{cache_inquiry, of_every_group, program_presence, rights_inquiry};
+use super::inquiry::{cache_inquiry, program_presence, rights_inquiry, wildcard_subjects};
 use super::names::Kind;
 use super::parts::{PARTS, Part, Role};
 use super::subject::{STREAM, SubjectFilter, encode_token};
 
 /// The subject prefix of the JetStream API.
-const API: &str = "$JS.API";
+const JETSTREAM_API_PREFIX: &str = "$JS.API";
 
 /// The permissions of one NATS user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,19 +73,20 @@ impl Part {
                 subscribe.push(SubjectFilter::FACTS.subject());
                 let publish = &mut permissions.publish;
                 publish.extend([Kind::Command, Kind::Record].map(|kind| SubjectFilter { kind, name: None }.subject()));
-                publish.extend(of_every_group());
-                publish.extend(["CREATE", "UPDATE"].map(|verb| format!("{API}.STREAM.{verb}.{STREAM}")));
-                publish.extend(consumer(self.program));
+                publish.extend(wildcard_subjects());
+                publish
+                    .extend(["CREATE", "UPDATE"].map(|verb| format!("{JETSTREAM_API_PREFIX}.STREAM.{verb}.{STREAM}")));
+                publish.extend(consumer_subjects(self.program));
             }
             Role::Executor | Role::Manager => {
                 subscribe.push(SubjectFilter::RECORDS.subject());
                 subscribe.push(program_presence(self.program));
-                permissions.publish.extend(consumer(self.program));
+                permissions.publish.extend(consumer_subjects(self.program));
             }
-            Role::Reader => permissions.read_stream(),
+            Role::Reader => permissions.allow_stream_reads(),
         }
         if self.role == Role::Manager {
-            permissions.subscribe.extend(of_every_group());
+            permissions.subscribe.extend(wildcard_subjects());
             permissions
                 .publish
                 .extend([program_presence("*"), rights_inquiry("*"), cache_inquiry()]);
@@ -96,15 +97,15 @@ impl Part {
 
 impl Permissions {
     /// Allows reading through a server-named consumer, but never through a controller's durable consumer.
-    fn read_stream(&mut self) {
+    fn allow_stream_reads(&mut self) {
         self.publish.extend([
-            format!("{API}.STREAM.INFO.{STREAM}"),
-            format!("{API}.CONSUMER.CREATE.{STREAM}"),
-            format!("{API}.CONSUMER.MSG.NEXT.{STREAM}.*"),
+            format!("{JETSTREAM_API_PREFIX}.STREAM.INFO.{STREAM}"),
+            format!("{JETSTREAM_API_PREFIX}.CONSUMER.CREATE.{STREAM}"),
+            format!("{JETSTREAM_API_PREFIX}.CONSUMER.MSG.NEXT.{STREAM}.*"),
         ]);
         let owned = PARTS.iter().filter(|part| part.has_consumer());
         self.not_publish
-            .extend(owned.map(|part| format!("{API}.CONSUMER.MSG.NEXT.{STREAM}.{}", part.program)));
+            .extend(owned.map(|part| format!("{JETSTREAM_API_PREFIX}.CONSUMER.MSG.NEXT.{STREAM}.{}", part.program)));
     }
 }
 
@@ -115,10 +116,11 @@ impl Part {
 }
 
 /// The subjects that a controller needs to use its own durable consumer.
-fn consumer(durable: &str) -> Vec<String> {
-    let mut subjects = vec![format!("{API}.STREAM.INFO.{STREAM}")];
+fn consumer_subjects(durable: &str) -> Vec<String> {
+    let mut subjects = vec![format!("{JETSTREAM_API_PREFIX}.STREAM.INFO.{STREAM}")];
     subjects.extend(
-        ["CREATE", "INFO", "DELETE", "MSG.NEXT"].map(|verb| format!("{API}.CONSUMER.{verb}.{STREAM}.{durable}")),
+        ["CREATE", "INFO", "DELETE", "MSG.NEXT"]
+            .map(|verb| format!("{JETSTREAM_API_PREFIX}.CONSUMER.{verb}.{STREAM}.{durable}")),
     );
     // Servers from 2.14 on can put their domain and a hash of the account before the stream.
     subjects.extend(["", "*.*."].map(|origin| format!("$JS.ACK.{origin}{STREAM}.{durable}.>")));
@@ -178,7 +180,7 @@ fn write_subjects(out: &mut String, rule: &str, subjects: &[String]) -> fmt::Res
 mod tests {
     use super::*;
 
-    fn who_publishes(subject: &str) -> Vec<&'static str> {
+    fn publishers_of(subject: &str) -> Vec<&'static str> {
         let may = |part: &&Part| {
             part.permissions()
                 .publish
@@ -223,7 +225,7 @@ mod tests {
             ("bloodraven.inquiry.v1.dragonfly-promoter.cache", &["topology-manager"]),
             ("_INBOX.fencer.1", &[]),
         ] {
-            assert_eq!(who_publishes(subject), expected, "{subject}");
+            assert_eq!(publishers_of(subject), expected, "{subject}");
         }
     }
 

@@ -18,9 +18,9 @@ use bloodraven_types::{
     Command, ConfigDuration, Epoch, Fact, LeaseDuration, LeaseEpoch, Phase, Revision, StepState, Warning,
 };
 
-use super::{SET, about, at, run_id, source_uuid, target_uuid};
+use super::{SET, at, run_id, run_ref, source_uuid, target_uuid};
 
-fn revoked() -> LeaseRevoked {
+fn lease_revoked() -> LeaseRevoked {
     LeaseRevoked {
         lease_epoch: LeaseEpoch::new(9),
         duration: LeaseDuration::seconds(10),
@@ -41,9 +41,9 @@ pub(crate) fn facts() -> Vec<Fact> {
             commits_blocked: false,
         }),
         Fact::PrimaryBack(PrimaryBack { site: "iad".into() }),
-        Fact::LeaseRevoked(revoked()),
+        Fact::LeaseRevoked(lease_revoked()),
         Fact::WriterStopped(WriterStopped {
-            revoked: revoked(),
+            revoked: lease_revoked(),
             proof: StopProof::LeaseEnded {
                 waited: ConfigDuration::new(std::time::Duration::from_millis(10_500)),
             },
@@ -52,7 +52,9 @@ pub(crate) fn facts() -> Vec<Fact> {
             reason: EmergencyWaitReason::ConsentMissing,
             detail: "the sidecar of \"pdx\" does not answer".to_owned(),
         }),
-        Fact::Surveyed(Surveyed { sites: surveyed() }),
+        Fact::Surveyed(Surveyed {
+            sites: surveyed_sites(),
+        }),
         Fact::RelayDrained(RelayDrained {
             target_server_uuid: target_uuid(),
             killed_sessions: Vec::new(),
@@ -81,7 +83,7 @@ pub(crate) fn facts() -> Vec<Fact> {
     ]
 }
 
-fn surveyed() -> Vec<SurveyedSite> {
+fn surveyed_sites() -> Vec<SurveyedSite> {
     let answered = SurveyAnswer::Answered {
         server_uuid: target_uuid(),
         writable: false,
@@ -128,7 +130,7 @@ pub(crate) fn commands() -> Vec<Command> {
     vec![
         Command::EndLease(EndLease {
             source: Some("iad".into()),
-            revoked: Some(revoked()),
+            revoked: Some(lease_revoked()),
         }),
         Command::SurveyCandidates(SurveyCandidates {
             lease_epoch: LeaseEpoch::new(9),
@@ -160,7 +162,7 @@ pub(crate) fn records() -> Vec<Message> {
     let record = |phase: &EmergencyPhase| {
         let mut group: Group = super::group(Phase::Succeeded);
         group.status.emergency = Some(Box::new(emergency(*phase)));
-        Message::emergency("status-writer", super::said_at(), &group, 1_776_695_529_417).unwrap()
+        Message::emergency("status-writer", super::message_time(), &group, 1_776_695_529_417).unwrap()
     };
     EmergencyPhase::ALL.iter().map(record).collect()
 }
@@ -227,7 +229,7 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             completion_time: at(18),
             warnings: vec![Warning::DNSUpdateFailed],
         }),
-        message: format!("run {} of {}", run_id(), about().group),
+        message: format!("run {} of {}", run_id(), run_ref().group),
         commits_blocked: false,
         lost_gtid: None,
         lost_transaction_count: None,

@@ -56,11 +56,11 @@ pub(crate) fn at(second: i64) -> Timestamp {
     Timestamp::from_unix_seconds(1_776_695_520 + second)
 }
 
-fn said_at() -> Timestamp {
+fn message_time() -> Timestamp {
     "2026-04-20T14:32:09.417Z".parse().unwrap()
 }
 
-pub(crate) fn about() -> RunRef {
+pub(crate) fn run_ref() -> RunRef {
     RunRef {
         group: key(),
         uid: ObjectUid::new("6f2a9c1e-0000-4000-8000-000000000001"),
@@ -72,9 +72,9 @@ pub(crate) fn about() -> RunRef {
 
 /// One message of each name, in the order of the names.
 pub(crate) fn all() -> Vec<Message> {
-    let fact = |fact| Message::fact("fencer", said_at(), about(), 1_776_695_529_417, fact);
-    let command = |command| Message::command("status-writer", said_at(), about(), 1, command);
-    let record = |phase| Message::record("status-writer", said_at(), &group(phase), 1_776_695_529_417).unwrap();
+    let fact = |fact| Message::fact("fencer", message_time(), run_ref(), 1_776_695_529_417, fact);
+    let command = |command| Message::command("status-writer", message_time(), run_ref(), 1, command);
+    let record = |phase| Message::record("status-writer", message_time(), &group(phase), 1_776_695_529_417).unwrap();
     let phases = Phase::ALL.iter().map(|phase| record(*phase));
     facts()
         .into_iter()
@@ -281,7 +281,7 @@ pub(crate) fn group(phase: Phase) -> Group {
     .to_string();
     Group {
         key: key(),
-        uid: about().uid,
+        uid: run_ref().uid,
         resource_version: ResourceVersion::new("4711"),
         generation: 2,
         annotations: BTreeMap::from([(CONFIRMED.to_owned(), confirmed)]),

@@ -3,7 +3,7 @@
 use bloodraven_ports::{ApplicationSession, DatabaseError};
 
 use super::MysqlSession;
-use super::authority::KILL_DENIED;
+use super::role_lock::KILL_DENIED;
 use crate::guard::GUARD_LOCK;
 use crate::rows;
 use crate::settle::NO_SUCH_THREAD;
@@ -40,7 +40,7 @@ impl MysqlSession {
                 .map(|session| format!("KILL CONNECTION {}", session.id))
                 .collect();
             let Err(error) = self
-                .run(Statement::changing(kills.join("; ")).shown_as("KILL CONNECTION"))
+                .run(Statement::mutating(kills.join("; ")).with_display_text("KILL CONNECTION"))
                 .await
             else {
                 break;
@@ -80,7 +80,7 @@ impl MysqlSession {
     }
 
     /// Lists application sessions, oldest first.
-    pub(super) async fn applications(&self) -> Result<Vec<ApplicationSession>, DatabaseError> {
+    pub(super) async fn list_application_sessions(&self) -> Result<Vec<ApplicationSession>, DatabaseError> {
         self.read(
             self.application_sessions_statement(),
             self.statement_timeout(),
@@ -89,7 +89,7 @@ impl MysqlSession {
                     .first()
                     .map_or(&[][..], Vec::as_slice)
                     .iter()
-                    .map(rows::application_session)
+                    .map(rows::parse_application_session)
                     .collect()
             },
         )
@@ -109,11 +109,11 @@ impl MysqlSession {
             .collect::<Vec<_>>()
             .join(", ");
         let commands = OTHER_COMMANDS.map(quoted).join(", ");
-        Statement::reading(format!(
+        Statement::read_only(format!(
             "SELECT id AS id, user AS user, host AS host, time AS time FROM information_schema.processlist \
              WHERE id <> CONNECTION_ID() AND command NOT IN ({commands}) AND user NOT IN ({users}, 'bloodraven_guard') \
              AND user NOT IN (SELECT user FROM information_schema.processlist WHERE id = IS_USED_LOCK('{GUARD_LOCK}')) ORDER BY id"
         ))
-        .shown_as("SELECT application sessions FROM information_schema.processlist")
+        .with_display_text("SELECT application sessions FROM information_schema.processlist")
     }
 }

@@ -8,11 +8,11 @@ use bloodraven_ports::DatabaseError;
 
 use super::MysqlSession;
 use crate::blockers::first_word;
-use crate::rows::{Answer, Malformation, column, rows};
+use crate::rows::{ResultSets, RowParseError, column, rows};
 use crate::statement::{Statement, quoted};
 
 /// Events per round trip, which bounds the memory for one result set.
-const PAGE: usize = 10_000;
+const EVENTS_PER_PAGE: usize = 10_000;
 /// Statements that change no rows and no schema.
 const NO_DATA: [&str; 4] = ["BEGIN", "COMMIT", "FLUSH", "ANALYZE"];
 
@@ -35,12 +35,12 @@ impl MysqlSession {
     /// Returns whether the binary log proves that `transactions` change no data. Searches the newest file first, and
     /// skips files that contain none of the transactions according to `Previous_gtids`.
     pub(super) async fn prove_no_data(&self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
-        let names = |answer: &Answer| rows(answer, 0).iter().map(|row| column(row, "Log_name")).collect();
-        let list = Statement::reading("SHOW BINARY LOGS");
+        let names = |answer: &ResultSets| rows(answer, 0).iter().map(|row| column(row, "Log_name")).collect();
+        let list = Statement::read_only("SHOW BINARY LOGS");
         let files: Vec<String> = self.read(list, self.statement_timeout(), names).await?;
         let mut earlier = transactions.clone();
         for file in files.iter().rev() {
-            let header = self.events(file, 4, 2).await?;
+            let header = self.read_events(file, 4, 2).await?;
             let previous = header.iter().find(|event| event.kind == "Previous_gtids");
             let Some(previous) = previous.and_then(|event| event.info.parse::<GtidSet>().ok()) else {
                 return Ok(false);
@@ -64,23 +64,23 @@ impl MysqlSession {
         };
         let mut position = 4;
         while !search.wanted.is_empty() || search.is_inside {
-            let events = self.events(file, position, PAGE).await?;
-            if events.iter().any(|event| search.finds_change_in(event)) {
+            let events = self.read_events(file, position, EVENTS_PER_PAGE).await?;
+            if events.iter().any(|event| search.is_wanted_change(event)) {
                 return Ok(false);
             }
             match events.last() {
                 // Positions wrap at 4 GiB, which only a file with one huge transaction reaches.
-                Some(last) if events.len() == PAGE && last.end <= position => return Ok(false),
-                Some(last) if events.len() == PAGE => position = last.end,
+                Some(last) if events.len() == EVENTS_PER_PAGE && last.end <= position => return Ok(false),
+                Some(last) if events.len() == EVENTS_PER_PAGE => position = last.end,
                 Some(_) | None => break,
             }
         }
         Ok(search.wanted.is_empty())
     }
 
-    async fn events(&self, file: &str, from: u64, limit: usize) -> Result<Vec<Event>, DatabaseError> {
+    async fn read_events(&self, file: &str, from: u64, limit: usize) -> Result<Vec<Event>, DatabaseError> {
         let text = format!("SHOW BINLOG EVENTS IN {} FROM {from} LIMIT {limit}", quoted(file));
-        self.read(Statement::reading(text), self.statement_timeout(), events)
+        self.read(Statement::read_only(text), self.statement_timeout(), parse_events)
             .await
     }
 
@@ -90,14 +90,14 @@ impl MysqlSession {
             .map(|gtid| format!("SET SESSION gtid_next = {}; BEGIN; COMMIT", quoted(&gtid.to_string())))
             .collect();
         statements.push("SET SESSION gtid_next = 'AUTOMATIC'".to_owned());
-        let statement = Statement::changing(statements.join("; ")).shown_as("COMMIT empty transactions");
+        let statement = Statement::mutating(statements.join("; ")).with_display_text("COMMIT empty transactions");
         self.run(statement).await.map(drop)
     }
 }
 
 impl Search {
     /// Whether the event belongs to a wanted transaction and may change data.
-    fn finds_change_in(&mut self, event: &Event) -> bool {
+    fn is_wanted_change(&mut self, event: &Event) -> bool {
         if event.kind.starts_with("Gtid") {
             let gtid = event
                 .info
@@ -132,7 +132,7 @@ fn statement(info: &str) -> &str {
     }
 }
 
-fn events(answer: &Answer) -> Result<Vec<Event>, Malformation> {
+fn parse_events(answer: &ResultSets) -> Result<Vec<Event>, RowParseError> {
     let event = |row| {
         let info: Option<Vec<u8>> = column(row, "Info")?;
         Ok(Event {
@@ -161,7 +161,7 @@ mod tests {
             } else {
                 (*info).to_owned()
             };
-            search.finds_change_in(&Event {
+            search.is_wanted_change(&Event {
                 kind: (*kind).to_owned(),
                 end: 0,
                 info,

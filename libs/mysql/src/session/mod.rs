@@ -5,11 +5,11 @@
 //! ```
 
 mod applications;
-mod authority;
-mod copy;
+mod cloning;
 mod empty_transactions;
 mod port;
 mod replication;
+mod role_lock;
 mod semi_sync;
 mod settings;
 mod waits;
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::connector::{Connector, SESSION_SETTINGS};
 use crate::error_text::error_text;
 use crate::host::{Host, InvalidHost};
-use crate::rows::{Answer, Malformation, column, only_row, parsed};
+use crate::rows::{ResultSets, RowParseError, column, only_row, parse_column};
 use crate::settle::SessionIdentity;
 use crate::statement::{SESSION_LOCK_PREFIX, Statement};
 use crate::version;
@@ -66,7 +66,8 @@ impl MysqlSession {
         let answer = match tokio::time::timeout_at(deadline, query(&mut connection, &text)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(mysql_async::Error::Server(error))) => {
-                let unsupported = tokio::time::timeout_at(deadline, version::query_unsupported(&mut connection)).await;
+                let unsupported =
+                    tokio::time::timeout_at(deadline, version::query_unsupported_reason(&mut connection)).await;
                 let (site, statement) = (site(), statement());
                 if let Ok(Some(detail)) = unsupported {
                     return Err(DatabaseError::Unsupported { site, detail });
@@ -97,8 +98,8 @@ impl MysqlSession {
             statement: statement(),
             detail,
         };
-        let (identity, version) = identity(&answer).map_err(malformed)?;
-        if let Some(detail) = version::unsupported(&version) {
+        let (identity, version) = parse_identity(&answer).map_err(malformed)?;
+        if let Some(detail) = version::unsupported_reason(&version) {
             return Err(DatabaseError::Unsupported { site: site(), detail });
         }
         let worker = Worker {
@@ -118,20 +119,22 @@ impl MysqlSession {
         })
     }
 
-    async fn run(&self, statement: Statement) -> Result<Answer, DatabaseError> {
+    async fn run(&self, statement: Statement) -> Result<ResultSets, DatabaseError> {
         self.run_within(statement, self.connector.options.statement_timeout)
             .await
     }
 
-    async fn run_within(&self, statement: Statement, timeout: Duration) -> Result<Answer, DatabaseError> {
+    async fn run_within(&self, statement: Statement, timeout: Duration) -> Result<ResultSets, DatabaseError> {
         let (answer, answered) = oneshot::channel();
-        let changed = statement.has_side_effects().then(|| statement.shown().to_owned());
+        let changed = statement
+            .has_side_effects()
+            .then(|| statement.display_text().to_owned());
         if self
             .requests
             .send(Request {
                 statement,
                 timeout,
-                answer,
+                reply: answer,
             })
             .await
             .is_err()
@@ -140,7 +143,7 @@ impl MysqlSession {
         }
         // If the worker exits without replying, a runtime shutdown or a panic interrupted the statement.
         answered.await.unwrap_or_else(|_no_answer| match changed {
-            Some(statement) => Err(DatabaseError::Unsettled {
+            Some(statement) => Err(DatabaseError::OutcomeUnknown {
                 site: self.connector.address.site.clone(),
                 statement,
                 detail: "the task that sent the statement was terminated".to_owned(),
@@ -149,8 +152,8 @@ impl MysqlSession {
         })
     }
 
-    async fn change(&self, text: &str) -> Result<(), DatabaseError> {
-        self.run(Statement::changing(text)).await.map(drop)
+    async fn execute_change(&self, text: &str) -> Result<(), DatabaseError> {
+        self.run(Statement::mutating(text)).await.map(drop)
     }
 
     /// Executes a statement and converts its result with `parse`.
@@ -158,9 +161,9 @@ impl MysqlSession {
         &self,
         statement: Statement,
         timeout: Duration,
-        parse: impl FnOnce(&Answer) -> Result<T, Malformation> + Send,
+        parse: impl FnOnce(&ResultSets) -> Result<T, RowParseError> + Send,
     ) -> Result<T, DatabaseError> {
-        let shown = statement.shown().to_owned();
+        let shown = statement.display_text().to_owned();
         let answer = self.run_within(statement, timeout).await?;
         parse(&answer).map_err(|detail| DatabaseError::Malformed {
             site: self.connector.address.site.clone(),
@@ -182,9 +185,9 @@ impl MysqlSession {
 
     /// Parses a host and checks that it is allowed. An invalid host is reported as if the server had rejected the
     /// statement, and never becomes part of the SQL text.
-    fn host(&self, text: &str, statement: &str) -> Result<Host, DatabaseError> {
+    fn parse_allowed_host(&self, text: &str, statement: &str) -> Result<Host, DatabaseError> {
         self.connector
-            .host(text)
+            .parse_allowed_host(text)
             .map_err(|invalid: InvalidHost| DatabaseError::Refused {
                 site: self.connector.address.site.clone(),
                 statement: statement.to_owned(),
@@ -195,13 +198,13 @@ impl MysqlSession {
 }
 
 /// Parses the session's identity and the server's version.
-fn identity(answer: &Answer) -> Result<(SessionIdentity, String), Malformation> {
+fn parse_identity(answer: &ResultSets) -> Result<(SessionIdentity, String), RowParseError> {
     let row = only_row(answer, answer.len().saturating_sub(1))?;
     if !column::<Option<bool>>(row, "locked")?.unwrap_or(false) {
         return Err("could not acquire the lock that identifies the session".to_owned());
     }
     let identity = SessionIdentity {
-        server_uuid: parsed(row, "server_uuid")?,
+        server_uuid: parse_column(row, "server_uuid")?,
         connection_id: column(row, "connection_id")?,
         token: column(row, "token")?,
     };

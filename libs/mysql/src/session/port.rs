@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    ApplicationSession, AuthorityTaken, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession,
-    GuardObservation, ReplicationSource, ServerAddress, ServerObservation, TableLocks,
+    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, GuardObservation,
+    ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation, TableLocks,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
@@ -14,13 +14,13 @@ use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
 
 use super::MysqlSession;
-use super::copy::CLONE_LOCK;
-use crate::blockers::{self, LOCKS, STATEMENTS};
+use super::cloning::CLONE_LOCK;
+use crate::blockers::{self, LOCKS_QUERY, STATEMENTS_QUERY};
 use crate::examine;
 use crate::guard::{self, RESTART_EVENT_SCHEDULER};
-use crate::rows::{self, OBSERVATION, column, only_row, parsed};
+use crate::rows::{self, OBSERVATION_QUERY, column, only_row, parse_column};
 use crate::semi_sync;
-use crate::statement::{AUTHORITY_LOCK, Statement, quoted};
+use crate::statement::{ROLE_LOCK, Statement, quoted};
 
 /// Timeout for the liveness check of an idle session. A false alarm costs only a new connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const TOO_LATE: u8 = 99;
 
 /// `information_schema.tables` lists only the tables on which the account has privileges. With `PROCESS`,
 /// `innodb_tables` lists all of them.
-const TABLES: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.innodb_tables WHERE name LIKE '%/%' \
+const HAS_TABLES_QUERY: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.innodb_tables WHERE name LIKE '%/%' \
      AND SUBSTRING_INDEX(name, '/', 1) NOT IN ('mysql', 'sys', 'bloodraven')) AS has_tables";
 
 /// `ER_LOCK_WAIT_TIMEOUT`.
@@ -45,26 +45,26 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn observe(&mut self) -> Result<ServerObservation, DatabaseError> {
-        let statement = Statement::reading(OBSERVATION);
+        let statement = Statement::read_only(OBSERVATION_QUERY);
         let seen = self
-            .read(statement, self.statement_timeout(), rows::observation)
+            .read(statement, self.statement_timeout(), rows::parse_observation)
             .await?;
         self.seen_at = Some(Instant::now());
         Ok(seen)
     }
 
-    async fn executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
+    async fn read_gtid_executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
         let statement =
-            Statement::reading("SELECT @@server_uuid AS server_uuid, @@GLOBAL.gtid_executed AS gtid_executed");
+            Statement::read_only("SELECT @@server_uuid AS server_uuid, @@GLOBAL.gtid_executed AS gtid_executed");
         self.read(statement, self.statement_timeout(), |answer| {
             let row = only_row(answer, 0)?;
-            Ok((parsed(row, "server_uuid")?, column(row, "gtid_executed")?))
+            Ok((parse_column(row, "server_uuid")?, column(row, "gtid_executed")?))
         })
         .await
     }
 
-    async fn purged(&mut self) -> Result<String, DatabaseError> {
-        let statement = Statement::reading("SELECT @@GLOBAL.gtid_purged AS gtid_purged");
+    async fn read_gtid_purged(&mut self) -> Result<String, DatabaseError> {
+        let statement = Statement::read_only("SELECT @@GLOBAL.gtid_purged AS gtid_purged");
         self.read(statement, self.statement_timeout(), |answer| {
             column(only_row(answer, 0)?, "gtid_purged")
         })
@@ -72,7 +72,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn has_tables(&mut self) -> Result<bool, DatabaseError> {
-        let statement = Statement::reading(TABLES).shown_as("SELECT whether there are tables");
+        let statement = Statement::read_only(HAS_TABLES_QUERY).with_display_text("SELECT whether there are tables");
         self.read(statement, self.statement_timeout(), |answer| {
             column::<u8>(only_row(answer, 0)?, "has_tables").map(|found| found == 1)
         })
@@ -81,11 +81,14 @@ impl DatabaseSession for MysqlSession {
 
     async fn ping(&mut self) -> Result<(), DatabaseError> {
         let timeout = PING_TIMEOUT.min(self.statement_timeout());
-        self.run_within(Statement::reading("SELECT 1"), timeout).await.map(drop)
+        self.run_within(Statement::read_only("SELECT 1"), timeout)
+            .await
+            .map(drop)
     }
 
-    async fn guard(&mut self) -> Result<GuardObservation, DatabaseError> {
-        let statement = Statement::reading(guard::observation()).shown_as("SELECT the state of the write lease guard");
+    async fn read_guard_state(&mut self) -> Result<GuardObservation, DatabaseError> {
+        let statement = Statement::read_only(guard::observation_query())
+            .with_display_text("SELECT the state of the write lease guard");
         self.read(statement, self.statement_timeout(), |answer| {
             let row = only_row(answer, 0)?;
             Ok(GuardObservation {
@@ -98,19 +101,19 @@ impl DatabaseSession for MysqlSession {
         .await
     }
 
-    async fn take_authority(&mut self) -> Result<AuthorityTaken, DatabaseError> {
-        self.acquire_role_lock().await
+    async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
+        Self::acquire_role_lock(self).await
     }
 
-    async fn release_authority(&mut self) -> Result<(), DatabaseError> {
-        self.run(Statement::reading(format!("DO RELEASE_LOCK('{AUTHORITY_LOCK}')")))
+    async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
+        self.run(Statement::read_only(format!("DO RELEASE_LOCK('{ROLE_LOCK}')")))
             .await
             .map(drop)
     }
 
     async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
         const FENCE: &str = "SET GLOBAL super_read_only = ON";
-        let refused = match self.change(FENCE).await {
+        let refused = match self.execute_change(FENCE).await {
             Err(
                 error @ DatabaseError::Refused {
                     code: LOCK_WAIT_TIMEOUT_ERROR,
@@ -123,10 +126,10 @@ impl DatabaseSession for MysqlSession {
             return Err(refused);
         }
         tracing::warn!(site = %self.connector.address.site, "the event scheduler is waiting for a lock and blocks the fence; restarting the scheduler");
-        self.change(&format!("{RESTART_EVENT_SCHEDULER} {FENCE}")).await
+        self.execute_change(&format!("{RESTART_EVENT_SCHEDULER} {FENCE}")).await
     }
 
-    async fn open_for_writes(&mut self) -> Result<(), DatabaseError> {
+    async fn make_writable(&mut self) -> Result<(), DatabaseError> {
         // Before 8.0.28, `read_only=OFF` alone also makes the server writable, but does not restart the event
         // scheduler, which stopped while the server was read-only.
         //
@@ -143,7 +146,7 @@ impl DatabaseSession for MysqlSession {
             }
         };
         let max_age = (seen_at.elapsed() + MAX_STATEMENT_TRANSIT).as_micros();
-        self.change(&format!(
+        self.execute_change(&format!(
             "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF, \
              GLOBAL offline_mode = IF(TIMESTAMPDIFF(MICROSECOND, @bloodraven_seen, UTC_TIMESTAMP(6)) > {max_age}, {TOO_LATE}, \
              @@GLOBAL.offline_mode AND IS_USED_LOCK('{CLONE_LOCK}') IS NOT NULL)"
@@ -152,7 +155,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn application_sessions(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
-        self.applications().await
+        self.list_application_sessions().await
     }
 
     async fn kill(&mut self, session: u64) -> Result<(), DatabaseError> {
@@ -183,16 +186,16 @@ impl DatabaseSession for MysqlSession {
         self.read_blocked_applier().await
     }
 
-    async fn changes_no_data(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
+    async fn has_no_data_changes(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
         self.prove_no_data(transactions).await
     }
 
-    async fn commit_empty(&mut self, transactions: &GtidSet) -> Result<(), DatabaseError> {
-        self.commit_empty_transactions(transactions).await
+    async fn commit_empty_transactions(&mut self, transactions: &GtidSet) -> Result<(), DatabaseError> {
+        Self::commit_empty_transactions(self, transactions).await
     }
 
     async fn start_event_scheduler(&mut self) -> Result<(), DatabaseError> {
-        self.change("SET GLOBAL event_scheduler = ON").await
+        self.execute_change("SET GLOBAL event_scheduler = ON").await
     }
 
     async fn set_source_delay(&mut self, seconds: u64) -> Result<(), DatabaseError> {
@@ -200,7 +203,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {
-        let statement = Statement::reading(format!("{STATEMENTS}; {LOCKS}")).shown_as(
+        let statement = Statement::read_only(format!("{STATEMENTS_QUERY}; {LOCKS_QUERY}")).with_display_text(
             "SELECT sessions that would block a fence FROM information_schema.processlist and metadata_locks",
         );
         self.read(statement, self.statement_timeout(), |answer| {
@@ -209,9 +212,12 @@ impl DatabaseSession for MysqlSession {
         .await
     }
 
-    async fn prepared(&mut self) -> Result<Option<Vec<String>>, DatabaseError> {
-        let statement = Statement::reading(examine::PREPARED);
-        match self.read(statement, self.statement_timeout(), examine::prepared).await {
+    async fn list_prepared_xa(&mut self) -> Result<Option<Vec<String>>, DatabaseError> {
+        let statement = Statement::read_only(examine::PREPARED_XA_QUERY);
+        match self
+            .read(statement, self.statement_timeout(), examine::parse_prepared_xids)
+            .await
+        {
             Ok(prepared) => Ok(Some(prepared)),
             // `XA RECOVER` needs its own privilege. The examination reports that it is missing.
             Err(DatabaseError::Refused { .. }) => Ok(None),
@@ -220,24 +226,24 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn examine(&mut self) -> Result<ServerExamination, DatabaseError> {
-        let prepared = self.prepared().await?;
-        let statement = Statement::reading(examine::statement())
-            .shown_as("SELECT the server state for the planned failover pre-checks");
+        let prepared = self.list_prepared_xa().await?;
+        let statement = Statement::read_only(examine::statement())
+            .with_display_text("SELECT the server state for the planned failover pre-checks");
         self.read(statement, self.statement_timeout(), |answer| {
-            examine::examination(answer, prepared)
+            examine::parse_examination(answer, prepared)
         })
         .await
     }
 
-    async fn semi_sync(&mut self) -> Result<SemiSync, DatabaseError> {
-        let statement = Statement::reading(semi_sync::STATEMENT);
+    async fn read_semi_sync(&mut self) -> Result<SemiSync, DatabaseError> {
+        let statement = Statement::read_only(semi_sync::STATE_QUERY);
         self.read(statement, self.statement_timeout(), |answer| {
             semi_sync::parse_state(answer.first(), answer.get(1))
         })
         .await
     }
 
-    async fn protect_commits(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
+    async fn require_semi_sync_acks(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
         self.set_semi_sync(&semi_sync::enable_source_statement(wait_count))
             .await
     }
@@ -252,14 +258,14 @@ impl DatabaseSession for MysqlSession {
             .await
     }
 
-    async fn fence_unacknowledged(&mut self) -> Result<(), DatabaseError> {
+    async fn fence_with_unacknowledged_commits(&mut self) -> Result<(), DatabaseError> {
         self.fence_without_acknowledgements().await
     }
 
     async fn wait_for_executed(&mut self, gtid_set: &str, timeout: Duration) -> Result<bool, DatabaseError> {
         // The server treats a timeout of zero as unlimited.
         let seconds = timeout.max(Duration::from_millis(1)).as_secs_f64();
-        let statement = Statement::reading(format!(
+        let statement = Statement::read_only(format!(
             "SELECT WAIT_FOR_EXECUTED_GTID_SET({}, {seconds:.3}) AS timed_out",
             quoted(gtid_set)
         ));
@@ -271,19 +277,19 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
-        self.change("STOP REPLICA").await
+        self.execute_change("STOP REPLICA").await
     }
 
-    async fn waits_for_rest(&mut self) -> Result<bool, DatabaseError> {
-        let channels = Statement::reading(rows::CHANNELS);
+    async fn has_unapplied_relay_log(&mut self) -> Result<bool, DatabaseError> {
+        let channels = Statement::read_only(rows::CHANNELS_QUERY);
         self.read(channels, self.statement_timeout(), rows::is_behind).await
     }
 
-    async fn end_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
-        self.kill_waiting_appliers().await
+    async fn kill_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
+        Self::kill_waiting_appliers(self).await
     }
 
-    async fn receive_from(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+    async fn repoint_receiver(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
         self.start_receiving_from(source).await
     }
 
@@ -292,7 +298,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
-        self.change("RESET REPLICA ALL").await
+        self.execute_change("RESET REPLICA ALL").await
     }
 
     async fn change_source(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
@@ -304,22 +310,22 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn stop_receiver(&mut self) -> Result<(), DatabaseError> {
-        self.change("STOP REPLICA IO_THREAD").await
+        self.execute_change("STOP REPLICA IO_THREAD").await
     }
 
     async fn start_receiver(&mut self) -> Result<(), DatabaseError> {
-        self.change("START REPLICA IO_THREAD").await
+        self.execute_change("START REPLICA IO_THREAD").await
     }
 
     async fn start_replica(&mut self) -> Result<(), DatabaseError> {
-        self.change("START REPLICA").await
+        self.execute_change("START REPLICA").await
     }
 
     async fn scheduled_events(&mut self) -> Result<Vec<ScheduledEvent>, DatabaseError> {
         self.read(
-            Statement::reading(examine::EVENTS),
+            Statement::read_only(examine::EVENTS_QUERY),
             self.statement_timeout(),
-            examine::events,
+            examine::parse_events,
         )
         .await
     }
@@ -328,16 +334,16 @@ impl DatabaseSession for MysqlSession {
         self.run(Statement::enable_event(event)).await.map(drop)
     }
 
-    async fn shut_for_clone(&mut self) -> Result<(), DatabaseError> {
-        self.prepare_for_clone().await
+    async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {
+        Self::prepare_for_clone(self).await
     }
 
     async fn clone_from(&mut self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
         self.run_clone(donor).await
     }
 
-    async fn let_in(&mut self) -> Result<(), DatabaseError> {
-        self.change("SET GLOBAL offline_mode = OFF").await
+    async fn disable_offline_mode(&mut self) -> Result<(), DatabaseError> {
+        self.execute_change("SET GLOBAL offline_mode = OFF").await
     }
 }
 
@@ -345,7 +351,7 @@ impl MysqlSession {
     /// Whether the event scheduler is waiting for a lock. While it waits behind a backup lock, it holds a global lock
     /// that blocks a fence.
     async fn is_fence_blocked_by_scheduler(&self) -> Result<bool, DatabaseError> {
-        let statement = Statement::reading(
+        let statement = Statement::read_only(
             "SELECT EXISTS (SELECT 1 FROM information_schema.processlist WHERE user = 'event_scheduler' AND state LIKE 'Waiting for%lock') AS wait",
         );
         self.read(statement, self.statement_timeout(), |answer| {

@@ -6,10 +6,10 @@ use bloodraven_types::tls::ChannelTls;
 
 use super::MysqlSession;
 use crate::channel_tls;
-use crate::rows::{self, Answer, column};
+use crate::rows::{self, ResultSets, column};
 use crate::statement::{SourceChange, Statement};
 
-const CHANGE: &str = "CHANGE REPLICATION SOURCE TO";
+const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
 
 impl MysqlSession {
     async fn change_channel(&self, change: SourceChange<'_>) -> Result<(), DatabaseError> {
@@ -18,23 +18,23 @@ impl MysqlSession {
 
     /// Reads the TLS settings of the replication channel, or `None` if the server has no source.
     pub(super) async fn read_channel_tls(&self) -> Result<Option<ChannelTls>, DatabaseError> {
-        let channels = Statement::reading(rows::CHANNELS);
+        let channels = Statement::read_only(rows::CHANNELS_QUERY);
         self.read(channels, self.statement_timeout(), channel_tls::read).await
     }
 
     /// Points the server at `source` with the replication account, and with the channel's current or configured TLS
     /// settings.
     pub(super) async fn replicate_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        let host = self.host(&source.host, CHANGE)?;
+        let host = self.parse_allowed_host(&source.host, CHANGE_SOURCE)?;
         let options = &self.connector.options;
-        let known = |answer: &Answer| Ok((channel_tls::read(answer)?, rows::lost_relay_log(answer)?));
-        let channels = Statement::reading(rows::CHANNELS);
+        let known = |answer: &ResultSets| Ok((channel_tls::read(answer)?, rows::lost_relay_log(answer)?));
+        let channels = Statement::read_only(rows::CHANNELS_QUERY);
         let (current_tls, lost_relay_log) = self.read(channels, self.statement_timeout(), known).await?;
         if let Some(delay) = lost_relay_log {
             // Without a reset, replication would not start from any source. The reset costs nothing: changing the
             // source discards the remaining relay logs anyway.
             tracing::warn!(site = %self.connector.address.site, "the server has lost its relay log, possibly in a crash; resetting replication to start a new one");
-            self.change("RESET REPLICA").await?;
+            self.execute_change("RESET REPLICA").await?;
             self.change_channel(SourceChange::Delay(delay)).await?;
         }
         let tls = channel_tls::options(&options.replication_tls, current_tls.as_ref());
@@ -49,10 +49,10 @@ impl MysqlSession {
 
     /// Starts receiving from `source`, keeping all other channel settings.
     pub(super) async fn start_receiving_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        let host = self.host(&source.host, CHANGE)?;
+        let host = self.parse_allowed_host(&source.host, CHANGE_SOURCE)?;
         let port = source.port;
         self.change_channel(SourceChange::Address { host: &host, port }).await?;
-        self.change("START REPLICA IO_THREAD").await
+        self.execute_change("START REPLICA IO_THREAD").await
     }
 
     /// Sets `SOURCE_DELAY`; the applier must be stopped.
@@ -64,25 +64,29 @@ impl MysqlSession {
     pub(super) async fn start_applier(&self, drop_delay: bool) -> Result<(), DatabaseError> {
         if drop_delay {
             // The server keeps the relay logs across a change of options only while one of the two threads is running.
-            self.change("START REPLICA IO_THREAD").await?;
-            self.change("STOP REPLICA SQL_THREAD").await?;
+            self.execute_change("START REPLICA IO_THREAD").await?;
+            self.execute_change("STOP REPLICA SQL_THREAD").await?;
             self.change_channel(SourceChange::Delay(0)).await?;
         }
-        self.change("START REPLICA SQL_THREAD").await
+        self.execute_change("START REPLICA SQL_THREAD").await
     }
 
     /// Kills appliers that are waiting for the rest of a partly received transaction.
     pub(super) async fn kill_waiting_appliers(&self) -> Result<(), DatabaseError> {
-        const WAITING: &str = "SELECT id AS id FROM information_schema.processlist \
+        const WAITING_APPLIERS_QUERY: &str = "SELECT id AS id FROM information_schema.processlist \
                                WHERE user = 'system user' AND state LIKE '%has read all relay log%'";
-        let ids = |answer: &Answer| {
+        let ids = |answer: &ResultSets| {
             let rows = answer.first().map_or(&[][..], Vec::as_slice);
             rows.iter()
                 .map(|row| column(row, "id"))
                 .collect::<Result<Vec<u64>, _>>()
         };
         let waiting = self
-            .read(Statement::reading(WAITING), self.statement_timeout(), ids)
+            .read(
+                Statement::read_only(WAITING_APPLIERS_QUERY),
+                self.statement_timeout(),
+                ids,
+            )
             .await?;
         for applier in waiting {
             self.kill_session(applier).await?;

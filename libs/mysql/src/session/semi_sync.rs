@@ -12,10 +12,10 @@ impl MysqlSession {
     /// Sets semi-sync variables. If the server does not know them, retries with the pre-8.0.26 names of the old
     /// plugins.
     pub(super) async fn set_semi_sync(&self, text: &str) -> Result<(), DatabaseError> {
-        match self.change(text).await {
+        match self.execute_change(text).await {
             Err(DatabaseError::Refused {
                 code: UNKNOWN_VARIABLE, ..
-            }) => self.change(&semi_sync::with_legacy_names(text)).await,
+            }) => self.execute_change(&semi_sync::with_legacy_names(text)).await,
             outcome => outcome,
         }
     }
@@ -37,7 +37,7 @@ impl MysqlSession {
         if matches!(outcome, Err(DatabaseError::Refused { .. })) {
             // Something else blocks the fence. Let clients reconnect, and make commits wait for acknowledgements again.
             self.set_semi_sync_enabled("rpl_semi_sync_source_enabled", true).await?;
-            self.change("SET GLOBAL offline_mode = OFF").await?;
+            self.execute_change("SET GLOBAL offline_mode = OFF").await?;
         }
         outcome
     }

@@ -8,17 +8,17 @@ use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
 use mysql_async::Row;
 
 use super::MysqlSession;
-use crate::rows::{Answer, Malformation, column, only_row, rows};
+use crate::rows::{ResultSets, RowParseError, column, only_row, rows};
 use crate::statement::{PARSE_ERROR, Statement, quoted};
 
-const CHANNELS: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.privilege_checks_user AS checks_user, \
+const CHANNELS_QUERY: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.privilege_checks_user AS checks_user, \
      a.require_row_format AS row_format, a.require_table_primary_key_check AS primary_key, c.compression_algorithm AS compression \
      FROM performance_schema.replication_applier_configuration a \
      JOIN performance_schema.replication_connection_configuration c USING (channel_name)";
 
-/// Sent after [`CHANNELS`] in the same round trip. If the Performance Schema is disabled, the table of global filters
+/// Sent after [`CHANNELS_QUERY`] in the same round trip. If the Performance Schema is disabled, the table of global filters
 /// is empty. A filter then appears only in `SHOW REPLICA STATUS`, which returns no row on a primary.
-const SERVER: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id', 'log_bin', 'log_replica_updates', 'binlog_format', \
+const SERVER_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id', 'log_bin', 'log_replica_updates', 'binlog_format', \
      'binlog_error_action', 'init_connect', 'init_replica', 'replica_skip_errors', 'replica_exec_mode', 'replica_type_conversions', \
      'sql_replica_skip_counter', 'lower_case_table_names', 'event_scheduler', 'transaction_read_only', 'innodb_read_only', \
      'innodb_force_recovery', 'version', 'rpl_semi_sync_source_enabled', \
@@ -30,7 +30,7 @@ const SERVER: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('server_id',
 const FIRST_EVENTS: usize = 12;
 
 /// The columns of `SHOW REPLICA STATUS` that hold filters.
-const FILTERS: [&str; 8] = [
+const FILTER_COLUMNS: [&str; 8] = [
     "Replicate_Do_DB",
     "Replicate_Ignore_DB",
     "Replicate_Do_Table",
@@ -43,13 +43,15 @@ const FILTERS: [&str; 8] = [
 
 impl MysqlSession {
     pub(super) async fn read_channel_settings(&self) -> Result<Vec<ChannelSettings>, DatabaseError> {
-        let statement = Statement::reading(CHANNELS).shown_as("SELECT the configuration of the replication channels");
-        self.read(statement, self.statement_timeout(), channels).await
+        let statement = Statement::read_only(CHANNELS_QUERY)
+            .with_display_text("SELECT the configuration of the replication channels");
+        self.read(statement, self.statement_timeout(), parse_channels).await
     }
 
     pub(super) async fn read_settings(&mut self) -> Result<ServerSettings, DatabaseError> {
-        let statement = Statement::reading(format!("{CHANNELS}; {SERVER}")).shown_as("SELECT the replication settings");
-        let mut settings = self.read(statement, self.statement_timeout(), settings).await?;
+        let statement = Statement::read_only(format!("{CHANNELS_QUERY}; {SERVER_QUERY}"))
+            .with_display_text("SELECT the replication settings");
+        let mut settings = self.read(statement, self.statement_timeout(), parse_settings).await?;
         settings.binlog_filters = self.read_binlog_filters().await?;
         settings.unusable_credentials = self.connector.options.unusable_replication_credentials();
         if settings.purged.is_empty() && settings.channels.is_empty() {
@@ -64,8 +66,8 @@ impl MysqlSession {
         if *read_at == reset_count && known.len() >= FIRST_EVENTS {
             return Ok(known.clone());
         }
-        let statement = Statement::reading(format!("SHOW BINLOG EVENTS LIMIT {FIRST_EVENTS}"));
-        let events = match self.read(statement, self.statement_timeout(), first_events).await {
+        let statement = Statement::read_only(format!("SHOW BINLOG EVENTS LIMIT {FIRST_EVENTS}"));
+        let events = match self.read(statement, self.statement_timeout(), parse_first_events).await {
             // Without a binary log, or the privilege to read it, a reset is visible only in the GTID set.
             Err(DatabaseError::Refused { .. }) => Vec::new(),
             events => events?,
@@ -80,7 +82,13 @@ impl MysqlSession {
         if let Some(filters) = &self.binlog_filters {
             return Ok(filters.clone());
         }
-        let query = |text| self.read(Statement::reading(text), self.statement_timeout(), binlog_filters);
+        let query = |text| {
+            self.read(
+                Statement::read_only(text),
+                self.statement_timeout(),
+                parse_binlog_filters,
+            )
+        };
         let filters = match query("SHOW BINARY LOG STATUS").await {
             // The statement was renamed in MySQL 8.2.
             Err(DatabaseError::Refused { code: PARSE_ERROR, .. }) => query("SHOW MASTER STATUS").await,
@@ -90,19 +98,19 @@ impl MysqlSession {
     }
 }
 
-fn settings(answer: &Answer) -> Result<ServerSettings, Malformation> {
+fn parse_settings(answer: &ResultSets) -> Result<ServerSettings, RowParseError> {
     let mut settings = ServerSettings::default();
-    settings.channels = channels(answer)?;
+    settings.channels = parse_channels(answer)?;
     settings.variables = rows(answer, 2)
         .iter()
         .map(|row| Ok((column(row, "Variable_name")?, text(row, "Value")?)))
-        .collect::<Result<BTreeMap<_, _>, Malformation>>()?;
+        .collect::<Result<BTreeMap<_, _>, RowParseError>>()?;
     let mut filters = BTreeSet::new();
     for row in rows(answer, 3) {
         filters.insert(format!("{}=({})", text(row, "name")?, text(row, "rule")?));
     }
     for row in rows(answer, 0) {
-        for name in FILTERS {
+        for name in FILTER_COLUMNS {
             let rule = text(row, name)?;
             filters.extend((!rule.is_empty()).then(|| format!("{}=({rule})", name.to_ascii_uppercase())));
         }
@@ -113,7 +121,7 @@ fn settings(answer: &Answer) -> Result<ServerSettings, Malformation> {
     Ok(settings)
 }
 
-fn channels(answer: &Answer) -> Result<Vec<ChannelSettings>, Malformation> {
+fn parse_channels(answer: &ResultSets) -> Result<Vec<ChannelSettings>, RowParseError> {
     let channel = |row: &Row| {
         let mut channel = ChannelSettings::default();
         channel.name = text(row, "Channel_Name")?;
@@ -123,7 +131,7 @@ fn channels(answer: &Answer) -> Result<Vec<ChannelSettings>, Malformation> {
         channel.until = Some(text(row, "Until_Condition")?).filter(|condition| condition != "None");
         for configuration in rows(answer, 1) {
             if text(configuration, "name")? == channel.name {
-                channel.options = options(configuration)?;
+                channel.options = parse_channel_options(configuration)?;
             }
         }
         Ok(channel)
@@ -131,7 +139,7 @@ fn channels(answer: &Answer) -> Result<Vec<ChannelSettings>, Malformation> {
     rows(answer, 0).iter().map(channel).collect()
 }
 
-fn options(row: &Row) -> Result<Vec<String>, Malformation> {
+fn parse_channel_options(row: &Row) -> Result<Vec<String>, RowParseError> {
     let user = text(row, "checks_user")?;
     let primary_key = text(row, "primary_key")?;
     let compression = text(row, "compression")?;
@@ -147,7 +155,7 @@ fn options(row: &Row) -> Result<Vec<String>, Malformation> {
 
 /// Identifies each event by its position and a digest, because its text may contain a password hash or application
 /// data.
-fn first_events(answer: &Answer) -> Result<Vec<String>, Malformation> {
+fn parse_first_events(answer: &ResultSets) -> Result<Vec<String>, RowParseError> {
     let event = |row: &Row| {
         let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(column::<Vec<u8>>(row, "Info")?);
         Ok(format!(
@@ -159,7 +167,7 @@ fn first_events(answer: &Answer) -> Result<Vec<String>, Malformation> {
     rows(answer, 0).iter().map(event).collect()
 }
 
-fn binlog_filters(answer: &Answer) -> Result<Vec<String>, Malformation> {
+fn parse_binlog_filters(answer: &ResultSets) -> Result<Vec<String>, RowParseError> {
     let mut filters = Vec::new();
     for row in rows(answer, 0) {
         for (name, option) in [
@@ -174,6 +182,6 @@ fn binlog_filters(answer: &Answer) -> Result<Vec<String>, Malformation> {
 }
 
 /// Reads a text column, mapping NULL to an empty string.
-fn text(row: &Row, name: &str) -> Result<String, Malformation> {
+fn text(row: &Row, name: &str) -> Result<String, RowParseError> {
     column::<Option<String>>(row, name).map(Option::unwrap_or_default)
 }

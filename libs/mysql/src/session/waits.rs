@@ -11,7 +11,7 @@ use bloodraven_ports::{BlockedApplier, DatabaseError, TableLocks};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, WaitingCommit};
 
 use super::MysqlSession;
-use crate::rows::{Answer, Malformation, column, only_row, rows};
+use crate::rows::{ResultSets, RowParseError, column, only_row, rows};
 use crate::semi_sync;
 use crate::statement::Statement;
 
@@ -49,23 +49,24 @@ const TABLE_WAITS: &str = "SELECT id AS id, time AS seconds FROM information_sch
 
 impl MysqlSession {
     pub(super) async fn read_table_locks(&self) -> Result<Option<TableLocks>, DatabaseError> {
-        let parse = |answer: &Answer| {
+        let parse = |answer: &ResultSets| {
             let waiter = |row| Ok((column::<u64>(row, "id")?, column::<u64>(row, "seconds")?));
             let waiters = rows(answer, 0)
                 .iter()
                 .map(waiter)
-                .collect::<Result<Vec<_>, Malformation>>()?;
+                .collect::<Result<Vec<_>, RowParseError>>()?;
             let holders = rows(answer, 1)
                 .iter()
                 .map(|row| column(row, "id"))
                 .collect::<Result<Vec<u64>, _>>()?;
             Ok((!waiters.is_empty()).then_some((waiters, holders)))
         };
-        let statement = Statement::reading(TABLE_WAITS).shown_as("SELECT the table locks that statements wait for");
+        let statement =
+            Statement::read_only(TABLE_WAITS).with_display_text("SELECT the table locks that statements wait for");
         let Some((waiters, known)) = self.read(statement, self.statement_timeout(), parse).await? else {
             return Ok(None);
         };
-        let mut holders = self.applications().await?;
+        let mut holders = self.list_application_sessions().await?;
         holders.retain(|session| {
             waiters.iter().all(|(id, _)| *id != session.id) && (known.is_empty() || known.contains(&session.id))
         });
@@ -75,29 +76,35 @@ impl MysqlSession {
     pub(super) async fn read_commit_activity(&self) -> Result<CommitActivity, DatabaseError> {
         let text = format!(
             "{WAITING_COMMIT}; SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_owned AS gtid_owned; {}",
-            semi_sync::STATEMENT
+            semi_sync::STATE_QUERY
         );
-        let statement = Statement::reading(text).shown_as("SELECT the commits that wait");
-        let mut activity = self.read(statement, self.statement_timeout(), commit_activity).await?;
+        let statement = Statement::read_only(text).with_display_text("SELECT the commits that wait");
+        let mut activity = self
+            .read(statement, self.statement_timeout(), parse_commit_activity)
+            .await?;
         // Reading `innodb_trx` takes InnoDB's lock system latch, so skip the query on a healthy server.
         if activity
             .waiting
             .as_ref()
             .is_some_and(|commit| commit.cause == CommitWait::Storage)
         {
-            let changed = |answer: &Answer| column(only_row(answer, 0)?, "changed");
-            let statement = Statement::reading(LARGEST_COMMIT);
+            let changed = |answer: &ResultSets| column(only_row(answer, 0)?, "changed");
+            let statement = Statement::read_only(LARGEST_COMMIT);
             activity.largest_transaction_rows = self.read(statement, self.statement_timeout(), changed).await?;
         }
         Ok(activity)
     }
 
     pub(super) async fn read_blocked_applier(&self) -> Result<Option<BlockedApplier>, DatabaseError> {
-        let statement = Statement::reading(APPLIER_WAIT).shown_as("SELECT the lock that the applier waits for");
-        let Some((state, holders)) = self.read(statement, self.statement_timeout(), applier_wait).await? else {
+        let statement =
+            Statement::read_only(APPLIER_WAIT).with_display_text("SELECT the lock that the applier waits for");
+        let Some((state, holders)) = self
+            .read(statement, self.statement_timeout(), parse_applier_wait)
+            .await?
+        else {
             return Ok(None);
         };
-        let mut sessions = self.applications().await?;
+        let mut sessions = self.list_application_sessions().await?;
         if !holders.is_empty() {
             sessions.retain(|session| holders.contains(&session.id));
         }
@@ -105,7 +112,7 @@ impl MysqlSession {
     }
 }
 
-fn commit_activity(answer: &Answer) -> Result<CommitActivity, Malformation> {
+fn parse_commit_activity(answer: &ResultSets) -> Result<CommitActivity, RowParseError> {
     let mut activity = CommitActivity::default();
     if let Some(row) = rows(answer, 0).first() {
         let cause = match (column(row, "acknowledgement")?, column(row, "global_lock")?) {
@@ -117,13 +124,13 @@ fn commit_activity(answer: &Answer) -> Result<CommitActivity, Malformation> {
     }
     activity.gtid_executed = column(only_row(answer, 1)?, "gtid_executed")?;
     activity.in_progress =
-        without_owners(&column::<Option<String>>(only_row(answer, 1)?, "gtid_owned")?.unwrap_or_default());
+        strip_owner_ids(&column::<Option<String>>(only_row(answer, 1)?, "gtid_owned")?.unwrap_or_default());
     activity.semi_sync = semi_sync::parse_state(answer.get(2), answer.get(3))?.source;
     Ok(activity)
 }
 
 /// Strips the thread ID that `gtid_owned` appends to each transaction number, as in `uuid:7#12:8#13`.
-fn without_owners(owned: &str) -> String {
+fn strip_owner_ids(owned: &str) -> String {
     let mut parts = owned.split('#');
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |set, part| {
@@ -131,7 +138,7 @@ fn without_owners(owned: &str) -> String {
     })
 }
 
-fn applier_wait(answer: &Answer) -> Result<Option<(String, Vec<u64>)>, Malformation> {
+fn parse_applier_wait(answer: &ResultSets) -> Result<Option<(String, Vec<u64>)>, RowParseError> {
     let Some(waiter) = rows(answer, 0).first() else {
         return Ok(None);
     };

@@ -8,7 +8,7 @@ use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, Serve
 use mysql_async::prelude::Queryable as _;
 use tokio::time::Instant;
 
-use crate::fixture::{SOURCE, address, eventually, is_listed, one_server, options, read_only, root, session};
+use crate::fixture::{SOURCE, address, eventually, is_listed, one_server, options, read_only_flags, root, session};
 
 /// The next holder kills a stalled holder of the role lock, whose later statement fails without changing the role;
 /// `spec: X-AUTH-01`.
@@ -17,7 +17,7 @@ async fn a_stalled_holder_cannot_change_a_role() {
     let lab = one_server("authority").await;
     let mut admin = root(&lab, SOURCE).await;
     let mut stalled = session(&lab, SOURCE).await;
-    assert_eq!(stalled.take_authority().await.unwrap().ended, None);
+    assert_eq!(stalled.acquire_role_lock().await.unwrap().killed_holder, None);
     stalled.set_super_read_only().await.unwrap();
     // Every controller observes a server before making it writable.
     stalled.observe().await.unwrap();
@@ -25,23 +25,23 @@ async fn a_stalled_holder_cannot_change_a_role() {
 
     // The old holder stalls here, and another controller gets the claim.
     let mut next = session(&lab, SOURCE).await;
-    let taken = next.take_authority().await.unwrap();
+    let taken = next.acquire_role_lock().await.unwrap();
 
-    assert_eq!(taken.ended, Some(stalled_id));
+    assert_eq!(taken.killed_holder, Some(stalled_id));
     assert!(!is_listed(&mut admin, stalled_id).await);
-    let late = stalled.open_for_writes().await;
+    let late = stalled.make_writable().await;
     assert!(matches!(late, Err(DatabaseError::Killed { .. })), "{late:?}");
-    assert_eq!(read_only(&mut admin).await, (true, true));
-    let later_still = stalled.open_for_writes().await;
+    assert_eq!(read_only_flags(&mut admin).await, (true, true));
+    let later_still = stalled.make_writable().await;
     assert!(
         matches!(later_still, Err(DatabaseError::Unreachable { .. })),
         "{later_still:?}"
     );
-    assert_eq!(read_only(&mut admin).await, (true, true));
+    assert_eq!(read_only_flags(&mut admin).await, (true, true));
     // Killing the old holder did not affect the new one.
-    assert_eq!(next.take_authority().await.unwrap().ended, None);
-    next.open_for_writes().await.unwrap();
-    assert_eq!(read_only(&mut admin).await, (false, false));
+    assert_eq!(next.acquire_role_lock().await.unwrap().killed_holder, None);
+    next.make_writable().await.unwrap();
+    assert_eq!(read_only_flags(&mut admin).await, (false, false));
 }
 
 /// A statement that makes a server writable has no effect if a healed partition delivers it long after its sender timed
@@ -61,45 +61,48 @@ async fn an_opening_that_comes_late_opens_nothing() {
     let mut session = MysqlDatabase::new(options(&lab)).open(&through).await.unwrap();
     session.set_super_read_only().await.unwrap();
     session.observe().await.unwrap();
-    session.open_for_writes().await.unwrap();
-    assert_eq!(read_only(&mut admin).await, (false, false), "in time it opens");
+    session.make_writable().await.unwrap();
+    assert_eq!(read_only_flags(&mut admin).await, (false, false), "in time it opens");
     session.set_super_read_only().await.unwrap();
     session.observe().await.unwrap();
 
     let id = session.connection_id();
     link.set_both(TcpFault::BlackHole);
     let sent = Instant::now();
-    let outcome = session.open_for_writes().await;
-    assert!(matches!(outcome, Err(DatabaseError::Unsettled { .. })), "{outcome:?}");
+    let outcome = session.make_writable().await;
+    assert!(
+        matches!(outcome, Err(DatabaseError::OutcomeUnknown { .. })),
+        "{outcome:?}"
+    );
     drop(session);
     tokio::time::sleep_until(sent + Duration::from_secs(6)).await;
     link.set_both(TcpFault::Pass);
     eventually("the late session has ended", async || !is_listed(&mut admin, id).await).await;
-    assert_eq!(read_only(&mut admin).await, (true, true));
+    assert_eq!(read_only_flags(&mut admin).await, (true, true));
 }
 
 /// The role lock is free after one release, even if it was taken twice, and after its session closes.
 #[tokio::test(flavor = "multi_thread")]
-async fn authority_is_given_back() {
+async fn the_role_lock_is_released() {
     let lab = one_server("authority-back").await;
     let mut first = session(&lab, SOURCE).await;
     let mut second = session(&lab, SOURCE).await;
-    first.take_authority().await.unwrap();
-    first.take_authority().await.unwrap();
-    first.release_authority().await.unwrap();
-    assert_eq!(second.take_authority().await.unwrap().ended, None);
+    first.acquire_role_lock().await.unwrap();
+    first.acquire_role_lock().await.unwrap();
+    first.release_role_lock().await.unwrap();
+    assert_eq!(second.acquire_role_lock().await.unwrap().killed_holder, None);
     let id = second.connection_id();
     drop(second);
     let mut admin = root(&lab, SOURCE).await;
     eventually("the closed session is gone", async || !is_listed(&mut admin, id).await).await;
-    assert_eq!(first.take_authority().await.unwrap().ended, None);
-    first.release_authority().await.unwrap();
-    first.release_authority().await.unwrap();
+    assert_eq!(first.acquire_role_lock().await.unwrap().killed_holder, None);
+    first.release_role_lock().await.unwrap();
+    first.release_role_lock().await.unwrap();
 }
 
 /// A holder that may not be killed keeps the role lock, and the error identifies it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_that_may_not_be_ended_keeps_the_authority() {
+async fn a_holder_that_cannot_be_killed_keeps_the_role_lock() {
     let lab = one_server("authority-held").await;
     let mut admin = root(&lab, SOURCE).await;
     // `root` has SYSTEM_USER, and the controllers' account does not.
@@ -110,10 +113,10 @@ async fn a_holder_that_may_not_be_ended_keeps_the_authority() {
     assert_eq!(taken, Some(1));
     let mut session = session(&lab, SOURCE).await;
     let holder = u64::from(admin.id());
-    let outcome = session.take_authority().await;
+    let outcome = session.acquire_role_lock().await;
     assert_eq!(
         outcome,
-        Err(DatabaseError::AuthorityHeld {
+        Err(DatabaseError::RoleLockHeld {
             site: SOURCE.into(),
             holder
         })
@@ -124,5 +127,5 @@ async fn a_holder_that_may_not_be_ended_keeps_the_authority() {
         .query_drop("DO RELEASE_LOCK('bloodraven.authority')")
         .await
         .unwrap();
-    assert_eq!(session.take_authority().await.unwrap().ended, None);
+    assert_eq!(session.acquire_role_lock().await.unwrap().killed_holder, None);
 }

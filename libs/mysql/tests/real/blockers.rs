@@ -27,7 +27,7 @@ async fn a_long_update_is_named_and_can_be_ended() {
     let id = u64::from(application.id());
     let update = tokio::spawn(async move { application.query_drop("UPDATE t SET n = n + SLEEP(60)").await });
 
-    let found = first_blocker(&mut session, SECOND).await;
+    let found = wait_for_blocker(&mut session, SECOND).await;
     assert_eq!(found.id, id);
     assert!(found.what.starts_with("UPDATE"), "{found:?}");
     assert!(found.seconds >= 1, "{found:?}");
@@ -75,7 +75,7 @@ async fn locks_of_idle_sessions_are_named() {
         let mut holder = root(&lab, SOURCE).await;
         assert_eq!(session.fence_blockers(SECOND).await.unwrap(), [], "before {lock}");
         holder.query_drop(lock).await.unwrap();
-        is_idle(&lab, &holder).await;
+        wait_until_idle(&lab, &holder).await;
         let found = session.fence_blockers(SECOND).await.unwrap();
         let told: Vec<_> = found
             .iter()
@@ -87,12 +87,12 @@ async fn locks_of_idle_sessions_are_named() {
     // An open transaction holds nothing that a fence would wait for.
     let mut holder = application(&lab, SOURCE).await;
     holder.query_drop("BEGIN; UPDATE t SET n = n + 1").await.unwrap();
-    is_idle(&lab, &holder).await;
+    wait_until_idle(&lab, &holder).await;
     assert_eq!(session.fence_blockers(Duration::ZERO).await.unwrap(), []);
 }
 
 /// Waits until the server lists a session as idle. A statement stays listed briefly after the client has its response.
-async fn is_idle(lab: &Lab, session: &Conn) {
+async fn wait_until_idle(lab: &Lab, session: &Conn) {
     let mut admin = root(lab, SOURCE).await;
     let query = "SELECT id FROM information_schema.processlist WHERE id = ? AND command = 'Sleep'";
     eventually("the session is idle", async || {
@@ -108,13 +108,13 @@ async fn is_idle(lab: &Lab, session: &Conn) {
 async fn a_commit_without_acknowledgement_is_named() {
     let lab = one_server("blockers-ack").await;
     create_table(&lab).await;
-    wait_for_acknowledgements(&lab).await;
+    require_acknowledgements(&lab).await;
     let mut session = session(&lab, SOURCE).await;
     let writer = application(&lab, SOURCE).await;
     let id = u64::from(writer.id());
     let commit = tokio::spawn(insert(writer));
 
-    let found = first_blocker(&mut session, SECOND).await;
+    let found = wait_for_blocker(&mut session, SECOND).await;
     assert_eq!(found.id, id);
     assert!(found.what.contains("semi-sync"), "{found:?}");
     let outcome = session.set_super_read_only().await;
@@ -146,7 +146,7 @@ async fn a_commit_without_acknowledgement_is_named() {
 }
 
 /// Enables semi-synchronous replication with no replica to acknowledge and no fallback to asynchronous.
-async fn wait_for_acknowledgements(lab: &Lab) {
+async fn require_acknowledgements(lab: &Lab) {
     let mut admin = root(lab, SOURCE).await;
     for setting in ["wait_no_replica = ON", "timeout = 3600000", "enabled = ON"] {
         admin
@@ -161,7 +161,7 @@ async fn insert(mut writer: Conn) -> mysql_async::Result<()> {
 }
 
 /// Waits until there is a blocker.
-async fn first_blocker(session: &mut MysqlSession, longer_than: Duration) -> BlockingSession {
+async fn wait_for_blocker(session: &mut MysqlSession, longer_than: Duration) -> BlockingSession {
     let mut found = Vec::new();
     eventually("there is a blocker", async || {
         found = session.fence_blockers(longer_than).await.unwrap();

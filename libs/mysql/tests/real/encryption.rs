@@ -49,7 +49,7 @@ async fn repoint(lab: &Lab, replica: &mut MysqlSession) {
 }
 
 /// Waits until the replica's receiver runs or fails. Returns its error, or an empty string if it runs.
-async fn received(replica: &mut MysqlSession) -> String {
+async fn wait_for_receiver(replica: &mut MysqlSession) -> String {
     let mut told = None;
     eventually("the receiver runs, or says why not", async || {
         let seen = replica.observe().await.unwrap();
@@ -66,7 +66,7 @@ async fn received(replica: &mut MysqlSession) -> String {
 }
 
 /// Gives the source a certificate from the lab's CA that names its address.
-async fn name_source(lab: &Lab) {
+async fn issue_source_certificate(lab: &Lab) {
     let data = &lab.site(SOURCE).unwrap().data_dir;
     let openssl = |arguments: &[&str]| {
         let done = Command::new("openssl")
@@ -108,10 +108,10 @@ async fn name_source(lab: &Lab) {
         "-out",
         "named-cert.pem",
     ]);
-    certify(lab, &data.join("named-cert.pem"), &data.join("named-key.pem")).await;
+    install_certificate(lab, &data.join("named-cert.pem"), &data.join("named-key.pem")).await;
 }
 
-async fn certify(lab: &Lab, certificate: &Path, key: &Path) {
+async fn install_certificate(lab: &Lab, certificate: &Path, key: &Path) {
     let mut admin = root(lab, SOURCE).await;
     let set = format!(
         "SET GLOBAL ssl_cert = '{}', GLOBAL ssl_key = '{}'; ALTER INSTANCE RELOAD TLS",
@@ -125,10 +125,10 @@ async fn certify(lab: &Lab, certificate: &Path, key: &Path) {
 /// verifying the source when it is repointed by controllers that lack those settings.
 /// spec: X-TLS-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repointed_follower_keeps_checking() {
+async fn a_repointed_replica_keeps_verifying() {
     let lab = two_servers("tls-repointed").await;
     create_table(&lab).await;
-    name_source(&lab).await;
+    issue_source_certificate(&lab).await;
     let mut admin = root(&lab, SOURCE).await;
     let user = &lab.credentials().replication.user;
     admin
@@ -143,12 +143,12 @@ async fn a_repointed_follower_keeps_checking() {
     replica.reset_replica_all().await.unwrap();
     assert_eq!(replica.channel_tls().await.unwrap(), None);
     repoint(&lab, &mut replica).await;
-    assert_eq!(received(&mut replica).await, "");
+    assert_eq!(wait_for_receiver(&mut replica).await, "");
     assert_eq!(replica.channel_tls().await.unwrap(), Some(wanted.clone()));
 
     let mut unaware = replica_with(&lab, ReplicationTls::default()).await;
     repoint(&lab, &mut unaware).await;
-    assert_eq!(received(&mut unaware).await, "");
+    assert_eq!(wait_for_receiver(&mut unaware).await, "");
     assert_eq!(unaware.channel_tls().await.unwrap(), Some(wanted.clone()));
     admin.query_drop("INSERT INTO app.t (n) VALUES (5)").await.unwrap();
     let (_, executed) = unaware_executed(&lab).await;
@@ -160,9 +160,9 @@ async fn a_repointed_follower_keeps_checking() {
     );
 
     let data = &lab.site(SOURCE).unwrap().data_dir;
-    certify(&lab, &data.join("server-cert.pem"), &data.join("server-key.pem")).await;
+    install_certificate(&lab, &data.join("server-cert.pem"), &data.join("server-key.pem")).await;
     repoint(&lab, &mut unaware).await;
-    let refused = received(&mut unaware).await;
+    let refused = wait_for_receiver(&mut unaware).await;
     assert!(refused.contains("SSL") || refused.contains("TLS"), "{refused}");
 
     // The same certificate is accepted when only its CA is verified.
@@ -170,7 +170,7 @@ async fn a_repointed_follower_keeps_checking() {
     unaware.reset_replica_all().await.unwrap();
     let mut replica = replica_with(&lab, ReplicationTls::configured(channel(&lab, TlsMode::VerifyCa))).await;
     repoint(&lab, &mut replica).await;
-    assert_eq!(received(&mut replica).await, "");
+    assert_eq!(wait_for_receiver(&mut replica).await, "");
     let seen = replica.channel_tls().await.unwrap().unwrap();
     assert_eq!(seen.mode, TlsMode::VerifyCa);
 }
@@ -178,7 +178,11 @@ async fn a_repointed_follower_keeps_checking() {
 async fn unaware_executed(lab: &Lab) -> (bloodraven_types::ServerUuid, String) {
     let tls = ClientTls::new(TlsMode::Required, None);
     let options = MysqlOptions { tls, ..options(lab) };
-    session_with(lab, SOURCE, options).await.executed().await.unwrap()
+    session_with(lab, SOURCE, options)
+        .await
+        .read_gtid_executed()
+        .await
+        .unwrap()
 }
 
 /// `verify-ca` accepts only certificates from the CA, `verify-identity` also checks the host name, and an account with
@@ -202,7 +206,7 @@ async fn sessions_check_as_chosen() {
         .await
         .unwrap_err();
     assert!(matches!(nameless, DatabaseError::Unreachable { .. }), "{nameless}");
-    name_source(&lab).await;
+    issue_source_certificate(&lab).await;
     open(ClientTls::new(TlsMode::VerifyIdentity, authority.clone()))
         .await
         .unwrap();
@@ -276,17 +280,17 @@ async fn a_sidecar_connects_encrypted_or_by_socket() {
             tls,
             user: account.user.clone(),
             password: account.password.as_str().into(),
-            look_timeout: std::time::Duration::from_secs(2),
+            probe_timeout: std::time::Duration::from_secs(2),
             fence_timeout: std::time::Duration::from_secs(5),
             pid_file: None,
         })
     };
-    assert!(beside(None, ClientTls::default()).look().await.is_err());
+    assert!(beside(None, ClientTls::default()).probe().await.is_err());
     let verified = ClientTls::new(TlsMode::VerifyCa, Some(node.data_dir.join("ca.pem")));
-    assert!(beside(None, verified).look().await.unwrap().writable);
+    assert!(beside(None, verified).probe().await.unwrap().writable);
     assert!(
         beside(Some(node.socket.clone()), ClientTls::default())
-            .look()
+            .probe()
             .await
             .unwrap()
             .writable
@@ -335,10 +339,10 @@ async fn old_semi_sync_plugins_are_known() {
     replica.set_semi_sync_replica(true).await.unwrap();
     replica.stop_receiver().await.unwrap();
     replica.start_receiver().await.unwrap();
-    source.protect_commits(1).await.unwrap();
+    source.require_semi_sync_acks(1).await.unwrap();
     eventually("the replica acknowledges", async || {
-        let on_source = source.semi_sync().await.unwrap().source.unwrap();
-        let on_replica = replica.semi_sync().await.unwrap().replica.unwrap();
+        let on_source = source.read_semi_sync().await.unwrap().source.unwrap();
+        let on_replica = replica.read_semi_sync().await.unwrap().replica.unwrap();
         on_source.lossless && on_source.wait_for == 1 && on_source.clients == 1 && on_replica.active
     })
     .await;
@@ -347,13 +351,13 @@ async fn old_semi_sync_plugins_are_known() {
     let mut writer = application(&lab, SOURCE).await;
     let commit = tokio::spawn(async move { writer.query_drop("INSERT INTO t (n) VALUES (7)").await });
     eventually("a commit waits", async || {
-        source.semi_sync().await.unwrap().source.unwrap().waiting == 1
+        source.read_semi_sync().await.unwrap().source.unwrap().waiting == 1
     })
     .await;
-    source.fence_unacknowledged().await.unwrap();
+    source.fence_with_unacknowledged_commits().await.unwrap();
     assert!(
         commit.await.unwrap().is_err(),
         "no client is told that the commit is durable"
     );
-    assert!(!source.semi_sync().await.unwrap().source.unwrap().enabled);
+    assert!(!source.read_semi_sync().await.unwrap().source.unwrap().enabled);
 }

@@ -10,7 +10,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{
-    SOURCE, application, beside, create_table, error_code, eventually, one_server, read_only, root, session,
+    SOURCE, application, create_table, error_code, eventually, local_server, one_server, read_only_flags, root, session,
 };
 
 /// `ER_OPTION_PREVENTS_STATEMENT`: the server is read-only.
@@ -28,7 +28,7 @@ async fn an_open_transaction_does_not_hold_the_fence_up() {
     let mut application = application(&lab, SOURCE).await;
     application.query_drop("BEGIN").await.unwrap();
     application.query_drop("INSERT INTO t (n) VALUES (7)").await.unwrap();
-    let before = session.executed().await.unwrap();
+    let before = session.read_gtid_executed().await.unwrap();
 
     let started = Instant::now();
     session.set_super_read_only().await.unwrap();
@@ -38,14 +38,14 @@ async fn an_open_transaction_does_not_hold_the_fence_up() {
     let observed = session.observe().await.unwrap();
     assert!(observed.super_read_only && observed.read_only, "{observed:?}");
     assert_eq!(error_code(application.query_drop("COMMIT").await), READ_ONLY);
-    assert_eq!(session.executed().await.unwrap(), before);
+    assert_eq!(session.read_gtid_executed().await.unwrap(), before);
     let rows: Option<u64> = application
         .query_first("SELECT COUNT(*) FROM t WHERE n = 7")
         .await
         .unwrap();
     assert_eq!(rows, Some(0));
 
-    session.open_for_writes().await.unwrap();
+    session.make_writable().await.unwrap();
     let observed = session.observe().await.unwrap();
     assert!(!observed.super_read_only && !observed.read_only, "{observed:?}");
     application.query_drop("INSERT INTO t (n) VALUES (8)").await.unwrap();
@@ -63,12 +63,12 @@ async fn a_privileged_writer_is_stopped() {
     assert!(session.observe().await.unwrap().is_writable());
 
     let writer = Writer::start(root(&lab, SOURCE).await, "INSERT INTO app.t (n) VALUES (1)");
-    writer.acknowledged_more_than(20).await;
+    writer.wait_for_acknowledgements(20).await;
     session.set_super_read_only().await.unwrap();
-    let (_, fenced) = session.executed().await.unwrap();
+    let (_, fenced) = session.read_gtid_executed().await.unwrap();
     // Wait for many rejections, to prove that the writer kept trying.
-    writer.refused_more_than(200).await;
-    let (_, later) = session.executed().await.unwrap();
+    writer.wait_for_rejections(200).await;
+    let (_, later) = session.read_gtid_executed().await.unwrap();
     let acknowledged = writer.stop().await;
 
     assert_eq!(later, fenced);
@@ -113,7 +113,7 @@ async fn a_table_lock_refuses_the_fence() {
 
     application.query_drop("UNLOCK TABLES").await.unwrap();
     session.set_super_read_only().await.unwrap();
-    assert_eq!(read_only(&mut root(&lab, SOURCE).await).await, (true, true));
+    assert_eq!(read_only_flags(&mut root(&lab, SOURCE).await).await, (true, true));
 }
 
 /// A pending fence already shows `super_read_only=ON` with `read_only=OFF`, and neither the controllers nor the sidecar
@@ -124,7 +124,7 @@ async fn a_fence_that_waits_is_not_taken_for_one() {
     let lab = one_server("fence-waits").await;
     create_table(&lab).await;
     let (mut looking, mut fencing) = (session(&lab, SOURCE).await, session(&lab, SOURCE).await);
-    let (sidecar, mut root) = (beside(&lab, SOURCE), root(&lab, SOURCE).await);
+    let (sidecar, mut root) = (local_server(&lab, SOURCE), root(&lab, SOURCE).await);
     let mut application = application(&lab, SOURCE).await;
     let write = tokio::spawn(async move { application.query_drop("INSERT INTO t (n) SELECT SLEEP(3)").await });
     eventually("the write runs", async || {
@@ -132,16 +132,19 @@ async fn a_fence_that_waits_is_not_taken_for_one() {
     })
     .await;
     let fence = tokio::spawn(async move { fencing.set_super_read_only().await });
-    eventually("the fence waits", async || read_only(&mut root).await == (false, true)).await;
+    eventually("the fence waits", async || {
+        read_only_flags(&mut root).await == (false, true)
+    })
+    .await;
     let observed = looking.observe().await.unwrap();
     assert!(
         !observed.is_fenced() && observed.is_writable() && observed.serves_writes(),
         "{observed:?}"
     );
-    assert!(sidecar.look().await.unwrap().writable);
+    assert!(sidecar.probe().await.unwrap().writable);
     assert!(fence.await.unwrap().is_err(), "the fence is given up after a second");
     write.await.unwrap().unwrap();
-    assert_eq!(read_only(&mut root).await, (false, false));
+    assert_eq!(read_only_flags(&mut root).await, (false, false));
 }
 
 /// Under a load of short transactions, the GTID set read after the fence never changes, without any
@@ -160,19 +163,19 @@ async fn the_fenced_set_stands_still() {
         writers.push(Writer::start(application(&lab, SOURCE).await, transaction));
     }
     for _ in 0..20 {
-        let (_, open) = session.executed().await.unwrap();
+        let (_, open) = session.read_gtid_executed().await.unwrap();
         for writer in &writers {
-            writer.acknowledged_more_than(3).await;
+            writer.wait_for_acknowledgements(3).await;
         }
-        fence_in_the_end(&mut session).await;
-        let (_, fenced) = session.executed().await.unwrap();
+        fence_with_retries(&mut session).await;
+        let (_, fenced) = session.read_gtid_executed().await.unwrap();
         for writer in &writers {
-            writer.refused_more_than(3).await;
+            writer.wait_for_rejections(3).await;
         }
-        let (_, later) = session.executed().await.unwrap();
+        let (_, later) = session.read_gtid_executed().await.unwrap();
         assert_eq!(later, fenced);
         assert_ne!(open, fenced, "nothing was written between two fences");
-        session.open_for_writes().await.unwrap();
+        session.make_writable().await.unwrap();
     }
     let mut acknowledged = 0;
     for writer in writers {
@@ -184,7 +187,7 @@ async fn the_fenced_set_stands_still() {
 }
 
 /// Fences with retries, because a commit that takes a second on a slow disk makes the fence fail as a table lock does.
-async fn fence_in_the_end(session: &mut MysqlSession) {
+async fn fence_with_retries(session: &mut MysqlSession) {
     for _ in 0..5 {
         match session.set_super_read_only().await {
             Err(DatabaseError::Refused {
@@ -239,16 +242,16 @@ impl Writer {
     }
 
     /// Waits for more than `more` further acknowledgements.
-    async fn acknowledged_more_than(&self, more: u64) {
-        Self::grows_by(&self.counts.acknowledged, more).await;
+    async fn wait_for_acknowledgements(&self, more: u64) {
+        Self::wait_for_increase(&self.counts.acknowledged, more).await;
     }
 
     /// Waits for more than `more` further rejections.
-    async fn refused_more_than(&self, more: u64) {
-        Self::grows_by(&self.counts.refused, more).await;
+    async fn wait_for_rejections(&self, more: u64) {
+        Self::wait_for_increase(&self.counts.refused, more).await;
     }
 
-    async fn grows_by(counter: &AtomicU64, more: u64) {
+    async fn wait_for_increase(counter: &AtomicU64, more: u64) {
         let start = counter.load(Ordering::SeqCst);
         crate::fixture::eventually("the writer goes on", async || {
             counter.load(Ordering::SeqCst) > start + more
@@ -268,15 +271,15 @@ impl Writer {
 /// administrator has turned off stays off.
 /// spec: X-LEASE-03
 #[tokio::test(flavor = "multi_thread")]
-async fn the_event_scheduler_reckons_anew() {
+async fn the_event_scheduler_recomputes_its_schedule() {
     let lab = one_server("fence-events").await;
     create_table(&lab).await;
-    let server = beside(&lab, SOURCE);
+    let server = local_server(&lab, SOURCE);
     let mut root = root(&lab, SOURCE).await;
     root.query_drop("CREATE EVENT app.every_second ON SCHEDULE EVERY 1 SECOND DO INSERT INTO app.t (n) VALUES (1)")
         .await
         .unwrap();
-    server.restart_events().await.unwrap();
+    server.restart_event_scheduler().await.unwrap();
     let before: Option<u64> = root.query_first("SELECT COUNT(*) FROM app.t").await.unwrap();
     let began = Instant::now();
     loop {
@@ -288,7 +291,7 @@ async fn the_event_scheduler_reckons_anew() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     root.query_drop("SET GLOBAL event_scheduler = OFF").await.unwrap();
-    server.restart_events().await.unwrap();
+    server.restart_event_scheduler().await.unwrap();
     let state: Option<String> = root.query_first("SELECT @@GLOBAL.event_scheduler").await.unwrap();
     assert_eq!(state.as_deref(), Some("OFF"));
 }

@@ -16,7 +16,7 @@ pub(crate) const SOURCE: &str = "iad";
 pub(crate) const REPLICA: &str = "pdx";
 
 /// Timeout for `eventually`, with slack for a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One writable server.
 pub(crate) async fn one_server(hint: &str) -> Lab {
@@ -51,9 +51,9 @@ pub(crate) async fn one_guarded_server(hint: &str) -> (Lab, LocalServer) {
         ..options
     })
     .await;
-    let sidecar = beside(&lab, SOURCE);
-    assert!(sidecar.guard(60).await.unwrap());
-    lab.open_first().await.unwrap();
+    let sidecar = local_server(&lab, SOURCE);
+    assert!(sidecar.hold_guard_lock(60).await.unwrap());
+    lab.make_first_writable().await.unwrap();
     (lab, sidecar)
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn session_with(lab: &Lab, site: &str, options: MysqlOptions) -
 }
 
 /// The server as its sidecar sees it, with the sidecar's limited privileges.
-pub(crate) fn beside(lab: &Lab, site: &str) -> LocalServer {
+pub(crate) fn local_server(lab: &Lab, site: &str) -> LocalServer {
     let (node, account) = (lab.site(site).unwrap(), lab.credentials().fence.clone());
     LocalServer::new(LocalOptions {
         socket: None,
@@ -118,7 +118,7 @@ pub(crate) fn beside(lab: &Lab, site: &str) -> LocalServer {
         tls: ClientTls::default(),
         user: account.user,
         password: account.password.into(),
-        look_timeout: Duration::from_secs(2),
+        probe_timeout: Duration::from_secs(2),
         fence_timeout: Duration::from_secs(5),
         pid_file: None,
     })
@@ -154,7 +154,7 @@ pub(crate) async fn is_listed(root: &mut Conn, connection: u64) -> bool {
 }
 
 /// `read_only` and `super_read_only` as another session sees them.
-pub(crate) async fn read_only(root: &mut Conn) -> (bool, bool) {
+pub(crate) async fn read_only_flags(root: &mut Conn) -> (bool, bool) {
     root.query_first("SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only")
         .await
         .unwrap()
@@ -174,7 +174,7 @@ pub(crate) fn error_code<T: std::fmt::Debug>(outcome: mysql_async::Result<T>) ->
 pub(crate) async fn eventually(what: &str, mut look: impl AsyncFnMut() -> bool) {
     let started = Instant::now();
     while !look().await {
-        assert!(started.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -10,21 +10,22 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{
-    SOURCE, application, beside, create_table, eventually, one_guarded_server, one_server, read_only, root, session,
+    SOURCE, application, create_table, eventually, local_server, one_guarded_server, one_server, read_only_flags, root,
+    session,
 };
 
 /// Timeout for the guard's fence once it is due, on a busy machine.
-const FENCED_WITHIN: Duration = Duration::from_millis(1_500);
+const FENCE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-async fn watches(sidecar: &LocalServer) {
+async fn wait_for_active_guard(sidecar: &LocalServer) {
     eventually("the guard watches", async || {
-        sidecar.look().await.is_ok_and(|look| look.guard_watches)
+        sidecar.probe().await.is_ok_and(|look| look.guard_is_running)
     })
     .await;
 }
 
 /// How long it takes until both flags read ON.
-async fn fenced_after(lab: &Lab) -> Duration {
+async fn time_until_fenced(lab: &Lab) -> Duration {
     let began = Instant::now();
     eventually("the server is fenced", async || {
         // Reconnect each time: the guard kills sessions that may hold a lock, including this one.
@@ -44,37 +45,40 @@ async fn fenced_after(lab: &Lab) -> Duration {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guard_waits_for_the_end_of_the_lease() {
     let (lab, sidecar) = one_guarded_server("guard-waits").await;
-    watches(&sidecar).await;
+    wait_for_active_guard(&sidecar).await;
     let mut controller = session(&lab, SOURCE).await;
-    let observed = controller.guard().await.unwrap();
+    let observed = controller.read_guard_state().await.unwrap();
     assert_eq!(observed.problem(), None, "{observed:?}");
     // The first deadline that a guard run reads may be stale. Only one that arrives while it watches counts.
-    sidecar.tell_guard(Duration::from_secs(9)).await.unwrap();
+    sidecar.set_guard_deadline(Duration::from_secs(9)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(600)).await;
     let told = Instant::now();
-    sidecar.tell_guard(Duration::from_secs(4)).await.unwrap();
+    sidecar.set_guard_deadline(Duration::from_secs(4)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(600)).await;
     drop(sidecar);
-    let observed = controller.guard().await.unwrap();
+    let observed = controller.read_guard_state().await.unwrap();
     assert!(observed.watches, "{observed:?}");
     while told.elapsed() < Duration::from_millis(3_500) {
         assert_eq!(
-            read_only(&mut root(&lab, SOURCE).await).await,
+            read_only_flags(&mut root(&lab, SOURCE).await).await,
             (false, false),
             "after {:?}",
             told.elapsed()
         );
     }
-    fenced_after(&lab).await;
+    time_until_fenced(&lab).await;
     assert!(
-        told.elapsed() < Duration::from_secs(4) + FENCED_WITHIN,
+        told.elapsed() < Duration::from_secs(4) + FENCE_TIMEOUT,
         "{:?}",
         told.elapsed()
     );
-    let look = beside(&lab, SOURCE).look().await.unwrap();
+    let look = local_server(&lab, SOURCE).probe().await.unwrap();
     assert!(!look.writable && look.guard_has_fenced, "{look:?}");
     eventually("applications are let in", async || {
-        beside(&lab, SOURCE).look().await.is_ok_and(|look| !look.offline_mode)
+        local_server(&lab, SOURCE)
+            .probe()
+            .await
+            .is_ok_and(|look| !look.offline_mode)
     })
     .await;
 }
@@ -85,7 +89,7 @@ async fn the_guard_waits_for_the_end_of_the_lease() {
 async fn nothing_holds_the_guard_up() {
     let (lab, sidecar) = one_guarded_server("guard-busy").await;
     create_table(&lab).await;
-    watches(&sidecar).await;
+    wait_for_active_guard(&sidecar).await;
     let mut sidecar = Some(sidecar);
     for (statement, privileged) in [
         ("LOCK INSTANCE FOR BACKUP", true),
@@ -95,32 +99,36 @@ async fn nothing_holds_the_guard_up() {
     ] {
         let beside = match sidecar.take() {
             Some(sidecar) => sidecar,
-            None => reopened(&lab).await,
+            None => make_writable_again(&lab).await,
         };
         let connection = if privileged {
             root(&lab, SOURCE).await
         } else {
             application(&lab, SOURCE).await
         };
-        let held = hold(&lab, connection, statement).await;
+        let held = start_blocking_statement(&lab, connection, statement).await;
         drop(beside);
-        let took = fenced_after(&lab).await;
+        let took = time_until_fenced(&lab).await;
         println!("{statement} (privileged: {privileged}): fenced after {took:?}");
-        assert!(took < FENCED_WITHIN, "{statement}: {took:?}");
+        assert!(took < FENCE_TIMEOUT, "{statement}: {took:?}");
         held.abort();
     }
 }
 
 /// Attaches a new sidecar and makes the server writable again.
-async fn reopened(lab: &Lab) -> LocalServer {
-    let sidecar = beside(lab, SOURCE);
-    assert!(sidecar.guard(60).await.unwrap());
-    session(lab, SOURCE).await.open_for_writes().await.unwrap();
+async fn make_writable_again(lab: &Lab) -> LocalServer {
+    let sidecar = local_server(lab, SOURCE);
+    assert!(sidecar.hold_guard_lock(60).await.unwrap());
+    session(lab, SOURCE).await.make_writable().await.unwrap();
     sidecar
 }
 
 /// Runs a blocking statement and waits until it is in effect. For a backup lock, waits until it blocks the scheduler.
-async fn hold(lab: &Lab, mut connection: Conn, statement: &'static str) -> tokio::task::JoinHandle<()> {
+async fn start_blocking_statement(
+    lab: &Lab,
+    mut connection: Conn,
+    statement: &'static str,
+) -> tokio::task::JoinHandle<()> {
     let id = connection.id();
     let works = statement.contains("SLEEP");
     if !works {
@@ -162,19 +170,19 @@ async fn a_backup_holds_no_fence_up() {
         .await
         .unwrap();
     let mut controller = session(&lab, SOURCE).await;
-    let sidecar = beside(&lab, SOURCE);
-    let held = hold(&lab, root(&lab, SOURCE).await, "LOCK INSTANCE FOR BACKUP").await;
+    let sidecar = local_server(&lab, SOURCE);
+    let held = start_blocking_statement(&lab, root(&lab, SOURCE).await, "LOCK INSTANCE FOR BACKUP").await;
     controller.set_super_read_only().await.unwrap();
     assert!(controller.observe().await.unwrap().is_fenced());
 
-    controller.open_for_writes().await.unwrap();
+    controller.make_writable().await.unwrap();
     eventually("the scheduler hangs again", async || {
         let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'Waiting for backup lock'";
         admin.query_first::<u64, _>(waiting).await.unwrap() > Some(0)
     })
     .await;
     sidecar.fence().await.unwrap();
-    assert!(!sidecar.look().await.unwrap().writable);
+    assert!(!sidecar.probe().await.unwrap().writable);
     let state: Option<String> = admin.query_first("SELECT @@GLOBAL.event_scheduler").await.unwrap();
     assert_eq!(state.as_deref(), Some("ON"));
     held.abort();
@@ -185,11 +193,11 @@ async fn a_backup_holds_no_fence_up() {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_run_takes_the_place_of_one_that_sleeps() {
     let (lab, sidecar) = one_guarded_server("guard-anew").await;
-    watches(&sidecar).await;
+    wait_for_active_guard(&sidecar).await;
     let mut root = root(&lab, SOURCE).await;
     const RUN: &str = "SELECT IS_USED_LOCK('bloodraven.guard')";
     let before: Option<Option<u64>> = root.query_first(RUN).await.unwrap();
-    sidecar.restart_events().await.unwrap();
+    sidecar.restart_event_scheduler().await.unwrap();
     eventually("another run watches", async || {
         let now: Option<Option<u64>> = root.query_first(RUN).await.unwrap();
         now.flatten().is_some() && now != before
@@ -205,7 +213,7 @@ async fn an_opened_server_lets_applications_in() {
     let mut admin = root(&lab, SOURCE).await;
     admin.query_drop("SET GLOBAL offline_mode = ON").await.unwrap();
     assert!(!controller.observe().await.unwrap().serves_writes());
-    controller.open_for_writes().await.unwrap();
+    controller.make_writable().await.unwrap();
     assert!(controller.observe().await.unwrap().serves_writes());
     drop(application(&lab, SOURCE).await);
 }
@@ -227,10 +235,10 @@ async fn an_opened_server_fires_events() {
         admin.query_first::<u64, _>(SCHEDULER).await.unwrap() == Some(0)
     })
     .await;
-    let (_, before) = controller.executed().await.unwrap();
-    controller.open_for_writes().await.unwrap();
+    let (_, before) = controller.read_gtid_executed().await.unwrap();
+    controller.make_writable().await.unwrap();
     eventually("an event has fired", async || {
-        controller.executed().await.unwrap().1 != before
+        controller.read_gtid_executed().await.unwrap().1 != before
     })
     .await;
 }
@@ -248,10 +256,13 @@ async fn a_refused_connection_alone_is_no_end() {
         port: 0,
         user: account.user,
         password: account.password.into(),
-        look_timeout: Duration::from_secs(2),
+        probe_timeout: Duration::from_secs(2),
         fence_timeout: Duration::from_secs(2),
         pid_file: Some(node.socket.with_extension("missing")),
     });
-    let look = server.look().await;
-    assert!(matches!(look, Err(bloodraven_ports::LocalError::Silent(_))), "{look:?}");
+    let look = server.probe().await;
+    assert!(
+        matches!(look, Err(bloodraven_ports::LocalError::Unresponsive(_))),
+        "{look:?}"
+    );
 }

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{REPLICA, SOURCE, address, one_server, options, root, session_with, two_servers};
 
-fn only(entry: &str) -> AllowedHosts {
+fn allow_only(entry: &str) -> AllowedHosts {
     AllowedHosts::parse(&[entry.to_owned()]).unwrap()
 }
 
@@ -17,7 +17,7 @@ fn only(entry: &str) -> AllowedHosts {
 async fn no_account_goes_to_a_host_that_is_not_allowed() {
     let lab = two_servers("logins-hosts").await;
     let elsewhere = MysqlOptions {
-        allowed_hosts: only("*.db.example.com"),
+        allowed_hosts: allow_only("*.db.example.com"),
         ..options(&lab)
     };
     let database = MysqlDatabase::new(elsewhere);
@@ -34,7 +34,7 @@ async fn no_account_goes_to_a_host_that_is_not_allowed() {
     }
 
     let here = MysqlOptions {
-        allowed_hosts: only("127.0.0.1"),
+        allowed_hosts: allow_only("127.0.0.1"),
         ..options(&lab)
     };
     let mut on_replica = session_with(&lab, REPLICA, here).await;
@@ -45,7 +45,7 @@ async fn no_account_goes_to_a_host_that_is_not_allowed() {
     };
     for refused in [
         on_replica.change_source(&other).await.unwrap_err(),
-        on_replica.receive_from(&other).await.unwrap_err(),
+        on_replica.repoint_receiver(&other).await.unwrap_err(),
         on_replica.clone_from(&other).await.unwrap_err(),
     ] {
         assert!(

@@ -20,10 +20,10 @@ async fn a_server_that_is_given_up_has_nothing_prepared() {
     writer.query_drop(format!("XA PREPARE {id}")).await.unwrap();
     writer.disconnect().await.unwrap();
     let mut session = session(&lab, SOURCE).await;
-    assert_eq!(session.prepared().await.unwrap().map(|ids| ids.len()), Some(1));
+    assert_eq!(session.list_prepared_xa().await.unwrap().map(|ids| ids.len()), Some(1));
     session.set_super_read_only().await.unwrap();
-    session.shut_for_clone().await.unwrap();
-    assert_eq!(session.prepared().await.unwrap(), Some(Vec::new()));
+    session.prepare_for_clone().await.unwrap();
+    assert_eq!(session.list_prepared_xa().await.unwrap(), Some(Vec::new()));
     let mut root = root(&lab, SOURCE).await;
     root.query_drop("SET lock_wait_timeout = 1").await.unwrap();
     root.query_drop("DROP TABLE app.t").await.unwrap();
@@ -44,12 +44,12 @@ async fn a_fence_does_not_stop_prepared_transactions() {
     }
     early.query_drop("XA PREPARE 'early'").await.unwrap();
     session.set_super_read_only().await.unwrap();
-    assert_eq!(session.prepared().await.unwrap().unwrap(), ["early"]);
+    assert_eq!(session.list_prepared_xa().await.unwrap().unwrap(), ["early"]);
     let fenced = session.observe().await.unwrap();
     assert!(fenced.is_fenced());
 
     late.query_drop("XA PREPARE 'late'").await.unwrap();
-    let mut prepared = session.prepared().await.unwrap().unwrap();
+    let mut prepared = session.list_prepared_xa().await.unwrap().unwrap();
     prepared.sort();
     assert_eq!(prepared, ["early", "late"]);
     early.query_drop("XA COMMIT 'early'").await.unwrap();

@@ -14,7 +14,7 @@ use crate::fixture::{
     REPLICA, SOURCE, application, create_table, eventually, options, root, session, session_with, two_servers,
 };
 
-const LONG: Duration = Duration::from_secs(15);
+const LONG_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An observation has the server's identity, role and channel, and an IO thread in `Connecting` does not count as
 /// running.
@@ -72,13 +72,22 @@ async fn tagged_transactions_are_executed() {
         .query_drop("SET gtid_next = 'AUTOMATIC'; INSERT INTO app.t (n) VALUES (2)")
         .await
         .unwrap();
-    let (server_uuid, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
+    let (server_uuid, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
     let set: GtidSet = executed.parse().unwrap();
     let tag = "moved".parse().unwrap();
     assert!(set.contains_gtid(server_uuid.as_uuid(), Some(&tag), 1), "{executed}");
     let mut on_replica = session(&lab, REPLICA).await;
-    assert!(on_replica.wait_for_executed(&executed, LONG).await.unwrap());
-    assert_eq!(on_replica.executed().await.unwrap().1.parse::<GtidSet>().unwrap(), set);
+    assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
+    assert_eq!(
+        on_replica
+            .read_gtid_executed()
+            .await
+            .unwrap()
+            .1
+            .parse::<GtidSet>()
+            .unwrap(),
+        set
+    );
 }
 
 /// With `caching_sha2_password` and a cold cache, a controller logs in over plain TCP and a repointed replica
@@ -104,12 +113,12 @@ async fn a_cold_cache_keeps_no_replica_out() {
         assert_eq!(on_replica.observe().await.unwrap().channels, []);
         lab.stop(&ProcessName::mysql(SOURCE)).await.unwrap();
         lab.start(&ProcessName::mysql(SOURCE)).await.unwrap();
-        session(&lab, SOURCE).await.open_for_writes().await.unwrap();
+        session(&lab, SOURCE).await.make_writable().await.unwrap();
 
         on_replica.change_source(&source(&lab)).await.unwrap();
         on_replica.start_replica().await.unwrap();
 
-        replicates(&mut on_replica).await;
+        wait_for_replication(&mut on_replica).await;
         let mut admin = root(&lab, REPLICA).await;
         let row: mysql_async::Row = admin.query_first("SHOW REPLICA STATUS").await.unwrap().unwrap();
         assert_eq!(row.get::<String, _>("Source_SSL_Allowed").unwrap() == "Yes", encrypted);
@@ -118,15 +127,15 @@ async fn a_cold_cache_keeps_no_replica_out() {
             .query_drop("INSERT INTO t (n) VALUES (5)")
             .await
             .unwrap();
-        let (_, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
-        assert!(on_replica.wait_for_executed(&executed, LONG).await.unwrap());
+        let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
+        assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
     }
 }
 
 /// Changing the source of a running replica fails without revealing the password, stopping twice is not an error, and
 /// an invalid host is rejected before any statement is sent.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_change_tells_no_secret() {
+async fn a_refused_change_reveals_no_secret() {
     let lab = two_servers("replication-secret").await;
     let password = "n0t-to-be-se'en";
     let options = MysqlOptions {
@@ -165,7 +174,7 @@ fn source(lab: &Lab) -> ReplicationSource {
     }
 }
 
-async fn replicates(session: &mut MysqlSession) {
+async fn wait_for_replication(session: &mut MysqlSession) {
     eventually("both threads run", async || {
         session
             .observe()
@@ -203,8 +212,11 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
         let account = options(&lab).user;
         let grant = format!("GRANT SYSTEM_USER ON *.* TO '{account}'@'%'");
         admin.query_drop(grant).await.unwrap();
-        let (_, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
-        let granted = session(&lab, REPLICA).await.wait_for_executed(&executed, LONG).await;
+        let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
+        let granted = session(&lab, REPLICA)
+            .await
+            .wait_for_executed(&executed, LONG_TIMEOUT)
+            .await;
         assert!(granted.unwrap());
     }
     // The receiver accepts the first row and rejects the second, so the source always dies at the same point.
@@ -223,19 +235,19 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
     watcher.query_drop(unlimited).await.unwrap();
 
     on_replica.stop_receiver().await.unwrap();
-    assert!(on_replica.waits_for_rest().await.unwrap());
+    assert!(on_replica.has_unapplied_relay_log().await.unwrap());
     if is_lonely {
         // An applier that is still reading its relay log is not killed.
         let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%has read all relay log%'";
         let waits = async || watcher.query_first::<u64, _>(waiting).await.unwrap().is_some();
         eventually("the applier has read all", waits).await;
-        on_replica.end_waiting_appliers().await.unwrap();
+        on_replica.kill_waiting_appliers().await.unwrap();
     } else {
         lab.start(&ProcessName::mysql(SOURCE)).await.unwrap();
-        on_replica.receive_from(&source(&lab)).await.unwrap();
+        on_replica.repoint_receiver(&source(&lab)).await.unwrap();
     }
     eventually("the applier has forgotten it", async || {
-        !on_replica.waits_for_rest().await.unwrap()
+        !on_replica.has_unapplied_relay_log().await.unwrap()
     })
     .await;
     on_replica.stop_replica().await.unwrap();
@@ -245,8 +257,8 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
     }
     on_replica.change_source(&source(&lab)).await.unwrap();
     on_replica.start_replica().await.unwrap();
-    let (_, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
-    assert!(on_replica.wait_for_executed(&executed, LONG).await.unwrap());
+    let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
+    assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
 }
 
 /// A killed replica that lacks an indexed relay log fails its first `START REPLICA`, and replicates with its previous
@@ -259,11 +271,11 @@ async fn a_lost_relay_log_does_not_end_replication() {
     // A starting applier creates and removes the file `SQL_LOAD-<uuid>`, and never starts again if it is killed in
     // between. So wait until it is applying.
     create_table(&lab).await;
-    let (_, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
+    let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
     assert!(
         session(&lab, REPLICA)
             .await
-            .wait_for_executed(&executed, LONG)
+            .wait_for_executed(&executed, LONG_TIMEOUT)
             .await
             .unwrap()
     );
@@ -292,8 +304,8 @@ async fn a_lost_relay_log_does_not_end_replication() {
     on_replica.change_source(&source(&lab)).await.unwrap();
     on_replica.start_replica().await.unwrap();
 
-    replicates(&mut on_replica).await;
+    wait_for_replication(&mut on_replica).await;
     assert_eq!(on_replica.observe().await.unwrap().channels[0].delay_seconds, 1);
-    let (_, executed) = session(&lab, SOURCE).await.executed().await.unwrap();
-    assert!(on_replica.wait_for_executed(&executed, LONG).await.unwrap());
+    let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
+    assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
 }

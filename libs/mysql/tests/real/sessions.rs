@@ -68,13 +68,13 @@ async fn refused_is_not_unreachable() {
         matches!(refused, DatabaseError::Refused { code: 1045, .. }),
         "{refused}"
     );
-    assert!(!refused.is_no_answer());
+    assert!(!refused.is_unresponsive());
 
     let database = MysqlDatabase::new(options(&lab));
     lab.kill(&bloodraven_lab::ProcessName::mysql(REPLICA)).await.unwrap();
     let gone = database.open(&address(&lab, REPLICA)).await.unwrap_err();
     assert!(
-        matches!(gone, DatabaseError::Unreachable { .. }) && gone.is_no_answer(),
+        matches!(gone, DatabaseError::Unreachable { .. }) && gone.is_unresponsive(),
         "{gone}"
     );
     let invalid = ServerAddress {
@@ -157,7 +157,7 @@ async fn dump_id(admin: &mut Conn) -> u64 {
 
 /// The error for a rejected login explains its cause or its fix. report: B71
 #[tokio::test(flavor = "multi_thread")]
-async fn refused_logins_are_told_apart() {
+async fn refused_logins_are_distinguished() {
     let lab = two_servers("sessions-refused").await;
     let mut admin = root(&lab, SOURCE).await;
     for (user, rest, words) in [
@@ -180,7 +180,7 @@ async fn refused_logins_are_told_apart() {
 /// reported as a refusal that names the account.
 /// report: B71
 #[tokio::test(flavor = "multi_thread")]
-async fn an_account_that_is_missing_is_told_so() {
+async fn a_missing_account_is_reported() {
     let lab = two_servers("sessions-missing").await;
     let mut admin = root(&lab, SOURCE).await;
     let create = "CREATE USER 'old'@'%' IDENTIFIED WITH sha256_password BY 'p'";

@@ -9,14 +9,14 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{
-    SOURCE, application, create_table, eventually, is_listed, one_server, options, read_only, root, session,
+    SOURCE, application, create_table, eventually, is_listed, one_server, options, read_only_flags, root, session,
     session_with,
 };
 
-const IMPATIENT: Duration = Duration::from_millis(300);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A set that no server ever executes.
-const NEVER: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff:1";
+const NEVER_EXECUTED_GTID: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff:1";
 
 /// A fence that times out behind a lock is killed before the call returns, and has no effect when the lock is released;
 /// `report: B18` in part.
@@ -28,7 +28,7 @@ async fn a_late_statement_is_killed() {
     let mut application = application(&lab, SOURCE).await;
     application.query_drop("LOCK TABLES t WRITE").await.unwrap();
     let impatient = MysqlOptions {
-        statement_timeout: IMPATIENT,
+        statement_timeout: SHORT_TIMEOUT,
         ..options(&lab)
     };
     let mut session = session_with(&lab, SOURCE, impatient).await;
@@ -37,13 +37,19 @@ async fn a_late_statement_is_killed() {
     let outcome = session.set_super_read_only().await.unwrap_err();
 
     assert!(
-        matches!(outcome, DatabaseError::Killed { timeout: IMPATIENT, .. }),
+        matches!(
+            outcome,
+            DatabaseError::Killed {
+                timeout: SHORT_TIMEOUT,
+                ..
+            }
+        ),
         "{outcome}"
     );
     assert!(!is_listed(&mut admin, id).await);
     application.query_drop("UNLOCK TABLES").await.unwrap();
     application.query_drop("INSERT INTO t (n) VALUES (4)").await.unwrap();
-    assert_eq!(read_only(&mut admin).await, (false, false));
+    assert_eq!(read_only_flags(&mut admin).await, (false, false));
     let outcome = session.observe().await.unwrap_err();
     assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
 }
@@ -55,7 +61,11 @@ async fn a_dropped_future_ends_its_statement() {
     let mut admin = root(&lab, SOURCE).await;
     let mut session = session(&lab, SOURCE).await;
     let id = session.connection_id();
-    let waiting = tokio::time::timeout(IMPATIENT, session.wait_for_executed(NEVER, Duration::from_secs(60))).await;
+    let waiting = tokio::time::timeout(
+        SHORT_TIMEOUT,
+        session.wait_for_executed(NEVER_EXECUTED_GTID, Duration::from_secs(60)),
+    )
+    .await;
     assert!(waiting.is_err());
     eventually("the statement is gone", async || !is_listed(&mut admin, id).await).await;
     let outcome = session.observe().await.unwrap_err();
@@ -69,8 +79,12 @@ async fn a_dropped_session_ends_its_statement() {
     let mut admin = root(&lab, SOURCE).await;
     let mut session = session(&lab, SOURCE).await;
     let id = session.connection_id();
-    let task = tokio::spawn(async move { session.wait_for_executed(NEVER, Duration::from_secs(60)).await });
-    eventually("the statement runs", async || runs_a_wait(&mut admin, id).await).await;
+    let task = tokio::spawn(async move {
+        session
+            .wait_for_executed(NEVER_EXECUTED_GTID, Duration::from_secs(60))
+            .await
+    });
+    eventually("the statement runs", async || is_waiting_for_gtid(&mut admin, id).await).await;
     task.abort();
     eventually("the statement is gone", async || !is_listed(&mut admin, id).await).await;
 }
@@ -81,7 +95,7 @@ async fn a_session_ends_with_its_value() {
     let lab = one_server("statements-close").await;
     let mut admin = root(&lab, SOURCE).await;
     let mut dropped = session(&lab, SOURCE).await;
-    dropped.take_authority().await.unwrap();
+    dropped.acquire_role_lock().await.unwrap();
     let id = dropped.connection_id();
     drop(dropped);
     eventually("the dropped session is gone", async || !is_listed(&mut admin, id).await).await;
@@ -98,12 +112,12 @@ async fn a_change_whose_session_is_killed_is_settled() {
     let mut session = session(&lab, SOURCE).await;
     let id = session.connection_id();
     let fence = tokio::spawn(async move { session.set_super_read_only().await });
-    eventually("the fence waits", async || waits_for_a_lock(&mut admin, id).await).await;
+    eventually("the fence waits", async || is_waiting_for_lock(&mut admin, id).await).await;
     admin.query_drop(format!("KILL {id}")).await.unwrap();
     let outcome = fence.await.unwrap().unwrap_err();
     assert!(matches!(outcome, DatabaseError::Killed { .. }), "{outcome}");
     assert!(!is_listed(&mut admin, id).await);
-    assert_eq!(read_only(&mut admin).await, (false, false));
+    assert_eq!(read_only_flags(&mut admin).await, (false, false));
 }
 
 /// On a frozen server a change is reported as `Unsettled`, while a probe is merely `Unreachable`.
@@ -111,7 +125,7 @@ async fn a_change_whose_session_is_killed_is_settled() {
 async fn a_frozen_server_leaves_a_change_unsettled() {
     let lab = one_server("statements-frozen").await;
     let impatient = || MysqlOptions {
-        statement_timeout: IMPATIENT,
+        statement_timeout: SHORT_TIMEOUT,
         connect_timeout: Duration::from_millis(500),
         ..options(&lab)
     };
@@ -121,7 +135,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
     let started = Instant::now();
     let outcome = changing.set_super_read_only().await.unwrap_err();
     assert!(
-        matches!(outcome, DatabaseError::Unsettled { .. }) && outcome.may_have_happened(),
+        matches!(outcome, DatabaseError::OutcomeUnknown { .. }) && outcome.may_have_taken_effect(),
         "{outcome}"
     );
     let outcome = looking.observe().await.unwrap_err();
@@ -131,7 +145,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
     // The change really was unsettled: the statement was in the server's socket all along.
     let mut admin = root(&lab, SOURCE).await;
     eventually("the fence comes late", async || {
-        read_only(&mut admin).await == (true, true)
+        read_only_flags(&mut admin).await == (true, true)
     })
     .await;
 }
@@ -153,12 +167,12 @@ async fn an_id_of_before_a_restart_hits_no_other_client() {
     let mut innocent = others.pop().unwrap();
     assert_eq!(u64::from(innocent.id()), id);
 
-    let outcome = before.open_for_writes().await.unwrap_err();
+    let outcome = before.make_writable().await.unwrap_err();
 
     assert!(matches!(outcome, DatabaseError::Killed { .. }), "{outcome}");
     let answer: Option<u8> = innocent.query_first("SELECT 1").await.unwrap();
     assert_eq!(answer, Some(1));
-    assert_eq!(read_only(&mut root(&lab, SOURCE).await).await, (true, true));
+    assert_eq!(read_only_flags(&mut root(&lab, SOURCE).await).await, (true, true));
 }
 
 /// The controllers' account detects application tables without any privilege on them, and ignores system tables.
@@ -178,7 +192,7 @@ async fn waiting_for_a_set_is_bounded() {
     let lab = one_server("statements-wait").await;
     create_table(&lab).await;
     let mut session = session(&lab, SOURCE).await;
-    let (_, executed) = session.executed().await.unwrap();
+    let (_, executed) = session.read_gtid_executed().await.unwrap();
     assert!(
         session
             .wait_for_executed(&executed, Duration::from_secs(60))
@@ -189,7 +203,7 @@ async fn waiting_for_a_set_is_bounded() {
     let started = Instant::now();
     assert!(
         !session
-            .wait_for_executed(NEVER, Duration::from_millis(250))
+            .wait_for_executed(NEVER_EXECUTED_GTID, Duration::from_millis(250))
             .await
             .unwrap()
     );
@@ -198,7 +212,12 @@ async fn waiting_for_a_set_is_bounded() {
         "{:?}",
         started.elapsed()
     );
-    assert!(!session.wait_for_executed(NEVER, Duration::ZERO).await.unwrap());
+    assert!(
+        !session
+            .wait_for_executed(NEVER_EXECUTED_GTID, Duration::ZERO)
+            .await
+            .unwrap()
+    );
     assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
     let malformed = session
         .wait_for_executed("no set", Duration::from_secs(1))
@@ -207,11 +226,11 @@ async fn waiting_for_a_set_is_bounded() {
     assert!(matches!(malformed, DatabaseError::Refused { .. }), "{malformed}");
 }
 
-async fn waits_for_a_lock(admin: &mut Conn, connection: u64) -> bool {
+async fn is_waiting_for_lock(admin: &mut Conn, connection: u64) -> bool {
     has_state(admin, connection, "Waiting for%lock%").await
 }
 
-async fn runs_a_wait(admin: &mut Conn, connection: u64) -> bool {
+async fn is_waiting_for_gtid(admin: &mut Conn, connection: u64) -> bool {
     has_state(admin, connection, "Waiting for%GTID%").await
 }
 

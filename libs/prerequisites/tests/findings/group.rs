@@ -1,8 +1,8 @@
 //! Tests of the checks on a group and its related objects.
 
 use bloodraven_prerequisites::{
-    ExternalDns, Finding, LookupError, Objects, PodTolerations, Pods, Server, Severity, clocks, server_certificates,
-    worst,
+    ExternalDns, Finding, LookupError, Objects, PodTolerations, Pods, Server, Severity, check_clock_skew,
+    check_server_certificates, worst_severity,
 };
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{self, DryRun};
@@ -45,7 +45,7 @@ fn healthy() -> Objects {
 }
 
 /// Runs the group checks, and asserts that every error and warning suggests a command.
-fn judge_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
+fn run_group_checks(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let found = bloodraven_prerequisites::judge_group(group, objects, now);
     commands::assert_fixes_have_commands(&found);
     found
@@ -61,7 +61,7 @@ fn dry_run(finding: preflight::Finding) -> DryRun {
 /// A healthy group has no findings. Each problem produces one finding with its severity and fix.
 #[test]
 fn each_flaw_is_found() {
-    assert_eq!(judge_group(&group(|_| ()), &healthy(), now()), []);
+    assert_eq!(run_group_checks(&group(|_| ()), &healthy(), now()), []);
     type Change = fn(&mut Value, &mut Objects);
     let cases: [(Change, Severity, &str, &str); 13] = [
         (
@@ -121,7 +121,7 @@ fn each_flaw_is_found() {
             "bloodraven-publisher",
         ),
         (
-            |_, seen| seen.silent = true,
+            |_, seen| seen.dry_run_timed_out = true,
             Severity::Error,
             "no topology manager is responding",
             "get pods,leases",
@@ -136,14 +136,14 @@ fn each_flaw_is_found() {
             |_, seen| {
                 let finding =
                     preflight::Finding::blocks(Check::ProgramSilent, "bloodraven-fencer does not answer on the bus");
-                seen.answer = Some(dry_run(finding));
+                seen.dry_run = Some(dry_run(finding));
             },
             Severity::Error,
             "bloodraven-fencer",
             "can reach NATS",
         ),
         (
-            |_, seen| seen.unseen = vec!["the sites' pods (forbidden)".to_owned()],
+            |_, seen| seen.skipped = vec!["the sites' pods (forbidden)".to_owned()],
             Severity::Note,
             "not checked: the sites' pods",
             "",
@@ -152,7 +152,7 @@ fn each_flaw_is_found() {
     for (change, severity, detail, mend) in cases {
         let mut objects = healthy();
         let group = group(|stored| change(stored, &mut objects));
-        let found = judge_group(&group, &objects, now());
+        let found = run_group_checks(&group, &objects, now());
         let [finding] = found.as_slice() else {
             panic!("{detail}: {found:#?}")
         };
@@ -167,7 +167,7 @@ fn each_flaw_is_found() {
 fn commands_name_the_controllers_own_namespace() {
     let findings = |controllers: Option<&str>| {
         let mut objects = healthy();
-        objects.silent = true;
+        objects.dry_run_timed_out = true;
         objects.controllers = controllers.map(str::to_owned);
         objects
             .pods
@@ -176,8 +176,8 @@ fn commands_name_the_controllers_own_namespace() {
             .values_mut()
             .for_each(|pods| pods.primary = 0);
         let silent = preflight::Finding::blocks(Check::ProgramSilent, "bloodraven-fencer does not answer");
-        objects.answer = Some(dry_run(silent));
-        let found = judge_group(&group(|_| ()), &objects, now());
+        objects.dry_run = Some(dry_run(silent));
+        let found = run_group_checks(&group(|_| ()), &objects, now());
         found
             .into_iter()
             .map(|finding| finding.mend.unwrap())
@@ -210,11 +210,11 @@ fn an_updated_record_is_looked_up() {
             resolved: Some(resolved),
             ..healthy()
         };
-        judge_group(&updated, &objects, now())
+        run_group_checks(&updated, &objects, now())
     };
     assert_eq!(found(Ok("198.51.100.10")), []);
     let elsewhere = found(Ok("198.51.100.20"));
-    assert_eq!(worst(&elsewhere), Some(Severity::Warning), "{elsewhere:?}");
+    assert_eq!(worst_severity(&elsewhere), Some(Severity::Warning), "{elsewhere:?}");
     assert!(
         elsewhere[0]
             .detail
@@ -222,7 +222,7 @@ fn an_updated_record_is_looked_up() {
         "{elsewhere:?}"
     );
     let unknown = found(Err("no such name"));
-    assert_eq!(worst(&unknown), Some(Severity::Note), "{unknown:?}");
+    assert_eq!(worst_severity(&unknown), Some(Severity::Note), "{unknown:?}");
     assert!(
         unknown[0].detail.contains("not checked: whether orders.example.com"),
         "{unknown:?}"
@@ -234,8 +234,8 @@ fn an_updated_record_is_looked_up() {
 fn each_finding_names_its_command() {
     let mut objects = healthy();
     for check in Check::ALL {
-        objects.answer = Some(dry_run(preflight::Finding::blocks(*check, "as it is")));
-        judge_group(&group(|_| ()), &objects, now());
+        objects.dry_run = Some(dry_run(preflight::Finding::blocks(*check, "as it is")));
+        run_group_checks(&group(|_| ()), &objects, now());
     }
     let reported = group(|stored| {
         stored["status"]["sites"][1]["message"] = json!("replication has stopped");
@@ -244,7 +244,7 @@ fn each_finding_names_its_command() {
             "lastTransitionTime": "2026-04-20T14:32:12Z",
         }]);
     });
-    assert_eq!(judge_group(&reported, &healthy(), now()).len(), 2);
+    assert_eq!(run_group_checks(&reported, &healthy(), now()).len(), 2);
     let server = |end: &str| Server {
         certificate_end: Some(end.to_owned()),
         ..Server::default()
@@ -253,8 +253,8 @@ fn each_finding_names_its_command() {
         (SiteName::new("iad"), server("Apr 21 16:33:13 2026 GMT")),
         (SiteName::new("pdx"), server("Apr 19 16:33:13 2026 GMT")),
     ];
-    let mut found = server_certificates(&servers.into(), now());
-    found.extend(clocks(
+    let mut found = check_server_certificates(&servers.into(), now());
+    found.extend(check_clock_skew(
         &[(SiteName::new("iad"), 0), (SiteName::new("pdx"), 9_000_000)].into(),
     ));
     assert_eq!(found.len(), 3, "{found:?}");
@@ -269,9 +269,13 @@ fn a_sidecar_that_is_down_is_an_error() {
             group(|stored| stored["status"]["sites"][1]["sidecarProblem"] = json!(in_status.then_some("no answer")));
         let finding = preflight::Finding::blocks(Check::Claim, "no answer").at(&SiteName::new("pdx"));
         let mut objects = healthy();
-        objects.answer = in_answer.then(|| dry_run(finding));
-        let found = judge_group(&group, &objects, now());
-        assert_eq!((found.len(), worst(&found)), (1, Some(Severity::Error)), "{found:#?}");
+        objects.dry_run = in_answer.then(|| dry_run(finding));
+        let found = run_group_checks(&group, &objects, now());
+        assert_eq!(
+            (found.len(), worst_severity(&found)),
+            (1, Some(Severity::Error)),
+            "{found:#?}"
+        );
     }
 }
 
@@ -289,7 +293,7 @@ fn a_stopped_candidate_is_an_error() {
         });
         group.spec.sites[1].role = serde_json::from_value(json!(role)).unwrap();
         assert_eq!(
-            worst(&judge_group(&group, &healthy(), now())),
+            worst_severity(&run_group_checks(&group, &healthy(), now())),
             Some(severity),
             "{role} {reason}"
         );
@@ -298,11 +302,11 @@ fn a_stopped_candidate_is_an_error() {
 
 /// A disabled performance schema must be fixed in the configuration file, which `prepare` cannot edit.
 #[test]
-fn unseen_locks_are_mended_in_the_file() {
+fn invisible_locks_are_fixed_in_the_option_file() {
     let mut objects = healthy();
     let finding = preflight::Finding::warns(Check::NotVisible, "any wording");
-    objects.answer = Some(dry_run(finding));
-    let found = judge_group(&group(|_| {}), &objects, now());
+    objects.dry_run = Some(dry_run(finding));
+    let found = run_group_checks(&group(|_| {}), &objects, now());
     assert!(
         found[0].mend.as_ref().unwrap().contains("performance_schema = ON"),
         "{found:#?}"
@@ -311,21 +315,21 @@ fn unseen_locks_are_mended_in_the_file() {
 
 /// A transient blocker, such as a long-running write, is not a finding about the group.
 #[test]
-fn what_passes_by_itself_is_left_out() {
+fn transient_blockers_are_omitted() {
     let mut objects = healthy();
-    objects.answer = Some(dry_run(preflight::Finding::blocks(Check::FenceWouldBlock, "UPDATE …")));
-    assert_eq!(judge_group(&group(|_| ()), &objects, now()), []);
+    objects.dry_run = Some(dry_run(preflight::Finding::blocks(Check::FenceWouldBlock, "UPDATE …")));
+    assert_eq!(run_group_checks(&group(|_| ()), &objects, now()), []);
 }
 
 /// Clocks are compared with each other, and the worst finding decides the exit code.
 #[test]
 fn clocks_and_severities() {
     let at = |name: &str, seconds: i64| (SiteName::new(name), seconds * 1_000_000);
-    assert_eq!(clocks(&[at("iad", 100), at("pdx", 104)].into()), None);
-    let apart = clocks(&[at("iad", 100), at("pdx", 94)].into()).unwrap();
+    assert_eq!(check_clock_skew(&[at("iad", 100), at("pdx", 104)].into()), None);
+    let apart = check_clock_skew(&[at("iad", 100), at("pdx", 94)].into()).unwrap();
     assert!(apart.detail.contains("pdx and iad are 6 s apart"), "{apart:?}");
-    assert_eq!(worst(&[Finding::note("a"), apart]), Some(Severity::Warning));
-    assert_eq!(worst(&[]), None);
+    assert_eq!(worst_severity(&[Finding::note("a"), apart]), Some(Severity::Warning));
+    assert_eq!(worst_severity(&[]), None);
 }
 
 /// A degraded cache and a Dragonfly without its protective flag are errors, and flags that cannot be seen are a note. spec: X-CCH-03
@@ -353,8 +357,12 @@ fn unsafe_caches_are_found() {
         objects
             .protected_caches
             .extend(is_protected.map(|is_protected| (SiteName::new("pdx"), is_protected)));
-        let found = judge_group(&with_caches(phase), &objects, now());
-        assert_eq!(worst(&found), expected.map(|(severity, _)| severity), "{found:?}");
+        let found = run_group_checks(&with_caches(phase), &objects, now());
+        assert_eq!(
+            worst_severity(&found),
+            expected.map(|(severity, _)| severity),
+            "{found:?}"
+        );
         assert!(
             expected.is_none_or(|(_, words)| found[0].detail.contains(words)),
             "{found:?}"
@@ -374,7 +382,7 @@ fn pods_must_tolerate_the_taint() {
             pod: "db-0".to_owned(),
             tolerations: serde_json::from_value(tolerations.clone()).unwrap(),
         });
-        worst(&judge_group(group, &objects, now()))
+        worst_severity(&run_group_checks(group, &objects, now()))
     };
     for tolerations in [
         json!([{ "key": KEY, "operator": "Exists", "effect": "NoExecute" }]),
@@ -423,7 +431,7 @@ fn external_dns_must_read_the_dns_endpoint() {
             ..healthy()
         };
         assert_eq!(
-            worst(&judge_group(&group(|_| {}), &objects, now())),
+            worst_severity(&run_group_checks(&group(|_| {}), &objects, now())),
             expected,
             "{sources:?}"
         );

@@ -1,6 +1,6 @@
 //! Tests of the findings and steps for typical server configurations.
 
-use bloodraven_prerequisites::{Account, Act, Channel, Role, Server, Severity, Stage, steps};
+use bloodraven_prerequisites::{Account, Action, Channel, Role, Server, Severity, Stage, steps};
 use serde_json::json;
 
 use crate::world::{UUIDS, World, details, group, site};
@@ -10,7 +10,7 @@ use crate::world::{UUIDS, World, details, group, site};
 /// run has nothing to do.
 #[test]
 fn servers_of_the_official_image_become_a_group() {
-    let mut world = World::of_images();
+    let mut world = World::with_default_servers();
     let first = world.prepare();
     assert!(!first.contains("Guard iad"), "{first}");
     let order = [
@@ -75,7 +75,7 @@ fn what_is_left_to_people() {
     let cases: [(&str, Change, &str, &str); 9] = [
         (
             "an external replica",
-            |world| world.at("iad").followers.push("another".to_owned()),
+            |world| world.server_mut("iad").replicas.push("another".to_owned()),
             "would stop once it is ON",
             "detach them",
         ),
@@ -83,36 +83,43 @@ fn what_is_left_to_people() {
             "a copied data directory",
             |world| {
                 let uuid = UUIDS[0].to_owned();
-                world.at("pdx").variables.insert("server_uuid".to_owned(), uuid);
+                world.server_mut("pdx").variables.insert("server_uuid".to_owned(), uuid);
             },
             "same server_uuid",
             "auto.cnf",
         ),
         (
             "no binary log",
-            |world| drop(world.at("pdx").variables.insert("log_bin".to_owned(), "OFF".to_owned())),
+            |world| {
+                drop(
+                    world
+                        .server_mut("pdx")
+                        .variables
+                        .insert("log_bin".to_owned(), "OFF".to_owned()),
+                )
+            },
             "log_bin is OFF",
             "configuration file",
         ),
         (
             "no copy of the data",
             |world| {
-                world.at("iad").has_data = true;
-                world.at("ord").channels.clear();
+                world.server_mut("iad").has_data = true;
+                world.server_mut("ord").channels.clear();
             },
             "does not replicate from iad, and has no copy",
             "reclone orders ord --cold",
         ),
         (
             "replication without the data that predates it",
-            |world| world.at("iad").has_data = true,
+            |world| world.server_mut("iad").has_data = true,
             "the server replicates, and has no copy",
             "reclone orders ord --cold",
         ),
         (
             "errant transactions",
             |world| {
-                let server = world.at("ord");
+                let server = world.server_mut("ord");
                 server.channels.clear();
                 server.executed = format!("{}:1-3", UUIDS[2]).parse().unwrap();
             },
@@ -122,7 +129,7 @@ fn what_is_left_to_people() {
         (
             "replication has stopped",
             |world| {
-                let channel = &mut world.at("ord").channels[0];
+                let channel = &mut world.server_mut("ord").channels[0];
                 channel.runs = false;
                 channel.errors = vec!["1050: Table 't' already exists".to_owned()];
             },
@@ -131,7 +138,7 @@ fn what_is_left_to_people() {
         ),
         (
             "no password",
-            |world| world.logins[2].has_password = false,
+            |world| world.accounts[2].has_password = false,
             "missing account 'fence'@'localhost' and 'fence'@'127.0.0.1' for the sidecar",
             "--account sidecar=SECRET",
         ),
@@ -145,7 +152,7 @@ fn what_is_left_to_people() {
         ),
     ];
     for (name, change, detail, mend) in cases {
-        let mut world = World::of_images();
+        let mut world = World::with_default_servers();
         change(&mut world);
         let all = world.needs();
         let need = all.iter().find(|need| need.finding.detail.contains(detail));
@@ -200,16 +207,16 @@ fn each_finding_names_its_command() {
         ),
     ];
     for (change, detail) in cases {
-        let mut world = World::of_images();
+        let mut world = World::with_default_servers();
         world.prepare();
-        change(world.at("pdx"));
+        change(world.server_mut("pdx"));
         let output = details(&world.needs());
         assert!(output.contains(detail), "{detail}: {output}");
     }
-    let mut world = World::of_images();
+    let mut world = World::with_default_servers();
     world.prepare();
-    let source = world.at("pdx").channels[0].clone();
-    let primary = world.at("iad");
+    let source = world.server_mut("pdx").channels[0].clone();
+    let primary = world.server_mut("iad");
     primary.channels.push(source);
     (primary.has_sidecar, primary.guard) = (true, None);
     world.group.status.active_site = Some(site("iad"));
@@ -254,10 +261,10 @@ fn accounts_that_refuse() {
         ),
     ];
     for (change, detail, sql) in cases {
-        let mut world = World::of_images();
+        let mut world = World::with_default_servers();
         world.prepare();
         let account = world
-            .at("iad")
+            .server_mut("iad")
             .accounts
             .iter_mut()
             .find(|account| account.user == "fence" && account.host == "127.0.0.1");
@@ -267,13 +274,16 @@ fn accounts_that_refuse() {
         let need = need.unwrap_or_else(|| panic!("{detail}: {}", details(&all)));
         let plan = steps(std::slice::from_ref(need));
         let [step] = plan.as_slice() else { panic!("{plan:?}") };
-        let Act::Run(statements) = &step.act else {
+        let Action::Run(statements) = &step.act else {
             panic!("{step:?}")
         };
-        assert!(statements.iter().any(|one| one.shown().contains(sql)), "{statements:?}");
+        assert!(
+            statements.iter().any(|one| one.display_text().contains(sql)),
+            "{statements:?}"
+        );
         assert_eq!(step.stage, Stage::Tables);
     }
-    let mut world = World::of_images();
+    let mut world = World::with_default_servers();
     world.prepare();
     world
         .refused
@@ -290,16 +300,16 @@ fn the_sidecars_account_is_for_its_own_machine() {
     let hosts = |world: &mut World| {
         world.prepare();
         let accounts = world
-            .at("pdx")
+            .server_mut("pdx")
             .accounts
             .iter()
             .filter(|account| account.user == "fence");
         accounts.map(|account| account.host.clone()).collect::<Vec<_>>()
     };
-    assert_eq!(hosts(&mut World::of_images()), ["localhost", "127.0.0.1"]);
+    assert_eq!(hosts(&mut World::with_default_servers()), ["localhost", "127.0.0.1"]);
 
-    let mut world = World::of_images();
-    world.at("pdx").accounts.push(Account {
+    let mut world = World::with_default_servers();
+    world.server_mut("pdx").accounts.push(Account {
         user: "fence".to_owned(),
         host: "%".to_owned(),
         plugin: "caching_sha2_password".to_owned(),
@@ -307,11 +317,11 @@ fn the_sidecars_account_is_for_its_own_machine() {
     });
     assert_eq!(hosts(&mut world), ["%"]);
 
-    let mut world = World::of_images();
-    world.logins[2].from = Some("10.1.%".to_owned());
+    let mut world = World::with_default_servers();
+    world.accounts[2].from = Some("10.1.%".to_owned());
     assert_eq!(hosts(&mut world), ["10.1.%"]);
 
-    let mut world = World::of_images();
+    let mut world = World::with_default_servers();
     for site in &mut world.group.spec.sites {
         site.admin_port = Some(33062);
     }
@@ -327,22 +337,22 @@ fn a_sidecar_may_come_from_elsewhere() {
         mends.collect::<String>()
     };
     let advice = "prepare orders --from sidecar=ADDRESS";
-    let mut world = World::of_images();
+    let mut world = World::with_default_servers();
     assert!(output(&world).contains(advice), "{}", output(&world));
     world.prepare();
     assert!(output(&world).contains(advice), "{}", output(&world));
-    world.logins[2].from = Some("10.1.%".to_owned());
+    world.accounts[2].from = Some("10.1.%".to_owned());
     world.prepare();
     assert!(!output(&world).contains(advice), "{}", output(&world));
 
-    world.logins[2].from = None;
+    world.accounts[2].from = None;
     for server in world.servers.values_mut() {
         server
             .accounts
             .retain(|account| account.user != "fence" || account.host == "10.1.%");
         server.has_sidecar = true;
     }
-    let ord = world.at("ord");
+    let ord = world.server_mut("ord");
     ord.has_sidecar = false;
     ord.accounts.clear();
     let plan = world.prepare();
@@ -359,20 +369,20 @@ fn an_account_is_for_the_address_that_is_used() {
         ("10.1.2.3", &["10.1.%"]),
         ("10.2.2.3", &["%"]),
     ] {
-        let mut world = World::of_images();
+        let mut world = World::with_default_servers();
         for host in ["%", "10.1.%"] {
-            world.at("iad").accounts.push(Account {
+            world.server_mut("iad").accounts.push(Account {
                 user: "fence".to_owned(),
                 host: host.to_owned(),
                 plugin: "caching_sha2_password".to_owned(),
                 ..Account::default()
             });
         }
-        world.at("iad").has_sidecar = true;
-        world.at("iad").sidecar_from = Some(from.to_owned());
+        world.server_mut("iad").has_sidecar = true;
+        world.server_mut("iad").sidecar_from = Some(from.to_owned());
         world.prepare();
         let accounts = world
-            .at("pdx")
+            .server_mut("pdx")
             .accounts
             .iter()
             .filter(|account| account.user == "fence");
@@ -386,8 +396,8 @@ fn an_account_is_for_the_address_that_is_used() {
 #[test]
 fn a_changed_password_is_found_where_it_was_tried() {
     let altered = |given: Option<&str>, from: &str| {
-        let mut world = World::of_images();
-        world.logins[2].from = given.map(str::to_owned);
+        let mut world = World::with_default_servers();
+        world.accounts[2].from = given.map(str::to_owned);
         world.prepare();
         let refusal = format!("Access denied for user 'fence'@'{from}' (using password: YES)");
         world.refused.insert((site("iad"), Role::Sidecar), refusal);
@@ -409,12 +419,15 @@ fn a_changed_password_is_found_where_it_was_tried() {
 /// old name too.
 #[test]
 fn old_semi_sync_plugins_do_as_well() {
-    let mut world = World::of_images();
+    let mut world = World::with_default_servers();
     world.group = group(&json!({ "durability": "SemiSync" }));
     for name in ["rpl_semi_sync_master", "rpl_semi_sync_slave"] {
-        world.at("iad").plugins.insert(name.to_owned());
+        world.server_mut("iad").plugins.insert(name.to_owned());
     }
-    world.at("pdx").plugins.insert("rpl_semi_sync_master".to_owned());
+    world
+        .server_mut("pdx")
+        .plugins
+        .insert("rpl_semi_sync_master".to_owned());
     let plan = world.prepare();
     let installed: Vec<&str> = plan.lines().filter(|line| line.contains("semi_sync")).collect();
     let expected = [
@@ -431,8 +444,8 @@ fn old_semi_sync_plugins_do_as_well() {
 /// settings are therefore changed while the applier is stopped. The applier runs even while the source is unreachable.
 #[test]
 fn commit_order_takes_another_way_to_work_in_parallel() {
-    let mut world = World::of_images();
-    let follower = world.at("pdx");
+    let mut world = World::with_default_servers();
+    let follower = world.server_mut("pdx");
     for (name, value) in [
         ("replica_parallel_type", "DATABASE"),
         ("replica_preserve_commit_order", "OFF"),
@@ -451,21 +464,27 @@ fn commit_order_takes_another_way_to_work_in_parallel() {
 /// A replica with a running sidecar cannot be unfenced. Accounts are then created through replication, and the rest
 /// waits until the sidecar is stopped.
 #[test]
-fn a_follower_with_a_sidecar_is_not_opened() {
-    let mut world = World::of_images();
+fn a_replica_with_a_sidecar_is_not_unfenced() {
+    let mut world = World::with_default_servers();
     world.prepare();
-    let pdx = world.at("pdx");
+    let pdx = world.server_mut("pdx");
     pdx.has_sidecar = true;
     pdx.accounts.clear();
     pdx.plugins.remove("clone");
     let all = world.needs();
     let plan = steps(&all);
-    let logged: Vec<_> = plan.iter().filter(|step| matches!(step.act, Act::Logged(_))).collect();
+    let logged: Vec<_> = plan
+        .iter()
+        .filter(|step| matches!(step.act, Action::RunLogged(_)))
+        .collect();
     assert!(
         logged.iter().all(|step| step.site == site("iad")) && !logged.is_empty(),
         "{plan:?}"
     );
-    assert!(plan.iter().all(|step| !matches!(step.act, Act::Opened(_))), "{plan:?}");
+    assert!(
+        plan.iter().all(|step| !matches!(step.act, Action::RunUnfenced(_))),
+        "{plan:?}"
+    );
     let clone = all
         .iter()
         .find(|need| need.finding.detail.contains("plugin clone"))
@@ -480,13 +499,13 @@ fn a_follower_with_a_sidecar_is_not_opened() {
 /// specify it.
 #[test]
 fn the_primary_is_not_guessed() {
-    let mut world = World::of_images();
+    let mut world = World::with_default_servers();
     for server in world.servers.values_mut() {
         server.channels.clear();
     }
     let output = details(&world.needs());
     assert!(output.contains("cannot determine the primary"), "{output}");
-    world.at("pdx").has_data = true;
+    world.server_mut("pdx").has_data = true;
     let output = details(&world.needs());
     assert!(
         output.contains("Some(SiteName(\"iad\")): the server does not replicate from pdx, and has no copy"),

@@ -22,12 +22,12 @@ fn a_certificate_that_programs_show_is_no_flaw() {
             let channels = world.servers.values_mut().flat_map(|server| &mut server.channels);
             channels.for_each(|channel| channel.has_certificate = true);
         }),
-        (Role::Sidecar, |world| world.at("pdx").has_sidecar = true),
+        (Role::Sidecar, |world| world.server_mut("pdx").has_sidecar = true),
     ];
     for (role, log_in) in cases {
-        let mut world = World::of_images();
+        let mut world = World::with_default_servers();
         world.prepare();
-        let accounts = world.at("pdx").accounts.iter_mut();
+        let accounts = world.server_mut("pdx").accounts.iter_mut();
         let own = accounts.filter(|account| account.user == role.default_user());
         own.for_each(|account| account.needs_certificate = true);
         let found = |world: &World| {
@@ -52,9 +52,9 @@ fn a_certificate_that_programs_show_is_no_flaw() {
 /// A new replica uses the requested TLS settings, or else TLS if the primary supports it. A required certificate that
 /// is missing is reported before anything is changed. spec: X-TLS-01
 #[test]
-fn a_new_follower_is_protected_as_asked() {
-    let mut world = World::of_images();
-    world.at("ord").channels.clear();
+fn a_new_replica_is_protected_as_requested() {
+    let mut world = World::with_default_servers();
+    world.server_mut("ord").channels.clear();
     let statement = |world: &World| {
         let plan = format!("{:?}", steps(&world.needs()));
         let (_, change) = plan
@@ -78,7 +78,7 @@ fn a_new_follower_is_protected_as_asked() {
     world.replication_tls = Some(ChannelTls::default());
     assert_eq!(statement(&world), " = 0");
 
-    world.at("iad").accounts.push(Account {
+    world.server_mut("iad").accounts.push(Account {
         user: "replication".to_owned(),
         host: "%".to_owned(),
         needs_certificate: true,

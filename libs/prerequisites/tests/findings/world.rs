@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_prerequisites::{Account, Act, Channel, Guard, Login, Need, Role, Server, Survey, needs, steps};
+use bloodraven_prerequisites::{
+    Account, AccountSpec, Action, Channel, Guard, Need, Role, Server, Survey, find_needs, steps,
+};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName};
 use serde_json::{Value, json};
@@ -17,7 +19,7 @@ pub(crate) const UUIDS: [&str; 3] = [
 
 pub(crate) struct World {
     pub(crate) group: Group,
-    pub(crate) logins: Vec<Login>,
+    pub(crate) accounts: Vec<AccountSpec>,
     pub(crate) servers: BTreeMap<SiteName, Server>,
     pub(crate) refused: BTreeMap<(SiteName, Role), String>,
     pub(crate) replication_tls: Option<ChannelTls>,
@@ -45,7 +47,7 @@ pub(crate) fn group(spec: &Value) -> Group {
 }
 
 /// A server with the defaults of the official image.
-pub(crate) fn image(index: usize) -> Server {
+pub(crate) fn default_server(index: usize) -> Server {
     let variables = [
         ("server_uuid", UUIDS[index]),
         ("server_id", "1"),
@@ -77,8 +79,8 @@ pub(crate) fn image(index: usize) -> Server {
 }
 
 impl World {
-    pub(crate) fn of_images() -> Self {
-        let login = |role: Role| Login {
+    pub(crate) fn with_default_servers() -> Self {
+        let login = |role: Role| AccountSpec {
             role,
             user: role.default_user().to_owned(),
             from: None,
@@ -87,7 +89,7 @@ impl World {
         let mut servers: BTreeMap<SiteName, Server> = ["iad", "pdx", "ord"]
             .into_iter()
             .enumerate()
-            .map(|(index, name)| (site(name), image(index)))
+            .map(|(index, name)| (site(name), default_server(index)))
             .collect();
         for follower in ["pdx", "ord"] {
             let server = servers.get_mut(&site(follower)).unwrap();
@@ -104,7 +106,7 @@ impl World {
         }
         Self {
             group: group(&json!({})),
-            logins: Role::ALL.map(login).into(),
+            accounts: Role::ALL.map(login).into(),
             servers,
             refused: BTreeMap::new(),
             replication_tls: None,
@@ -112,18 +114,18 @@ impl World {
         }
     }
 
-    pub(crate) fn at(&mut self, name: &str) -> &mut Server {
+    pub(crate) fn server_mut(&mut self, name: &str) -> &mut Server {
         self.servers.get_mut(&site(name)).unwrap()
     }
 
     /// Runs the server checks, and asserts that every error and warning suggests a command.
     pub(crate) fn needs(&self) -> Vec<Need> {
-        let found = needs(&Survey {
+        let found = find_needs(&Survey {
             group: &self.group,
-            logins: &self.logins,
+            accounts: &self.accounts,
             servers: &self.servers,
             refused: &self.refused,
-            named: None,
+            named_primary: None,
             replication_tls: self.replication_tls.as_ref(),
             is_managed: self.is_managed,
         });
@@ -137,38 +139,38 @@ impl World {
         let mut text = String::new();
         for step in &plan {
             let (kind, statements) = match &step.act {
-                Act::Run(statements) => ("run", statements.as_slice()),
-                Act::Opened(statements) => ("opened", statements.as_slice()),
-                Act::Logged(statements) => ("logged", statements.as_slice()),
-                Act::WatchViolations => ("watch", &[][..]),
-                Act::AwaitNoAnonymous => ("no anonymous", &[][..]),
-                Act::AwaitApplied { .. } => ("applied", &[][..]),
-                Act::AwaitReplication => ("replicates", &[][..]),
+                Action::Run(statements) => ("run", statements.as_slice()),
+                Action::RunUnfenced(statements) => ("opened", statements.as_slice()),
+                Action::RunLogged(statements) => ("logged", statements.as_slice()),
+                Action::WatchViolations => ("watch", &[][..]),
+                Action::AwaitNoAnonymous => ("no anonymous", &[][..]),
+                Action::AwaitApplied { .. } => ("applied", &[][..]),
+                Action::AwaitReplication => ("replicates", &[][..]),
             };
             text.push_str(&format!("{:?} {} {kind}\n", step.stage, step.site));
             for sql in statements {
-                let shown = sql.shown();
+                let shown = sql.display_text();
                 text.push_str(&format!("  {shown}\n"));
-                self.servers.get_mut(&step.site).unwrap().carry_out(&shown);
+                self.servers.get_mut(&step.site).unwrap().execute(&shown);
             }
             if kind == "opened" {
                 self.servers
                     .get_mut(&step.site)
                     .unwrap()
-                    .carry_out("SET GLOBAL super_read_only = ON");
+                    .execute("SET GLOBAL super_read_only = ON");
             }
         }
         text
     }
 }
 
-pub(crate) trait CarryOut {
-    fn carry_out(&mut self, sql: &str);
+pub(crate) trait Execute {
+    fn execute(&mut self, sql: &str);
 }
 
-impl CarryOut for Server {
+impl Execute for Server {
     /// Applies the effect of a statement on the facts.
-    fn carry_out(&mut self, sql: &str) {
+    fn execute(&mut self, sql: &str) {
         let words: Vec<&str> = sql.split_whitespace().collect();
         match words.as_slice() {
             ["SET", "PERSIST_ONLY", name, "=", value] => {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use bloodraven_ports::Password;
 use serde::{Deserialize, Serialize};
 
-use super::mysql::{MYSQL_PASSWORD, MysqlConfig, REPLICATION_PASSWORD};
+use super::mysql::{MYSQL_PASSWORD_KEY, MysqlConfig, REPLICATION_PASSWORD_KEY};
 use super::{Problems, Secret, duration, secret_file};
-use crate::everywhere;
+use crate::wildcard_address;
 
-const BUS_PASSWORD: &str = "bus.password";
+const BUS_PASSWORD_KEY: &str = "bus.password";
 
 /// Keys shared by all components.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -148,7 +148,7 @@ impl Default for LeaderConfig {
 impl Default for AdminConfig {
     fn default() -> Self {
         Self {
-            address: everywhere(8080),
+            address: wildcard_address(8080),
         }
     }
 }
@@ -168,10 +168,10 @@ impl CommonConfig {
     pub(super) fn derive(&mut self, problems: &mut Problems) {
         let (bus, mysql) = (&mut self.bus, &mut self.mysql);
         for (key, file, secret) in [
-            (BUS_PASSWORD, &bus.password_file, &mut bus.password),
-            (MYSQL_PASSWORD, &mysql.password_file, &mut mysql.password),
+            (BUS_PASSWORD_KEY, &bus.password_file, &mut bus.password),
+            (MYSQL_PASSWORD_KEY, &mysql.password_file, &mut mysql.password),
             (
-                REPLICATION_PASSWORD,
+                REPLICATION_PASSWORD_KEY,
                 &mysql.replication_password_file,
                 &mut mysql.replication_password,
             ),
@@ -183,9 +183,9 @@ impl CommonConfig {
     /// The key and path of each secret that is read from a file, for reporting its origin.
     pub(super) fn secret_files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
         let files = [
-            (BUS_PASSWORD, &self.bus.password_file),
-            (MYSQL_PASSWORD, &self.mysql.password_file),
-            (REPLICATION_PASSWORD, &self.mysql.replication_password_file),
+            (BUS_PASSWORD_KEY, &self.bus.password_file),
+            (MYSQL_PASSWORD_KEY, &self.mysql.password_file),
+            (REPLICATION_PASSWORD_KEY, &self.mysql.replication_password_file),
         ];
         files
             .into_iter()
@@ -203,7 +203,7 @@ impl CommonConfig {
             );
         }
         self.validate_leader(problems);
-        problems.namespace(
+        problems.check_namespace(
             "kubernetes.namespace",
             self.kubernetes.namespace.as_deref(),
             "set a namespace, or remove the key to manage all namespaces",
@@ -218,14 +218,14 @@ impl CommonConfig {
             );
         }
         let [shortest, longest] = [Duration::from_millis(1), Duration::from_secs(3600)];
-        problems.duration_within("shutdown-grace", self.shutdown_grace, shortest, longest);
+        problems.check_duration_range("shutdown-grace", self.shutdown_grace, shortest, longest);
         self.mysql.validate(problems);
     }
 
     fn validate_leader(&self, problems: &mut Problems) {
         let duration = self.leader.lease_duration;
         let [shortest, longest] = [Duration::from_secs(3), Duration::from_secs(60)];
-        problems.duration_within("leader.lease-duration", duration, shortest, longest);
+        problems.check_duration_range("leader.lease-duration", duration, shortest, longest);
         if duration.subsec_nanos() != 0 {
             problems.add(
                 "leader.lease-duration",
@@ -233,7 +233,7 @@ impl CommonConfig {
                 "use a duration such as 5s",
             );
         }
-        problems.namespace(
+        problems.check_namespace(
             "leader.namespace",
             self.leader.namespace.as_deref(),
             "set a namespace, or remove the key to use the pod's namespace",
@@ -279,7 +279,7 @@ impl CommonConfig {
 impl BusConfig {
     /// The current password of [`BusConfig::user`], reloaded when its file changes. Requires a running tokio runtime.
     pub fn login_password(&self) -> Password {
-        secret_file::follow(BUS_PASSWORD, &self.password, self.password_file.as_deref())
+        secret_file::watch_password(BUS_PASSWORD_KEY, &self.password, self.password_file.as_deref())
     }
 }
 
@@ -293,6 +293,6 @@ fn read_secret(key: &str, path: Option<&Path>, secret: &mut Secret, problems: &m
     }
     match secret_file::read(path) {
         Ok(found) => *secret = found,
-        Err(error) => problems.add(&file_key, error.to_string(), error.fix()),
+        Err(error) => problems.add(&file_key, error.to_string(), error.suggested_fix()),
     }
 }

@@ -26,7 +26,7 @@ pub struct Loaded<C> {
 impl<C: Config> Loaded<C> {
     /// The effective configuration as TOML, with the origin of each value beside it and secrets redacted.
     pub fn show(&self) -> String {
-        show::effective(&self.config, &self.origins)
+        show::format_effective_config(&self.config, &self.origins)
     }
 }
 
@@ -88,13 +88,13 @@ impl<C: Config> Loader<C> {
 
     /// Merges one setting, or records why it is invalid.
     fn apply(&mut self, setting: Setting) {
-        match locate(&self.known, &setting.key) {
-            Place::Value => self.apply_known(setting),
-            Place::Section => {
+        match look_up_key(&self.known, &setting.key) {
+            KeyLookup::Value => self.apply_known(setting),
+            KeyLookup::Section => {
                 let fix = format!("set the keys below it, such as {}", self.first_key_below(&setting.key));
-                self.refuse(&setting, "is a section, not a value".to_owned(), fix);
+                self.reject_setting(&setting, "is a section, not a value".to_owned(), fix);
             }
-            Place::Unknown => self.apply_unknown(setting),
+            KeyLookup::Unknown => self.apply_unknown(setting),
         }
     }
 
@@ -102,7 +102,9 @@ impl<C: Config> Loader<C> {
         let keys = show::keys(&self.known);
         let meant = match &setting.origin {
             Origin::Variable(name) => {
-                let misjoined = keys.iter().find(|key| joined(key) == joined(&setting.key));
+                let misjoined = keys
+                    .iter()
+                    .find(|key| hyphenate_key(key) == hyphenate_key(&setting.key));
                 // Kubernetes injects variables for a Service named bloodraven. None of them contains a double
                 // underscore.
                 if misjoined.is_none() && !name.trim_start_matches(VARIABLE_PREFIX).contains("__") {
@@ -111,25 +113,29 @@ impl<C: Config> Loader<C> {
                 }
                 misjoined
                     .cloned()
-                    .or_else(|| nearest(&setting.key, &keys))
+                    .or_else(|| suggest_key(&setting.key, &keys))
                     .map(|key| variable_name(&key))
             }
-            Origin::Default | Origin::File(_) | Origin::Flag(_) => nearest(&setting.key, &keys),
+            Origin::Default | Origin::File(_) | Origin::Flag(_) => suggest_key(&setting.key, &keys),
         };
         let fix = match meant {
             Some(name) => format!("did you mean {name}?"),
             None => "remove it; --print-config lists all keys".to_owned(),
         };
-        self.refuse(&setting, "is not a known key".to_owned(), fix);
+        self.reject_setting(&setting, "is not a known key".to_owned(), fix);
     }
 
     fn apply_known(&mut self, setting: Setting) {
-        let Setting { key, origin, readings } = &setting;
+        let Setting {
+            key,
+            origin,
+            interpretations: readings,
+        } = &setting;
         let mut first_error = None;
         for reading in readings {
             let layer = Layer {
                 origin: origin.clone(),
-                dict: nested(key, reading.clone()),
+                dict: nest_value(key, reading.clone()),
             };
             match self.defaults.clone().merge(layer.clone()).extract::<C>() {
                 Ok(_) => {
@@ -143,7 +149,7 @@ impl<C: Config> Loader<C> {
         if self.is_secret(key) {
             // A type error's message would quote the secret.
             let message = format!("must be a string, and not the {REDACTED} placeholder from a printed configuration");
-            return self.refuse(
+            return self.reject_setting(
                 &setting,
                 message,
                 "set the real secret, or the path of its file".to_owned(),
@@ -153,18 +159,25 @@ impl<C: Config> Loader<C> {
             Some(error) => error.kind.to_string().replace("``", "`"),
             None => "has no value".to_owned(),
         };
-        let fix = match self.known_value(key).map(show::toml) {
+        let fix = match self.known_value(key).map(show::format_toml_value) {
             Some(default) if default != "\"\"" => format!("give a value like the default, {default}"),
             Some(_) | None => "correct the value, or remove it to use the default".to_owned(),
         };
-        self.refuse(&setting, message, fix);
+        self.reject_setting(&setting, message, fix);
     }
 
-    fn refuse(&mut self, setting: &Setting, message: String, fix: String) {
-        let Setting { key, origin, readings } = setting.clone();
+    fn reject_setting(&mut self, setting: &Setting, message: String, fix: String) {
+        let Setting {
+            key,
+            origin,
+            interpretations: readings,
+        } = setting.clone();
         // An unknown key may be a misspelled secret, so its value is not shown.
-        let known = !matches!(locate(&self.known, &key), Place::Unknown);
-        let value = readings.first().filter(|_| known).map(|value| self.shown(&key, value));
+        let known = !matches!(look_up_key(&self.known, &key), KeyLookup::Unknown);
+        let value = readings
+            .first()
+            .filter(|_| known)
+            .map(|value| self.format_redacted(&key, value));
         self.refused.insert(key.clone());
         self.problems.push(Problem {
             key,
@@ -181,7 +194,7 @@ impl<C: Config> Loader<C> {
             Ok(config) => config,
             Err(error) => {
                 let key = error.path.join(".");
-                self.note(Finding {
+                self.add_finding(Finding {
                     key,
                     message: error.kind.to_string(),
                     fix: "correct the value".to_owned(),
@@ -202,7 +215,7 @@ impl<C: Config> Loader<C> {
         config.common().validate(&mut found);
         config.validate(&mut found);
         for finding in found.findings {
-            self.note(finding);
+            self.add_finding(finding);
         }
         if self.problems.is_empty() {
             return Ok(Loaded {
@@ -211,7 +224,7 @@ impl<C: Config> Loader<C> {
                 ignored_variables: self.ignored_variables,
             });
         }
-        let effective = show::effective(&config, &self.origins);
+        let effective = show::format_effective_config(&config, &self.origins);
         Err(ConfigErrors {
             effective: Some(effective),
             ..self.into_errors()
@@ -220,13 +233,17 @@ impl<C: Config> Loader<C> {
 
     /// Adds a finding with its value and origin. Skips keys that were already rejected: validation saw their default,
     /// not the value that the user set.
-    fn note(&mut self, finding: Finding) {
+    fn add_finding(&mut self, finding: Finding) {
         let Finding { key, message, fix } = finding;
         if self.refused.contains(&key) {
             return;
         }
         let origin = self.origins.get(&key).cloned().unwrap_or(Origin::Default);
-        let value = self.merged.find_value(&key).ok().map(|value| self.shown(&key, &value));
+        let value = self
+            .merged
+            .find_value(&key)
+            .ok()
+            .map(|value| self.format_redacted(&key, &value));
         self.problems.push(Problem {
             key,
             value,
@@ -245,11 +262,11 @@ impl<C: Config> Loader<C> {
     }
 
     /// Formats a value with secrets redacted.
-    fn shown(&self, key: &str, value: &Value) -> String {
+    fn format_redacted(&self, key: &str, value: &Value) -> String {
         if self.is_secret(key) {
             return format!("\"{}\"", if value.as_str() == Some("") { "" } else { REDACTED });
         }
-        show::without_credentials(&show::toml(value))
+        show::without_credentials(&show::format_toml_value(value))
     }
 
     fn known_value(&self, key: &str) -> Option<&Value> {
@@ -266,7 +283,7 @@ impl<C: Config> Loader<C> {
     fn is_secret(&self, key: &str) -> bool {
         let probe = Layer {
             origin: Origin::Default,
-            dict: nested(key, Value::from("probe")),
+            dict: nest_value(key, Value::from("probe")),
         };
         let Ok(config) = self.defaults.clone().merge(probe).extract::<C>() else {
             return false;
@@ -287,35 +304,35 @@ impl<C: Config> Loader<C> {
 }
 
 /// The result of looking up a key among the known keys.
-enum Place {
+enum KeyLookup {
     Value,
     Section,
     Unknown,
 }
 
-fn locate(known: &Dict, key: &str) -> Place {
+fn look_up_key(known: &Dict, key: &str) -> KeyLookup {
     let mut dict = known;
     let mut names = key.split('.');
     while let Some(name) = names.next() {
         match dict.get(name) {
-            None => return Place::Unknown,
+            None => return KeyLookup::Unknown,
             Some(Value::Dict(_, inner)) if !inner.is_empty() => dict = inner,
             // An empty map accepts any name. An unset optional section is validated by its own type.
-            Some(Value::Dict(..) | Value::Empty(..)) => return Place::Value,
-            Some(_) if names.next().is_none() => return Place::Value,
-            Some(_) => return Place::Unknown,
+            Some(Value::Dict(..) | Value::Empty(..)) => return KeyLookup::Value,
+            Some(_) if names.next().is_none() => return KeyLookup::Value,
+            Some(_) => return KeyLookup::Unknown,
         }
     }
-    Place::Section
+    KeyLookup::Section
 }
 
 /// Replaces section separators with hyphens, to match a variable that has `_` where `__` is required.
-fn joined(key: &str) -> String {
+fn hyphenate_key(key: &str) -> String {
     key.replace('.', "-")
 }
 
 /// The known key that was probably meant: a close spelling, or the same name in another section.
-fn nearest(key: &str, known: &[String]) -> Option<String> {
+fn suggest_key(key: &str, known: &[String]) -> Option<String> {
     let wanted = key.to_lowercase().replace('_', "-");
     let last = |key: &str| key.rsplit('.').next().map(str::to_owned);
     let spelling = known
@@ -340,7 +357,7 @@ fn nearest(key: &str, known: &[String]) -> Option<String> {
         .or_else(section)
 }
 
-fn nested(key: &str, value: Value) -> Dict {
+fn nest_value(key: &str, value: Value) -> Dict {
     let value = key.rsplit('.').fold(value, |inner, name| {
         Value::Dict(Tag::Default, Dict::from([(name.to_owned(), inner)]))
     });

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Problems, Secret, duration, secret_file};
 
-pub(super) const MYSQL_PASSWORD: &str = "mysql.password";
-pub(super) const REPLICATION_PASSWORD: &str = "mysql.replication-password";
+pub(super) const MYSQL_PASSWORD_KEY: &str = "mysql.password";
+pub(super) const REPLICATION_PASSWORD_KEY: &str = "mysql.replication-password";
 
 /// `mysql`: accounts and timeouts for connections to all servers of all groups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -108,13 +108,13 @@ impl MysqlConfig {
 
     /// The administrative account's current password, reloaded when its file changes. Requires a running tokio runtime.
     pub fn admin_password(&self) -> Password {
-        secret_file::follow(MYSQL_PASSWORD, &self.password, self.password_file.as_deref())
+        secret_file::watch_password(MYSQL_PASSWORD_KEY, &self.password, self.password_file.as_deref())
     }
 
     /// The replication account's current password, reloaded when its file changes. Requires a running tokio runtime.
-    pub fn replica_password(&self) -> Password {
+    pub fn current_replication_password(&self) -> Password {
         let file = self.replication_password_file.as_deref();
-        secret_file::follow(REPLICATION_PASSWORD, &self.replication_password, file)
+        secret_file::watch_password(REPLICATION_PASSWORD_KEY, &self.replication_password, file)
     }
 
     /// The hosts in a spec that may be connected to.
@@ -128,8 +128,8 @@ impl MysqlConfig {
     /// Runs the checks that apply to every component, including those that never connect to MySQL.
     pub(super) fn validate(&self, problems: &mut Problems) {
         let [shortest, longest] = [Duration::from_millis(1), Duration::from_secs(300)];
-        problems.duration_within("mysql.connect-timeout", self.connect_timeout, shortest, longest);
-        problems.duration_within("mysql.statement-timeout", self.statement_timeout, shortest, longest);
+        problems.check_duration_range("mysql.connect-timeout", self.connect_timeout, shortest, longest);
+        problems.check_duration_range("mysql.statement-timeout", self.statement_timeout, shortest, longest);
         if !self.tls.mode.verifies() && self.tls.ca_file.is_some() {
             problems.add(
                 "mysql.tls.ca-file",
@@ -149,7 +149,7 @@ impl MysqlConfig {
     /// Requires a complete administrative account and valid TLS settings, for components that connect to MySQL.
     pub fn require_admin(&self, problems: &mut Problems) {
         problems.require("mysql.user", !self.user.is_empty());
-        problems.require(MYSQL_PASSWORD, self.password.is_set());
+        problems.require(MYSQL_PASSWORD_KEY, self.password.is_set());
         self.tls.validate("mysql.tls", problems);
         self.replication_tls.validate(self.channel_tls(), problems);
     }
@@ -157,7 +157,7 @@ impl MysqlConfig {
     /// Requires a complete replication account, for components that configure replication.
     pub fn require_replication(&self, problems: &mut Problems) {
         problems.require("mysql.replication-user", !self.replication_user.is_empty());
-        problems.require(REPLICATION_PASSWORD, self.replication_password.is_set());
+        problems.require(REPLICATION_PASSWORD_KEY, self.replication_password.is_set());
     }
 }
 

@@ -142,7 +142,7 @@ impl Problems {
     }
 
     /// Records a problem if the duration is out of range.
-    pub fn duration_within(&mut self, key: &str, value: Duration, shortest: Duration, longest: Duration) {
+    pub fn check_duration_range(&mut self, key: &str, value: Duration, shortest: Duration, longest: Duration) {
         if value < shortest || value > longest {
             let [from, to] = [duration::format(shortest), duration::format(longest)];
             self.add(key, "is out of bounds", format!("choose between {from} and {to}"));
@@ -151,7 +151,7 @@ impl Problems {
 
     /// Records a problem if `value` is not a valid namespace name, since nothing would ever be found there. `otherwise`
     /// is the suggested fix.
-    pub fn namespace(&mut self, key: &str, value: Option<&str>, otherwise: &str) {
+    pub fn check_namespace(&mut self, key: &str, value: Option<&str>, otherwise: &str) {
         match value {
             None => {}
             Some("") => self.add(key, "is empty", otherwise),

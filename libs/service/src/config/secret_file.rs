@@ -23,7 +23,7 @@ struct SecretFile {
 
 /// Returns the configured password. If it came from a file, changes to the file take effect within seconds. Requires a
 /// running tokio runtime.
-pub(super) fn follow(key: &'static str, secret: &Secret, path: Option<&Path>) -> Password {
+pub(super) fn watch_password(key: &'static str, secret: &Secret, path: Option<&Path>) -> Password {
     let secret = SecretString::from(secret.clone());
     let Some(path) = path else {
         return secret.into();
@@ -34,21 +34,21 @@ pub(super) fn follow(key: &'static str, secret: &Secret, path: Option<&Path>) ->
         current: RwLock::new(secret),
     });
     tokio::spawn(poll_file(Arc::downgrade(&file)));
-    Password::new(move || file.now())
+    Password::new(move || file.current())
 }
 
 /// Reads a secret from its file and strips trailing newlines.
 ///
 /// # Errors
 /// Fails if the file is unreadable, empty or not plain UTF-8. The error never includes the content.
-pub(super) fn read(path: &Path) -> Result<Secret, Unusable> {
-    let bytes = std::fs::read(path).map_err(Unusable::Unreadable)?;
-    let text = decode_utf8(&bytes).map_err(Unusable::Encoded)?;
+pub(super) fn read(path: &Path) -> Result<Secret, SecretFileError> {
+    let bytes = std::fs::read(path).map_err(SecretFileError::Unreadable)?;
+    let text = decode_utf8(&bytes).map_err(SecretFileError::NotPlainUtf8)?;
     let secret = Secret::new(text.trim_end_matches(['\r', '\n']));
     if secret.is_set() {
         Ok(secret)
     } else {
-        Err(Unusable::Empty)
+        Err(SecretFileError::Empty)
     }
 }
 
@@ -77,39 +77,39 @@ pub(super) enum EncodingError {
 
 /// Why a secret file cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unusable {
+pub(super) enum SecretFileError {
     /// Reading the file failed.
     #[error("cannot read the file: {0}")]
     Unreadable(std::io::Error),
     /// The file is not plain UTF-8.
     #[error("the file {0}")]
-    Encoded(EncodingError),
+    NotPlainUtf8(EncodingError),
     /// The file is empty.
     #[error("the file is empty")]
     Empty,
 }
 
-impl Unusable {
+impl SecretFileError {
     /// How to fix the problem.
-    pub(super) const fn fix(&self) -> &'static str {
+    pub(super) const fn suggested_fix(&self) -> &'static str {
         match self {
             Self::Unreadable(_) => "mount the file or correct the path",
-            Self::Encoded(_) => "save it as UTF-8 without a byte order mark",
+            Self::NotPlainUtf8(_) => "save it as UTF-8 without a byte order mark",
             Self::Empty => "write the secret into it",
         }
     }
 }
 
 impl SecretFile {
-    fn now(&self) -> SecretString {
+    fn current(&self) -> SecretString {
         // The value is replaced as a whole, so a poisoned lock cannot hold a partial update.
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Reloads the password from the file and returns whether it changed.
-    fn reload(&self) -> Result<bool, Unusable> {
+    fn reload(&self) -> Result<bool, SecretFileError> {
         let found = SecretString::from(read(&self.path)?);
-        if found.expose_secret() == self.now().expose_secret() {
+        if found.expose_secret() == self.current().expose_secret() {
             return Ok(false);
         }
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = found;
@@ -137,7 +137,7 @@ async fn poll_file(file: Weak<SecretFile>) {
                 }
             }
             Ok(Err(error)) => {
-                let text = format!("{error}; {}", error.fix());
+                let text = format!("{error}; {}", error.suggested_fix());
                 if last_warning.as_ref() != Some(&text) {
                     tracing::warn!(
                         key,
@@ -159,7 +159,7 @@ mod tests {
 
     async fn wait_for_password(password: &Password, expected: &str) {
         let waited = tokio::time::timeout(RELOAD_INTERVAL * 10, async {
-            while password.now().expose_secret() != expected {
+            while password.current().expose_secret() != expected {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
@@ -173,8 +173,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("password");
         std::fs::write(&path, "first\n").unwrap();
-        let password = follow("mysql.password", &read(&path).unwrap(), Some(&path));
-        assert_eq!(password.now().expose_secret(), "first");
+        let password = watch_password("mysql.password", &read(&path).unwrap(), Some(&path));
+        assert_eq!(password.current().expose_secret(), "first");
         std::fs::write(directory.path().join("next"), "second\r\n").unwrap();
         std::fs::rename(directory.path().join("next"), &path).unwrap();
         wait_for_password(&password, "second").await;
@@ -184,10 +184,10 @@ mod tests {
             current: RwLock::new("second".into()),
         };
         std::fs::write(&path, "\n").unwrap();
-        assert!(matches!(file.reload(), Err(Unusable::Empty)));
+        assert!(matches!(file.reload(), Err(SecretFileError::Empty)));
         std::fs::remove_file(&path).unwrap();
-        assert!(matches!(file.reload(), Err(Unusable::Unreadable(_))));
-        assert_eq!(file.now().expose_secret(), "second");
+        assert!(matches!(file.reload(), Err(SecretFileError::Unreadable(_))));
+        assert_eq!(file.current().expose_secret(), "second");
         std::fs::write(&path, "third").unwrap();
         wait_for_password(&password, "third").await;
     }
@@ -207,7 +207,11 @@ mod tests {
             std::fs::write(&path, bytes).unwrap();
             let error = read(&path).unwrap_err();
             assert_eq!(error.to_string(), expected);
-            assert!(error.fix().contains("save it as UTF-8"), "{}", error.fix());
+            assert!(
+                error.suggested_fix().contains("save it as UTF-8"),
+                "{}",
+                error.suggested_fix()
+            );
         }
         std::fs::write(&path, "caf\u{e9}").unwrap();
         assert_eq!(read(&path).unwrap().expose(), "caf\u{e9}");

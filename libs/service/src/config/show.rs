@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::problems::Origin;
 
 /// One line for each key, `key = value  # origin`; optional keys that are not set are comments.
-pub(super) fn effective<C: Serialize>(config: &C, origins: &BTreeMap<String, Origin>) -> String {
+pub(super) fn format_effective_config<C: Serialize>(config: &C, origins: &BTreeMap<String, Origin>) -> String {
     let mut text = String::new();
     let Some(dict) = Value::serialize(config).ok().and_then(Value::into_dict) else {
         return text;
@@ -23,7 +23,7 @@ pub(super) fn effective<C: Serialize>(config: &C, origins: &BTreeMap<String, Ori
         let _ = if matches!(value, Value::Empty(..)) {
             writeln!(text, "# {key} is not set")
         } else {
-            let line = format!("{key} = {}", without_credentials(&toml(value)));
+            let line = format!("{key} = {}", without_credentials(&format_toml_value(value)));
             writeln!(text, "{line:<60} # {origin}")
         };
     });
@@ -52,10 +52,10 @@ fn walk(prefix: &str, dict: &Dict, visit: &mut impl FnMut(&str, &Value)) {
 }
 
 /// A value in TOML's inline syntax.
-pub(super) fn toml(value: &Value) -> String {
+pub(super) fn format_toml_value(value: &Value) -> String {
     match value {
-        Value::String(_, text) => quoted(text),
-        Value::Char(_, letter) => quoted(&letter.to_string()),
+        Value::String(_, text) => quote_toml_string(text),
+        Value::Char(_, letter) => quote_toml_string(&letter.to_string()),
         Value::Bool(_, flag) => flag.to_string(),
         Value::Num(_, number) => {
             let float = number.to_f64().map(|float| float.to_string());
@@ -67,12 +67,15 @@ pub(super) fn toml(value: &Value) -> String {
                 .unwrap_or_default()
         }
         Value::Empty(..) => "\"\"".to_owned(),
-        Value::Array(_, items) => format!("[{}]", items.iter().map(toml).collect::<Vec<_>>().join(", ")),
+        Value::Array(_, items) => format!(
+            "[{}]",
+            items.iter().map(format_toml_value).collect::<Vec<_>>().join(", ")
+        ),
         Value::Dict(_, dict) if dict.is_empty() => "{}".to_owned(),
         Value::Dict(_, dict) => {
             let entries: Vec<_> = dict
                 .iter()
-                .map(|(name, value)| format!("{} = {}", bare_or_quoted(name), toml(value)))
+                .map(|(name, value)| format!("{} = {}", format_toml_key(name), format_toml_value(value)))
                 .collect();
             format!("{{ {} }}", entries.join(", "))
         }
@@ -97,12 +100,12 @@ pub(super) fn without_credentials(text: &str) -> String {
     shown
 }
 
-fn bare_or_quoted(name: &str) -> String {
+fn format_toml_key(name: &str) -> String {
     let bare = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-    if bare { name.to_owned() } else { quoted(name) }
+    if bare { name.to_owned() } else { quote_toml_string(name) }
 }
 
 /// TOML's basic strings have the escapes of JSON.
-fn quoted(text: &str) -> String {
+fn quote_toml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -10,7 +10,7 @@ use super::VARIABLE_PREFIX;
 use super::problems::{ConfigErrors, Origin};
 
 /// Names the configuration file when no flag does.
-const FILE_VARIABLE: &str = "BLOODRAVEN_CONFIG";
+const CONFIG_FILE_VARIABLE: &str = "BLOODRAVEN_CONFIG";
 
 /// One key that a source sets.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub struct Setting {
     pub(super) origin: Origin,
     /// Possible interpretations of the value, most likely first. Text from the environment or a flag may be a string, a
     /// number or a list, and only the field's type decides which.
-    pub(super) readings: Vec<Value>,
+    pub(super) interpretations: Vec<Value>,
 }
 
 impl Setting {
@@ -28,7 +28,7 @@ impl Setting {
         Self {
             key: key.to_owned(),
             origin: Origin::Flag(flag.to_owned()),
-            readings: readings(text),
+            interpretations: interpret_text(text),
         }
     }
 
@@ -39,7 +39,7 @@ impl Setting {
         Self {
             key: key.to_owned(),
             origin: Origin::Flag(flag.to_owned()),
-            readings,
+            interpretations: readings,
         }
     }
 }
@@ -78,7 +78,7 @@ impl Sources {
     /// All settings, lowest precedence first. Fails if the file cannot be read.
     pub(super) fn settings(&self, known: &Dict) -> Result<Vec<Setting>, ConfigErrors> {
         let named = self
-            .variable(FILE_VARIABLE)
+            .variable(CONFIG_FILE_VARIABLE)
             .filter(|path| !path.is_empty())
             .map(PathBuf::from);
         let mut settings = match self.file.clone().or(named) {
@@ -88,7 +88,7 @@ impl Sources {
         let mut variables: Vec<_> = self
             .variables
             .iter()
-            .filter(|(name, _)| name != FILE_VARIABLE)
+            .filter(|(name, _)| name != CONFIG_FILE_VARIABLE)
             .collect();
         variables.sort();
         settings.extend(variables.into_iter().filter_map(|(name, value)| {
@@ -97,7 +97,7 @@ impl Sources {
             Some(Setting {
                 key,
                 origin: Origin::Variable(name.clone()),
-                readings: readings(value),
+                interpretations: interpret_text(value),
             })
         }));
         settings.extend(self.flags.iter().cloned());
@@ -147,14 +147,14 @@ fn flatten(prefix: &str, dict: &Dict, known: &Dict, origin: &Origin, settings: &
             _ => settings.push(Setting {
                 key,
                 origin: origin.clone(),
-                readings: vec![value.clone()],
+                interpretations: vec![value.clone()],
             }),
         }
     }
 }
 
 /// The interpretations of `text`: as a string, as a TOML-like value, and as a comma-separated list.
-fn readings(text: &str) -> Vec<Value> {
+fn interpret_text(text: &str) -> Vec<Value> {
     let mut readings = vec![Value::from(text)];
     // Parsing into a figment value cannot fail: it falls back to a string.
     if let Ok(parsed) = text.parse::<Value>()

@@ -14,10 +14,10 @@ use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::clock;
-use crate::error::chain;
+use crate::error::format_error_chain;
 
 /// Keys reserved by the layer, and the replacement key for a field with the same name.
-const OWN_KEYS: [(&str, &str); 4] = [
+const RESERVED_KEYS: [(&str, &str); 4] = [
     ("time", "fieldTime"),
     ("level", "fieldLevel"),
     ("msg", "fieldMsg"),
@@ -45,7 +45,7 @@ impl<W> JsonLayer<W> {
     /// Puts a field on every line.
     #[must_use]
     pub fn with_field(mut self, name: &str, value: &str) -> Self {
-        self.fields.insert(key(name), Value::from(value));
+        self.fields.insert(camel_case_key(name), Value::from(value));
         self
     }
 
@@ -69,7 +69,7 @@ where
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let Some(span) = context.span(id) else { return };
         let mut fields = SpanFields::default();
-        attributes.record(&mut Collector(&mut fields.0));
+        attributes.record(&mut FieldCollector(&mut fields.0));
         span.extensions_mut().replace(fields);
     }
 
@@ -77,7 +77,7 @@ where
         let Some(span) = context.span(id) else { return };
         let mut extensions = span.extensions_mut();
         if let Some(fields) = extensions.get_mut::<SpanFields>() {
-            values.record(&mut Collector(&mut fields.0));
+            values.record(&mut FieldCollector(&mut fields.0));
         }
     }
 
@@ -92,9 +92,9 @@ where
                 fields.extend(of_span.0.clone());
             }
         }
-        event.record(&mut Collector(&mut fields));
+        event.record(&mut FieldCollector(&mut fields));
         let metadata = event.metadata();
-        let line = line((self.time)(), metadata.level().as_str(), metadata.target(), fields);
+        let line = format_line((self.time)(), metadata.level().as_str(), metadata.target(), fields);
         // A failure to write a log line cannot be reported anywhere.
         let _ = self.writer.make_writer_for(metadata).write_all(line.as_bytes());
     }
@@ -102,7 +102,7 @@ where
 
 /// Formats the line by hand, because `serde_json`'s map would sort the keys and the four most important must come
 /// first.
-fn line(time: String, level: &str, logger: &str, mut fields: Map<String, Value>) -> String {
+fn format_line(time: String, level: &str, logger: &str, mut fields: Map<String, Value>) -> String {
     let message = fields.remove("message").unwrap_or_else(|| Value::from(""));
     let group = fields.remove("fg");
     let first = [
@@ -115,12 +115,12 @@ fn line(time: String, level: &str, logger: &str, mut fields: Map<String, Value>)
         .into_iter()
         .chain(second)
         .filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    let renamed = fields
-        .into_iter()
-        .map(|(name, value)| match OWN_KEYS.iter().find(|(own, _)| *own == name) {
+    let renamed = fields.into_iter().map(
+        |(name, value)| match RESERVED_KEYS.iter().find(|(own, _)| *own == name) {
             Some((_, renamed)) => ((*renamed).to_owned(), value),
             None => (name, value),
-        });
+        },
+    );
     let pairs: Vec<String> = own
         .chain(renamed)
         .map(|(name, value)| format!("{}:{value}", Value::from(name)))
@@ -129,7 +129,7 @@ fn line(time: String, level: &str, logger: &str, mut fields: Map<String, Value>)
 }
 
 /// The camelCase key of a field: `run_id` is written as `runId`, `http.status` stays as it is.
-fn key(name: &str) -> String {
+fn camel_case_key(name: &str) -> String {
     let name = name.strip_prefix("r#").unwrap_or(name);
     let mut parts = name.split('_').filter(|part| !part.is_empty());
     let mut key = parts.next().unwrap_or(name).to_owned();
@@ -142,15 +142,15 @@ fn key(name: &str) -> String {
 }
 
 /// Collects fields as JSON values.
-struct Collector<'a>(&'a mut Map<String, Value>);
+struct FieldCollector<'a>(&'a mut Map<String, Value>);
 
-impl Collector<'_> {
+impl FieldCollector<'_> {
     fn put(&mut self, field: &Field, value: impl Into<Value>) {
-        self.0.insert(key(field.name()), value.into());
+        self.0.insert(camel_case_key(field.name()), value.into());
     }
 }
 
-impl Visit for Collector<'_> {
+impl Visit for FieldCollector<'_> {
     fn record_f64(&mut self, field: &Field, value: f64) {
         self.put(field, value);
     }
@@ -180,7 +180,7 @@ impl Visit for Collector<'_> {
     }
 
     fn record_error(&mut self, field: &Field, value: &(dyn Error + 'static)) {
-        self.put(field, chain(value));
+        self.put(field, format_error_chain(value));
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
@@ -204,7 +204,7 @@ mod tests {
             ("_private", "private"),
             ("http.status", "http.status"),
         ] {
-            assert_eq!(key(name), expected);
+            assert_eq!(camel_case_key(name), expected);
         }
     }
 }

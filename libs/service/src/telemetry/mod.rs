@@ -25,10 +25,10 @@ use crate::config::{LogConfig, LogFormat};
 
 /// Silences client libraries' own logging of failed requests. Callers log the outcome, and an expected rejection or a
 /// transient outage is not an error. The configured filter takes precedence.
-const QUIET: &str = "kube_client::client::builder=off";
+const QUIET_CLIENTS_FILTER: &str = "kube_client::client::builder=off";
 
 /// Log targets of earlier releases, and their current names. Filters that use the old names still work.
-const MOVED: [(&str, &str); 12] = [
+const RENAMED_LOG_TARGETS: [(&str, &str); 12] = [
     ("bloodraven_sidecars", "bloodraven_sidecar_api"),
     ("bloodraven_worker", "bloodraven_runtime"),
     ("bloodraven_executor", "bloodraven_controllers"),
@@ -63,7 +63,7 @@ pub enum TelemetryError {
     },
     /// Logging was already initialized.
     #[error("logging is already initialized")]
-    Installed(#[from] TryInitError),
+    AlreadyInitialized(#[from] TryInitError),
 }
 
 /// The exit code after a panic (`EX_SOFTWARE` in sysexits).
@@ -76,7 +76,11 @@ const PANIC_EXIT_CODE: i32 = 70;
 /// [`TelemetryError`] if the filter is invalid or logging was already initialized.
 pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
     let filter = EnvFilter::builder()
-        .parse(format!("{QUIET},{}{}", moved(&config.filter), config.filter))
+        .parse(format!(
+            "{QUIET_CLIENTS_FILTER},{}{}",
+            translate_renamed_targets(&config.filter),
+            config.filter
+        ))
         .map_err(|source| TelemetryError::Filter {
             filter: config.filter.clone(),
             source,
@@ -103,12 +107,12 @@ pub fn init(binary: &str, config: &LogConfig) -> Result<(), TelemetryError> {
 }
 
 /// Rewrites the directives that name a moved crate to its current module, each followed by a comma.
-fn moved(filter: &str) -> String {
+fn translate_renamed_targets(filter: &str) -> String {
     let directives = filter.split(',').map(str::trim);
     let moved = directives.filter_map(|directive| {
         let end = directive.find([':', '=', '[']).unwrap_or(directive.len());
         let (name, rest) = directive.split_at(end);
-        let (_, place) = MOVED.iter().find(|(old, _)| *old == name)?;
+        let (_, place) = RENAMED_LOG_TARGETS.iter().find(|(old, _)| *old == name)?;
         Some(format!("{place}{rest},"))
     });
     moved.collect()
@@ -137,16 +141,18 @@ fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use super::moved;
+    use super::translate_renamed_targets;
 
     /// A directive for a component also applies to its logic in the controllers crate. Other directives are not
     /// rewritten.
     #[test]
-    fn filters_by_program_hold_for_its_steps() {
+    fn a_component_filter_applies_to_its_steps() {
         assert_eq!(
-            moved("warn, bloodraven_fencer=debug,bloodraven_executor,kube=off,bloodraven_topology_manager::group=info"),
+            translate_renamed_targets(
+                "warn, bloodraven_fencer=debug,bloodraven_executor,kube=off,bloodraven_topology_manager::group=info"
+            ),
             "bloodraven_controllers::fencer=debug,bloodraven_controllers,bloodraven_controllers::topology_manager::group=info,"
         );
-        assert_eq!(moved("info"), "");
+        assert_eq!(translate_renamed_targets("info"), "");
     }
 }

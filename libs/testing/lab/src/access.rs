@@ -126,7 +126,7 @@ impl Lab {
     /// # Errors
     /// `Unknown` if the lab has no name server, `Command` if `knotc` fails.
     pub fn knotc(&self, args: &[&str]) -> Result<String, LabError> {
-        knot_server::control(self.knot()?, args)
+        knot_server::run_knotc(self.knot()?, args)
     }
 
     /// The API server.

@@ -20,7 +20,7 @@ impl Lab {
     /// # Errors
     /// `Unknown`, `WrongState` if the process is not running, `TimedOut` if it does not exit.
     pub async fn kill(&self, name: &ProcessName) -> Result<(), LabError> {
-        let (spec, id) = self.running(name, "killed")?;
+        let (spec, id) = self.find_live_process(name, "killed")?;
         id.signal(Signal::SIGKILL);
         self.await_state(spec, id, ProcessState::Stopped, "gone", SIGNAL_TIMEOUT)
             .await
@@ -31,7 +31,7 @@ impl Lab {
     /// # Errors
     /// As [`Lab::kill`].
     pub async fn stop(&self, name: &ProcessName) -> Result<(), LabError> {
-        let (spec, id) = self.running(name, "stopped")?;
+        let (spec, id) = self.find_live_process(name, "stopped")?;
         id.signal(Signal::SIGTERM);
         // A paused process handles `SIGTERM` only after it resumes.
         id.signal(Signal::SIGCONT);
@@ -61,7 +61,7 @@ impl Lab {
     /// # Errors
     /// As [`Lab::kill`].
     pub async fn pause(&self, name: &ProcessName) -> Result<(), LabError> {
-        let (spec, id) = self.running(name, "paused")?;
+        let (spec, id) = self.find_live_process(name, "paused")?;
         id.signal(Signal::SIGSTOP);
         self.await_state(spec, id, ProcessState::Paused, "paused", SIGNAL_TIMEOUT)
             .await
@@ -72,7 +72,7 @@ impl Lab {
     /// # Errors
     /// As [`Lab::kill`].
     pub async fn resume(&self, name: &ProcessName) -> Result<(), LabError> {
-        let (spec, id) = self.running(name, "resumed")?;
+        let (spec, id) = self.find_live_process(name, "resumed")?;
         id.signal(Signal::SIGCONT);
         self.await_state(spec, id, ProcessState::Running, "running", SIGNAL_TIMEOUT)
             .await
@@ -85,7 +85,7 @@ impl Lab {
     /// `Io` if a configuration file cannot be written; as [`Lab::kill`] if a server is not running.
     pub fn replace_nats_password(&self, variable: &str, password: &str) -> Result<(), LabError> {
         for node in self.nats_nodes() {
-            let (spec, id) = self.running(&ProcessName::Nats(node.number), "reloaded")?;
+            let (spec, id) = self.find_live_process(&ProcessName::Nats(node.number), "reloaded")?;
             nats::replace_password(&spec.dir, variable, password)?;
             id.signal(Signal::SIGHUP);
         }
@@ -105,11 +105,12 @@ impl Lab {
     /// # Errors
     /// `Unknown`, or `WrongState` if the process is not running.
     pub fn pid(&self, name: &ProcessName) -> Result<i32, LabError> {
-        self.running(name, "queried for its PID").map(|(_, id)| id.pid)
+        self.find_live_process(name, "queried for its PID")
+            .map(|(_, id)| id.pid)
     }
 
     /// Looks up a process that is running or paused.
-    fn running(&self, name: &ProcessName, verb: &'static str) -> Result<(&ProcessSpec, ProcessId), LabError> {
+    fn find_live_process(&self, name: &ProcessName, verb: &'static str) -> Result<(&ProcessSpec, ProcessId), LabError> {
         let spec = self.spec(name)?;
         match spec.last_started().filter(|id| id.state() != ProcessState::Stopped) {
             Some(id) => Ok((spec, id)),
@@ -132,7 +133,7 @@ impl Lab {
         let started = Instant::now();
         while id.state() != wanted {
             if started.elapsed() > timeout {
-                return Err(spec.timed_out(word, started.elapsed()));
+                return Err(spec.timeout_error(word, started.elapsed()));
             }
             tokio::time::sleep(POLL_INTERVAL / 5).await;
         }

@@ -11,7 +11,7 @@ use crate::error::LabError;
 use crate::files;
 use crate::install::{Part, mysql_template};
 use crate::manifests;
-use crate::options::{CacheProgram, LabOptions};
+use crate::options::{CacheImplementation, LabOptions};
 use crate::plan;
 use crate::ports;
 use crate::process::{self, ExitCell, POLL_INTERVAL, ProcessId, ProcessName, ProcessSpec, ProcessState};
@@ -47,7 +47,7 @@ impl Lab {
         let dir = lab.dir.clone();
         let credentials = lab.state.credentials.clone();
         let planned_options = options.clone();
-        lab.state = blocking(move || plan::plan(&dir, &planned_options, credentials)).await?;
+        lab.state = run_blocking(move || plan::plan(&dir, &planned_options, credentials)).await?;
         lab.state.write(&lab.dir)?;
         let kube = lab.start_kube(&options);
         tokio::try_join!(
@@ -115,7 +115,7 @@ impl Lab {
     /// `TimedOut` when a process cannot be killed, `Io` when a file cannot be removed.
     pub fn down(mut self) -> Result<(), LabError> {
         self.owned = false;
-        self.end()
+        self.tear_down()
     }
 
     /// The lab's name.
@@ -134,7 +134,7 @@ impl Lab {
     ///
     /// # Errors
     /// `MySql` if the server rejects the statement or is unreachable.
-    pub async fn open_first(&self) -> Result<(), LabError> {
+    pub async fn make_first_writable(&self) -> Result<(), LabError> {
         match self.state.mysql.first() {
             Some(node) => local(node).make_writable().await,
             None => Ok(()),
@@ -197,13 +197,13 @@ impl Lab {
                 let status = exits
                     .get(name)
                     .and_then(|cell| *cell.lock().unwrap_or_else(PoisonError::into_inner));
-                return Err(spec.died(status));
+                return Err(spec.exited_error(status));
             }
             if self.is_ready(name, kube_client.as_ref()).await {
                 return Ok(());
             }
             if started.elapsed() > START_TIMEOUT {
-                return Err(spec.timed_out("ready", started.elapsed()));
+                return Err(spec.timeout_error("ready", started.elapsed()));
             }
             // Each probe makes the API server run and log all of its checks, which slows its startup.
             let intervals = if *name == ProcessName::KubeApiserver { 10 } else { 1 };
@@ -260,7 +260,7 @@ impl Lab {
         }
         let state = LabState {
             name: options.name.clone(),
-            owner: ProcessId::own(),
+            owner: ProcessId::current(),
             mysql: Vec::new(),
             nats: Vec::new(),
             valkey: Vec::new(),
@@ -283,10 +283,10 @@ impl Lab {
         if self.state.mysql.is_empty() {
             return Ok(());
         }
-        let template = blocking(|| Ok(mysql_template()?)).await?;
+        let template = run_blocking(|| Ok(mysql_template()?)).await?;
         try_join_all(self.state.mysql.iter().map(async |node| {
             let (own_node, own_template) = (node.clone(), template.clone());
-            blocking(move || mysql::unpack_data(&own_node, &own_template)).await?;
+            run_blocking(move || mysql::unpack_data(&own_node, &own_template)).await?;
             let name = ProcessName::mysql(&node.site);
             self.launch(&name)?;
             self.await_ready(&name).await?;
@@ -315,7 +315,7 @@ impl Lab {
             if local(replica).replicate(&source).await? {
                 return Ok(());
             }
-            Err(spec.timed_out("replicating", started.elapsed()))
+            Err(spec.timeout_error("replicating", started.elapsed()))
         }))
         .await?;
         if options.guarded {
@@ -346,7 +346,7 @@ impl Lab {
             let started = Instant::now();
             while !nats::has_meta_leader(node).await {
                 if started.elapsed() > START_TIMEOUT {
-                    return Err(spec.timed_out("part of a JetStream cluster with a leader", started.elapsed()));
+                    return Err(spec.timeout_error("part of a JetStream cluster with a leader", started.elapsed()));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -398,7 +398,7 @@ impl Lab {
         Ok(())
     }
 
-    fn end(&self) -> Result<(), LabError> {
+    fn tear_down(&self) -> Result<(), LabError> {
         process::kill_all(&self.state.processes)?;
         files::remove_all(&self.dir)?;
         ports::release(&self.dir);
@@ -409,7 +409,7 @@ impl Lab {
 impl Drop for Lab {
     fn drop(&mut self) {
         if self.owned
-            && let Err(error) = self.end()
+            && let Err(error) = self.tear_down()
         {
             tracing::error!(lab = self.name(), %error, "failed to tear down the lab");
         }
@@ -445,14 +445,17 @@ fn check_parts(options: &LabOptions) -> Result<(), LabError> {
         (options.nats, Part::Nats),
         (options.kube, Part::Kube),
         (options.knot, Part::Knot),
-        (options.valkey && options.cache == CacheProgram::Valkey, Part::Valkey),
+        (
+            options.valkey && options.cache == CacheImplementation::Valkey,
+            Part::Valkey,
+        ),
     ];
     let mut wanted = wanted.into_iter().filter(|(wanted, _)| *wanted);
     Ok(wanted.try_for_each(|(_, part)| part.check())?)
 }
 
 /// Runs `work` on the blocking thread pool.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, LabError> + Send + 'static,
 ) -> Result<T, LabError> {
     match tokio::task::spawn_blocking(work).await {

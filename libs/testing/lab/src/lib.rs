@@ -66,7 +66,7 @@ pub use files::{random_hex, write_private};
 pub use http::get as http_get;
 pub use lab::Lab;
 pub use manifests::{AccountName, apply as apply_manifests};
-pub use options::{CacheProgram, DRAGONFLY_VARIABLE, LabOptions, SiteOptions, SiteRole};
+pub use options::{CacheImplementation, DRAGONFLY_VARIABLE, LabOptions, SiteOptions, SiteRole};
 pub use process::{ProcessName, ProcessState};
 pub use proxy::{SITE_LABEL, ServiceProxy};
 pub use servers::kube::{

@@ -22,7 +22,7 @@ const ESTABLISHED_TIMEOUT: Duration = Duration::from_secs(20);
 /// The first Kubernetes minor version that evaluates validation rules. Older API servers reject them.
 const FIRST_MINOR_WITH_RULES: u32 = 25;
 /// Kinds that other objects refer to, in apply order. Unlisted kinds are applied last.
-const ORDER: &[&str] = &[
+const APPLY_ORDER: &[&str] = &[
     "Namespace",
     "CustomResourceDefinition",
     "ServiceAccount",
@@ -58,7 +58,7 @@ pub async fn apply(client: &Client, dirs: &[PathBuf], namespace: &str) -> Result
     manifests.sort_by_key(|manifest| rank(&kind(&manifest.object)));
     let mut accounts = Vec::new();
     let mut definitions = Vec::new();
-    let rules = manifests.is_empty() || evaluates_rules(client).await?;
+    let rules = manifests.is_empty() || supports_validation_rules(client).await?;
     let mut manifests = manifests.into_iter().peekable();
     while let Some(manifest) = manifests.next() {
         let kind = kind(&manifest.object);
@@ -137,7 +137,7 @@ fn is_established(definition: Option<&DynamicObject>) -> bool {
     conditions.any(|condition| condition["type"] == "Established" && condition["status"] == "True")
 }
 
-async fn evaluates_rules(client: &Client) -> Result<bool, LabError> {
+async fn supports_validation_rules(client: &Client) -> Result<bool, LabError> {
     let version = client
         .apiserver_version()
         .await
@@ -208,7 +208,10 @@ fn kind(object: &DynamicObject) -> String {
 }
 
 fn rank(kind: &str) -> usize {
-    ORDER.iter().position(|known| *known == kind).unwrap_or(ORDER.len())
+    APPLY_ORDER
+        .iter()
+        .position(|known| *known == kind)
+        .unwrap_or(APPLY_ORDER.len())
 }
 
 /// Removes the validation rules from a CRD. An old API server responds to them with status 500.

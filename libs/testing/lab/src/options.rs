@@ -22,7 +22,7 @@ pub enum SiteRole {
 
 /// The cache server implementation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum CacheProgram {
+pub enum CacheImplementation {
     /// Valkey from Debian.
     #[default]
     Valkey,
@@ -35,7 +35,7 @@ pub enum CacheProgram {
 /// Environment variable with the path of the Dragonfly binary, for tests against the real server.
 pub const DRAGONFLY_VARIABLE: &str = "BLOODRAVEN_DRAGONFLY";
 
-impl CacheProgram {
+impl CacheImplementation {
     /// The real Dragonfly, if [`DRAGONFLY_VARIABLE`] is set. Tests that need it report when it is not.
     #[must_use]
     pub fn real_dragonfly() -> Option<Self> {
@@ -82,7 +82,7 @@ pub struct LabOptions {
     /// Starts a cache server for each site; the first one is the primary of the others.
     pub valkey: bool,
     /// The cache server implementation.
-    pub cache: CacheProgram,
+    pub cache: CacheImplementation,
     /// Starts an authoritative name server that accepts signed updates (RFC 2136) for `example.com`.
     pub knot: bool,
     /// The sites, starting with the initial primary.
@@ -90,7 +90,7 @@ pub struct LabOptions {
     /// Enables MySQL's Performance Schema, which costs 150 MB per server.
     pub performance_schema: bool,
     /// Installs the guard on every server: the event that fences the server when no sidecar holds its lock. All servers
-    /// then stay read-only. Call [`crate::Lab::open_first`] once the sidecars are running.
+    /// then stay read-only. Call [`crate::Lab::make_first_writable`] once the sidecars are running.
     pub guarded: bool,
     /// Leaves every MySQL server as the official image configures it: writable, without GTIDs, plugins or replication.
     /// The only account is `root`, which can connect from any host over TLS with the password of
@@ -128,7 +128,7 @@ impl Default for LabOptions {
             nats_authorization: None,
             kube: true,
             valkey: false,
-            cache: CacheProgram::default(),
+            cache: CacheImplementation::default(),
             knot: false,
             sites: vec![
                 SiteOptions::new("iad", SiteRole::PrimaryCandidate),
@@ -199,7 +199,7 @@ impl LabOptions {
 
     /// Enables cache servers of the given implementation.
     #[must_use]
-    pub fn with_cache(self, cache: CacheProgram) -> Self {
+    pub fn with_cache(self, cache: CacheImplementation) -> Self {
         Self {
             valkey: true,
             cache,

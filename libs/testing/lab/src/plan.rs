@@ -14,7 +14,7 @@ pub(crate) fn plan(dir: &Path, options: &LabOptions, credentials: Credentials) -
     let mut ports = PortPlan::reserve(dir)?;
     let mut state = LabState {
         name: options.name.clone(),
-        owner: ProcessId::own(),
+        owner: ProcessId::current(),
         mysql: Vec::new(),
         nats: Vec::new(),
         valkey: Vec::new(),

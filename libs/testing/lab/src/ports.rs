@@ -10,9 +10,9 @@ use crate::error::LabError;
 use crate::files::{self, cache_dir};
 
 /// The port range shared by all labs. Linux allocates ephemeral ports from 32768 upwards.
-const RANGE: Range<u16> = 20_000..32_000;
+const PORT_RANGE: Range<u16> = 20_000..32_000;
 /// The number of ports that one lab reserves.
-const BLOCK: u16 = 50;
+const PORTS_PER_LAB: u16 = 50;
 
 /// The ports of one lab while it is being planned.
 pub(crate) struct PortPlan {
@@ -28,7 +28,7 @@ impl PortPlan {
         let lock_path = folder.join("lock");
         let lock = fs::File::create(&lock_path).map_err(|source| LabError::io("create", &lock_path, source))?;
         lock.lock().map_err(|source| LabError::io("lock", &lock_path, source))?;
-        for first in RANGE.step_by(usize::from(BLOCK)) {
+        for first in PORT_RANGE.step_by(usize::from(PORTS_PER_LAB)) {
             let file = folder.join(first.to_string());
             let holder = fs::read_to_string(&file).ok();
             if holder.is_some_and(|dir| Path::new(dir.trim()).is_dir()) {
@@ -37,7 +37,7 @@ impl PortPlan {
             fs::write(&file, lab_dir.display().to_string()).map_err(|source| LabError::io("write", &file, source))?;
             return Ok(Self {
                 next: first,
-                end: first + BLOCK,
+                end: first + PORTS_PER_LAB,
             });
         }
         Err(LabError::Option {

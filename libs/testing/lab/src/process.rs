@@ -163,7 +163,7 @@ impl ProcessId {
     }
 
     /// Identifies the current process.
-    pub(crate) fn own() -> Option<Self> {
+    pub(crate) fn current() -> Option<Self> {
         Self::of(nix::unistd::getpid().as_raw())
     }
 
@@ -296,7 +296,7 @@ impl ProcessSpec {
     }
 
     /// Builds the error for a process that exited before it became ready.
-    pub(crate) fn died(&self, exit: Option<ExitStatus>) -> LabError {
+    pub(crate) fn exited_error(&self, exit: Option<ExitStatus>) -> LabError {
         LabError::Died {
             process: self.name.clone(),
             status: exit.map_or_else(|| "exit status unknown".to_owned(), |status| status.to_string()),
@@ -306,7 +306,7 @@ impl ProcessSpec {
     }
 
     /// Builds the error for a process that did not reach a state in time.
-    pub(crate) fn timed_out(&self, state: &'static str, waited: Duration) -> LabError {
+    pub(crate) fn timeout_error(&self, state: &'static str, waited: Duration) -> LabError {
         LabError::TimedOut {
             process: self.name.clone(),
             state,
@@ -335,7 +335,7 @@ pub(crate) fn kill_all(specs: &[ProcessSpec]) -> Result<(), LabError> {
         // Wait until our own children are reaped. For other processes, exiting is enough.
         while id.state() != ProcessState::Stopped || (id.is_listed() && parent(id.pid) == Some(own)) {
             if started.elapsed() > KILL_TIMEOUT {
-                return Err(spec.timed_out("gone", started.elapsed()));
+                return Err(spec.timeout_error("gone", started.elapsed()));
             }
             std::thread::sleep(POLL_INTERVAL / 5);
         }
@@ -398,7 +398,7 @@ mod tests {
     /// A recycled PID (same number, different start time) counts as stopped and is never signalled.
     #[test]
     fn another_start_time_is_another_process() {
-        let own = ProcessId::own().unwrap();
+        let own = ProcessId::current().unwrap();
         assert_eq!(own.state(), ProcessState::Running);
         let other = ProcessId {
             start_ticks: own.start_ticks + 1,

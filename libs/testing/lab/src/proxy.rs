@@ -86,14 +86,14 @@ impl ServiceProxy {
         let (listed, first_list) = watch::channel(false);
         tokio::spawn(
             end.clone()
-                .run_until_cancelled_owned(follow(api, labels, sites, sender, listed)),
+                .run_until_cancelled_owned(track_pods(api, labels, sites, sender, listed)),
         );
         tokio::spawn(
             end.clone()
                 .run_until_cancelled_owned(accept(listener, target.clone(), end.clone())),
         );
         let proxy_end = end.drop_guard();
-        await_first(first_list).await?;
+        await_first_list(first_list).await?;
         target.mark_unchanged();
         Ok(Self {
             address,
@@ -121,7 +121,7 @@ impl ServiceProxy {
     }
 }
 
-async fn await_first(mut listed: watch::Receiver<bool>) -> Result<(), LabError> {
+async fn await_first_list(mut listed: watch::Receiver<bool>) -> Result<(), LabError> {
     let doing = "listing pods for a service proxy";
     tokio::time::timeout(FIRST_LIST_TIMEOUT, listed.wait_for(|done| *done))
         .await
@@ -131,7 +131,7 @@ async fn await_first(mut listed: watch::Receiver<bool>) -> Result<(), LabError> 
 }
 
 /// Keeps the target in sync with the pods. While the API server is unreachable, the last known target is kept.
-async fn follow(
+async fn track_pods(
     api: Api<Pod>,
     labels: String,
     sites: BTreeMap<String, SocketAddr>,
@@ -148,7 +148,7 @@ async fn follow(
         loop {
             match events.try_next().await {
                 Ok(Some(event)) => {
-                    if pods.take(event) {
+                    if pods.apply_event(event) {
                         let now = pods.target();
                         target.send_if_modified(|old| std::mem::replace(old, now) != now);
                         listed.send_replace(true);
@@ -174,7 +174,7 @@ struct Pods {
 
 impl Pods {
     /// Applies a watch event. Returns whether the set of pods is complete afterwards.
-    fn take(&mut self, event: Event<Pod>) -> bool {
+    fn apply_event(&mut self, event: Event<Pod>) -> bool {
         match event {
             Event::Init => {
                 self.listing.clear();
@@ -268,16 +268,16 @@ mod tests {
             current: HashMap::new(),
             listing: HashMap::new(),
         };
-        assert!(pods.take(Event::Apply(pod("a", "iad"))));
+        assert!(pods.apply_event(Event::Apply(pod("a", "iad"))));
         assert_eq!(pods.target(), Some(address(1)));
-        pods.take(Event::Init);
-        assert!(!pods.take(Event::InitApply(pod("b", "pdx"))));
+        pods.apply_event(Event::Init);
+        assert!(!pods.apply_event(Event::InitApply(pod("b", "pdx"))));
         assert_eq!(pods.target(), Some(address(1)));
-        assert!(pods.take(Event::InitDone));
+        assert!(pods.apply_event(Event::InitDone));
         assert_eq!(pods.target(), Some(address(2)));
-        pods.take(Event::Delete(pod("b", "pdx")));
+        pods.apply_event(Event::Delete(pod("b", "pdx")));
         assert_eq!(pods.target(), None);
-        pods.take(Event::Apply(pod("c", "elsewhere")));
+        pods.apply_event(Event::Apply(pod("c", "elsewhere")));
         assert_eq!(pods.target(), None);
     }
 }

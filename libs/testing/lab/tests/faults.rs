@@ -17,14 +17,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Timeout for requests that get no response.
-const SHORT: Duration = Duration::from_millis(300);
-const LIMIT: Duration = Duration::from_secs(10);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A server that records each request and echoes it.
 #[derive(Clone, Default)]
-struct Notes(Arc<Mutex<Vec<String>>>);
+struct RecordingServer(Arc<Mutex<Vec<String>>>);
 
-impl Notes {
+impl RecordingServer {
     async fn serve(&self) -> Config {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -32,7 +32,7 @@ impl Notes {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let notes = notes.clone();
-                let service = service_fn(move |request| notes.clone().note(request));
+                let service = service_fn(move |request| notes.clone().record_request(request));
                 tokio::spawn(
                     hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
                 );
@@ -41,7 +41,7 @@ impl Notes {
         Config::new(url.parse().unwrap())
     }
 
-    async fn note(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    async fn record_request(self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
         let (head, body) = request.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         let credential = head
@@ -58,32 +58,32 @@ impl Notes {
         Ok(Response::new(Full::from(line)))
     }
 
-    fn taken(&self) -> usize {
+    fn request_count(&self) -> usize {
         self.0.lock().unwrap().len()
     }
 
-    async fn await_taken(&self, wanted: usize) {
+    async fn await_requests(&self, wanted: usize) {
         let started = Instant::now();
-        while self.taken() != wanted {
+        while self.request_count() != wanted {
             assert!(
-                started.elapsed() < LIMIT,
+                started.elapsed() < WAIT_TIMEOUT,
                 "{} requests came, {wanted} were waited for",
-                self.taken()
+                self.request_count()
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 }
 
-struct Scene {
-    notes: Notes,
+struct Fixture {
+    notes: RecordingServer,
     proxy: HttpFaultProxy,
     client: Client,
 }
 
-impl Scene {
-    async fn set() -> Self {
-        let notes = Notes::default();
+impl Fixture {
+    async fn start() -> Self {
+        let notes = RecordingServer::default();
         let proxy = HttpFaultProxy::start(&notes.serve().await).await.unwrap();
         let mut config = Config::new(proxy.url("writer").parse().unwrap());
         config.auth_info.token = Some("t0ken".to_owned().into());
@@ -107,8 +107,8 @@ impl Scene {
 /// server, even after the client has timed out.
 #[tokio::test]
 async fn requests_are_lost_late_and_answered_as_the_rules_say() {
-    let scene = Scene::set().await;
-    let said = scene.put(LIMIT).await.unwrap().unwrap();
+    let scene = Fixture::start().await;
+    let said = scene.put(WAIT_TIMEOUT).await.unwrap().unwrap();
     assert_eq!(said, "PUT /groups/orders/status?x=1 Bearer t0ken phase");
 
     let own = |fault| {
@@ -117,45 +117,49 @@ async fn requests_are_lost_late_and_answered_as_the_rules_say() {
             .rule(HttpRule::new(fault).from("writer").method("PUT").body("phase").times(1))
     };
     let mut rule = own(HttpFault::CutRequest);
-    assert!(scene.put(LIMIT).await.unwrap().is_err());
-    rule.reached(1, LIMIT).await.unwrap();
-    assert!(rule.reached(2, Duration::from_millis(10)).await.is_err());
-    assert_eq!(scene.notes.taken(), 1, "a cut request does not arrive");
+    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_err());
+    rule.wait_for_hits(1, WAIT_TIMEOUT).await.unwrap();
+    assert!(rule.wait_for_hits(2, Duration::from_millis(10)).await.is_err());
+    assert_eq!(scene.notes.request_count(), 1, "a cut request does not arrive");
 
     let rule = own(HttpFault::CutReply);
-    assert!(scene.put(LIMIT).await.unwrap().is_err());
-    assert_eq!((scene.notes.taken(), rule.hits()), (2, 1), "only the reply is cut");
+    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_err());
+    assert_eq!(
+        (scene.notes.request_count(), rule.hits()),
+        (2, 1),
+        "only the reply is cut"
+    );
 
     let _rule = own(HttpFault::DropRequest);
-    assert!(scene.put(SHORT).await.is_none());
-    assert_eq!(scene.notes.taken(), 2);
+    assert!(scene.put(SHORT_TIMEOUT).await.is_none());
+    assert_eq!(scene.notes.request_count(), 2);
 
     let _rule = own(HttpFault::DropReply);
-    assert!(scene.put(SHORT).await.is_none());
-    scene.notes.await_taken(3).await;
+    assert!(scene.put(SHORT_TIMEOUT).await.is_none());
+    scene.notes.await_requests(3).await;
 
-    let _rule = own(HttpFault::LateCommit(SHORT));
-    assert!(scene.put(LIMIT).await.unwrap().is_err());
-    assert_eq!(scene.notes.taken(), 3, "it commits after the client has looked");
-    scene.notes.await_taken(4).await;
+    let _rule = own(HttpFault::LateCommit(SHORT_TIMEOUT));
+    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_err());
+    assert_eq!(scene.notes.request_count(), 3, "it commits after the client has looked");
+    scene.notes.await_requests(4).await;
 
-    let _rule = own(HttpFault::Delay(2 * SHORT));
-    assert!(scene.put(SHORT).await.is_none());
-    assert_eq!(scene.notes.taken(), 4);
-    scene.notes.await_taken(5).await;
+    let _rule = own(HttpFault::Delay(2 * SHORT_TIMEOUT));
+    assert!(scene.put(SHORT_TIMEOUT).await.is_none());
+    assert_eq!(scene.notes.request_count(), 4);
+    scene.notes.await_requests(5).await;
 
-    let _rule = own(HttpFault::LateReply(SHORT / 3));
+    let _rule = own(HttpFault::LateReply(SHORT_TIMEOUT / 3));
     let started = Instant::now();
-    assert!(scene.put(LIMIT).await.unwrap().is_ok());
-    assert!(started.elapsed() >= SHORT / 3);
+    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_ok());
+    assert!(started.elapsed() >= SHORT_TIMEOUT / 3);
 
-    let _rule = own(HttpFault::Answer(422));
-    let Some(Err(kube::Error::Api(status))) = scene.put(LIMIT).await else {
+    let _rule = own(HttpFault::Respond(422));
+    let Some(Err(kube::Error::Api(status))) = scene.put(WAIT_TIMEOUT).await else {
         panic!("a refusal was to be answered")
     };
     assert_eq!((status.code, status.reason.as_str()), (422, "Invalid"));
-    assert_eq!(scene.notes.taken(), 6);
-    assert!(scene.put(LIMIT).await.unwrap().is_ok(), "every rule is used up");
+    assert_eq!(scene.notes.request_count(), 6);
+    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_ok(), "every rule is used up");
 }
 
 /// Starts an echo server.
@@ -174,7 +178,7 @@ async fn echo() -> SocketAddr {
 }
 
 /// Sends `text` and returns the echo, or `None` if none arrives within `limit`.
-async fn said_back(stream: &mut TcpStream, text: &str, limit: Duration) -> Option<std::io::Result<String>> {
+async fn read_echo(stream: &mut TcpStream, text: &str, limit: Duration) -> Option<std::io::Result<String>> {
     let mut answer = vec![0; text.len()];
     let talk = async {
         stream.write_all(text.as_bytes()).await?;
@@ -189,15 +193,21 @@ async fn said_back(stream: &mut TcpStream, text: &str, limit: Duration) -> Optio
 async fn what_is_withheld_arrives_later() {
     let proxy = TcpFaultProxy::start(echo().await).await.unwrap();
     let mut stream = TcpStream::connect(proxy.address()).await.unwrap();
-    assert_eq!(said_back(&mut stream, "one", LIMIT).await.unwrap().unwrap(), "one");
+    assert_eq!(
+        read_echo(&mut stream, "one", WAIT_TIMEOUT).await.unwrap().unwrap(),
+        "one"
+    );
 
     for direction in [Direction::ToServer, Direction::ToClient] {
         proxy.heal();
         proxy.set(direction, TcpFault::BlackHole);
-        assert!(said_back(&mut stream, "three", SHORT).await.is_none(), "{direction:?}");
+        assert!(
+            read_echo(&mut stream, "three", SHORT_TIMEOUT).await.is_none(),
+            "{direction:?}"
+        );
         proxy.heal();
         let mut late = [0; 5];
-        tokio::time::timeout(LIMIT, stream.read_exact(&mut late))
+        tokio::time::timeout(WAIT_TIMEOUT, stream.read_exact(&mut late))
             .await
             .unwrap()
             .unwrap();

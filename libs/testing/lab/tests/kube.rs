@@ -53,7 +53,7 @@ spec:
               properties: {size: {type: integer}}
 "#;
 
-fn refusal<T>(result: Result<T, kube::Error>) -> Option<u16> {
+fn error_code<T>(result: Result<T, kube::Error>) -> Option<u16> {
     match result {
         Err(kube::Error::Api(status)) => Some(status.code),
         Ok(_) | Err(_) => None,
@@ -76,9 +76,9 @@ async fn kubeconfigs_are_limited_by_their_roles() {
     let reader = lab.kube_client("reader").await.unwrap();
     let pods: Api<Pod> = Api::default_namespaced(reader.clone());
     assert_eq!(pods.list(&ListParams::default()).await.unwrap().items.len(), 0);
-    assert_eq!(refusal(pods.delete("any", &Default::default()).await), Some(403));
+    assert_eq!(error_code(pods.delete("any", &Default::default()).await), Some(403));
     let maps: Api<ConfigMap> = Api::default_namespaced(reader);
-    assert_eq!(refusal(maps.list(&ListParams::default()).await), Some(403));
+    assert_eq!(error_code(maps.list(&ListParams::default()).await), Some(403));
     let admin: Api<ConfigMap> = Api::default_namespaced(lab.kube_client("admin").await.unwrap());
     assert!(admin.list(&ListParams::default()).await.is_ok());
 
@@ -124,7 +124,7 @@ async fn the_repositorys_manifests_are_accepted() {
         let client = lab.kube_client(identity).await.unwrap();
         let secrets: Api<Secret> = Api::all(client.clone());
         assert_eq!(
-            refusal(secrets.list(&ListParams::default()).await),
+            error_code(secrets.list(&ListParams::default()).await),
             Some(403),
             "{identity}"
         );
@@ -134,7 +134,7 @@ async fn the_repositorys_manifests_are_accepted() {
         let grab = bindings
             .create(&PostParams::default(), &serde_json::from_value(binding).unwrap())
             .await;
-        assert_eq!(refusal(grab), Some(403), "{identity}");
+        assert_eq!(error_code(grab), Some(403), "{identity}");
     }
 }
 

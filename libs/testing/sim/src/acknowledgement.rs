@@ -7,7 +7,7 @@ use bloodraven_types::SiteName;
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::server::{Replica, Server, Transaction};
-use crate::transaction::Committed;
+use crate::transaction::CommittedTransaction;
 use crate::world::WorldState;
 
 /// How long the `FallsBackToAsync` mutant waits before it commits without an acknowledgement.
@@ -15,9 +15,9 @@ const ASYNC_FALLBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl WorldState {
     /// The number of replicas that acknowledge the site's commits.
-    pub(crate) fn ackers(&self, site: &SiteName) -> u64 {
+    pub(crate) fn acknowledger_count(&self, site: &SiteName) -> u64 {
         let Some(source) = self.servers.get(site) else { return 0 };
-        self.acknowledging(source).count() as u64
+        self.acknowledging_replicas(source).count() as u64
     }
 
     /// Whether the site's replication source has the semi-sync source plugin.
@@ -30,15 +30,15 @@ impl WorldState {
         channels.iter().any(asks)
     }
 
-    fn acknowledging<'a>(&'a self, source: &'a Server) -> impl Iterator<Item = &'a Server> {
+    fn acknowledging_replicas<'a>(&'a self, source: &'a Server) -> impl Iterator<Item = &'a Server> {
         self.servers.values().filter(|server| {
             let mut channels = server
                 .channels
                 .iter()
                 .filter(|channel| channel.source == source.address);
-            self.sends(source, &server.site)
-                && self.sites_connected(&server.site, &source.site)
-                && channels.any(|channel| channel.acknowledges && channel.receives(self.now()))
+            self.can_send_to(source, &server.site)
+                && self.are_sites_connected(&server.site, &source.site)
+                && channels.any(|channel| channel.acknowledges && channel.is_receiving(self.now()))
         })
     }
 
@@ -51,8 +51,8 @@ impl WorldState {
         let shut_out = server.offline_mode && server.examination.semi_sync.is_some();
         shut_out
             || server
-                .waits_for()
-                .is_some_and(|wait_count| self.ackers(site) < wait_count)
+                .required_acknowledgements()
+                .is_some_and(|wait_count| self.acknowledger_count(site) < wait_count)
     }
 
     /// Acknowledges to clients the commits that have reached enough replicas.
@@ -61,10 +61,13 @@ impl WorldState {
         let falls_back = self.has_mutant(Mutant::FallsBackToAsync);
         let mut told = Vec::new();
         for source in waiting.filter(|source| !source.frozen) {
-            let wait_count = source.waits_for().unwrap_or_default();
-            let ackers: Vec<&Server> = self.acknowledging(source).collect();
-            let is_due = |one: &&Committed| {
-                let have = ackers.iter().filter(|acker| acker.knows(one.transaction)).count() as u64;
+            let wait_count = source.required_acknowledgements().unwrap_or_default();
+            let ackers: Vec<&Server> = self.acknowledging_replicas(source).collect();
+            let is_due = |one: &&CommittedTransaction| {
+                let have = ackers
+                    .iter()
+                    .filter(|acker| acker.has_received(one.transaction))
+                    .count() as u64;
                 have >= wait_count || (falls_back && self.now() >= one.at + ASYNC_FALLBACK_TIMEOUT)
             };
             let due: Vec<Transaction> = source
@@ -100,8 +103,8 @@ impl WorldState {
 
     /// Acknowledges a commit to its client and checks that the site was permitted to write.
     pub(crate) fn acknowledge_to_client(&mut self, site: &SiteName, transaction: Transaction) {
-        self.acknowledged(site, transaction);
-        self.judge_permission(site);
-        self.note(|| Event::Acknowledged(site.clone(), transaction));
+        self.record_acknowledged(site, transaction);
+        self.check_write_permission(site);
+        self.record_event(|| Event::Acknowledged(site.clone(), transaction));
     }
 }

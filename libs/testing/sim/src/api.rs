@@ -33,7 +33,7 @@ pub enum WriteFault {
 #[derive(Clone, Debug)]
 pub struct ApiServer {
     /// Whether the API server responds to requests.
-    pub answers: bool,
+    pub is_reachable: bool,
     /// Faults for the record writer's writes, by index from 0. Status fences are not counted.
     pub faults: BTreeMap<u32, WriteFault>,
     /// Probability, per mille, that a write by the record writer hits a fault.
@@ -102,7 +102,7 @@ impl ApiServer {
     pub(crate) fn new(mut group: Group) -> Self {
         group.resource_version = ResourceVersion::new("1");
         Self {
-            answers: true,
+            is_reachable: true,
             faults: BTreeMap::new(),
             misfortune: 0,
             forbids_status: None,
@@ -138,7 +138,7 @@ impl ApiServer {
     /// Reads the object.
     pub(crate) fn read(&self) -> Result<Group, StoreError> {
         let group = self.group.key.to_string();
-        if !self.answers {
+        if !self.is_reachable {
             return Err(StoreError::Ambiguous {
                 group,
                 detail: "no answer".to_owned(),
@@ -152,7 +152,7 @@ impl ApiServer {
 
     /// Lists the group's deployment holds.
     pub(crate) fn list_holds(&self, group: &Group) -> Result<Vec<DeploymentHold>, StoreError> {
-        if !self.answers || !self.lists_holds {
+        if !self.is_reachable || !self.lists_holds {
             return Err(StoreError::Ambiguous {
                 group: group.key.to_string(),
                 detail: "no answer".to_owned(),

@@ -40,7 +40,7 @@ impl World {
     }
 
     /// Creates a subscriber that receives messages published from now on.
-    pub fn listen(&self, hears: Subscription) -> Inbox {
+    pub fn subscribe(&self, hears: Subscription) -> Inbox {
         let mut state = self.state();
         state.post.boxes.push(Mailbox {
             hears,
@@ -69,7 +69,9 @@ impl Inbox {
         poll_fn(|context| {
             let mut state = self.world.state();
             let now = state.now();
-            let reached = state.network.passes(&Node::Bus, &Node::Process(self.world.who()));
+            let reached = state
+                .network
+                .can_reach(&Node::Bus, &Node::Process(self.world.process_name()));
             let mistaken = state.has_mutant(Mutant::StreamCopyFirstHand);
             let believed = state
                 .has_mutant(Mutant::ToldLossBelieved)
@@ -89,7 +91,7 @@ impl Inbox {
                         return Poll::Pending;
                     };
                     if mistaken {
-                        message.call_first_hand();
+                        message.disguise_as_first_delivery();
                     }
                     if let (Some(now), Body::Fact(about, Fact::PrimaryLost(_))) = (believed, &mut message.body) {
                         about.epoch = now;
@@ -114,20 +116,20 @@ impl Inbox {
             return;
         };
         if let Some(Body::Fact(about, fact)) = mailbox.open.remove(&delivery) {
-            state.judge_acknowledgement(&about, &fact);
+            state.check_acknowledgement(&about, &fact);
         }
     }
 
     /// Redelivers a message after `delay`, marked as a redelivery.
-    pub fn later(&self, delivery: u64, delay: Duration) {
+    pub fn redeliver_after(&self, delivery: u64, delay: Duration) {
         let mut state = self.world.state();
         let at = state.now() + delay;
-        state.post.again(self.index, delivery, at);
+        state.post.redeliver(self.index, delivery, at);
     }
 
     /// Marks all queued messages as redeliveries when the subscriber's process starts, because they predate the
     /// process.
-    pub(crate) fn begin(&self) {
+    pub(crate) fn on_process_start(&self) {
         if let Some(mailbox) = self.world.state().post.boxes.get_mut(self.index) {
             mailbox
                 .queue
@@ -137,7 +139,7 @@ impl Inbox {
     }
 
     /// Handles a subscriber crash: redelivers its unacknowledged messages and restarts its watch.
-    pub(crate) fn recover(&self) {
+    pub(crate) fn on_process_crash(&self) {
         let mut state = self.world.state();
         let now = state.now();
         let group = state.api.read().ok();
@@ -147,10 +149,10 @@ impl Inbox {
         mailbox.queue.retain(|_, message| !message.body.is_watch());
         let open: Vec<u64> = mailbox.open.keys().copied().collect();
         for delivery in open {
-            state.post.again(self.index, delivery, now + REDELIVERY_DELAY);
+            state.post.redeliver(self.index, delivery, now + REDELIVERY_DELAY);
         }
         if let Some(group) = group {
-            state.post.show(self.index, now, &group);
+            state.post.queue_initial_event(self.index, now, &group);
         }
     }
 }
@@ -160,35 +162,38 @@ impl SimBus {
     /// crashed.
     fn publish(&self, event: impl FnOnce() -> Event, body: impl FnOnce() -> Body) {
         let mut state = self.0.state();
-        state.note(event);
-        if state.network.passes(&Node::Process(self.0.who()), &Node::Bus) {
+        state.record_event(event);
+        if state
+            .network
+            .can_reach(&Node::Process(self.0.process_name()), &Node::Bus)
+        {
             state.deliver(body());
         }
     }
 }
 
 impl Bus for SimBus {
-    async fn tell(&self, about: &RunRef, mut fact: Fact) -> Result<(), BusError> {
+    async fn report_fact(&self, about: &RunRef, mut fact: Fact) -> Result<(), BusError> {
         if let Fact::PrimaryLost(lost) = &mut fact
             && self.0.state().has_mutant(Mutant::RestartedAckerHeard)
         {
             lost.source_gtid_set = None;
         }
         self.publish(
-            || Event::Told(about.clone(), fact.clone()),
+            || Event::FactPublished(about.clone(), fact.clone()),
             || Body::Fact(about.clone(), fact.clone()),
         );
         Ok(())
     }
 
-    async fn give(&self, about: &RunRef, attempt: u64, command: Command) -> Result<(), BusError> {
+    async fn send_command(&self, about: &RunRef, attempt: u64, command: Command) -> Result<(), BusError> {
         {
             let mut state = self.0.state();
-            state.judge_command(about, command.is_of_emergency());
-            state.command_given(&command);
+            state.check_command(about, command.is_of_emergency());
+            state.on_command_sent(&command);
         }
         self.publish(
-            || Event::Commanded {
+            || Event::CommandSent {
                 about: about.clone(),
                 attempt,
                 command: command.clone(),
@@ -202,13 +207,13 @@ impl Bus for SimBus {
         Ok(())
     }
 
-    async fn sign_of_life(&self, of: Actor<'_>) -> PresenceReply {
+    async fn check_liveness(&self, of: Actor<'_>) -> PresenceReply {
         let name = match of {
-            Actor::Binary(name) => name,
+            Actor::Controller(name) => name,
             Actor::TopologyManager(_) => "topology-manager",
         };
         let state = self.0.state();
-        if state.post.silent.contains(name) {
+        if state.post.unresponsive.contains(name) {
             PresenceReply::Absent
         } else {
             PresenceReply::Ready(Some(state.wall_clock_of(name)))
@@ -218,8 +223,9 @@ impl Bus for SimBus {
     async fn check_cache(&self, inquiry: &CacheInquiry) -> Option<CacheObstacle> {
         let promoter = {
             let state = self.0.state();
-            let reaches_bus = |who| state.network.passes(&Node::Process(who), &Node::Bus);
-            let is_there = !state.post.silent.contains("dragonfly-promoter") && reaches_bus(self.0.who());
+            let reaches_bus = |who| state.network.can_reach(&Node::Process(who), &Node::Bus);
+            let is_there =
+                !state.post.unresponsive.contains("dragonfly-promoter") && reaches_bus(self.0.process_name());
             state.caches().promoter.clone().filter(|_| is_there)
         };
         let caches = SimCaches::of(&self.0);
@@ -228,30 +234,36 @@ impl Bus for SimBus {
             labels: caches,
             ctx: self.0.step_context(),
             gate: promoter?,
-            memory: Default::default(),
+            takeovers: Default::default(),
         };
         Box::pin(check_cache(&ctx, inquiry, |_| ready(()))).await
     }
 
-    async fn announce(&self, group: &Group) -> Result<(), BusError> {
+    async fn announce_record(&self, group: &Group) -> Result<(), BusError> {
         if let (Some(about), Some(run)) = (RunRef::of(group), group.run()) {
             let phase = run.phase;
-            self.0.state().note(|| Event::Announced(about, phase));
+            self.0.state().record_event(|| Event::Announced(about, phase));
         }
         let mut state = self.0.state();
-        if state.network.passes(&Node::Process(self.0.who()), &Node::Bus) {
+        if state
+            .network
+            .can_reach(&Node::Process(self.0.process_name()), &Node::Bus)
+        {
             state.deliver(Body::Record(Box::new(group.clone())));
         }
         Ok(())
     }
 
-    async fn announce_emergency(&self, group: &Group) -> Result<(), BusError> {
+    async fn announce_emergency_record(&self, group: &Group) -> Result<(), BusError> {
         let mut state = self.0.state();
         if let (Some(about), Some(run)) = (RunRef::of_emergency(group), group.status.emergency.as_deref()) {
             let (phase, message) = (run.phase, run.message.clone());
-            state.note(|| Event::Emergency(about, phase, message));
+            state.record_event(|| Event::Emergency(about, phase, message));
         }
-        if state.network.passes(&Node::Process(self.0.who()), &Node::Bus) {
+        if state
+            .network
+            .can_reach(&Node::Process(self.0.process_name()), &Node::Bus)
+        {
             state.deliver(Body::Emergency(Box::new(group.clone())));
         }
         Ok(())

@@ -60,7 +60,7 @@ pub struct BusFaults {
     /// Probability, per mille, that a message is dropped for a subscriber.
     pub lost: u64,
     /// Probability, per mille, that a message is delivered twice.
-    pub doubled: u64,
+    pub duplicate_per_mille: u64,
     /// The range of delivery delays.
     pub delay: RangeInclusive<Duration>,
 }
@@ -70,7 +70,7 @@ pub struct BusState {
     /// The configured faults.
     pub faults: BusFaults,
     /// Controllers that do not respond to presence checks, by name, including `topology-manager`.
-    pub silent: BTreeSet<&'static str>,
+    pub unresponsive: BTreeSet<&'static str>,
     pub(crate) random: Random,
     pub(crate) sequence: u64,
     pub(crate) boxes: Vec<Mailbox>,
@@ -91,10 +91,10 @@ impl BusState {
         Self {
             faults: BusFaults {
                 lost: 0,
-                doubled: 0,
+                duplicate_per_mille: 0,
                 delay: Duration::from_micros(200)..=Duration::from_micros(800),
             },
-            silent: BTreeSet::new(),
+            unresponsive: BTreeSet::new(),
             random,
             sequence: 0,
             boxes: Vec::new(),
@@ -102,13 +102,13 @@ impl BusState {
     }
 
     pub(crate) fn deliver(&mut self, now: Duration, body: &Body) {
-        for mailbox in self.boxes.iter_mut().filter(|mailbox| mailbox.hears.wants(body)) {
+        for mailbox in self.boxes.iter_mut().filter(|mailbox| mailbox.hears.matches(body)) {
             // The API server's watch is a separate stream: events may be delayed, but not lost or duplicated.
             let is_watch = body.is_watch();
             if !is_watch && self.random.chance(self.faults.lost) {
                 continue;
             }
-            let copies = 1 + u32::from(!is_watch && self.random.chance(self.faults.doubled));
+            let copies = 1 + u32::from(!is_watch && self.random.chance(self.faults.duplicate_per_mille));
             for copy in 0..copies {
                 self.sequence += 1;
                 let mut at = now + self.random.duration(&self.faults.delay);
@@ -157,7 +157,7 @@ impl Body {
 
 impl Message {
     /// Disguises a redelivery as the first delivery, for the `StreamCopyFirstHand` mutant.
-    pub(crate) const fn call_first_hand(&mut self) {
+    pub(crate) const fn disguise_as_first_delivery(&mut self) {
         self.redelivered = false;
         if let Body::Command { attempt, .. } = &mut self.body {
             *attempt = 1;
@@ -178,7 +178,7 @@ impl Mailbox {
 }
 
 impl Subscription {
-    pub(crate) fn wants(self, body: &Body) -> bool {
+    pub(crate) fn matches(self, body: &Body) -> bool {
         match (self, body) {
             (Self::Facts, Body::Fact(..) | Body::Changed(_))
             | (Self::Commands(_), Body::Record(_) | Body::Emergency(_))
@@ -192,7 +192,7 @@ impl Subscription {
 }
 
 impl BusState {
-    pub(crate) fn again(&mut self, index: usize, delivery: u64, at: Duration) {
+    pub(crate) fn redeliver(&mut self, index: usize, delivery: u64, at: Duration) {
         self.sequence += 1;
         let sequence = self.sequence;
         let Some(mailbox) = self.boxes.get_mut(index) else {
@@ -204,14 +204,14 @@ impl BusState {
     }
 
     /// Queues the current object as the first event of a watch.
-    pub(crate) fn show(&mut self, index: usize, at: Duration, group: &Group) {
+    pub(crate) fn queue_initial_event(&mut self, index: usize, at: Duration, group: &Group) {
         self.sequence += 1;
         let sequence = self.sequence;
         let Some(mailbox) = self.boxes.get_mut(index) else {
             return;
         };
         let body = Body::Changed(Arc::new(group.clone()));
-        if mailbox.hears.wants(&body) {
+        if mailbox.hears.matches(&body) {
             mailbox.put(at, sequence, body, false);
         }
     }

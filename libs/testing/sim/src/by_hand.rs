@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_types::{SiteName, Timestamp};
 
-use crate::invariant::Acknowledged;
+use crate::invariant::AcknowledgedWrite;
 use crate::server::Transaction;
 use crate::world::WorldState;
 
@@ -29,12 +29,12 @@ impl WorldState {
     }
 
     /// Whether a process's clock was stepped since `since`.
-    pub(crate) fn stepped_since(&self, process: &str, since: Duration) -> bool {
+    pub(crate) fn was_clock_stepped_since(&self, process: &str, since: Duration) -> bool {
         self.witness.stepped.get(process).is_some_and(|at| *at >= since)
     }
 
     /// Makes a site writable manually, as an administrator would.
-    pub fn open_by_hand(&mut self, site: &str) {
+    pub fn make_writable_manually(&mut self, site: &str) {
         self.mark_disturbed(site);
         let now = self.now();
         self.witness.opened_by_hand.entry(SiteName::new(site)).or_insert(now);
@@ -42,7 +42,7 @@ impl WorldState {
     }
 
     /// Fences a site manually, as an administrator would.
-    pub fn fence_by_hand(&mut self, site: &str) {
+    pub fn fence_manually(&mut self, site: &str) {
         self.mark_disturbed(site);
         self.witness.rival = Some(self.now());
         self.witness.opened_by_hand.remove(&SiteName::new(site));
@@ -74,12 +74,14 @@ impl WorldState {
         self.witness.rival = Some(self.now());
     }
 
-    pub(crate) fn disturbed_since(&self, site: &SiteName, since: Duration) -> bool {
+    pub(crate) fn was_disturbed_since(&self, site: &SiteName, since: Duration) -> bool {
         self.witness.disturbed.get(site).is_some_and(|at| *at >= since)
     }
 
-    pub(crate) fn acknowledged(&mut self, site: &SiteName, transaction: Transaction) {
+    pub(crate) fn record_acknowledged(&mut self, site: &SiteName, transaction: Transaction) {
         let by_hand = self.witness.opened_by_hand.contains_key(site) || self.is_excused(site);
-        self.witness.acknowledged.push(Acknowledged { transaction, by_hand });
+        self.witness
+            .acknowledged
+            .push(AcknowledgedWrite { transaction, by_hand });
     }
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bloodraven_ports::{
-    Cache, CacheAddress, CacheError, CacheLabels, CacheObservation, CachePod, CachePublication, CacheTaken,
-    CacheTakeover, PublicationError, TakeoverError,
+    Cache, CacheAddress, CacheError, CacheLabels, CacheObservation, CachePod, CachePublication, CacheTakeover,
+    ConfirmedTakeover, PublicationError, TakeoverError,
 };
 use bloodraven_types::cache::{CacheEngine, CacheLink, CacheReport, CacheRole};
 use bloodraven_types::{Group, SiteName};
@@ -16,10 +16,10 @@ use crate::mutant::Mutant;
 use crate::network::Node;
 use crate::publication::failed;
 use crate::sites::known_site;
-use crate::story::{OnCache, What};
+use crate::story::{CacheFault, DisturbanceKind};
 use crate::world::{World, WorldState};
 
-pub use crate::cache_servers::{CacheAnswers, Caches, SimCacheServer, TakeoverFault};
+pub use crate::cache_servers::{CacheReachability, Caches, SimCacheServer, TakeoverFault};
 
 /// One-way network latency of a command.
 const NETWORK_LATENCY: Duration = Duration::from_millis(1);
@@ -55,10 +55,10 @@ impl SimCaches {
         let mut first: Option<SiteName> = None;
         for site in sites {
             let server = SimCacheServer {
-                follows: first.clone(),
-                history: 1,
+                replica_of: first.clone(),
+                replication_id: 1,
                 offset: 10,
-                answers: CacheAnswers::Yes,
+                reachability: CacheReachability::Responsive,
                 started: None,
             };
             caches.servers.insert(SiteName::new(*site), server);
@@ -85,28 +85,32 @@ impl SimCaches {
         self.state().write();
     }
 
-    async fn travel(&self) {
+    async fn simulate_latency(&self) {
         self.world.time.sleep(NETWORK_LATENCY).await;
     }
 
     /// Simulates the network path to a server, and fails if the server does not respond.
     async fn reach(&self, at: &CacheAddress) -> Result<(), CacheError> {
-        self.travel().await;
+        self.simulate_latency().await;
         let is_cut = {
-            let (here, there) = (Node::Process(self.world.who()), Node::Site(at.site.clone()));
+            let (here, there) = (Node::Process(self.world.process_name()), Node::Site(at.site.clone()));
             let network = &self.world.state().network;
-            !network.passes(&here, &there) || !network.passes(&there, &here)
+            !network.can_reach(&here, &there) || !network.can_reach(&there, &here)
         };
-        let known = self.state().servers.get(&at.site).map(|server| server.answers);
+        let known = self.state().servers.get(&at.site).map(|server| server.reachability);
         let site = at.site.clone();
-        match if is_cut { Some(CacheAnswers::No) } else { known } {
-            Some(CacheAnswers::Yes) => Ok(()),
-            Some(CacheAnswers::No) => {
+        match if is_cut {
+            Some(CacheReachability::Unresponsive)
+        } else {
+            known
+        } {
+            Some(CacheReachability::Responsive) => Ok(()),
+            Some(CacheReachability::Unresponsive) => {
                 self.world.time.sleep(RESPONSE_TIMEOUT).await;
                 let detail = format!("no answer within {RESPONSE_TIMEOUT:?}");
-                Err(CacheError::Silent { site, detail })
+                Err(CacheError::Unresponsive { site, detail })
             }
-            Some(CacheAnswers::Gone) | None => Err(CacheError::Gone {
+            Some(CacheReachability::Gone) | None => Err(CacheError::Exited {
                 site,
                 detail: "connection refused".to_owned(),
             }),
@@ -121,27 +125,29 @@ impl WorldState {
     }
 
     /// Injects a fault into a site's cache.
-    pub(crate) fn disturb_cache(&mut self, site: &str, what: &OnCache) {
+    pub(crate) fn disturb_cache(&mut self, site: &str, what: &CacheFault) {
         let mut caches = self.caches();
         match what {
-            OnCache::Takeover(fault) => caches.takeover = Some(*fault),
-            OnCache::Frozen(_) => caches.answer(site, CacheAnswers::No),
-            OnCache::Down(_) | OnCache::BackAsConfigured(_) | OnCache::Ended => caches.answer(site, CacheAnswers::Gone),
+            CacheFault::Takeover(fault) => caches.takeover = Some(*fault),
+            CacheFault::Frozen(_) => caches.set_reachability(site, CacheReachability::Unresponsive),
+            CacheFault::Down(_) | CacheFault::BackAsConfigured(_) | CacheFault::Ended => {
+                caches.set_reachability(site, CacheReachability::Gone)
+            }
         }
     }
 
     /// Ends a cache fault: a frozen cache resumes, and a stopped cache restarts.
-    pub(crate) fn settle_cache(&mut self, site: &str) {
+    pub(crate) fn end_cache_fault(&mut self, site: &str) {
         let keeps = self.random.below(3);
-        self.caches().come_back(site, keeps, self.now());
+        self.caches().recover(site, keeps, self.now());
     }
 
     /// Clears all cache and takeover faults.
-    pub(crate) fn heal_caches(&mut self) {
+    pub(crate) fn clear_cache_faults(&mut self) {
         let sites: Vec<SiteName> = self.caches().servers.keys().cloned().collect();
         self.caches().takeover = None;
         for site in sites {
-            self.settle_cache(site.as_str());
+            self.end_cache_fault(site.as_str());
         }
     }
 }
@@ -154,13 +160,13 @@ impl SimCaches {
         let group = self.world.group();
         let caches = self.state();
         let Some(server) = caches.servers.get(&at.site).cloned() else {
-            return Err(CacheError::Gone {
+            return Err(CacheError::Exited {
                 site: at.site.clone(),
                 detail: "no such server".to_owned(),
             });
         };
-        let mistaken = errs_about_rings && caches.no_cache_leads();
-        let role = match &server.follows {
+        let mistaken = errs_about_rings && caches.has_no_master();
+        let role = match &server.replica_of {
             Some(_) if mistaken => CacheRole::Replica(CacheLink {
                 host: "elsewhere.example.org".to_owned(),
                 port: 6379,
@@ -171,10 +177,9 @@ impl SimCaches {
             None => CacheRole::Master { replicas: Vec::new() },
             Some(master) => {
                 let (host, port) = group.cache_endpoint(master).unwrap_or(("gone.example", 6379));
-                let stands = caches
-                    .servers
-                    .get(master)
-                    .is_some_and(|one| one.answers != CacheAnswers::Gone && one.history == server.history);
+                let stands = caches.servers.get(master).is_some_and(|one| {
+                    one.reachability != CacheReachability::Gone && one.replication_id == server.replication_id
+                });
                 CacheRole::Replica(CacheLink {
                     host: host.to_owned(),
                     port,
@@ -188,7 +193,7 @@ impl SimCaches {
             engine: CacheEngine::Dragonfly,
             version: "df-v1.40.1".to_owned(),
             role,
-            replication_id: Some(server.history.to_string()),
+            replication_id: Some(server.replication_id.to_string()),
             offset: Some(server.offset),
             keys: Some(server.offset),
             survives_master_restart: false,
@@ -201,14 +206,14 @@ impl SimCaches {
         Ok(report)
     }
 
-    async fn request_takeover(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
+    async fn request_takeover(&self, takeover: &CacheTakeover) -> Result<ConfirmedTakeover, TakeoverError> {
         for side in [&takeover.source, &takeover.target] {
             let reached = self.reach(side).await;
             reached.map_err(|error| TakeoverError::NotSent {
                 reason: error.to_string(),
             })?;
         }
-        self.judge_takeover(takeover);
+        self.check_takeover(takeover);
         let fault = self.state().takeover;
         let limit = Duration::from_secs(takeover.timeout_seconds) + takeover.reply_grace;
         let unconfirmed = |reason: &str| TakeoverError::Unconfirmed {
@@ -217,13 +222,13 @@ impl SimCaches {
         if fault == Some(TakeoverFault::Refused) {
             return Err(unconfirmed("Couldn't execute takeover: Bad message"));
         }
-        if let Some(TakeoverFault::ObeyedLate(late)) = fault {
+        if let Some(TakeoverFault::ExecutedLate(late)) = fault {
             let site = known_site(&takeover.source.site).unwrap_or_default();
             let mut state = self.world.state();
             let at = state.now() + limit + late;
-            state.plan(at, What::Cache(site, OnCache::Ended));
+            state.schedule_disturbance(at, DisturbanceKind::Cache(site, CacheFault::Ended));
         }
-        if let Some(TakeoverFault::Never | TakeoverFault::ObeyedLate(_)) = fault {
+        if let Some(TakeoverFault::Never | TakeoverFault::ExecutedLate(_)) = fault {
             self.world.time.sleep(limit).await;
             return Err(unconfirmed("no answer"));
         }
@@ -236,9 +241,9 @@ impl SimCaches {
             ));
         }
         self.state().take_over(&takeover.source.site, &takeover.target.site);
-        self.note(|| format!("the cache of \"{}\" took over", takeover.target.site));
+        self.record_event(|| format!("the cache of \"{}\" took over", takeover.target.site));
         match fault {
-            Some(TakeoverFault::Unheard) => return Err(unconfirmed("the connection broke")),
+            Some(TakeoverFault::ResponseLost) => return Err(unconfirmed("the connection broke")),
             Some(TakeoverFault::Late(time)) => {
                 self.world.time.sleep(time.min(limit)).await;
                 if time > limit {
@@ -246,21 +251,21 @@ impl SimCaches {
                 }
             }
             Some(
-                TakeoverFault::Slow(_) | TakeoverFault::Never | TakeoverFault::Refused | TakeoverFault::ObeyedLate(_),
+                TakeoverFault::Slow(_) | TakeoverFault::Never | TakeoverFault::Refused | TakeoverFault::ExecutedLate(_),
             )
             | None => {}
         }
-        self.travel().await;
+        self.simulate_latency().await;
         let target = self.state().servers.get(&takeover.target.site).cloned();
-        Ok(CacheTaken {
+        Ok(ConfirmedTakeover {
             method: CacheEngine::Dragonfly.takeover_method(),
             target_offset: target.as_ref().map(|server| server.offset),
-            replication_id: target.map(|server| server.history.to_string()),
+            replication_id: target.map(|server| server.replication_id.to_string()),
         })
     }
 
-    fn note(&self, what: impl FnOnce() -> String) {
-        self.world.state().note(|| Event::Happened(what()));
+    fn record_event(&self, what: impl FnOnce() -> String) {
+        self.world.state().record_event(|| Event::ScriptedFault(what()));
     }
 }
 
@@ -278,25 +283,25 @@ impl Cache for SimCaches {
     }
 
     async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
-        self.follow(replica, master).await
+        self.replicate_from(replica, master).await
     }
 
-    async fn cut_stalled_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
-        self.cut_clients(at).await
+    async fn disconnect_stalled_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+        self.disconnect_clients(at).await
     }
 
     async fn observe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
         match self.probe(at).await {
-            Err(CacheError::Silent { site, detail })
+            Err(CacheError::Unresponsive { site, detail })
                 if self.world.state().has_mutant(Mutant::SilentCacheTakenForGone) =>
             {
-                Err(CacheError::Gone { site, detail })
+                Err(CacheError::Exited { site, detail })
             }
             seen => seen,
         }
     }
 
-    async fn take_over(&self, takeover: &CacheTakeover) -> Result<CacheTaken, TakeoverError> {
+    async fn take_over(&self, takeover: &CacheTakeover) -> Result<ConfirmedTakeover, TakeoverError> {
         let mutant = self.world.state().mutant;
         let mut asked = takeover.clone();
         if mutant == Some(Mutant::TakeoverInMilliseconds) {
@@ -306,49 +311,55 @@ impl Cache for SimCaches {
             (Err(TakeoverError::Unconfirmed { .. }), Some(Mutant::TakeoverRepeated)) => {
                 self.request_takeover(&asked).await
             }
-            (Err(TakeoverError::Unconfirmed { .. }), Some(Mutant::UnconfirmedTakeoverBelieved)) => Ok(CacheTaken {
-                method: CacheEngine::Dragonfly.takeover_method(),
-                target_offset: None,
-                replication_id: None,
-            }),
+            (Err(TakeoverError::Unconfirmed { .. }), Some(Mutant::UnconfirmedTakeoverBelieved)) => {
+                Ok(ConfirmedTakeover {
+                    method: CacheEngine::Dragonfly.takeover_method(),
+                    target_offset: None,
+                    replication_id: None,
+                })
+            }
             (result, _) => result,
         }
     }
 
-    async fn follow(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
+    async fn replicate_from(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
         self.reach(replica).await?;
         let mut caches = self.state();
-        let Some((history, offset)) = caches.servers.get(&master.site).map(|one| (one.history, one.offset)) else {
+        let Some((history, offset)) = caches
+            .servers
+            .get(&master.site)
+            .map(|one| (one.replication_id, one.offset))
+        else {
             return Ok(());
         };
         if let Some(server) = caches.servers.get_mut(&replica.site) {
             let wiped = server.offset > offset && offset == 0;
-            server.follows = Some(master.site.clone());
-            server.history = history;
+            server.replica_of = Some(master.site.clone());
+            server.replication_id = history;
             server.offset = offset;
             if wiped {
-                caches.violate(format!("\"{}\" is wiped by an empty master", replica.site));
+                caches.record_violation(format!("\"{}\" is wiped by an empty master", replica.site));
             }
         }
         Ok(())
     }
 
-    async fn lead(&self, replica: &CacheAddress) -> Result<(), CacheError> {
+    async fn promote(&self, replica: &CacheAddress) -> Result<(), CacheError> {
         self.reach(replica).await?;
-        self.judge_lead(&replica.site);
+        self.check_cache_promotion(&replica.site);
         self.state().promote(&replica.site);
-        self.note(|| format!("the cache of \"{}\" was promoted with its current data", replica.site));
+        self.record_event(|| format!("the cache of \"{}\" was promoted with its current data", replica.site));
         Ok(())
     }
 
-    async fn cut_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
+    async fn disconnect_clients(&self, at: &CacheAddress) -> Result<u64, CacheError> {
         self.reach(at).await.map(|()| 0)
     }
 }
 
 impl CachePublication for SimCaches {
     async fn cache_pods(&self, _: &Group, site: &SiteName) -> Result<Vec<CachePod>, PublicationError> {
-        self.travel().await;
+        self.simulate_latency().await;
         let uid = format!("cache-{site}");
         Ok(vec![CachePod { uid, manager: None }])
     }
@@ -357,7 +368,7 @@ impl CachePublication for SimCaches {
         group: &Group,
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> Result<u32, PublicationError> {
-        self.travel().await;
+        self.simulate_latency().await;
         if self.world.state().published.labels_fail {
             return Err(failed("labels of the caches", group));
         }

@@ -9,11 +9,11 @@ use bloodraven_types::{Group, SiteName};
 
 /// Whether a cache server responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CacheAnswers {
+pub enum CacheReachability {
     /// The server responds.
-    Yes,
+    Responsive,
     /// The server is frozen or partitioned, and may still serve other clients.
-    No,
+    Unresponsive,
     /// The server's process has exited.
     Gone,
 }
@@ -24,7 +24,7 @@ pub enum TakeoverFault {
     /// The takeover takes this long, then responds.
     Slow(Duration),
     /// The takeover succeeds, but its response is lost.
-    Unheard,
+    ResponseLost,
     /// The takeover succeeds, but its response is delayed by this duration.
     Late(Duration),
     /// The takeover has no effect and no response.
@@ -32,20 +32,20 @@ pub enum TakeoverFault {
     /// The takeover is refused.
     Refused,
     /// There is no response, and the master exits this long after the replica has given up, which leaves no master.
-    ObeyedLate(Duration),
+    ExecutedLate(Duration),
 }
 
 /// A cache server.
 #[derive(Clone, Debug)]
 pub struct SimCacheServer {
     /// The site whose cache this one replicates from; `None` for a master.
-    pub follows: Option<SiteName>,
+    pub replica_of: Option<SiteName>,
     /// The replication id.
-    pub history: u64,
+    pub replication_id: u64,
     /// The number of writes that the server has.
     pub offset: u64,
     /// Whether the server responds.
-    pub answers: CacheAnswers,
+    pub reachability: CacheReachability,
     /// The virtual time at which the process started; `None` if it predates the simulation.
     pub started: Option<Duration>,
 }
@@ -60,7 +60,7 @@ pub struct Caches {
     /// The labels of each site's pods.
     pub labels: BTreeMap<SiteName, CacheLabels>,
     /// The number of takeover requests, keyed by run id or, outside a run, by intent time.
-    pub asked: BTreeMap<String, u32>,
+    pub takeover_requests: BTreeMap<String, u32>,
     /// The number of writes acknowledged to clients.
     pub acknowledged: u64,
     /// Whether the latest takeover moved every acknowledged write.
@@ -77,7 +77,7 @@ impl Caches {
     pub(crate) fn is_served_by(&self, group: &Group, site: &SiteName) -> bool {
         let labels = self.labels.iter().filter(|(site, _)| group.site(site).is_some());
         let served: Vec<_> = labels.filter(|(_, labels)| labels.traffic).collect();
-        let leads = self.servers.get(site).is_some_and(|server| server.follows.is_none());
+        let leads = self.servers.get(site).is_some_and(|server| server.replica_of.is_none());
         matches!(served.as_slice(), [(served, _)] if *served == site) && leads
     }
 
@@ -87,10 +87,12 @@ impl Caches {
         let (Some(source), Some(target)) = (source, target) else {
             return false;
         };
-        source.answers == CacheAnswers::Yes && target.answers == CacheAnswers::Yes && source.history == target.history
+        source.reachability == CacheReachability::Responsive
+            && target.reachability == CacheReachability::Responsive
+            && source.replication_id == target.replication_id
     }
 
-    pub(crate) fn violate(&mut self, what: impl Into<String>) {
+    pub(crate) fn record_violation(&mut self, what: impl Into<String>) {
         self.violations.push(what.into());
     }
 
@@ -101,13 +103,14 @@ impl Caches {
             .find(|(site, server)| {
                 // Clients follow the Service. Before any label is set, they use the master.
                 let led = self.labels.is_empty() || self.labels.get(*site).is_some_and(|labels| labels.traffic);
-                led && server.follows.is_none() && server.answers == CacheAnswers::Yes
+                led && server.replica_of.is_none() && server.reachability == CacheReachability::Responsive
             })
             .map(|(site, _)| site.clone());
         let Some(leading) = leading else { return };
         self.acknowledged += 1;
         for (site, server) in &mut self.servers {
-            let receives = server.follows.as_ref() == Some(&leading) && server.answers == CacheAnswers::Yes;
+            let receives =
+                server.replica_of.as_ref() == Some(&leading) && server.reachability == CacheReachability::Responsive;
             if *site == leading || receives {
                 server.offset += 1;
             }
@@ -119,8 +122,8 @@ impl Caches {
         self.histories += 1;
         let history = self.histories;
         if let Some(server) = self.servers.get_mut(site) {
-            server.follows = None;
-            server.history = history;
+            server.replica_of = None;
+            server.replication_id = history;
         }
     }
 
@@ -129,7 +132,7 @@ impl Caches {
         let offset = self.servers.get(source).map(|server| server.offset);
         self.moved_all = Some(offset == Some(self.acknowledged));
         if let Some(server) = self.servers.get_mut(source) {
-            server.answers = CacheAnswers::Gone;
+            server.reachability = CacheReachability::Gone;
         }
         if let (Some(server), Some(offset)) = (self.servers.get_mut(target), offset) {
             server.offset = offset;
@@ -140,21 +143,21 @@ impl Caches {
 
 impl Caches {
     /// Whether every cache responds and none is a master.
-    pub(crate) fn no_cache_leads(&self) -> bool {
+    pub(crate) fn has_no_master(&self) -> bool {
         let mut servers = self.servers.values();
-        servers.all(|server| server.answers == CacheAnswers::Yes && server.follows.is_some())
+        servers.all(|server| server.reachability == CacheReachability::Responsive && server.replica_of.is_some())
     }
 
     /// Restarts a cache empty with its original configuration: as a replica of the cache at site `first`.
-    pub(crate) fn come_back_as_configured(&mut self, site: &str, first: &str, now: Duration) {
+    pub(crate) fn restart_as_configured(&mut self, site: &str, first: &str, now: Duration) {
         self.histories += 1;
         let history = self.histories;
         if let Some(server) = self.servers.get_mut(&SiteName::new(site)) {
-            server.follows = (site != first).then(|| SiteName::new(first));
-            server.history = history;
+            server.replica_of = (site != first).then(|| SiteName::new(first));
+            server.replication_id = history;
             server.offset = 0;
             server.started = Some(now);
-            server.answers = CacheAnswers::Yes;
+            server.reachability = CacheReachability::Responsive;
         }
     }
 
@@ -163,26 +166,26 @@ impl Caches {
         self.violations.clone()
     }
 
-    pub(crate) fn answer(&mut self, site: &str, answers: CacheAnswers) {
+    pub(crate) fn set_reachability(&mut self, site: &str, answers: CacheReachability) {
         if let Some(server) = self.servers.get_mut(&SiteName::new(site)) {
-            server.answers = answers;
+            server.reachability = answers;
         }
     }
 
     /// Makes a cache responsive again. A stopped cache restarts as a master with a new replication id and `keeps`
     /// thirds of its data.
-    pub(crate) fn come_back(&mut self, site: &str, keeps: u64, now: Duration) {
+    pub(crate) fn recover(&mut self, site: &str, keeps: u64, now: Duration) {
         self.histories += 1;
         let history = self.histories;
         let Some(server) = self.servers.get_mut(&SiteName::new(site)) else {
             return;
         };
-        if server.answers == CacheAnswers::Gone {
-            server.follows = None;
-            server.history = history;
+        if server.reachability == CacheReachability::Gone {
+            server.replica_of = None;
+            server.replication_id = history;
             server.offset = server.offset * keeps / 3;
             server.started = Some(now);
         }
-        server.answers = CacheAnswers::Yes;
+        server.reachability = CacheReachability::Responsive;
     }
 }

@@ -16,12 +16,12 @@ pub(crate) struct Call {
     pub(crate) sent: Duration,
     pub(crate) session: u64,
     pub(crate) statement: Statement,
-    pub(crate) fate: Fate,
+    pub(crate) fate: CallOutcome,
 }
 
 /// The predetermined outcome of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum CallOutcome {
     /// The statement executes and its response arrives.
     Answered,
     /// The statement executes, but its response is lost.

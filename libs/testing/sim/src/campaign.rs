@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::invariant::Violation;
 use crate::mutant::Mutant;
-use crate::story::{EndState, Playback, Plot, Script, tell};
+use crate::story::{EndState, RunOptions, ScenarioKind, Script, run_script};
 
 /// How many seeds a thread takes at a time.
 const SEED_BATCH_SIZE: u64 = 16;
@@ -19,7 +19,7 @@ const MAX_FAILED_SEEDS: usize = 50;
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The scenario family.
-    pub plot: Plot,
+    pub plot: ScenarioKind,
     /// The seeds.
     pub seeds: Range<u64>,
     /// The number of threads.
@@ -30,7 +30,7 @@ pub struct Campaign {
 
 /// The result of testing one mutant.
 #[derive(Clone, Debug)]
-pub struct Caught {
+pub struct MutantResult {
     /// The mutant.
     pub mutant: Mutant,
     /// The first seed that detects the mutant, with its violation; `None` if no seed does.
@@ -51,16 +51,16 @@ pub struct Report {
     /// The number of simulations per outcome of the last run.
     pub outcomes: BTreeMap<String, u64>,
     /// Total virtual time.
-    pub told: Duration,
+    pub virtual_time: Duration,
     /// The first violation of each failing seed, for at most a few dozen seeds.
     pub failed: BTreeMap<u64, Violation>,
 }
 
 impl Report {
-    fn add(&mut self, seed: u64, told: crate::story::Told) {
+    fn add(&mut self, seed: u64, told: crate::story::SimulationResult) {
         self.seeds += 1;
         self.runs += told.runs;
-        self.told += told.took;
+        self.virtual_time += told.took;
         *self.outcomes.entry(told.outcome).or_default() += 1;
         self.ends.insert(told.end);
         if let Some(violation) = told.violations.into_iter().next() {
@@ -76,7 +76,7 @@ impl Report {
         self.seeds += other.seeds;
         self.violations += other.violations;
         self.runs += other.runs;
-        self.told += other.told;
+        self.virtual_time += other.virtual_time;
         self.ends.extend(other.ends);
         for (outcome, times) in other.outcomes {
             *self.outcomes.entry(outcome).or_default() += times;
@@ -87,7 +87,7 @@ impl Report {
 
 impl Campaign {
     /// Runs the campaign. `progress` is called periodically with the number of completed seeds and of failed seeds.
-    pub fn play(&self, progress: impl Fn(u64, u64) + Sync) -> Report {
+    pub fn run(&self, progress: impl Fn(u64, u64) + Sync) -> Report {
         let next = AtomicU64::new(self.seeds.start);
         let (done, failed) = (AtomicU64::new(0), AtomicU64::new(0));
         let began = Instant::now();
@@ -101,7 +101,7 @@ impl Campaign {
                     break;
                 }
                 for seed in first..self.seeds.end.min(first + SEED_BATCH_SIZE) {
-                    let told = tell(&Script::about(self.plot, seed), Playback::default());
+                    let told = run_script(&Script::generate(self.plot, seed), RunOptions::default());
                     if !told.violations.is_empty() {
                         failed.fetch_add(1, Ordering::Relaxed);
                     }
@@ -123,20 +123,25 @@ impl Campaign {
 }
 
 /// Runs each mutant from seed 0 until an invariant is violated, for at most `most` seeds.
-pub fn catch_mutants(mutants: &[Mutant], most: u64, jobs: usize, progress: impl Fn(&Caught) + Sync) -> Vec<Caught> {
+pub fn test_mutants(
+    mutants: &[Mutant],
+    most: u64,
+    jobs: usize,
+    progress: impl Fn(&MutantResult) + Sync,
+) -> Vec<MutantResult> {
     let next = AtomicUsize::new(0);
     let all = Mutex::new(Vec::new());
     let work = || {
         while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
-            let playback = Playback {
+            let playback = RunOptions {
                 journal: false,
                 mutant: Some(mutant),
             };
             let by = (0..most).find_map(|seed| {
-                let told = tell(&Script::about(mutant.plot(), seed), playback);
+                let told = run_script(&Script::generate(mutant.scenario_kind(), seed), playback);
                 told.violations.into_iter().next().map(|violation| (seed, violation))
             });
-            let caught = Caught { mutant, by };
+            let caught = MutantResult { mutant, by };
             progress(&caught);
             all.lock().unwrap_or_else(PoisonError::into_inner).push(caught);
         }

@@ -9,7 +9,7 @@ use crate::server::Server;
 use crate::statement::Refusal;
 
 /// The lag of a new channel that has no predecessor to inherit it from.
-const LAG: Duration = Duration::from_millis(5);
+const DEFAULT_LAG: Duration = Duration::from_millis(5);
 
 impl Server {
     /// Starts the receivers. Whether a receiver acknowledges is fixed when it starts.
@@ -41,7 +41,7 @@ impl Server {
     }
 
     pub(crate) fn start_replica(&mut self, up_at: Duration) -> Result<(), Refusal> {
-        self.is_replica()?;
+        self.require_replica()?;
         self.start_receivers(up_at);
         self.channels.iter_mut().for_each(|one| one.start(up_at));
         Ok(())
@@ -57,7 +57,7 @@ impl Server {
     }
 
     pub(crate) fn apply_relay_log(&mut self, drop_delay: bool, up_at: Duration) -> Result<(), Refusal> {
-        self.is_replica()?;
+        self.require_replica()?;
         for channel in &mut self.channels {
             channel.sql_started = true;
             channel.up_at = up_at;
@@ -69,7 +69,7 @@ impl Server {
     }
 
     pub(crate) fn reset_replica_all(&mut self) -> Result<(), Refusal> {
-        if self.replicates() {
+        if self.is_replicating() {
             return Err((3081, "the replication threads run"));
         }
         self.channels.clear();
@@ -77,10 +77,10 @@ impl Server {
     }
 
     pub(crate) fn change_source(&mut self, source: &ReplicationSource) -> Result<(), Refusal> {
-        if self.replicates() {
+        if self.is_replicating() {
             return Err((3021, "the replication threads run"));
         }
-        let lag = self.channels.first().map_or(LAG, |one| one.lag);
+        let lag = self.channels.first().map_or(DEFAULT_LAG, |one| one.lag);
         let mut channel = Replica::running((source.host.clone(), source.port), lag);
         // Options that the statement does not name keep their values.
         channel.delay = self.channels.first().map(|one| one.delay).unwrap_or_default();
@@ -97,14 +97,14 @@ impl Server {
         Ok(())
     }
 
-    fn is_replica(&self) -> Result<(), Refusal> {
+    fn require_replica(&self) -> Result<(), Refusal> {
         if self.channels.is_empty() {
             return Err((1200, "the server is no replica"));
         }
         Ok(())
     }
 
-    fn replicates(&self) -> bool {
+    fn is_replicating(&self) -> bool {
         self.channels.iter().any(|one| one.io_started || one.sql_started)
     }
 }

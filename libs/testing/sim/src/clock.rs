@@ -28,7 +28,7 @@ impl Clock for SimClock {
     fn monotonic(&self) -> Duration {
         let now = self.0.time.now();
         let state = self.0.state();
-        let who = self.0.who();
+        let who = self.0.process_name();
         let mistaken = match who {
             PROBER => state.has_mutant(Mutant::WaiterOnWallClock),
             _ => who.starts_with("sidecar-") && state.has_mutant(Mutant::SidecarOnWallClock),

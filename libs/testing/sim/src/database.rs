@@ -7,11 +7,11 @@ use std::time::Duration;
 use bloodraven_ports::{Database, DatabaseError, ServerAddress};
 use bloodraven_types::SiteName;
 
-use crate::call::{Call, Fate};
-use crate::held_up::LOCK_WAIT;
+use crate::call::{Call, CallOutcome};
+use crate::held_up::LOCK_WAIT_TIMEOUT;
 
 use crate::server::{Link, Server, ServerSession};
-use crate::statement::{Answer, Applied, Fault, Kind, Statement, no_answer, refused};
+use crate::statement::{Applied, Fault, Kind, Response, Statement, no_response_error, refused};
 use crate::world::{Arrival, Outcome, World, WorldState};
 
 /// The connection timeout.
@@ -39,7 +39,7 @@ pub struct SimSession {
 }
 
 /// A statement that was sent.
-struct Sent {
+struct SentStatement {
     ticket: u64,
     reply_at: Duration,
     fault: Option<Fault>,
@@ -65,7 +65,7 @@ impl Database for SimDatabase {
         };
         let opened = {
             let mut state = self.0.state();
-            state.connect(address, self.0.who())
+            state.connect(address, self.0.process_name())
         };
         match opened {
             Ok((site, id)) => {
@@ -96,7 +96,7 @@ impl Database for SimDatabase {
 impl SimDatabase {
     /// Tests the replication credentials by connecting, without leaving a session behind.
     async fn log_in(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
-        let fault = self.0.state().strike(&address.site, Kind::ReplicationLogin);
+        let fault = self.0.state().match_fault(&address.site, Kind::ReplicationLogin);
         if let Some(Fault::Refuse(code)) = fault {
             return Err(refused(
                 &address.site,
@@ -114,24 +114,24 @@ impl WorldState {
     fn connect(&mut self, address: &ServerAddress, by: &'static str) -> Result<(SiteName, u64), Option<DatabaseError>> {
         let wanted = (address.host.clone(), address.port);
         let found = self.servers.values().find(|server| server.address == wanted);
-        let Some((site, link)) = found.map(|server| (server.site.clone(), server.answers())) else {
+        let Some((site, link)) = found.map(|server| (server.site.clone(), server.reachability())) else {
             return Err(None);
         };
-        if !self.reaches_site(by, &site) || !self.hears_site(by, &site) {
+        if !self.can_reach_site(by, &site) || !self.can_receive_from_site(by, &site) {
             return Err(None);
         }
-        match (self.strike(&site, Kind::Open), link) {
+        match (self.match_fault(&site, Kind::Open), link) {
             (Some(Fault::Refuse(code)), Link::Up) => {
                 return Err(Some(refused(&site, Kind::Open, code, "as the test wants it")));
             }
             (Some(Fault::Slow(_)) | None, Link::Up) => {}
-            (Some(_), Link::Up) | (_, Link::Silent) => return Err(None),
-            (_, Link::Refusing) => return Err(Some(no_answer(&site, Kind::Open, "connection refused"))),
+            (Some(_), Link::Up) | (_, Link::Unresponsive) => return Err(None),
+            (_, Link::Refusing) => return Err(Some(no_response_error(&site, Kind::Open, "connection refused"))),
         }
         let id = self.next_session;
         self.next_session += 1;
         if let Some(server) = self.servers.get_mut(&site) {
-            if let Err(refusal) = server.mysqld.connect(id, true, LOCK_WAIT) {
+            if let Err(refusal) = server.mysqld.connect(id, true, LOCK_WAIT_TIMEOUT) {
                 return Err(Some(refused(&site, Kind::Open, refusal.number(), &refusal.to_string())));
             }
             server.sessions.insert(id, ServerSession::default());
@@ -139,35 +139,35 @@ impl WorldState {
         Ok((site, id))
     }
 
-    fn strike(&mut self, site: &SiteName, kind: Kind) -> Option<Fault> {
-        let fault = self.rules.iter_mut().find_map(|rule| rule.strike(site, kind))?;
+    fn match_fault(&mut self, site: &SiteName, kind: Kind) -> Option<Fault> {
+        let fault = self.rules.iter_mut().find_map(|rule| rule.match_fault(site, kind))?;
         // The server was unreliable until now, so it counts as newly reachable.
         self.mark_reachable(site);
         Some(fault)
     }
 
     /// Sends a statement and schedules its arrival.
-    fn send(&mut self, by: &'static str, site: &SiteName, session: u64, statement: Statement) -> Sent {
-        let waits = statement.kind() == Kind::StopReplica && self.waits_for_rest(site);
+    fn send(&mut self, by: &'static str, site: &SiteName, session: u64, statement: Statement) -> SentStatement {
+        let waits = statement.kind() == Kind::StopReplica && self.has_partial_transaction(site);
         let waits = waits.then_some(Fault::Unsettled(Applied::Later(STOP_REPLICA_DELAY)));
-        let fault = self.strike(site, statement.kind()).or(waits);
+        let fault = self.match_fault(site, statement.kind()).or(waits);
         let travel = self.random.duration(&NETWORK_LATENCY);
         let sent = self.now;
         let mut at = sent + travel;
         let fate = match &fault {
-            None => Fate::Answered,
-            Some(Fault::Refuse(code)) => Fate::Refused(*code),
+            None => CallOutcome::Answered,
+            Some(Fault::Refuse(code)) => CallOutcome::Refused(*code),
             Some(Fault::Slow(extra)) => {
                 at += *extra;
-                Fate::Answered
+                CallOutcome::Answered
             }
-            Some(Fault::Killed { applied: true } | Fault::Unsettled(Applied::Before)) => Fate::Unanswered,
+            Some(Fault::Killed { applied: true } | Fault::Unsettled(Applied::Before)) => CallOutcome::Unanswered,
             Some(Fault::Killed { applied: false } | Fault::Unsettled(Applied::Never) | Fault::Unreachable) => {
-                Fate::Lost
+                CallOutcome::Lost
             }
             Some(Fault::Unsettled(Applied::Later(delay))) => {
                 at += STATEMENT_TIMEOUT + *delay;
-                Fate::Unanswered
+                CallOutcome::Unanswered
             }
         };
         if let Some(session) = self
@@ -188,7 +188,7 @@ impl WorldState {
                 fate,
             })
         });
-        Sent {
+        SentStatement {
             ticket,
             reply_at: at + travel,
             fault,
@@ -207,13 +207,13 @@ impl WorldState {
         session.orphaned = true;
         session.lingers = lingers;
         if !lingers && session.pending == 0 {
-            server.end_session(id);
+            server.kill_session(id);
         }
     }
 }
 
 impl SimSession {
-    async fn call(&mut self, statement: Statement) -> Result<Answer, DatabaseError> {
+    async fn call(&mut self, statement: Statement) -> Result<Response, DatabaseError> {
         let kind = statement.kind();
         if self.broken {
             return Err(DatabaseError::Unreachable {
@@ -221,22 +221,22 @@ impl SimSession {
                 detail: "the session has ended".to_owned(),
             });
         }
-        let who = self.world.who();
-        let pretended = self.world.state().pretended(who, &statement);
+        let who = self.world.process_name();
+        let pretended = self.world.state().fabricate_response(who, &statement);
         if let Some(answer) = pretended {
             return Ok(answer);
         }
-        let result = self.ask(statement).await;
-        self.world.state().misread(who, &self.site, kind, result)
+        let result = self.round_trip(statement).await;
+        self.world.state().corrupt_response(who, &self.site, kind, result)
     }
 
-    async fn ask(&mut self, statement: Statement) -> Result<Answer, DatabaseError> {
+    async fn round_trip(&mut self, statement: Statement) -> Result<Response, DatabaseError> {
         let kind = statement.kind();
         let began = self.world.time.now();
         let sent = self
             .world
             .state()
-            .send(self.world.who(), &self.site, self.id, statement);
+            .send(self.world.process_name(), &self.site, self.id, statement);
         let give_up = began + STATEMENT_TIMEOUT;
         self.world.time.sleep_until(sent.reply_at.min(give_up)).await;
         while self.world.time.now() < give_up && self.world.state().is_held_up(&self.site, self.id) {
@@ -246,39 +246,39 @@ impl SimSession {
         match outcome {
             Some(Outcome::Call(Ok(answer))) => Ok(answer),
             Some(Outcome::Call(Err(error))) => {
-                self.broken = error.is_no_answer();
+                self.broken = error.is_unresponsive();
                 Err(error)
             }
-            Some(Outcome::Silence | Outcome::Request(_) | Outcome::Lease(_)) | None => {
+            Some(Outcome::NoResponse | Outcome::Request(_) | Outcome::Lease(_)) | None => {
                 self.broken = true;
-                Err(self.timed_out(kind, &sent, give_up).await)
+                Err(self.timeout_error(kind, &sent, give_up).await)
             }
         }
     }
 
     /// Builds the error for a timed-out statement, which depends on whether the session could be killed.
-    async fn timed_out(&self, kind: Kind, sent: &Sent, give_up: Duration) -> DatabaseError {
+    async fn timeout_error(&self, kind: Kind, sent: &SentStatement, give_up: Duration) -> DatabaseError {
         if sent.fault != Some(Fault::Unreachable) {
             self.world.time.sleep_until(give_up).await;
         }
         let unsettled = matches!(sent.fault, Some(Fault::Unsettled(_)));
         let mut state = self.world.state();
         state.results.remove(&sent.ticket);
-        let by = self.world.who();
-        let up = state.servers.get(&self.site).map(Server::answers) == Some(Link::Up);
-        let reachable = up && state.reaches_site(by, &self.site) && state.hears_site(by, &self.site);
+        let by = self.world.process_name();
+        let up = state.servers.get(&self.site).map(Server::reachability) == Some(Link::Up);
+        let reachable = up && state.can_reach_site(by, &self.site) && state.can_receive_from_site(by, &self.site);
         let detail = "no answer in time";
         if !reachable || unsettled || sent.fault == Some(Fault::Unreachable) {
-            return no_answer(&self.site, kind, detail);
+            return no_response_error(&self.site, kind, detail);
         }
-        if let Some(error) = state.abandoned(&self.site, kind) {
-            state.witness.told_dead.insert(self.id);
+        if let Some(error) = state.abandonment_error(&self.site, kind) {
+            state.witness.reported_killed.insert(self.id);
             return error;
         }
         // The session was killed from another connection and confirmed gone, so a statement still in flight has no
         // effect.
         if let Some(server) = state.servers.get_mut(&self.site) {
-            server.end_session(self.id);
+            server.kill_session(self.id);
         }
         DatabaseError::Killed {
             site: self.site.clone(),
@@ -287,7 +287,7 @@ impl SimSession {
         }
     }
 
-    async fn done(&mut self, statement: Statement) -> Result<(), DatabaseError> {
+    async fn execute(&mut self, statement: Statement) -> Result<(), DatabaseError> {
         self.call(statement).await.map(drop)
     }
 

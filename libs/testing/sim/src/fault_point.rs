@@ -29,11 +29,11 @@ pub(crate) struct Hook {
 impl World {
     /// Runs `action` the next time this point is reached.
     pub fn at(&self, moment: FaultPoint, action: impl FnOnce(&mut WorldState) + Send + 'static) {
-        self.at_later(moment, 0, action);
+        self.at_occurrence(moment, 0, action);
     }
 
     /// Runs `action` at this point, after skipping `skip` occurrences.
-    pub fn at_later(&self, moment: FaultPoint, skip: u32, action: impl FnOnce(&mut WorldState) + Send + 'static) {
+    pub fn at_occurrence(&self, moment: FaultPoint, skip: u32, action: impl FnOnce(&mut WorldState) + Send + 'static) {
         self.state().hooks.push(Hook {
             moment,
             skip,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::lease::sidecar::{GuardProbe, ServerProbe, ServerProbeError};
 use bloodraven_types::SiteName;
 
-use crate::held_up::GUARD;
+use crate::held_up::GUARD_SESSION;
 use crate::invariant::Invariant;
 use crate::journal::Event;
 use crate::mutant::Mutant;
@@ -14,7 +14,7 @@ use crate::mysqld::{self, Variable};
 use crate::processes::sidecar_of;
 use crate::server::{Link, Server};
 use crate::sites::known_site;
-use crate::story::{OnServer, What};
+use crate::story::{DisturbanceKind, ServerFault};
 use crate::world::{Arrival, WorldState};
 
 /// Grace period for a newly started sidecar, which knows nothing about an unresponsive server.
@@ -30,14 +30,14 @@ const BOOT_TIME: Duration = Duration::from_secs(3);
 
 impl WorldState {
     /// Starts the guard in every server, each at a random offset.
-    pub(crate) fn post_guards(&mut self) {
+    pub(crate) fn start_guards(&mut self) {
         let sites: Vec<SiteName> = self.servers.keys().cloned().collect();
         for site in sites {
             // The sidecars have started by then.
             let first = self.now + GUARD_FENCE_TIME + self.random.duration(&(Duration::ZERO..=GUARD_POLL_INTERVAL));
             // A simulation starts in the middle of a lease, which earlier sidecars have already reported to the guard.
             let until = self.now + INITIAL_LEASE_REMAINING;
-            self.change(site.as_str(), |server| server.told_until = until);
+            self.change(site.as_str(), |server| server.guard_deadline = until);
             self.schedule(first, |_| Arrival::Guard(site));
         }
     }
@@ -48,12 +48,15 @@ impl WorldState {
         let hangs = self.has_mutant(Mutant::GuardHangsUnderBackup);
         let writers_stay = self.has_mutant(Mutant::WritersToldByFence);
         let begins = self.servers.get(&site).is_some_and(|server| {
-            let runs = server.link != Link::Refusing && !server.frozen && !(hangs && server.mysqld.scheduler_waits());
+            let runs =
+                server.link != Link::Refusing && !server.frozen && !(hangs && server.mysqld.is_scheduler_blocked());
             let fenced = server.read_only && server.super_read_only;
-            runs && !fenced && server.guarded_until.max(server.told_until) <= now && !server.mysqld.is_connected(GUARD)
+            runs && !fenced
+                && server.guarded_until.max(server.guard_deadline) <= now
+                && !server.mysqld.is_connected(GUARD_SESSION)
         });
         if begins && !self.has_mutant(Mutant::GuardMissing) {
-            self.by_sidecar(
+            self.change_as_sidecar(
                 &site,
                 "guard",
                 "fencing because no sidecar holds the guard lock",
@@ -65,13 +68,17 @@ impl WorldState {
                     // Kill the sessions that may still write first. Otherwise a client could receive an acknowledgement for
                     // a commit that only this site has.
                     if !writers_stay {
-                        server.end_writers();
+                        server.kill_writers();
                     }
-                    server.let_go();
-                    server.mysqld.set_at_once(Variable::EventScheduler, false);
+                    server.release_waiting_commits();
+                    server.mysqld.set_immediately(Variable::EventScheduler, false);
                 },
             );
-            self.ask_locally(&site, GUARD, mysqld::Statement::Set(Variable::SuperReadOnly, true));
+            self.send_locally(
+                &site,
+                GUARD_SESSION,
+                mysqld::Statement::Set(Variable::SuperReadOnly, true),
+            );
         }
         self.handle_guard_result(&site);
         self.schedule(now + GUARD_POLL_INTERVAL, |_| Arrival::Guard(site));
@@ -80,37 +87,37 @@ impl WorldState {
     /// Handles the result of the guard's fence. On success, restores the other settings; on failure, kills the blocking
     /// sessions before the next attempt.
     fn handle_guard_result(&mut self, site: &SiteName) {
-        let Some(outcome) = self.local_answer(site, GUARD) else {
+        let Some(outcome) = self.take_local_result(site, GUARD_SESSION) else {
             return;
         };
         self.change(site.as_str(), |server| {
-            server.mysqld.kill_session(GUARD);
+            server.mysqld.kill_session(GUARD_SESSION);
             if outcome.is_err() {
-                server.end_blocking_sessions();
+                server.kill_blocking_sessions();
                 return;
             }
             server.offline_mode = server.offline_before_guard.take().unwrap_or(false);
-            server.mysqld.set_at_once(Variable::EventScheduler, true);
+            server.mysqld.set_immediately(Variable::EventScheduler, true);
         });
     }
 
     /// Probes the server as a process on the same host would.
     pub(crate) fn probe_locally(&self, site: &SiteName) -> Result<ServerProbe, ServerProbeError> {
         let Some(server) = self.servers.get(site) else {
-            return Err(ServerProbeError::Silent);
+            return Err(ServerProbeError::Unresponsive);
         };
         if server.frozen {
-            return Err(ServerProbeError::Silent);
+            return Err(ServerProbeError::Unresponsive);
         }
         match server.link {
-            Link::Refusing => Err(ServerProbeError::Gone),
-            Link::Silent => Err(ServerProbeError::Silent),
+            Link::Refusing => Err(ServerProbeError::Exited),
+            Link::Unresponsive => Err(ServerProbeError::Unresponsive),
             Link::Up => Ok(ServerProbe {
                 server_uuid: server.uuid,
-                writable: !self.reads_fenced(server) && !server.is_shut_for_clone(),
+                writable: !self.appears_fenced(server) && !server.is_shut_for_clone(),
                 offline_mode: server.offline_mode,
                 guard: GuardProbe {
-                    watches: !self.has_mutant(Mutant::GuardMissing),
+                    is_running: !self.has_mutant(Mutant::GuardMissing),
                     has_fenced: false,
                 },
             }),
@@ -119,14 +126,14 @@ impl WorldState {
 
     /// Whether the server reads as fenced. `super_read_only` alone is not enough: it reads ON while a fence still waits
     /// for its locks.
-    fn reads_fenced(&self, server: &Server) -> bool {
-        let shown = server.mysqld.shown();
+    fn appears_fenced(&self, server: &Server) -> bool {
+        let shown = server.mysqld.visible_variables();
         shown.super_read_only && (shown.read_only || self.has_mutant(Mutant::OneFlagTakenForFence))
     }
 
     /// Records in the journal an action that a sidecar is about to take.
     pub(crate) fn record_sidecar_action(&mut self, site: &SiteName, by: &'static str, what: &'static str) {
-        self.note(|| Event::Guarded {
+        self.record_event(|| Event::SidecarAction {
             site: site.clone(),
             by,
             what,
@@ -135,7 +142,7 @@ impl WorldState {
 
     /// Applies a change by the sidecar or guard, and marks the server as disturbed because a run's assumptions may no
     /// longer hold.
-    pub(crate) fn by_sidecar(
+    pub(crate) fn change_as_sidecar(
         &mut self,
         site: &SiteName,
         by: &'static str,
@@ -148,9 +155,9 @@ impl WorldState {
     }
 
     /// Makes the server writable for the `SidecarUnfences` mutant, and records the violation.
-    pub(crate) fn open_as_sidecar(&mut self, site: &SiteName, by: &'static str) {
-        self.by_sidecar(site, by, "super_read_only=OFF", Server::open);
-        self.violate(
+    pub(crate) fn make_writable_as_sidecar(&mut self, site: &SiteName, by: &'static str) {
+        self.change_as_sidecar(site, by, "super_read_only=OFF", Server::open);
+        self.record_violation(
             Invariant::OnlyFences,
             format_args!("\"{site}\" was opened by its sidecar"),
         );
@@ -171,12 +178,12 @@ impl WorldState {
         let Some(since) = self.witness.frozen_at.remove(&site) else {
             return;
         };
-        if self.was_away_since(sidecar_of(&site), since.saturating_sub(SIDECAR_GRACE_PERIOD)) {
+        if self.was_unavailable_since(sidecar_of(&site), since.saturating_sub(SIDECAR_GRACE_PERIOD)) {
             let until = self.now() + GUARD_FENCE_TIME + SIDECAR_GRACE_PERIOD;
             self.witness.excused_until.insert(site.clone(), until);
         }
         self.change(site.as_str(), |server| server.frozen = false);
-        self.judge_writers(None);
+        self.check_one_writer(None);
     }
 
     /// Sends SIGKILL to a server, which restarts read-only shortly afterwards.
@@ -184,7 +191,7 @@ impl WorldState {
         let Some(name) = known_site(site) else { return };
         self.restart_server(name);
         self.change(name, |server| server.link = Link::Refusing);
-        let what = What::Server(name, OnServer::Down(BOOT_TIME));
-        self.schedule(self.now + BOOT_TIME, |_| Arrival::Relief(what));
+        let what = DisturbanceKind::Server(name, ServerFault::Down(BOOT_TIME));
+        self.schedule(self.now + BOOT_TIME, |_| Arrival::DisturbanceEnd(what));
     }
 }

@@ -11,24 +11,24 @@ use bloodraven_ports::{BlockerKind, BlockingSession};
 use bloodraven_types::SiteName;
 
 use crate::call::Call;
-use crate::mysqld::{self, COMMITS, Refusal, Variable};
+use crate::mysqld::{self, Refusal, Variable, WAITING_COMMITS_SESSION};
 use crate::server::{Application, Link, Server};
-use crate::statement::{Kind, Statement, no_answer, refused};
+use crate::statement::{Kind, Statement, no_response_error, refused};
 use crate::work::Work;
 use crate::world::WorldState;
 
 /// The lock wait timeout of the controllers, sidecars and guard.
-pub(crate) const LOCK_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const LOCK_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The XA transaction of an application.
 const XID: mysqld::Xid = 1;
 /// The connection that a sidecar fences on.
-pub(crate) const SIDECAR: u64 = u64::MAX - 1;
+pub(crate) const SIDECAR_SESSION: u64 = u64::MAX - 1;
 /// The session of the guard's event.
-pub(crate) const GUARD: u64 = u64::MAX - 2;
+pub(crate) const GUARD_SESSION: u64 = u64::MAX - 2;
 
 impl Statement {
     /// The equivalent statement in the server's lock model, if this statement can block on a lock.
-    pub(crate) const fn under_locks(&self) -> Option<mysqld::Statement> {
+    pub(crate) const fn to_lock_model(&self) -> Option<mysqld::Statement> {
         match self {
             Self::SetSuperReadOnly | Self::FenceUnacknowledged => {
                 Some(mysqld::Statement::Set(Variable::SuperReadOnly, true))
@@ -37,8 +37,8 @@ impl Statement {
             Self::EnableEvent(_) => Some(mysqld::Statement::CreateEvent),
             Self::Observe
             | Self::Executed
-            | Self::TakeAuthority
-            | Self::ReleaseAuthority
+            | Self::AcquireRoleLock
+            | Self::ReleaseRoleLock
             | Self::OpenForWrites
             | Self::ApplicationSessions
             | Self::Kill(_)
@@ -52,25 +52,25 @@ impl Statement {
             | Self::StartReceiver
             | Self::WaitForExecuted
             | Self::StopReplica
-            | Self::WaitsForRest
-            | Self::EndWaitingAppliers
+            | Self::HasPartialTransaction
+            | Self::KillWaitingAppliers
             | Self::ReceiveFrom(_)
             | Self::ResetReplicaAll
             | Self::ChangeSource(_)
             | Self::StartReplica
             | Self::ApplyRelayLog { .. }
             | Self::ScheduledEvents
-            | Self::ShutForClone
+            | Self::PrepareForClone
             | Self::CloneFrom(_)
-            | Self::LetIn => None,
+            | Self::DisableOfflineMode => None,
         }
     }
 }
 
 impl Server {
     /// Kills the sessions that do this kind of work.
-    pub(crate) fn end_work(&mut self, work: Work) {
-        let told = work.told(0, 0);
+    pub(crate) fn kill_work(&mut self, work: Work) {
+        let told = work.to_blocking_session(0, 0);
         let own = |one: &BlockingSession| one.user == told.user && one.kind == told.kind;
         for one in self.blockers.iter().filter(|one| own(one)) {
             self.mysqld.kill_session(one.id);
@@ -79,7 +79,7 @@ impl Server {
     }
 
     /// Kills and rolls back every write statement, including those of administrators.
-    pub(crate) fn end_writers(&mut self) {
+    pub(crate) fn kill_writers(&mut self) {
         let writes = |one: &BlockingSession| one.kind == BlockerKind::Statement;
         for one in self.blockers.iter().filter(|one| writes(one)) {
             self.mysqld.kill_session(one.id);
@@ -88,15 +88,15 @@ impl Server {
     }
 
     /// Kills every session that blocks a fence, including administrators, whom `offline_mode` does not disconnect.
-    pub(crate) fn end_blocking_sessions(&mut self) {
-        for id in self.mysqld.in_the_way_of_fence() {
+    pub(crate) fn kill_blocking_sessions(&mut self) {
+        for id in self.mysqld.fence_blockers() {
             self.mysqld.kill_session(id);
             self.blockers.retain(|one| one.id != id);
         }
     }
 
     /// Kills all working sessions and rolls back prepared transactions, so that nothing blocks a fence.
-    pub(crate) fn end_all_work(&mut self) {
+    pub(crate) fn kill_all_work(&mut self) {
         for one in std::mem::take(&mut self.blockers) {
             self.mysqld.kill_session(one.id);
         }
@@ -109,7 +109,7 @@ impl Server {
         let (writer, statement) = (self.xa_session, mysqld::Statement::XaPrepare(XID));
         if let Some(id) = writer.filter(|id| self.mysqld.is_connected(*id)) {
             self.mysqld.send(Duration::ZERO, id, statement);
-            if self.mysqld.prepared().next().is_some() {
+            if self.mysqld.prepared_xids().next().is_some() {
                 self.commit(at);
             }
         }
@@ -117,17 +117,17 @@ impl Server {
 
     /// Holds the commit locks for as long as any commit waits for an acknowledgement.
     pub(crate) fn hold_commits(&mut self) {
-        let held = self.mysqld.is_connected(COMMITS);
+        let held = self.mysqld.is_connected(WAITING_COMMITS_SESSION);
         if self.waiting.is_empty() && held {
-            self.mysqld.set_at_once(Variable::SemiSync, false);
-            self.mysqld.kill_session(COMMITS);
+            self.mysqld.set_immediately(Variable::SemiSync, false);
+            self.mysqld.kill_session(WAITING_COMMITS_SESSION);
         } else if !self.waiting.is_empty() && !held {
-            self.mysqld.set_at_once(Variable::SemiSync, true);
+            self.mysqld.set_immediately(Variable::SemiSync, true);
             // Connect as an administrator, because `offline_mode` does not terminate a session that waits in its
             // commit.
-            let _ = self.mysqld.connect(COMMITS, true, Duration::MAX);
+            let _ = self.mysqld.connect(WAITING_COMMITS_SESSION, true, Duration::MAX);
             let write = Work::Writes.statement(Duration::ZERO);
-            self.mysqld.send(Duration::ZERO, COMMITS, write);
+            self.mysqld.send(Duration::ZERO, WAITING_COMMITS_SESSION, write);
         }
     }
 }
@@ -140,7 +140,7 @@ impl WorldState {
         self.held_up.insert((site.clone(), session), call);
         if let Some(server) = self.servers.get_mut(&site) {
             if shuts_out {
-                server.shut_out();
+                server.block_applications();
             }
             server.mysqld.send(now, session, statement);
         }
@@ -153,13 +153,13 @@ impl WorldState {
     }
 
     /// Sends a statement on the sidecar's or guard's own connection.
-    pub(crate) fn ask_locally(&mut self, site: &SiteName, session: u64, statement: mysqld::Statement) {
+    pub(crate) fn send_locally(&mut self, site: &SiteName, session: u64, statement: mysqld::Statement) {
         let now = self.now();
-        self.local_answers.remove(&(site.clone(), session));
+        self.local_results.remove(&(site.clone(), session));
         if let Some(server) = self.servers.get_mut(site) {
             if !server.mysqld.is_connected(session) {
                 // An administrator on the administrative port is never refused.
-                let _ = server.mysqld.connect(session, true, LOCK_WAIT);
+                let _ = server.mysqld.connect(session, true, LOCK_WAIT_TIMEOUT);
             }
             server.mysqld.send(now, session, statement);
         }
@@ -167,8 +167,8 @@ impl WorldState {
     }
 
     /// Takes the result of a local statement; `None` while it is blocked.
-    pub(crate) fn local_answer(&mut self, site: &SiteName, session: u64) -> Option<mysqld::Outcome> {
-        self.local_answers.remove(&(site.clone(), session))
+    pub(crate) fn take_local_result(&mut self, site: &SiteName, session: u64) -> Option<mysqld::Outcome> {
+        self.local_results.remove(&(site.clone(), session))
     }
 
     /// Starts a session that works for `length`, and returns its id.
@@ -178,7 +178,7 @@ impl WorldState {
         let server = self.server(site)?;
         server.mysqld.connect(id, work.is_admin(), Duration::MAX).ok()?;
         server.mysqld.send(now, id, work.statement(length));
-        server.blockers.push(work.told(id, length.as_secs()));
+        server.blockers.push(work.to_blocking_session(id, length.as_secs()));
         self.collect_results(&SiteName::new(site));
         Some(id)
     }
@@ -199,15 +199,15 @@ impl WorldState {
 
     fn collect_results(&mut self, site: &SiteName) {
         self.stirring = true;
-        let answers = self.servers.get_mut(site).map(|server| server.mysqld.take_answers());
+        let answers = self.servers.get_mut(site).map(|server| server.mysqld.take_results());
         for (session, outcome) in answers.unwrap_or_default() {
             let key = (site.clone(), session);
             if let Some(call) = self.held_up.remove(&key) {
-                self.end_call(&call, outcome);
-            } else if matches!(session, SIDECAR | GUARD) {
-                self.local_answers.insert(key, outcome);
-            } else if session != COMMITS {
-                self.end_work(site, session, outcome);
+                self.complete_call(&call, outcome);
+            } else if matches!(session, SIDECAR_SESSION | GUARD_SESSION) {
+                self.local_results.insert(key, outcome);
+            } else if session != WAITING_COMMITS_SESSION {
+                self.complete_work(site, session, outcome);
             }
         }
     }
@@ -231,13 +231,16 @@ impl WorldState {
 
     /// Commits the prepared transaction. `XA COMMIT` ignores both `read_only` and `super_read_only`.
     pub(crate) fn commit_xa(&mut self, site: &SiteName) {
-        let server = self.servers.get_mut(site).filter(|server| server.answers() == Link::Up);
+        let server = self
+            .servers
+            .get_mut(site)
+            .filter(|server| server.reachability() == Link::Up);
         if server.is_some_and(|server| server.mysqld.commit_prepared(XID)) {
             self.commit_for_client(site);
         }
     }
 
-    fn end_call(&mut self, call: &Call, outcome: mysqld::Outcome) {
+    fn complete_call(&mut self, call: &Call, outcome: mysqld::Outcome) {
         let (site, kind) = (&call.site, call.statement.kind());
         // The server stops at the first failing part of the statement, so after a failure `offline_mode` stays on until
         // a controller clears it.
@@ -246,14 +249,14 @@ impl WorldState {
         }
         let result = match outcome {
             Ok(_) => self.execute(call, kind),
-            Err(Refusal::Lost) => Err(no_answer(site, kind, "the connection is broken")),
+            Err(Refusal::Lost) => Err(no_response_error(site, kind, "the connection is broken")),
             Err(refusal) => Err(refused(site, kind, refusal.number(), &refusal.to_string())),
         };
-        self.conclude(call, result);
+        self.finish_call(call, result);
     }
 
     /// Completes an application's long-running write and, on success, commits it for the client.
-    fn end_work(&mut self, site: &SiteName, session: u64, outcome: mysqld::Outcome) {
+    fn complete_work(&mut self, site: &SiteName, session: u64, outcome: mysqld::Outcome) {
         let Some(server) = self.servers.get_mut(site) else {
             return;
         };

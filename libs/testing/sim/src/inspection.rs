@@ -48,7 +48,7 @@ impl Server {
     /// The session that the applier waits for.
     pub(crate) fn applier_blocker(&self) -> Option<ApplicationSession> {
         let holder = self.applications.iter().find(|one| one.blocks_applier)?;
-        self.unapplied().next().map(|_| holder.session.clone())
+        self.unapplied_transactions().next().map(|_| holder.session.clone())
     }
 
     /// The settings configured by a test, plus the state of the binary log.

@@ -60,9 +60,9 @@ pub enum Event {
         by: Writer,
     },
     /// A fact was published.
-    Told(RunRef, Fact),
+    FactPublished(RunRef, Fact),
     /// A command was sent.
-    Commanded {
+    CommandSent {
         /// The run and revision that the command belongs to.
         about: RunRef,
         /// The attempt number.
@@ -81,16 +81,16 @@ pub enum Event {
     /// Role labels were set.
     Labelled(BTreeMap<SiteName, PodRole>),
     /// The DNS record was pointed to this site.
-    Pointed(SiteName),
+    DnsUpdated(SiteName),
     /// The write lease was written.
-    Leased {
+    LeaseWritten {
         /// The process that wrote the lease.
         by: &'static str,
         /// The new lease.
         lease: Box<WriteLease>,
     },
     /// A server was changed by its sidecar, or by the guard inside it.
-    Guarded {
+    SidecarAction {
         /// The server's site.
         site: SiteName,
         /// The sidecar or guard that made the change.
@@ -99,7 +99,7 @@ pub enum Event {
         what: &'static str,
     },
     /// The topology manager's view of the primary changed.
-    Sighted(String),
+    PrimaryObserved(String),
     /// An emergency failover record was announced.
     Emergency(RunRef, EmergencyPhase, String),
     /// A commit was acknowledged to a client.
@@ -107,7 +107,7 @@ pub enum Event {
     /// A process crashed.
     Crashed(&'static str),
     /// A scripted fault started or ended.
-    Happened(String),
+    ScriptedFault(String),
     /// An invariant was violated.
     Violated(Violation),
 }
@@ -130,7 +130,7 @@ pub struct Journal {
 
 impl Journal {
     /// A journal that records nothing, for simulations where only the result matters.
-    pub const fn closed() -> Self {
+    pub const fn disabled() -> Self {
         Self {
             entries: Vec::new(),
             closed: true,
@@ -165,14 +165,14 @@ impl Journal {
     }
 
     /// The number of times a statement took effect on a site.
-    pub fn times(&self, at: &str, kind: Kind) -> usize {
+    pub fn count_applied(&self, at: &str, kind: Kind) -> usize {
         self.statements(at).into_iter().filter(|found| *found == kind).count()
     }
 
     /// The facts that were published.
     pub fn facts(&self) -> Vec<&Fact> {
         let facts = self.entries.iter().filter_map(|entry| {
-            let Event::Told(_, fact) = &entry.event else {
+            let Event::FactPublished(_, fact) = &entry.event else {
                 return None;
             };
             Some(fact)
@@ -181,7 +181,7 @@ impl Journal {
     }
 
     /// The Kubernetes Events that were emitted.
-    pub fn emitted(&self) -> Vec<EventReason> {
+    pub fn emitted_events(&self) -> Vec<EventReason> {
         let emitted = self.entries.iter().filter_map(|entry| {
             let Event::Emitted(reason, _) = &entry.event else {
                 return None;

@@ -47,7 +47,7 @@ impl ApiServer {
 impl WorldState {
     /// Handles a lease write that reaches the API server.
     pub(crate) fn receive_lease(&mut self, write: LeaseWrite) {
-        if !self.api.answers {
+        if !self.api.is_reachable {
             return;
         }
         if let Some(code) = self.api.forbids_lease {
@@ -62,11 +62,11 @@ impl WorldState {
         let conditioned = !self.has_mutant(Mutant::LeaseUnconditioned);
         let result = self.api.write_lease(write.over.as_ref(), &write.content, conditioned);
         if let Ok(lease) = &result {
-            self.note(|| Event::Leased {
+            self.record_event(|| Event::LeaseWritten {
                 by: write.process,
                 lease: Box::new(lease.clone()),
             });
-            self.leased(write.process, lease);
+            self.record_lease(write.process, lease);
         }
         self.results.insert(write.ticket, Outcome::Lease(result.map(Box::new)));
     }
@@ -82,7 +82,7 @@ impl WorldState {
     ) -> (Option<u64>, Duration, bool) {
         let misfortune = self.api.misfortune;
         let unlucky = misfortune > 0 && self.random.chance(misfortune);
-        let fault = unlucky.then(|| self.some_fault());
+        let fault = unlucky.then(|| self.random_fault());
         let travel = self.random.duration(&API_LATENCY);
         let mut at = self.now + travel;
         let mut reply_at = at + travel + self.api.lease_late;
@@ -111,17 +111,17 @@ impl WorldState {
 }
 
 impl SimStore {
-    async fn unanswered(&self, group: &GroupKey, since: Duration) -> LeaseError {
+    async fn timeout_error(&self, group: &GroupKey, since: Duration) -> LeaseError {
         self.0.time.sleep_until(since + LEASE_TIMEOUT).await;
-        LeaseError::NoAnswer {
+        LeaseError::NoResponse {
             group: group.clone(),
             detail: "no answer in time".to_owned(),
         }
     }
 
     /// The response that the `GrantNotSent` mutant fabricates instead of sending the write.
-    fn lease_pretended(&self, over: Option<&WriteLease>, content: &LeaseContent) -> Option<WriteLease> {
-        let pretends = self.0.who() == PROMOTER && self.0.state().has_mutant(Mutant::GrantNotSent);
+    fn fabricate_lease_response(&self, over: Option<&WriteLease>, content: &LeaseContent) -> Option<WriteLease> {
+        let pretends = self.0.process_name() == PROMOTER && self.0.state().has_mutant(Mutant::GrantNotSent);
         over.filter(|_| pretends).map(|over| WriteLease {
             state: content.state,
             holder: content.holder.clone(),
@@ -133,9 +133,9 @@ impl SimStore {
     }
 
     /// Applies the `OwnDuration` mutant to a response.
-    fn lease_misread(&self, mut lease: WriteLease) -> WriteLease {
+    fn corrupt_lease_response(&self, mut lease: WriteLease) -> WriteLease {
         let state = self.0.state();
-        if self.0.who() == PROBER && state.has_mutant(Mutant::OwnDuration) {
+        if self.0.process_name() == PROBER && state.has_mutant(Mutant::OwnDuration) {
             lease.duration = LeaseDuration::from_duration(state.api.group().spec.sidecar.lease_timeout.get());
         }
         lease
@@ -146,12 +146,12 @@ impl SimStore {
 impl LeaseStore for SimStore {
     async fn read_lease(&self, group: &GroupKey) -> Result<Option<WriteLease>, LeaseError> {
         let began = self.0.time.now();
-        self.travel().await;
-        if self.ways() != (true, true) || !self.0.state().api.answers {
-            return Err(self.unanswered(group, began).await);
+        self.simulate_latency().await;
+        if self.connectivity() != (true, true) || !self.0.state().api.is_reachable {
+            return Err(self.timeout_error(group, began).await);
         }
         let lease = self.0.state().api.lease.clone();
-        self.travel().await;
+        self.simulate_latency().await;
         Ok(lease)
     }
 
@@ -161,29 +161,29 @@ impl LeaseStore for SimStore {
         over: Option<&WriteLease>,
         content: &LeaseContent,
     ) -> Result<WriteLease, LeaseError> {
-        if let Some(pretended) = self.lease_pretended(over, content) {
+        if let Some(pretended) = self.fabricate_lease_response(over, content) {
             return Ok(pretended);
         }
         let began = self.0.time.now();
-        let (goes, comes) = self.ways();
+        let (goes, comes) = self.connectivity();
         let version = over.map(|over| over.version.clone());
         let (ticket, reply_at, answered) =
             self.0
                 .state()
-                .send_lease(goes, comes, self.0.who(), version, content.clone());
+                .send_lease(goes, comes, self.0.process_name(), version, content.clone());
         self.0.time.sleep_until(reply_at.min(began + LEASE_TIMEOUT)).await;
         let outcome = ticket.and_then(|ticket| self.0.state().results.remove(&ticket));
         match outcome {
             Some(Outcome::Lease(result)) if answered && reply_at <= began + LEASE_TIMEOUT => {
-                result.map(|lease| self.lease_misread(*lease))
+                result.map(|lease| self.corrupt_lease_response(*lease))
             }
-            Some(Outcome::Call(_) | Outcome::Request(_) | Outcome::Lease(_) | Outcome::Silence) | None => {
-                Err(self.unanswered(group, began).await)
+            Some(Outcome::Call(_) | Outcome::Request(_) | Outcome::Lease(_) | Outcome::NoResponse) | None => {
+                Err(self.timeout_error(group, began).await)
             }
         }
     }
 
-    async fn rehearse_lease(
+    async fn dry_run_lease_write(
         &self,
         group: &GroupKey,
         _: Option<&WriteLease>,

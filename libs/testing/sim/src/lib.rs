@@ -59,7 +59,7 @@ mod world;
 pub use fault_point::FaultPoint;
 pub use journal::{Event, Journal, Writer};
 pub use processes::{Plan, Processes};
-pub use setting::Setting;
+pub use setting::WorldBuilder;
 pub use statement::{Applied, Fault, Kind};
 pub use step_context::SimContext;
 pub use work::Work;

@@ -28,22 +28,22 @@ impl Network {
     }
 
     /// Restores traffic from `from` to `to`.
-    pub fn mend(&mut self, from: Node, to: Node) {
+    pub fn restore(&mut self, from: Node, to: Node) {
         self.0.remove(&(from, to));
     }
 
     /// Restores all links.
-    pub fn mend_all(&mut self) {
+    pub fn restore_all(&mut self) {
         self.0.clear();
     }
 
     /// Whether no link is cut.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn has_no_cuts(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether traffic from `from` reaches `to`.
-    pub fn passes(&self, from: &Node, to: &Node) -> bool {
+    pub fn can_reach(&self, from: &Node, to: &Node) -> bool {
         self.0.is_empty() || !self.0.iter().any(|(start, end)| start == from && end == to)
     }
 }

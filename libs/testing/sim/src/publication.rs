@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_ports::{PodLabels, Publication, PublicationError, StillStands, stands};
+use bloodraven_ports::{PodLabels, Publication, PublicationError, ValidityCheck, always_valid};
 use bloodraven_types::{Group, Phase, SiteName};
 
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::world::World;
 
-pub use crate::published::Published;
+pub use crate::published::PublishedState;
 
 /// The publication port of a world.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ impl World {
 
 impl SimPublication {
     /// The target that the `PublishedEarly` mutant publishes before its promotion is recorded.
-    fn early(&self, group: &Group) -> Option<SiteName> {
+    fn early_target(&self, group: &Group) -> Option<SiteName> {
         let run = group.run().filter(|run| run.phase == Phase::Promoting)?;
         self.0
             .state()
@@ -35,9 +35,9 @@ impl SimPublication {
 
 impl Publication for SimPublication {
     async fn set_labels(&self, group: &Group, labels: &BTreeMap<SiteName, PodLabels>) -> Result<u32, PublicationError> {
-        let early = self.early(group);
+        let early = self.early_target(group);
         if let Some(target) = early {
-            self.set_dns(group, &target, &stands).await?;
+            self.set_dns(group, &target, &always_valid).await?;
         }
         let mut state = self.0.state();
         if state.published.labels_fail {
@@ -58,7 +58,7 @@ impl Publication for SimPublication {
                 .iter()
                 .map(|(site, labels)| (site.clone(), labels.role))
                 .collect();
-            state.note(|| Event::Labelled(roles));
+            state.record_event(|| Event::Labelled(roles));
         }
         Ok(u32::try_from(changed).unwrap_or(u32::MAX))
     }
@@ -67,7 +67,7 @@ impl Publication for SimPublication {
         &self,
         group: &Group,
         site: &SiteName,
-        still: &'a StillStands<'a>,
+        still: &'a ValidityCheck<'a>,
     ) -> Result<bool, PublicationError> {
         let seen = {
             let state = self.0.state();
@@ -92,15 +92,15 @@ impl Publication for SimPublication {
         }
         state.published.dns_changes += 1;
         state.published.dns = Some(site.clone());
-        state.judge_dns_update(site);
-        state.note(|| Event::Pointed(site.clone()));
+        state.check_dns_update(site);
+        state.record_event(|| Event::DnsUpdated(site.clone()));
         Ok(true)
     }
 }
 
 pub(crate) fn failed(what: &str, group: &Group) -> PublicationError {
     PublicationError {
-        what: what.to_owned(),
+        item: what.to_owned(),
         group: group.key.to_string(),
         detail: "as the test wants it".to_owned(),
     }

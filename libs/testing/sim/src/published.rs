@@ -7,7 +7,7 @@ use bloodraven_types::SiteName;
 
 /// The labels and DNS record that route clients.
 #[derive(Clone, Debug, Default)]
-pub struct Published {
+pub struct PublishedState {
     /// The labels of each site's pods.
     pub labels: BTreeMap<SiteName, PodLabels>,
     /// The site that the DNS record names.

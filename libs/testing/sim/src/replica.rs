@@ -7,10 +7,10 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Channel;
 use bloodraven_types::ServerUuid;
 
-use crate::transaction::Committed;
+use crate::transaction::CommittedTransaction;
 
 /// Network latency of a transaction between sites.
-const TRANSIT: Duration = Duration::from_millis(1);
+const NETWORK_LATENCY: Duration = Duration::from_millis(1);
 
 /// A replication channel.
 #[derive(Clone, Debug)]
@@ -44,11 +44,11 @@ pub struct Replica {
     /// The number of the source's transactions that have been scanned.
     pub(crate) position: usize,
     /// The relay log: transactions received but not yet applied.
-    pub(crate) relay: VecDeque<Committed>,
+    pub(crate) relay: VecDeque<CommittedTransaction>,
     /// All GTIDs received since the channel was created.
     pub received: GtidSet,
     /// When the channel last heard from its source.
-    pub(crate) heard_at: Option<Duration>,
+    pub(crate) last_heartbeat_at: Option<Duration>,
 }
 
 impl Replica {
@@ -63,7 +63,7 @@ impl Replica {
             acknowledges: false,
             up_at: Duration::ZERO,
             connected_at: Duration::ZERO,
-            transit: TRANSIT.min(lag),
+            transit: NETWORK_LATENCY.min(lag),
             lag,
             delay: Duration::ZERO,
             io_error: None,
@@ -71,7 +71,7 @@ impl Replica {
             position: 0,
             relay: VecDeque::new(),
             received: GtidSet::new(),
-            heard_at: None,
+            last_heartbeat_at: None,
         }
     }
 
@@ -87,7 +87,7 @@ impl Replica {
         self.relay.clear();
         self.received = GtidSet::new();
         self.position = 0;
-        self.heard_at = None;
+        self.last_heartbeat_at = None;
     }
 
     /// Stops both threads.
@@ -96,29 +96,29 @@ impl Replica {
         self.sql_started = false;
     }
 
-    pub(crate) fn receives(&self, now: Duration) -> bool {
+    pub(crate) fn is_receiving(&self, now: Duration) -> bool {
         now >= self.up_at.max(self.connected_at) && self.io_started && self.io_error.is_none()
     }
 
-    pub(crate) fn applies(&self, now: Duration) -> bool {
+    pub(crate) fn is_applying(&self, now: Duration) -> bool {
         now >= self.up_at && self.sql_started && self.sql_error.is_none()
     }
 
-    pub(crate) fn shown(&self, now: Duration, connected: bool) -> Channel {
+    pub(crate) fn status(&self, now: Duration, connected: bool) -> Channel {
         let up = now >= self.up_at;
         Channel {
             name: self.name.clone(),
             source_host: self.source.0.clone(),
             source_port: self.source.1,
             source_uuid: self.source_uuid,
-            io_running: connected && self.receives(now),
+            io_running: connected && self.is_receiving(now),
             sql_running: up && self.sql_started && self.sql_error.is_none(),
             io_error: self.io_error.clone(),
             sql_error: self.sql_error.clone(),
             delay_seconds: self.delay.as_secs(),
             retrieved_gtid_set: self.received.to_string(),
             source_heard_milliseconds: self
-                .heard_at
+                .last_heartbeat_at
                 .and_then(|at| u64::try_from(now.saturating_sub(at).as_millis()).ok()),
             seconds_behind_source: connected.then_some(self.lag.as_secs()),
         }

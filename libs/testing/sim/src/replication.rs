@@ -10,44 +10,48 @@ use crate::world::WorldState;
 
 impl WorldState {
     /// For each channel of a site, whether its source is reachable.
-    pub(crate) fn connected(&self, site: &SiteName) -> Vec<bool> {
+    pub(crate) fn channel_connectivity(&self, site: &SiteName) -> Vec<bool> {
         let channels = self.servers.get(site).map_or(&[][..], |server| &server.channels);
-        let reached = channels
-            .iter()
-            .map(|channel| self.source_of(channel).is_some_and(|source| self.sends(source, site)));
+        let reached = channels.iter().map(|channel| {
+            self.source_of(channel)
+                .is_some_and(|source| self.can_send_to(source, site))
+        });
         reached.collect()
     }
 
     /// Records a heartbeat on each channel whose source is reachable.
-    pub(crate) fn hear(&mut self, site: &SiteName, connected: &[bool]) {
+    pub(crate) fn record_heartbeats(&mut self, site: &SiteName, connected: &[bool]) {
         let now = self.now;
         let channels = self.servers.get_mut(site).into_iter();
         let channels = channels.flat_map(|server| &mut server.channels);
         for (channel, _) in channels.zip(connected).filter(|(_, connected)| **connected) {
-            if channel.receives(now) {
-                channel.heard_at = Some(now);
+            if channel.is_receiving(now) {
+                channel.last_heartbeat_at = Some(now);
             }
         }
     }
 
     /// Whether the source's commits reach the site. A server that is down receives nothing.
-    pub(crate) fn sends(&self, source: &Server, site: &SiteName) -> bool {
+    pub(crate) fn can_send_to(&self, source: &Server, site: &SiteName) -> bool {
         let is_down = self
             .servers
             .get(site)
             .is_some_and(|server| server.link == Link::Refusing);
-        !is_down && source.answers() == Link::Up && self.sites_connected(&source.site, site)
+        !is_down && source.reachability() == Link::Up && self.are_sites_connected(&source.site, site)
     }
 
     /// Whether an applier holds a partial transaction because its source was lost while sending it. A source that was
     /// fenced for a planned failover has sent everything.
-    pub(crate) fn waits_for_rest(&self, site: &SiteName) -> bool {
+    pub(crate) fn has_partial_transaction(&self, site: &SiteName) -> bool {
         let planned = self.api.group().run().is_some_and(|run| run.phase.needs_claim());
         if planned || !self.half_sent {
             return false;
         }
         let lost = |channel: &Replica| {
-            channel.sql_started && self.source_of(channel).is_some_and(|source| !self.sends(source, site))
+            channel.sql_started
+                && self
+                    .source_of(channel)
+                    .is_some_and(|source| !self.can_send_to(source, site))
         };
         let server = self.servers.get(site);
         server.is_some_and(|server| server.channels.iter().any(lost))
@@ -74,11 +78,11 @@ impl WorldState {
                 break;
             }
         }
-        self.next_arrival = self.upcoming();
+        self.next_arrival = self.next_event_at();
     }
 
     /// The next time a transaction arrives or is applied, or a thread starts, if nothing else changes.
-    fn upcoming(&self) -> Duration {
+    fn next_event_at(&self) -> Duration {
         let channels = self.servers.values().flat_map(|server| &server.channels);
         let moments = channels.flat_map(|channel| {
             let received = self
@@ -106,8 +110,8 @@ impl WorldState {
         };
         let mut news = Vec::new();
         for (index, channel) in server.channels.iter().enumerate() {
-            let source = self.source_of(channel).filter(|source| self.sends(source, site));
-            let Some(source) = source.filter(|_| channel.receives(now)) else {
+            let source = self.source_of(channel).filter(|source| self.can_send_to(source, site));
+            let Some(source) = source.filter(|_| channel.is_receiving(now)) else {
                 continue;
             };
             let due = source.commits.iter().skip(channel.position);
@@ -115,7 +119,7 @@ impl WorldState {
             let position = channel.position + due.len();
             let fresh: Vec<_> = due
                 .into_iter()
-                .filter(|one| !server.has(one.transaction))
+                .filter(|one| !server.has_executed(one.transaction))
                 .copied()
                 .collect();
             news.push((index, position, source.uuid, fresh));
@@ -152,7 +156,7 @@ impl WorldState {
             return false;
         }
         let mut due = Vec::new();
-        for channel in server.channels.iter_mut().filter(|channel| channel.applies(now)) {
+        for channel in server.channels.iter_mut().filter(|channel| channel.is_applying(now)) {
             while let Some(next) = channel
                 .relay
                 .front()
@@ -164,7 +168,7 @@ impl WorldState {
         }
         let mut moved = false;
         for transaction in due {
-            if !server.has(transaction) {
+            if !server.has_executed(transaction) {
                 server.apply(transaction, now);
                 moved = true;
             }

@@ -61,15 +61,15 @@ impl WorldState {
         if before.run() != run {
             self.api.changed_at = self.now;
             if let Some(run) = run {
-                self.enter(Trigger::Planned(run.phase));
+                self.on_phase_entered(Trigger::Planned(run.phase));
             }
         }
         let emergency = |group: &Group| group.status.emergency.as_ref().map(|run| run.phase);
         if let Some(phase) = emergency(&group).filter(|_| emergency(&before) != emergency(&group)) {
-            self.enter(Trigger::Emergency(phase));
+            self.on_phase_entered(Trigger::Emergency(phase));
         }
         let version = self.api.version;
-        self.note(|| Event::Wrote {
+        self.record_event(|| Event::Wrote {
             by,
             version,
             phase: run.map(|run| run.phase),
@@ -77,13 +77,13 @@ impl WorldState {
             annotations: changed_annotations(&before, &group),
         });
         if by == Writer::RecordWriter && !process.is_empty() {
-            self.judge_record(&before, &group, process);
+            self.check_record(&before, &group, process);
         }
         self.deliver(Body::Changed(Arc::new(group)));
     }
 
     /// Simulates an unrelated write by another controller.
-    fn overtake(&mut self) {
+    fn write_concurrently(&mut self) {
         let version = self.api.version;
         self.edit(|group| {
             group
@@ -99,9 +99,9 @@ impl WorldState {
             self.fire(&FaultPoint::BeforeWrite);
         }
         if request.overtaken {
-            self.overtake();
+            self.write_concurrently();
         }
-        let result = self.take_in(&request).map(Box::new);
+        let result = self.apply_request(&request).map(Box::new);
         let committed = result.is_ok();
         self.results.insert(request.ticket, Outcome::Request(result));
         if counted && committed {
@@ -109,7 +109,7 @@ impl WorldState {
         }
     }
 
-    fn take_in(&mut self, request: &Request) -> Result<Group, StoreError> {
+    fn apply_request(&mut self, request: &Request) -> Result<Group, StoreError> {
         let current = self.api.read()?;
         let stale = request
             .base
@@ -117,7 +117,7 @@ impl WorldState {
             .is_some_and(|base| *base != current.resource_version);
         if stale || current.uid != request.uid {
             let by = request.by;
-            self.note(|| Event::Conflicted { by });
+            self.record_event(|| Event::Conflicted { by });
             return Err(StoreError::Conflict {
                 group: current.key.to_string(),
                 version: current.resource_version.as_str().to_owned(),

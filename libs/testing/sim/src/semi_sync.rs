@@ -46,7 +46,7 @@ impl Server {
     }
 
     /// The number of acknowledgements that a commit waits for; `None` if commits do not wait.
-    pub(crate) fn waits_for(&self) -> Option<u64> {
+    pub(crate) fn required_acknowledgements(&self) -> Option<u64> {
         let source = self
             .examination
             .semi_sync
@@ -55,7 +55,7 @@ impl Server {
     }
 
     /// Releases the waiting commits after their clients were disconnected, so that none is acknowledged to a client.
-    pub(crate) fn let_go(&mut self) {
+    pub(crate) fn release_waiting_commits(&mut self) {
         self.waiting.clear();
         self.hold_commits();
         self.switch_semi_sync(false);

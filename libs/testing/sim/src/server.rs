@@ -13,13 +13,13 @@ use bloodraven_types::{ServerUuid, SiteName};
 
 use crate::mysqld::{Mysqld, Variable, Variables};
 use crate::statement::Refusal;
-use crate::transaction::Committed;
+use crate::transaction::CommittedTransaction;
 
 pub use crate::replica::Replica;
 pub use crate::transaction::Transaction;
 
 /// The startup configuration of every server: read-only.
-const AS_CONFIGURED: Variables = Variables {
+const STARTUP_VARIABLES: Variables = Variables {
     read_only: true,
     super_read_only: true,
     offline_mode: false,
@@ -35,7 +35,7 @@ pub enum Link {
     /// Nothing is listening: new connections are refused immediately, and existing ones break.
     Refusing,
     /// Requests time out.
-    Silent,
+    Unresponsive,
 }
 
 /// A session of an application.
@@ -91,7 +91,7 @@ pub struct Server {
     /// Whether the server has application tables.
     pub has_tables: bool,
     /// If set, the text that the server reports instead of its real `gtid_executed`.
-    pub told_set: Option<String>,
+    pub gtid_set_override: Option<String>,
     /// The replication channels.
     pub channels: Vec<Replica>,
     /// Sessions of applications.
@@ -115,24 +115,24 @@ pub struct Server {
     /// When the sidecar's session loses the guard lock, unless it is active before then.
     pub(crate) guarded_until: Duration,
     /// The deadline, set by the sidecar, before which the guard does not fence even if the guard lock is free.
-    pub(crate) told_until: Duration,
+    pub(crate) guard_deadline: Duration,
     /// The session of an application's XA transaction.
     pub(crate) xa_session: Option<u64>,
     /// The value of `offline_mode` to restore after the guard's fence.
     pub(crate) offline_before_guard: Option<bool>,
     /// Whether the session that holds the role lock can be killed.
-    pub authority_can_be_ended: bool,
+    pub role_lock_holder_killable: bool,
     /// Commits that are waiting for semi-sync acknowledgements.
-    pub(crate) waiting: Vec<Committed>,
+    pub(crate) waiting: Vec<CommittedTransaction>,
     /// The executed GTID set. Unlike `commits`, it includes transactions from before the simulation.
     pub(crate) executed: GtidSet,
     /// Executed transactions that have no GTID.
     pub(crate) without_gtid: BTreeSet<Transaction>,
     /// The part of `executed` that its binary log shows to change no data.
     pub(crate) without_data: GtidSet,
-    pub(crate) commits: Vec<Committed>,
+    pub(crate) commits: Vec<CommittedTransaction>,
     pub(crate) sessions: BTreeMap<u64, ServerSession>,
-    pub(crate) authority: Option<u64>,
+    pub(crate) role_lock_holder: Option<u64>,
     /// The session that is cloning data onto this server.
     pub(crate) clone_session: Option<u64>,
     next_number: u64,
@@ -147,7 +147,7 @@ impl Server {
             uuid,
             mysqld: Mysqld::new(Variables::default()),
             has_tables: true,
-            told_set: None,
+            gtid_set_override: None,
             channels: Vec::new(),
             applications: Vec::new(),
             blockers: Vec::new(),
@@ -158,17 +158,17 @@ impl Server {
             frozen: false,
             restarted_at: None,
             guarded_until: Duration::ZERO,
-            told_until: Duration::ZERO,
+            guard_deadline: Duration::ZERO,
             xa_session: None,
             offline_before_guard: None,
-            authority_can_be_ended: true,
+            role_lock_holder_killable: true,
             waiting: Vec::new(),
             executed: GtidSet::new(),
             without_gtid: BTreeSet::new(),
             without_data: GtidSet::new(),
             commits: Vec::new(),
             sessions: BTreeMap::new(),
-            authority: None,
+            role_lock_holder: None,
             clone_session: None,
             next_number: 1,
             settings: ServerSettings::default(),
@@ -193,7 +193,7 @@ impl Server {
     }
 
     /// Whether the server has executed the transaction.
-    pub fn has(&self, transaction: Transaction) -> bool {
+    pub fn has_executed(&self, transaction: Transaction) -> bool {
         if !transaction.has_gtid {
             return self.without_gtid.contains(&transaction);
         }
@@ -202,16 +202,16 @@ impl Server {
     }
 
     /// Whether applications can write.
-    pub const fn serves_writes(&self) -> bool {
+    pub const fn accepts_writes(&self) -> bool {
         let variables = &self.mysqld.variables;
         !variables.read_only && !variables.super_read_only && !variables.offline_mode && !self.frozen
     }
 
     /// Whether a client can write. With a write lease, only applications count, because a fence starts by disconnecting
     /// them.
-    pub(crate) const fn may_be_written(&self, leased: bool) -> bool {
+    pub(crate) const fn is_client_writable(&self, leased: bool) -> bool {
         if leased {
-            self.serves_writes()
+            self.accepts_writes()
         } else {
             !self.mysqld.variables.super_read_only && !self.is_shut_for_clone()
         }
@@ -224,14 +224,14 @@ impl Server {
     }
 
     /// Prepares the server to receive a clone, and marks its current data as abandoned.
-    pub(crate) fn shut_for_clone(&mut self, session: u64, at: Duration) -> Result<(), Refusal> {
+    pub(crate) fn prepare_for_clone(&mut self, session: u64, at: Duration) -> Result<(), Refusal> {
         if self.clone_session.is_some_and(|other| other != session) {
             return Err((0, "another session replaces the server's data"));
         }
         self.clone_session = Some(session);
         self.channels.iter_mut().for_each(Replica::stop);
         self.read_only = true;
-        self.shut_out();
+        self.block_applications();
         self.super_read_only = false;
         let given_up = Transaction {
             origin: GIVEN_UP,
@@ -244,7 +244,7 @@ impl Server {
     }
 
     /// Copies the donor's data and channels, then restarts. The server keeps its own UUID.
-    pub(crate) fn become_copy_of(&mut self, donor: &Self, at: Duration) {
+    pub(crate) fn become_clone_of(&mut self, donor: &Self, at: Duration) {
         self.executed = donor.executed.clone();
         self.without_gtid.clone_from(&donor.without_gtid);
         self.commits.clone_from(&donor.commits);
@@ -255,29 +255,31 @@ impl Server {
     }
 
     /// The reachability that a connecting client observes.
-    pub const fn answers(&self) -> Link {
-        if self.frozen { Link::Silent } else { self.link }
+    pub const fn reachability(&self) -> Link {
+        if self.frozen { Link::Unresponsive } else { self.link }
     }
 
     /// Sets `offline_mode=ON` and releases the commits that wait for acknowledgements.
-    pub(crate) fn shut_out(&mut self) {
+    pub(crate) fn block_applications(&mut self) {
         self.go_offline();
-        self.let_go();
+        self.release_waiting_commits();
     }
 
     /// Sets `offline_mode=ON`, which kills non-administrator sessions and releases their locks. Commits that wait for
     /// acknowledgements keep waiting.
     pub(crate) fn go_offline(&mut self) {
-        self.mysqld.set_at_once(Variable::OfflineMode, true);
+        self.mysqld.set_immediately(Variable::OfflineMode, true);
         self.applications.clear();
         let mysqld = &self.mysqld;
         self.blockers.retain(|one| mysqld.is_connected(one.id));
     }
 
     /// The transactions received but not yet applied.
-    pub(crate) fn unapplied(&self) -> impl Iterator<Item = Transaction> {
+    pub(crate) fn unapplied_transactions(&self) -> impl Iterator<Item = Transaction> {
         let relayed = self.channels.iter().flat_map(|channel| &channel.relay);
-        relayed.map(|one| one.transaction).filter(|one| !self.has(*one))
+        relayed
+            .map(|one| one.transaction)
+            .filter(|one| !self.has_executed(*one))
     }
 
     /// Commits a local transaction, ignoring the read-only flags.
@@ -301,7 +303,7 @@ impl Server {
         let number = transaction.number;
         if !transaction.has_gtid {
             self.without_gtid.insert(transaction);
-            self.commits.push(Committed { transaction, at });
+            self.commits.push(CommittedTransaction { transaction, at });
             return;
         }
         // Transaction numbers start at 1, so the interval is valid.
@@ -310,7 +312,7 @@ impl Server {
             .insert_interval(transaction.origin.as_uuid(), None, number, number)
             .is_ok()
         {
-            self.commits.push(Committed { transaction, at });
+            self.commits.push(CommittedTransaction { transaction, at });
         }
         if transaction.origin == self.uuid {
             self.next_number = self.next_number.max(number + 1);
@@ -339,10 +341,10 @@ impl Server {
         self.restarted_at = Some(at);
         self.frozen = false;
         self.disconnect();
-        self.mysqld.restart(AS_CONFIGURED);
+        self.mysqld.restart(STARTUP_VARIABLES);
         self.offline_before_guard = None;
         // Runtime settings are lost, so both sides of semi-sync are off.
-        self.let_go();
+        self.release_waiting_commits();
         self.semi_sync_replica = self.semi_sync_replica.map(|_| false);
         for channel in &mut self.channels {
             channel.io_started = true;
@@ -358,18 +360,18 @@ impl Server {
         for id in std::mem::take(&mut self.sessions).into_keys() {
             self.mysqld.kill_session(id);
         }
-        self.authority = None;
+        self.role_lock_holder = None;
         self.clone_session = None;
         self.guarded_until = Duration::ZERO;
-        self.told_until = Duration::ZERO;
+        self.guard_deadline = Duration::ZERO;
     }
 
     /// Kills one session and releases its locks.
-    pub(crate) fn end_session(&mut self, id: u64) {
+    pub(crate) fn kill_session(&mut self, id: u64) {
         self.sessions.remove(&id);
         self.mysqld.kill_session(id);
-        if self.authority == Some(id) {
-            self.authority = None;
+        if self.role_lock_holder == Some(id) {
+            self.role_lock_holder = None;
         }
         if self.clone_session == Some(id) {
             self.clone_session = None;
@@ -377,8 +379,8 @@ impl Server {
     }
 
     /// The pre-check results. `clients` is the number of replicas that currently acknowledge.
-    pub(crate) fn examined(&self, clients: u64, now: Duration) -> ServerExamination {
-        let prepared = self.mysqld.prepared().map(|xid| format!("'{xid}'"));
+    pub(crate) fn examine(&self, clients: u64, now: Duration) -> ServerExamination {
+        let prepared = self.mysqld.prepared_xids().map(|xid| format!("'{xid}'"));
         let told = self.examination.prepared.clone();
         // Locks and schema changes are reported immediately, other work after one second.
         let is_shown = |one: &&BlockingSession| match one.kind {
@@ -397,10 +399,10 @@ impl Server {
     }
 
     /// Whether the server has received the transaction.
-    pub(crate) fn knows(&self, transaction: Transaction) -> bool {
+    pub(crate) fn has_received(&self, transaction: Transaction) -> bool {
         let (origin, number) = (transaction.origin.as_uuid(), transaction.number);
         let mut channels = self.channels.iter();
-        self.has(transaction) || channels.any(|channel| channel.received.contains_gtid(origin, None, number))
+        self.has_executed(transaction) || channels.any(|channel| channel.received.contains_gtid(origin, None, number))
     }
 
     pub(crate) fn application_sessions(&self) -> Vec<ApplicationSession> {
@@ -429,13 +431,13 @@ impl Server {
         {
             return Err((1095, "the session belongs to an account with more rights"));
         }
-        self.end_application(id);
-        self.end_session(id);
+        self.kill_application(id);
+        self.kill_session(id);
         Ok(())
     }
 
     /// Kills an application's session. A commit that waits for an acknowledgement keeps waiting.
-    pub(crate) fn end_application(&mut self, id: u64) {
+    pub(crate) fn kill_application(&mut self, id: u64) {
         self.applications.retain(|one| one.session.id != id);
         self.blockers
             .retain(|one| one.id != id || one.kind == BlockerKind::SemiSyncAck);
@@ -448,9 +450,9 @@ impl Server {
             .channels
             .iter()
             .zip(connected)
-            .map(|(channel, connected)| channel.shown(now, *connected))
+            .map(|(channel, connected)| channel.status(now, *connected))
             .collect();
-        let shown = self.mysqld.shown();
+        let shown = self.mysqld.visible_variables();
         ServerObservation {
             server_uuid: self.uuid,
             read_only: shown.read_only,
@@ -464,7 +466,9 @@ impl Server {
     }
 
     pub(crate) fn reported_gtid_set(&self) -> String {
-        self.told_set.clone().unwrap_or_else(|| self.executed.to_string())
+        self.gtid_set_override
+            .clone()
+            .unwrap_or_else(|| self.executed.to_string())
     }
 }
 

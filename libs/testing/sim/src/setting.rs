@@ -27,12 +27,12 @@ pub use crate::sites::{PEER, READER, SOURCE, TARGET};
 
 /// The number of transactions that exist before a simulation starts.
 const INITIAL_TRANSACTIONS: u64 = 100;
-const LAG: Duration = Duration::from_millis(5);
+const DEFAULT_LAG: Duration = Duration::from_millis(5);
 
 /// A builder for a group and its servers: a primary, a candidate replica, a disaster recovery site and an optional
 /// reader.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct WorldBuilder {
     seed: u64,
     sites: Vec<(&'static str, SiteRole)>,
     lag: Duration,
@@ -42,7 +42,7 @@ pub struct Setting {
     semi_sync: Option<u32>,
 }
 
-impl Setting {
+impl WorldBuilder {
     /// The default group, with this seed.
     pub fn new(seed: u64) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Setting {
                 (TARGET, SiteRole::PrimaryCandidate),
                 (PEER, SiteRole::DisasterRecovery),
             ],
-            lag: LAG,
+            lag: DEFAULT_LAG,
             dns: true,
             cache: None,
             lease: None,
@@ -131,7 +131,7 @@ impl Setting {
             server.channels = vec![channel];
         }
         if let Some(wait_count) = self.semi_sync {
-            set_up(&mut server, wait_count);
+            configure_semi_sync(&mut server, wait_count);
         }
         if self.lease.is_some() {
             server.mysqld.schedule_event();
@@ -139,7 +139,7 @@ impl Setting {
         server
     }
 
-    fn in_force(&self, wait_count: u32) -> SemiSyncStatus {
+    fn semi_sync_status(&self, wait_count: u32) -> SemiSyncStatus {
         let ackers = self.sites.iter().filter(|(_, role)| role.may_acknowledge());
         SemiSyncStatus {
             ackers: ackers.map(|(name, _)| SiteName::new(*name)).collect(),
@@ -214,7 +214,7 @@ impl Setting {
             status: GroupStatus {
                 active_site: Some(SiteName::new(SOURCE)),
                 sites: observed.collect(),
-                semi_sync: self.semi_sync.map(|wait_count| self.in_force(wait_count)),
+                semi_sync: self.semi_sync.map(|wait_count| self.semi_sync_status(wait_count)),
                 ..GroupStatus::default()
             },
             holds: Vec::new(),
@@ -224,7 +224,7 @@ impl Setting {
 }
 
 /// Installs both semi-sync plugins and configures them for a primary or a replica.
-fn set_up(server: &mut Server, wait_count: u32) {
+fn configure_semi_sync(server: &mut Server, wait_count: u32) {
     let is_replica = !server.channels.is_empty();
     server.semi_sync_replica = Some(is_replica);
     for channel in &mut server.channels {
@@ -282,7 +282,7 @@ pub const fn run_id(number: u128) -> RunId {
 impl World {
     /// The current time on the acting process's wall clock.
     pub fn wall_clock(&self) -> Timestamp {
-        self.state().wall_clock_of(self.who())
+        self.state().wall_clock_of(self.process_name())
     }
 
     /// Feeds an input to the state machine and commits the result and all follow-up steps immediately, without
@@ -305,7 +305,7 @@ impl World {
                     }
                 }
             });
-            next = step.then;
+            next = step.next_input;
         }
         self.group()
     }
@@ -319,7 +319,7 @@ impl World {
 
     /// Requests a run from the source to the target and advances it to `phase`, using facts that are true in this
     /// world. For a phase off the normal path, the run stops at the preceding phase.
-    pub fn bring_to(&self, phase: Phase) -> Group {
+    pub fn advance_to_phase(&self, phase: Phase) -> Group {
         let value = TARGET.to_owned();
         self.state().annotate(Some(TARGET));
         self.feed(Input::Requested {

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use bloodraven_controllers::sidecar::Question;
+use bloodraven_controllers::sidecar::IncomingRequest;
 use bloodraven_ports::{SidecarError, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarAnswer, SidecarRequest, SidecarStatus};
@@ -44,7 +44,7 @@ impl SidecarListener {
     }
 
     /// Waits for the next request.
-    pub(crate) async fn next(&self) -> Question {
+    pub(crate) async fn next(&self) -> IncomingRequest {
         poll_fn(|context| {
             let mut state = self.world.state();
             let Some(queue) = state.sidecar_queues.get_mut(&self.site) else {
@@ -76,31 +76,31 @@ impl World {
 }
 
 impl SimSidecars {
-    async fn ask(&self, site: &SiteName, request: SidecarRequest) -> Result<SidecarAnswer, SidecarError> {
-        let asked = self.question(site, request);
+    async fn request(&self, site: &SiteName, request: SidecarRequest) -> Result<SidecarAnswer, SidecarError> {
+        let asked = self.exchange(site, request);
         let time = self.0.time.sleep(REQUEST_TIMEOUT);
         match select(pin!(asked), pin!(time)).await {
             Either::Left((Some(answer), _)) => Ok(answer),
             Either::Left((None, time)) => {
                 time.await;
-                Err(self.silent(site))
+                Err(self.timeout_error(site))
             }
-            Either::Right(((), _)) => Err(self.silent(site)),
+            Either::Right(((), _)) => Err(self.timeout_error(site)),
         }
     }
 
     /// Sends a request and returns the response, or `None` if either is lost.
-    async fn question(&self, site: &SiteName, request: SidecarRequest) -> Option<SidecarAnswer> {
-        let (here, there) = (Node::Process(self.0.who()), Node::Process(sidecar_of(site)));
+    async fn exchange(&self, site: &SiteName, request: SidecarRequest) -> Option<SidecarAnswer> {
+        let (here, there) = (Node::Process(self.0.process_name()), Node::Process(sidecar_of(site)));
         let travel = self.0.state().random().duration(&NETWORK_LATENCY);
         self.0.time.sleep(travel).await;
         let answered = {
             let mut state = self.0.state();
             let certified = state
-                .uncertified
+                .certificate_rejected_until
                 .get(sidecar_of(site))
                 .is_none_or(|until| *until <= state.now());
-            if !certified || !state.network.passes(&here, &there) {
+            if !certified || !state.network.can_reach(&here, &there) {
                 return None;
             }
             let (sender, answered) = oneshot::channel();
@@ -116,11 +116,11 @@ impl SimSidecars {
             consented.promise_runs_for = Duration::ZERO;
         }
         self.0.time.sleep(travel).await;
-        self.0.state().network.passes(&there, &here).then_some(answer)
+        self.0.state().network.can_reach(&there, &here).then_some(answer)
     }
 
-    fn silent(&self, site: &SiteName) -> SidecarError {
-        SidecarError::NoAnswer {
+    fn timeout_error(&self, site: &SiteName) -> SidecarError {
+        SidecarError::NoResponse {
             site: site.clone(),
             detail: "no answer in time".to_owned(),
         }
@@ -141,7 +141,7 @@ fn refused(site: &SiteSpec, answer: &SidecarAnswer) -> SidecarError {
 }
 
 impl Sidecars for SimSidecars {
-    async fn promise(
+    async fn request_promise(
         &self,
         _: &GroupKey,
         site: &SiteSpec,
@@ -149,7 +149,7 @@ impl Sidecars for SimSidecars {
         duration: LeaseDuration,
     ) -> Result<Promise, SidecarError> {
         let answer = self
-            .ask(&site.name, SidecarRequest::Promise { epoch, duration })
+            .request(&site.name, SidecarRequest::Promise { epoch, duration })
             .await?;
         let SidecarAnswer::Promise(promise) = answer else {
             return Err(refused(site, &answer));
@@ -157,14 +157,19 @@ impl Sidecars for SimSidecars {
         Ok(promise)
     }
 
-    async fn consent(&self, _: &GroupKey, site: &SiteSpec, epoch: LeaseEpoch) -> Result<Consented, SidecarError> {
-        if self.0.who() == PROBER && self.0.state().has_mutant(Mutant::ConsentNotAsked) {
+    async fn request_consent(
+        &self,
+        _: &GroupKey,
+        site: &SiteSpec,
+        epoch: LeaseEpoch,
+    ) -> Result<Consented, SidecarError> {
+        if self.0.process_name() == PROBER && self.0.state().has_mutant(Mutant::ConsentNotAsked) {
             return Ok(Consented {
                 epoch,
                 promise_runs_for: Duration::ZERO,
             });
         }
-        let answer = self.ask(&site.name, SidecarRequest::Consent { epoch }).await?;
+        let answer = self.request(&site.name, SidecarRequest::Consent { epoch }).await?;
         let SidecarAnswer::Consented(consented) = answer else {
             return Err(refused(site, &answer));
         };
@@ -172,7 +177,7 @@ impl Sidecars for SimSidecars {
     }
 
     async fn status(&self, _: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
-        let answer = self.ask(&site.name, SidecarRequest::Status).await?;
+        let answer = self.request(&site.name, SidecarRequest::Status).await?;
         let SidecarAnswer::Status(status) = &answer else {
             return Err(refused(site, &answer));
         };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_ports::{
-    ApplicationSession, AuthorityTaken, BlockingSession, DatabaseError, ReplicationSource, SemiSync, ServerExamination,
-    ServerObservation,
+    ApplicationSession, BlockingSession, DatabaseError, ReplicationSource, RoleLockAcquired, SemiSync,
+    ServerExamination, ServerObservation,
 };
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::{ServerUuid, SiteName};
@@ -16,8 +16,8 @@ pub enum Kind {
     Open,
     Observe,
     Executed,
-    TakeAuthority,
-    ReleaseAuthority,
+    AcquireRoleLock,
+    ReleaseRoleLock,
     SetSuperReadOnly,
     OpenForWrites,
     ApplicationSessions,
@@ -34,8 +34,8 @@ pub enum Kind {
     ReplicationLogin,
     WaitForExecuted,
     StopReplica,
-    WaitsForRest,
-    EndWaitingAppliers,
+    HasPartialTransaction,
+    KillWaitingAppliers,
     ReceiveFrom,
     ResetReplicaAll,
     ChangeSource,
@@ -43,9 +43,9 @@ pub enum Kind {
     ApplyRelayLog,
     ScheduledEvents,
     EnableEvent,
-    ShutForClone,
+    PrepareForClone,
     CloneFrom,
-    LetIn,
+    DisableOfflineMode,
 }
 
 /// A statement as it is sent.
@@ -53,8 +53,8 @@ pub enum Kind {
 pub(crate) enum Statement {
     Observe,
     Executed,
-    TakeAuthority,
-    ReleaseAuthority,
+    AcquireRoleLock,
+    ReleaseRoleLock,
     SetSuperReadOnly,
     OpenForWrites,
     ApplicationSessions,
@@ -71,8 +71,8 @@ pub(crate) enum Statement {
     /// The caller parses the set as the server would, and implements the wait by polling.
     WaitForExecuted,
     StopReplica,
-    WaitsForRest,
-    EndWaitingAppliers,
+    HasPartialTransaction,
+    KillWaitingAppliers,
     ReceiveFrom(ReplicationSource),
     ResetReplicaAll,
     ChangeSource(ReplicationSource),
@@ -82,9 +82,9 @@ pub(crate) enum Statement {
     },
     ScheduledEvents,
     EnableEvent(ScheduledEvent),
-    ShutForClone,
+    PrepareForClone,
     CloneFrom(ReplicationSource),
-    LetIn,
+    DisableOfflineMode,
 }
 
 /// The error number and message with which a server refuses a statement.
@@ -92,11 +92,11 @@ pub(crate) type Refusal = (u16, &'static str);
 
 /// A server's response.
 #[derive(Clone, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     Done,
     Observation(Box<ServerObservation>),
     Executed(ServerUuid, String),
-    Taken(AuthorityTaken),
+    Taken(RoleLockAcquired),
     Applications(Vec<ApplicationSession>),
     Blockers(Vec<BlockingSession>),
     Examination(Box<ServerExamination>),
@@ -155,18 +155,18 @@ impl Kind {
             | Self::StartReceiver
             | Self::StopReplica
             | Self::ReceiveFrom
-            | Self::EndWaitingAppliers
+            | Self::KillWaitingAppliers
             | Self::ResetReplicaAll
             | Self::ChangeSource
             | Self::StartReplica
             | Self::ApplyRelayLog
-            | Self::ShutForClone
+            | Self::PrepareForClone
             | Self::CloneFrom => true,
             Self::Open
             | Self::Observe
             | Self::Executed
-            | Self::TakeAuthority
-            | Self::ReleaseAuthority
+            | Self::AcquireRoleLock
+            | Self::ReleaseRoleLock
             | Self::ApplicationSessions
             | Self::Kill
             | Self::FenceBlockers
@@ -177,15 +177,15 @@ impl Kind {
             | Self::SetSemiSyncReplica
             | Self::ReplicationLogin
             | Self::WaitForExecuted
-            | Self::WaitsForRest
+            | Self::HasPartialTransaction
             | Self::ScheduledEvents
             | Self::EnableEvent
-            | Self::LetIn => false,
+            | Self::DisableOfflineMode => false,
         }
     }
 
     /// Whether the statement changes any state, so that a lost response leaves its outcome unknown.
-    pub const fn changes(self) -> bool {
+    pub const fn changes_state(self) -> bool {
         self.changes_role()
             || matches!(
                 self,
@@ -194,18 +194,18 @@ impl Kind {
                     | Self::ProtectCommits
                     | Self::SetSemiSyncReplica
                     | Self::EnableEvent
-                    | Self::LetIn
+                    | Self::DisableOfflineMode
             )
     }
 
     /// The statement's text for messages.
     pub const fn text(self) -> &'static str {
         match self {
-            Self::Open => DatabaseError::LOGIN,
+            Self::Open => DatabaseError::LOGIN_STATEMENT,
             Self::Observe => "SELECT everything",
             Self::Executed => "SELECT @@server_uuid, @@GLOBAL.gtid_executed",
-            Self::TakeAuthority => "SELECT GET_LOCK('bloodraven.authority')",
-            Self::ReleaseAuthority => "DO RELEASE_LOCK('bloodraven.authority')",
+            Self::AcquireRoleLock => "SELECT GET_LOCK('bloodraven.authority')",
+            Self::ReleaseRoleLock => "DO RELEASE_LOCK('bloodraven.authority')",
             Self::SetSuperReadOnly => "SET GLOBAL super_read_only = ON",
             Self::OpenForWrites => "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF",
             Self::ApplicationSessions => "SELECT application sessions",
@@ -222,8 +222,8 @@ impl Kind {
             Self::ReplicationLogin => "(connect with the replication account)",
             Self::WaitForExecuted => "SELECT WAIT_FOR_EXECUTED_GTID_SET",
             Self::StopReplica => "STOP REPLICA",
-            Self::WaitsForRest => "SHOW REPLICA STATUS",
-            Self::EndWaitingAppliers => "KILL the appliers that wait",
+            Self::HasPartialTransaction => "SHOW REPLICA STATUS",
+            Self::KillWaitingAppliers => "KILL the appliers that wait",
             Self::ReceiveFrom => "CHANGE REPLICATION SOURCE TO; START REPLICA IO_THREAD",
             Self::ResetReplicaAll => "RESET REPLICA ALL",
             Self::ChangeSource => "CHANGE REPLICATION SOURCE TO",
@@ -231,9 +231,9 @@ impl Kind {
             Self::ApplyRelayLog => "START REPLICA SQL_THREAD",
             Self::ScheduledEvents => "SELECT events",
             Self::EnableEvent => "ALTER EVENT ENABLE",
-            Self::ShutForClone => "SELECT GET_LOCK('bloodraven.clone')",
+            Self::PrepareForClone => "SELECT GET_LOCK('bloodraven.clone')",
             Self::CloneFrom => "CLONE INSTANCE",
-            Self::LetIn => "SET GLOBAL offline_mode = OFF",
+            Self::DisableOfflineMode => "SET GLOBAL offline_mode = OFF",
         }
     }
 }
@@ -243,8 +243,8 @@ impl Statement {
         match self {
             Self::Observe => Kind::Observe,
             Self::Executed => Kind::Executed,
-            Self::TakeAuthority => Kind::TakeAuthority,
-            Self::ReleaseAuthority => Kind::ReleaseAuthority,
+            Self::AcquireRoleLock => Kind::AcquireRoleLock,
+            Self::ReleaseRoleLock => Kind::ReleaseRoleLock,
             Self::SetSuperReadOnly => Kind::SetSuperReadOnly,
             Self::OpenForWrites => Kind::OpenForWrites,
             Self::ApplicationSessions => Kind::ApplicationSessions,
@@ -260,8 +260,8 @@ impl Statement {
             Self::StartReceiver => Kind::StartReceiver,
             Self::WaitForExecuted => Kind::WaitForExecuted,
             Self::StopReplica => Kind::StopReplica,
-            Self::WaitsForRest => Kind::WaitsForRest,
-            Self::EndWaitingAppliers => Kind::EndWaitingAppliers,
+            Self::HasPartialTransaction => Kind::HasPartialTransaction,
+            Self::KillWaitingAppliers => Kind::KillWaitingAppliers,
             Self::ReceiveFrom(_) => Kind::ReceiveFrom,
             Self::ResetReplicaAll => Kind::ResetReplicaAll,
             Self::ChangeSource(_) => Kind::ChangeSource,
@@ -269,16 +269,16 @@ impl Statement {
             Self::ApplyRelayLog { .. } => Kind::ApplyRelayLog,
             Self::ScheduledEvents => Kind::ScheduledEvents,
             Self::EnableEvent(_) => Kind::EnableEvent,
-            Self::ShutForClone => Kind::ShutForClone,
+            Self::PrepareForClone => Kind::PrepareForClone,
             Self::CloneFrom(_) => Kind::CloneFrom,
-            Self::LetIn => Kind::LetIn,
+            Self::DisableOfflineMode => Kind::DisableOfflineMode,
         }
     }
 }
 
 impl Rule {
     /// Returns the fault if it applies to this statement, and counts the match.
-    pub(crate) fn strike(&mut self, site: &SiteName, kind: Kind) -> Option<Fault> {
+    pub(crate) fn match_fault(&mut self, site: &SiteName, kind: Kind) -> Option<Fault> {
         if self.site != *site || self.kind.is_some_and(|waited| waited != kind) || self.times == 0 {
             return None;
         }
@@ -301,11 +301,11 @@ pub(crate) fn refused(site: &SiteName, kind: Kind, code: u16, detail: &str) -> D
 }
 
 /// The port's error for a missing response: `Unreachable` for a read, `Unsettled` for a change.
-pub(crate) fn no_answer(site: &SiteName, kind: Kind, detail: &str) -> DatabaseError {
+pub(crate) fn no_response_error(site: &SiteName, kind: Kind, detail: &str) -> DatabaseError {
     let site = site.clone();
     let detail = detail.to_owned();
-    if kind.changes() {
-        DatabaseError::Unsettled {
+    if kind.changes_state() {
+        DatabaseError::OutcomeUnknown {
             site,
             statement: kind.text().to_owned(),
             detail,

@@ -25,7 +25,7 @@ pub(crate) const API_LATENCY: std::ops::RangeInclusive<Duration> =
 pub struct SimStore(pub(crate) World);
 
 /// A write that was sent.
-struct Sent {
+struct SentWrite {
     ticket: u64,
     reply_at: Duration,
     fault: Option<WriteFault>,
@@ -41,10 +41,10 @@ impl World {
 impl SimStore {
     async fn write(&self, group: &Group, change: Change) -> Result<Group, StoreError> {
         let mutant = self.0.state().mutant;
-        let change = self.0.state().miswritten(group, change);
+        let change = self.0.state().corrupt_write(group, change);
         match mutant {
-            Some(Mutant::SpokenBeforeCommit) => self.speak_early(group, &change).await,
-            Some(Mutant::SentIsCommitted) => return Ok(self.believe(group, change)),
+            Some(Mutant::SpokenBeforeCommit) => self.send_commands_early(group, &change).await,
+            Some(Mutant::SentIsCommitted) => return Ok(self.assume_committed(group, change)),
             _ => {}
         }
         let result = Box::pin(self.send(group, change.clone())).await;
@@ -63,23 +63,23 @@ impl SimStore {
     }
 
     /// Sends the commands of an uncommitted record, for the `SpokenBeforeCommit` mutant.
-    async fn speak_early(&self, group: &Group, change: &Change) {
+    async fn send_commands_early(&self, group: &Group, change: &Change) {
         let mut next = group.clone();
         apply(&mut next, change.clone());
         let bus = self.0.bus();
         if let Some(about) = RunRef::of(&next) {
             for command in commands(&next) {
-                let _ = bus.give(&about, 1, command).await;
+                let _ = bus.send_command(&about, 1, command).await;
             }
         }
     }
 
     /// Sends a write and assumes that it is committed, for the `SentIsCommitted` mutant.
-    fn believe(&self, group: &Group, change: Change) -> Group {
+    fn assume_committed(&self, group: &Group, change: Change) -> Group {
         let mut believed = group.clone();
         apply(&mut believed, change.clone());
         let mut state = self.0.state();
-        let who = self.0.who();
+        let who = self.0.process_name();
         let (base, uid) = (group.resource_version.clone(), group.uid.clone());
         let request = |ticket, change| Request {
             ticket,
@@ -96,11 +96,11 @@ impl SimStore {
 
     async fn send(&self, group: &Group, change: Change) -> Result<Group, StoreError> {
         let unconditioned = self.0.state().has_mutant(Mutant::UnconditionedWrite);
-        let (goes, comes) = self.ways();
+        let (goes, comes) = self.connectivity();
         let request = |ticket, change| Request {
             ticket,
             by: Writer::RecordWriter,
-            process: self.0.who(),
+            process: self.0.process_name(),
             overtaken: false,
             base: (!unconditioned).then(|| group.resource_version.clone()),
             uid: group.uid.clone(),
@@ -135,13 +135,13 @@ impl SimStore {
         match outcome {
             Some(Outcome::Request(Ok(group))) => Ok(*group),
             Some(Outcome::Request(Err(error))) => Err(error),
-            Some(Outcome::Call(_) | Outcome::Lease(_) | Outcome::Silence) | None => Err(ambiguous("no answer")),
+            Some(Outcome::Call(_) | Outcome::Lease(_) | Outcome::NoResponse) | None => Err(ambiguous("no answer")),
         }
     }
 
     /// Writes an observation, with only the object's UID as precondition.
     async fn observe(&self, key: &GroupKey, uid: &ObjectUid, change: Change) -> Result<(), StoreError> {
-        if self.ways() != (true, true) {
+        if self.connectivity() != (true, true) {
             self.0.time.sleep(REQUEST_TIMEOUT).await;
             return Err(StoreError::Ambiguous {
                 group: key.to_string(),
@@ -156,7 +156,7 @@ impl SimStore {
                 Arrival::Request(Request {
                     ticket,
                     by: Writer::Topology,
-                    process: self.0.who(),
+                    process: self.0.process_name(),
                     overtaken: false,
                     base: None,
                     uid: uid.clone(),
@@ -167,28 +167,28 @@ impl SimStore {
         self.0.time.sleep(travel * 2).await;
         match self.0.state().results.remove(&ticket) {
             Some(Outcome::Request(result)) => result.map(drop),
-            Some(Outcome::Call(_) | Outcome::Lease(_) | Outcome::Silence) | None => Ok(()),
+            Some(Outcome::Call(_) | Outcome::Lease(_) | Outcome::NoResponse) | None => Ok(()),
         }
     }
 
     /// Whether requests reach the API server, and whether its responses come back.
-    pub(crate) fn ways(&self) -> (bool, bool) {
+    pub(crate) fn connectivity(&self) -> (bool, bool) {
         let state = self.0.state();
-        let here = Node::Process(self.0.who());
+        let here = Node::Process(self.0.process_name());
         (
-            state.network.passes(&here, &Node::Api),
-            state.network.passes(&Node::Api, &here),
+            state.network.can_reach(&here, &Node::Api),
+            state.network.can_reach(&Node::Api, &here),
         )
     }
 
-    pub(crate) async fn travel(&self) {
+    pub(crate) async fn simulate_latency(&self) {
         let travel = self.0.state().random.duration(&API_LATENCY);
         self.0.time.sleep(travel).await;
     }
 }
 
 impl WorldState {
-    fn submit(&mut self, change: Change, goes: bool, request: impl FnOnce(u64, Change) -> Request) -> Sent {
+    fn submit(&mut self, change: Change, goes: bool, request: impl FnOnce(u64, Change) -> Request) -> SentWrite {
         let counted = !ApiServer::is_status_fence(&change);
         let planned = if counted {
             let number = self.api.writes;
@@ -201,7 +201,7 @@ impl WorldState {
         let fault = match planned {
             _ if !goes => Some(WriteFault::LostRequest),
             Some(fault) => Some(fault),
-            None if misfortune > 0 && self.random.chance(misfortune) => Some(self.some_fault()),
+            None if misfortune > 0 && self.random.chance(misfortune) => Some(self.random_fault()),
             None => None,
         };
         let travel = self.random.duration(&API_LATENCY);
@@ -209,7 +209,7 @@ impl WorldState {
         let mut reply_at = at + travel;
         match fault {
             Some(WriteFault::LostRequest | WriteFault::Refused(_)) => {
-                return Sent {
+                return SentWrite {
                     ticket: 0,
                     reply_at,
                     fault,
@@ -226,14 +226,14 @@ impl WorldState {
                 ..request(ticket, change)
             })
         });
-        Sent {
+        SentWrite {
             ticket,
             reply_at,
             fault,
         }
     }
 
-    pub(crate) fn some_fault(&mut self) -> WriteFault {
+    pub(crate) fn random_fault(&mut self) -> WriteFault {
         let late = self
             .random
             .duration(&(Duration::from_millis(1)..=Duration::from_millis(400)));
@@ -250,8 +250,8 @@ impl WorldState {
 
 impl GroupStore for SimStore {
     async fn get(&self, key: &GroupKey) -> Result<Group, StoreError> {
-        self.travel().await;
-        if self.ways() != (true, true) {
+        self.simulate_latency().await;
+        if self.connectivity() != (true, true) {
             self.0.time.sleep(REQUEST_TIMEOUT).await;
             return Err(StoreError::Ambiguous {
                 group: key.to_string(),
@@ -263,30 +263,30 @@ impl GroupStore for SimStore {
             let now = state.now();
             if *state.api.key() == *key {
                 let read = state.api.read();
-                if let Some(stale) = state.stale_claim(self.0.who()) {
+                if let Some(stale) = state.stale_claim(self.0.process_name()) {
                     return Ok(stale);
                 }
                 if read.is_ok() {
-                    state.witness.claim_read.insert(self.0.who(), now);
+                    state.witness.claim_read.insert(self.0.process_name(), now);
                 }
                 read
             } else {
                 Err(StoreError::NotFound { group: key.to_string() })
             }
         };
-        self.travel().await;
+        self.simulate_latency().await;
         if let Ok(group) = &read
-            && self.0.who().starts_with("sidecar-")
+            && self.0.process_name().starts_with("sidecar-")
         {
-            self.0.state().has_read(self.0.who(), group);
+            self.0.state().record_read(self.0.process_name(), group);
         }
         read
     }
 
     async fn deployment_holds(&self, group: &Group) -> Result<Vec<DeploymentHold>, StoreError> {
-        self.travel().await;
+        self.simulate_latency().await;
         let listed = self.0.state().api.list_holds(group);
-        self.travel().await;
+        self.simulate_latency().await;
         listed
     }
 
@@ -319,6 +319,8 @@ impl GroupStore for SimStore {
         message: &str,
         _: Option<bloodraven_types::Outcome>,
     ) {
-        self.0.state().note(|| Event::Emitted(reason, message.to_owned()));
+        self.0
+            .state()
+            .record_event(|| Event::Emitted(reason, message.to_owned()));
     }
 }

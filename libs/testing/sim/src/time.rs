@@ -31,7 +31,7 @@ pub enum Stalled {
     },
     /// The simulation exceeded its time limit.
     #[error("the simulation did not complete within {limit:?} of virtual time")]
-    Endless {
+    TimeLimit {
         /// The limit, in virtual time.
         limit: Duration,
     },
@@ -94,7 +94,7 @@ impl VirtualTime {
                 return Err(Stalled::Deadlock { at: self.now() });
             }
             if self.now() > end {
-                return Err(Stalled::Endless { limit });
+                return Err(Stalled::TimeLimit { limit });
             }
         }
     }
@@ -180,14 +180,14 @@ mod tests {
 
     /// A deadlock or an exceeded time limit returns an error instead of hanging.
     #[test]
-    fn a_deadlock_is_told() {
+    fn a_deadlock_is_reported() {
         let time = VirtualTime::default();
         let outcome = time.run(Duration::from_secs(1), std::future::pending::<()>());
         assert_eq!(outcome, Err(Stalled::Deadlock { at: Duration::ZERO }));
         let outcome = time.run(Duration::from_secs(1), time.sleep(Duration::from_secs(5)));
         assert_eq!(
             outcome,
-            Err(Stalled::Endless {
+            Err(Stalled::TimeLimit {
                 limit: Duration::from_secs(1)
             })
         );

@@ -17,7 +17,7 @@ pub struct Transaction {
 
 /// A transaction, and when a particular server committed it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Committed {
+pub(crate) struct CommittedTransaction {
     pub(crate) transaction: Transaction,
     pub(crate) at: Duration,
 }

@@ -16,7 +16,7 @@ pub enum Work {
     /// An idle application holds `LOCK TABLES … WRITE`.
     LocksTables,
     /// A physical backup runs.
-    BacksUp,
+    Backup,
 }
 
 impl Work {
@@ -24,26 +24,26 @@ impl Work {
         match self {
             Self::Writes | Self::AdminWrites => mysqld::Statement::Insert { into: "report", takes },
             Self::LocksTables => mysqld::Statement::LockForWriting("report"),
-            Self::BacksUp => mysqld::Statement::LockInstance,
+            Self::Backup => mysqld::Statement::LockInstance,
         }
     }
 
     pub(crate) const fn is_admin(self) -> bool {
-        matches!(self, Self::AdminWrites | Self::BacksUp)
+        matches!(self, Self::AdminWrites | Self::Backup)
     }
 
     /// The session as a blocker query reports it.
-    pub(crate) fn told(self, id: u64, seconds: u64) -> BlockingSession {
+    pub(crate) fn to_blocking_session(self, id: u64, seconds: u64) -> BlockingSession {
         let (kind, what) = match self {
             Self::Writes | Self::AdminWrites => (BlockerKind::Statement, "INSERT INTO report SELECT …"),
             Self::LocksTables => (BlockerKind::TableLock, "LOCK TABLES app.report WRITE"),
-            Self::BacksUp => (BlockerKind::BackupLock, "LOCK INSTANCE FOR BACKUP"),
+            Self::Backup => (BlockerKind::BackupLock, "LOCK INSTANCE FOR BACKUP"),
         };
         BlockingSession {
             id,
             user: "report".to_owned(),
             kind,
-            holds_up_fence: self != Self::BacksUp,
+            holds_up_fence: self != Self::Backup,
             what: what.to_owned(),
             seconds,
         }

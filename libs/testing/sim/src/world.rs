@@ -20,14 +20,14 @@ use crate::mutant::Mutant;
 use crate::mysqld;
 use crate::network::{Network, Node};
 use crate::processes::control::Control;
-use crate::published::Published;
+use crate::published::PublishedState;
 use crate::random::Random;
 use crate::server::{Server, Transaction};
 use crate::sidecar_queue::SidecarQueue;
-use crate::statement::{Answer, Fault, Kind, Rule};
-use crate::story::What;
+use crate::statement::{Fault, Kind, Response, Rule};
+use crate::story::DisturbanceKind;
 use crate::time::{Stalled, VirtualTime};
-use crate::transaction::Committed;
+use crate::transaction::CommittedTransaction;
 
 /// The maximum virtual duration of a simulation.
 const SIMULATION_TIME_LIMIT: Duration = Duration::from_secs(4 * 3600);
@@ -53,7 +53,7 @@ pub struct WorldState {
     /// The bus.
     pub post: BusState,
     /// Labels and DNS.
-    pub published: Published,
+    pub published: PublishedState,
     /// The caches, if the group has any. Code that holds this lock must not access the rest of the world.
     pub(crate) caches: Arc<Mutex<Caches>>,
     /// The number of sites that may accept writes at once without a violation. A test that sets up more raises it.
@@ -81,9 +81,9 @@ pub struct WorldState {
     /// Controller statements that are blocked on locks, by site and session.
     pub(crate) held_up: BTreeMap<(SiteName, u64), Call>,
     /// The results of sidecar and guard statements.
-    pub(crate) local_answers: BTreeMap<(SiteName, u64), mysqld::Outcome>,
+    pub(crate) local_results: BTreeMap<(SiteName, u64), mysqld::Outcome>,
     /// Until when each process's certificate is rejected.
-    pub(crate) uncertified: BTreeMap<&'static str, Duration>,
+    pub(crate) certificate_rejected_until: BTreeMap<&'static str, Duration>,
     /// Whether a statement may be running or blocked inside a server.
     pub(crate) stirring: bool,
     /// The pending sidecar requests, by site.
@@ -93,7 +93,7 @@ pub struct WorldState {
     /// Sites whose sidecars have recorded on disk that semi-sync must be re-enabled.
     pub(crate) semi_sync_left: BTreeSet<SiteName>,
     /// Disturbances that are scheduled relative to the start of a phase.
-    pub(crate) triggers: Vec<(Trigger, Duration, What)>,
+    pub(crate) triggers: Vec<(Trigger, Duration, DisturbanceKind)>,
     pending: BTreeMap<(Duration, u64), Arrival>,
     sequence: u64,
     /// When the next transaction arrives at any site; zero if this must be recomputed.
@@ -119,16 +119,16 @@ pub(crate) enum Arrival {
     /// The guard inside a server checks whether a sidecar holds the guard lock.
     Guard(SiteName),
     /// A disturbance starts.
-    Disturbance(What),
+    Disturbance(DisturbanceKind),
     /// A disturbance ends.
-    Relief(What),
+    DisturbanceEnd(DisturbanceKind),
 }
 
 /// The result of a statement or request.
 pub(crate) enum Outcome {
-    Call(Result<Answer, bloodraven_ports::DatabaseError>),
+    Call(Result<Response, bloodraven_ports::DatabaseError>),
     /// The server did not respond.
-    Silence,
+    NoResponse,
     Request(Result<Box<Group>, bloodraven_ports::StoreError>),
     Lease(Result<Box<WriteLease>, bloodraven_ports::LeaseError>),
 }
@@ -146,7 +146,7 @@ impl World {
                 .collect(),
             api: ApiServer::new(group),
             post,
-            published: Published::default(),
+            published: PublishedState::default(),
             caches: Arc::default(),
             expected_writers: 1,
             lingering: 0,
@@ -163,8 +163,8 @@ impl World {
             rules: Vec::new(),
             next_session: 1,
             held_up: BTreeMap::new(),
-            local_answers: BTreeMap::new(),
-            uncertified: BTreeMap::new(),
+            local_results: BTreeMap::new(),
+            certificate_rejected_until: BTreeMap::new(),
             stirring: false,
             sidecar_queues: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -185,7 +185,7 @@ impl World {
 
     /// Returns a handle through which `process` acts on the same world.
     #[must_use]
-    pub fn seen_by(&self, process: &'static str) -> Self {
+    pub fn for_process(&self, process: &'static str) -> Self {
         Self {
             who: process,
             ..self.clone()
@@ -193,7 +193,7 @@ impl World {
     }
 
     /// The process that acts through this handle; empty outside any process.
-    pub const fn who(&self) -> &'static str {
+    pub const fn process_name(&self) -> &'static str {
         self.who
     }
 
@@ -228,13 +228,13 @@ impl World {
     }
 
     /// Injects a fault into the next statement of this kind on the site.
-    pub fn fault(&self, site: &str, kind: Kind, fault: Fault) {
-        self.faults(site, Some(kind), 0, 1, fault);
+    pub fn inject_fault(&self, site: &str, kind: Kind, fault: Fault) {
+        self.inject_faults(site, Some(kind), 0, 1, fault);
     }
 
     /// Injects a fault into `times` statements on the site, after skipping `skip`. A `kind` of `None` matches any
     /// statement.
-    pub fn faults(&self, site: &str, kind: Option<Kind>, skip: u32, times: u32, fault: Fault) {
+    pub fn inject_faults(&self, site: &str, kind: Option<Kind>, skip: u32, times: u32, fault: Fault) {
         self.state().rules.push(Rule {
             site: SiteName::new(site),
             kind,
@@ -245,7 +245,7 @@ impl World {
     }
 
     /// Removes all statement faults from the site.
-    pub fn heal(&self, site: &str) {
+    pub fn clear_faults(&self, site: &str) {
         self.state().rules.retain(|rule| rule.site.as_str() != site);
     }
 
@@ -281,9 +281,9 @@ impl WorldState {
     /// Writes as a client. Returns the transaction if it is acknowledged immediately, or `None` if it is refused or
     /// waits for semi-sync.
     pub fn client_write(&mut self, site: &SiteName) -> Option<Transaction> {
-        let server = self.servers.get(site).filter(|server| server.serves_writes())?;
+        let server = self.servers.get(site).filter(|server| server.accepts_writes())?;
         // A write that would block on a lock is not counted; the client retries later.
-        if !server.mysqld.takes_writes() {
+        if !server.mysqld.accepts_writes() {
             return None;
         }
         self.commit_for_client(site)
@@ -295,8 +295,8 @@ impl WorldState {
         self.next_arrival = Duration::ZERO;
         let server = self.servers.get_mut(site)?;
         let transaction = server.commit(now);
-        if server.waits_for().is_some() {
-            server.waiting.push(Committed { transaction, at: now });
+        if server.required_acknowledgements().is_some() {
+            server.waiting.push(CommittedTransaction { transaction, at: now });
             server.hold_commits();
             return None;
         }
@@ -315,18 +315,18 @@ impl WorldState {
     }
 
     /// Records an invariant violation.
-    pub(crate) fn violate(&mut self, invariant: Invariant, detail: impl fmt::Display) {
+    pub(crate) fn record_violation(&mut self, invariant: Invariant, detail: impl fmt::Display) {
         let violation = Violation {
             at: self.now,
             invariant,
             detail: detail.to_string(),
         };
-        self.note(|| Event::Violated(violation.clone()));
+        self.record_event(|| Event::Violated(violation.clone()));
         self.violations.push(violation);
     }
 
     /// Records an event if the journal is enabled.
-    pub(crate) fn note(&mut self, event: impl FnOnce() -> Event) {
+    pub(crate) fn record_event(&mut self, event: impl FnOnce() -> Event) {
         if self.journal.is_kept() {
             self.journal.push(self.now, event());
         }
@@ -346,26 +346,26 @@ impl WorldState {
     }
 
     /// Schedules a disturbance at `at`.
-    pub(crate) fn plan(&mut self, at: Duration, what: What) {
+    pub(crate) fn schedule_disturbance(&mut self, at: Duration, what: DisturbanceKind) {
         self.schedule(at, |_| Arrival::Disturbance(what));
     }
 
     /// Schedules the disturbances that this phase triggers, when its first record is committed.
-    pub(crate) fn enter(&mut self, phase: Trigger) {
+    pub(crate) fn on_phase_entered(&mut self, phase: Trigger) {
         if self.triggers.is_empty() {
             return;
         }
         let (due, later): (Vec<_>, Vec<_>) = self.triggers.drain(..).partition(|(waited, ..)| *waited == phase);
         self.triggers = later;
         for (_, after, what) in due {
-            self.plan(self.now + after, what);
+            self.schedule_disturbance(self.now + after, what);
         }
     }
 
     /// Ends the active disturbances and cancels the scheduled ones.
     pub(crate) fn cancel_disturbances(&mut self) {
         self.triggers.clear();
-        let planned = |arrival: &Arrival| matches!(arrival, Arrival::Disturbance(_) | Arrival::Relief(_));
+        let planned = |arrival: &Arrival| matches!(arrival, Arrival::Disturbance(_) | Arrival::DisturbanceEnd(_));
         let keys: Vec<_> = self
             .pending
             .iter()
@@ -373,7 +373,7 @@ impl WorldState {
             .map(|(key, _)| *key)
             .collect();
         for key in keys {
-            if let Some(Arrival::Relief(what)) = self.pending.remove(&key) {
+            if let Some(Arrival::DisturbanceEnd(what)) = self.pending.remove(&key) {
                 self.revert_disturbance(&what);
             }
         }
@@ -401,26 +401,26 @@ impl WorldState {
             else {
                 break;
             };
-            self.pass_to(key.0);
+            self.advance_to(key.0);
             match arrival {
-                Arrival::Call(call) => self.arrive(call),
+                Arrival::Call(call) => self.receive_call(call),
                 Arrival::Request(request) => self.receive(request),
                 Arrival::Lease(write) => self.receive_lease(write),
                 Arrival::Guard(site) => self.run_guard(site),
                 Arrival::Disturbance(what) => {
                     self.disturb(&what);
-                    if let Some(length) = what.lasts() {
-                        self.schedule(self.now + length, |_| Arrival::Relief(what));
+                    if let Some(length) = what.duration() {
+                        self.schedule(self.now + length, |_| Arrival::DisturbanceEnd(what));
                     }
                 }
-                Arrival::Relief(what) => self.revert_disturbance(&what),
+                Arrival::DisturbanceEnd(what) => self.revert_disturbance(&what),
             }
         }
-        self.pass_to(now);
+        self.advance_to(now);
     }
 
     /// Advances to `moment`, including the replication that happens until then.
-    fn pass_to(&mut self, moment: Duration) {
+    fn advance_to(&mut self, moment: Duration) {
         self.now = self.now.max(moment);
         if self.stirring {
             self.advance_servers();
@@ -433,17 +433,27 @@ impl WorldState {
 }
 
 impl WorldState {
-    pub(crate) fn reaches_site(&self, process: &'static str, site: &SiteName) -> bool {
-        self.network.is_whole() || self.network.passes(&Node::Process(process), &Node::Site(site.clone()))
+    pub(crate) fn can_reach_site(&self, process: &'static str, site: &SiteName) -> bool {
+        self.network.has_no_cuts()
+            || self
+                .network
+                .can_reach(&Node::Process(process), &Node::Site(site.clone()))
     }
 
-    pub(crate) fn hears_site(&self, process: &'static str, site: &SiteName) -> bool {
-        self.network.is_whole() || self.network.passes(&Node::Site(site.clone()), &Node::Process(process))
+    pub(crate) fn can_receive_from_site(&self, process: &'static str, site: &SiteName) -> bool {
+        self.network.has_no_cuts()
+            || self
+                .network
+                .can_reach(&Node::Site(site.clone()), &Node::Process(process))
     }
 
-    pub(crate) fn sites_connected(&self, from: &SiteName, to: &SiteName) -> bool {
-        self.network.is_whole()
-            || (self.network.passes(&Node::Site(from.clone()), &Node::Site(to.clone()))
-                && self.network.passes(&Node::Site(to.clone()), &Node::Site(from.clone())))
+    pub(crate) fn are_sites_connected(&self, from: &SiteName, to: &SiteName) -> bool {
+        self.network.has_no_cuts()
+            || (self
+                .network
+                .can_reach(&Node::Site(from.clone()), &Node::Site(to.clone()))
+                && self
+                    .network
+                    .can_reach(&Node::Site(to.clone()), &Node::Site(from.clone())))
     }
 }

@@ -6,7 +6,10 @@ use std::time::Duration;
 use bloodraven_sim::campaign::Campaign;
 use bloodraven_sim::invariant::Invariant;
 use bloodraven_sim::mutant::Mutant;
-use bloodraven_sim::story::{Disturbance, OnServer, Playback, Plot, Script, Told, What, When, tell};
+use bloodraven_sim::story::{
+    Disturbance, DisturbanceKind, RunOptions, ScenarioKind, Script, ServerFault, SimulationResult, StartTime,
+    run_script,
+};
 use bloodraven_sim::{Event, Kind};
 
 /// Under injected faults, planned failovers, caches and write leases keep every invariant: one writer at a time, every
@@ -15,13 +18,13 @@ use bloodraven_sim::{Event, Kind};
 /// spec: PF-DUR-01, PF-CLM-04, PF-DFY-03, PF-DFY-04, PF-DFY-06, PF-DFY-08, X-LEASE-01, X-LEASE-02, X-LEASE-03;
 /// report: B22, B42, B43, B46, B64, B65, B66
 #[test]
-fn no_story_violates_anything() {
+fn no_scenario_violates_an_invariant() {
     type LeastOf<'a> = &'a [(&'a str, u64)];
-    let cases: [(Plot, LeastOf<'_>, usize); 3] = [
-        (Plot::Planned, &[("Succeeded", 80)], 15),
-        (Plot::Cache, &[("Succeeded", 80)], 8),
+    let cases: [(ScenarioKind, LeastOf<'_>, usize); 3] = [
+        (ScenarioKind::Planned, &[("Succeeded", 80)], 15),
+        (ScenarioKind::Cache, &[("Succeeded", 80)], 8),
         (
-            Plot::Lease,
+            ScenarioKind::Lease,
             &[("1 writer: Promoted", 20), ("1 writer: no emergency", 40)],
             2,
         ),
@@ -33,7 +36,7 @@ fn no_story_violates_anything() {
             jobs: 2,
             at_most: None,
         };
-        let report = campaign.play(|_, _| {});
+        let report = campaign.run(|_, _| {});
         assert_eq!(report.failed, std::collections::BTreeMap::new(), "{}", plot.name());
         for (words, least) in good_ends {
             let ended = report.outcomes.iter().filter(|(outcome, _)| outcome.contains(words));
@@ -54,38 +57,43 @@ fn mistakes_are_found() {
         (Mutant::SidecarUnfences, Invariant::OnlyFences),
         (Mutant::HungTakenForGone, Invariant::StoppedFirst),
     ] {
-        let telling = Playback {
+        let telling = RunOptions {
             journal: false,
             mutant: Some(mutant),
         };
-        let found = (0..200).find_map(|seed| tell(&Script::of_lease(seed), telling).violations.into_iter().next());
+        let found = (0..200).find_map(|seed| {
+            run_script(&Script::for_lease(seed), telling)
+                .violations
+                .into_iter()
+                .next()
+        });
         assert_eq!(found.map(|found| found.invariant), Some(invariant), "{mutant}");
     }
 }
 
 /// Simulates three candidates on a fault-free bus, with each site in `losses` going down at its second. Returns when
 /// each site was made writable.
-fn opened_after(seed: u64, losses: &[(u64, &'static str)]) -> Vec<(Duration, String)> {
-    let mut script = Script::of_lease(seed);
+fn simulate_promotions(seed: u64, losses: &[(u64, &'static str)]) -> Vec<(Duration, String)> {
+    let mut script = Script::for_lease(seed);
     let down = losses.iter().map(|(second, site)| Disturbance {
-        when: When::At(Duration::from_secs(*second)),
-        what: What::Server(site, OnServer::Down(Duration::from_secs(60))),
+        when: StartTime::At(Duration::from_secs(*second)),
+        what: DisturbanceKind::Server(site, ServerFault::Down(Duration::from_secs(60))),
     });
     script.disturbances = down.collect();
-    let mut script = script.calm();
+    let mut script = script.without_random_faults();
     script.lag = Duration::from_millis(5);
     if let Some(terms) = &mut script.terms {
         terms.planned = None;
         terms.seconds = 10;
         terms.three = true;
     }
-    let telling = Playback {
+    let telling = RunOptions {
         journal: true,
         mutant: None,
     };
-    let Told {
+    let SimulationResult {
         violations, journal, ..
-    } = tell(&script, telling);
+    } = run_script(&script, telling);
     assert_eq!(violations, []);
     let opened = journal.entries().iter().filter_map(|entry| {
         let Event::Statement { site, kind, done, .. } = &entry.event else {
@@ -100,10 +108,10 @@ fn opened_after(seed: u64, losses: &[(u64, &'static str)]) -> Vec<(Duration, Str
 /// when it dies in turn. B38, B46
 #[test]
 fn a_dead_primary_is_replaced_in_seconds() {
-    let first = opened_after(2, &[(5, "iad")]);
+    let first = simulate_promotions(2, &[(5, "iad")]);
     let successor = if first[0].1 == "pdx" { "pdx" } else { "ord" };
     assert_eq!(first[0].1, successor);
-    let opened = opened_after(2, &[(5, "iad"), (20, successor)]);
+    let opened = simulate_promotions(2, &[(5, "iad"), (20, successor)]);
     let took = |number: usize, lost: u64| opened[number].0 - Duration::from_secs(lost);
     assert!(took(0, 5) < Duration::from_secs(6), "{opened:?}");
     assert_ne!(opened[1].1, successor);

@@ -12,7 +12,7 @@ use bloodraven_sim::bus::{Body, Subscription};
 use bloodraven_sim::database::{STATEMENT_TIMEOUT, SimSession};
 use bloodraven_sim::server::{Link, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, uuid_of};
-use bloodraven_sim::{Applied, Fault, FaultPoint, Kind, Setting, World};
+use bloodraven_sim::{Applied, Fault, FaultPoint, Kind, World, WorldBuilder};
 use bloodraven_types::fact::{Fact, Lagging};
 use bloodraven_types::{Phase, RunRef, SiteName};
 
@@ -39,9 +39,9 @@ fn is_fenced(world: &World, site: &str) -> bool {
 /// Two writable sites, and a role change that no committed record announces, are recorded as violations.
 #[test]
 fn what_must_never_be_is_noted() {
-    let world = Setting::new(1).build();
+    let world = WorldBuilder::new(1).build();
     run(&world, async {
-        session(&world, TARGET).await.open_for_writes().await.unwrap();
+        session(&world, TARGET).await.make_writable().await.unwrap();
     });
     let violations = world.violations().join("\n");
     assert!(
@@ -50,8 +50,8 @@ fn what_must_never_be_is_noted() {
     );
     assert!(violations.contains("which does not announce it"), "{violations}");
 
-    let world = Setting::new(2).build();
-    world.bring_to(Phase::Fencing);
+    let world = WorldBuilder::new(2).build();
+    world.advance_to_phase(Phase::Fencing);
     run(&world, async {
         session(&world, SOURCE).await.set_super_read_only().await.unwrap();
     });
@@ -61,12 +61,12 @@ fn what_must_never_be_is_noted() {
 /// A transaction arrives after the replication lag, including along a chain, but not while the source is unresponsive.
 #[test]
 fn transactions_travel_with_their_lag() {
-    let world = Setting::new(3).lag(Duration::from_millis(100)).build();
+    let world = WorldBuilder::new(3).lag(Duration::from_millis(100)).build();
     world.state().change(PEER, |server| {
         server.channels[0].source = address(TARGET);
     });
     let transaction = world.state().commit(SOURCE).unwrap();
-    let has = |site: &str| world.state().server(site).unwrap().has(transaction);
+    let has = |site: &str| world.state().server(site).unwrap().has_executed(transaction);
     run(&world, async {
         pause(&world, 99).await;
         assert!(!has(TARGET));
@@ -76,19 +76,19 @@ fn transactions_travel_with_their_lag() {
         assert!(has(PEER));
     });
     let later = world.state().commit(SOURCE).unwrap();
-    world.state().change(SOURCE, |server| server.link = Link::Silent);
+    world.state().change(SOURCE, |server| server.link = Link::Unresponsive);
     run(&world, pause(&world, 1_000));
-    assert!(!world.state().server(TARGET).unwrap().has(later));
+    assert!(!world.state().server(TARGET).unwrap().has_executed(later));
     world.state().change(SOURCE, |server| server.link = Link::Up);
     run(&world, pause(&world, 1));
-    assert!(world.state().server(TARGET).unwrap().has(later));
+    assert!(world.state().server(TARGET).unwrap().has_executed(later));
 }
 
 /// A new channel starts from the server's current position, and its threads come up shortly afterwards.
 #[test]
 fn a_channel_is_made_again() {
-    let world = Setting::new(4).build();
-    world.bring_to(Phase::Promoting);
+    let world = WorldBuilder::new(4).build();
+    world.advance_to_phase(Phase::Promoting);
     let source = ReplicationSource {
         host: address(SOURCE).0,
         port: address(SOURCE).1,
@@ -106,7 +106,7 @@ fn a_channel_is_made_again() {
         let observed = target.observe().await.unwrap();
         assert!(observed.channels[0].is_running());
         assert_eq!(observed.channels[0].source_uuid, Some(uuid_of(SOURCE)));
-        assert!(world.state().server(TARGET).unwrap().has(missed));
+        assert!(world.state().server(TARGET).unwrap().has_executed(missed));
         target.reset_replica_all().await.unwrap_err();
     });
 }
@@ -114,7 +114,7 @@ fn a_channel_is_made_again() {
 /// A fence waits for an unacknowledged commit, even on a server that has no free connection slot.
 #[test]
 fn a_full_server_waits_for_its_commits() {
-    let world = Setting::new(9).with_semi_sync(1).build();
+    let world = WorldBuilder::new(9).with_semi_sync(1).build();
     for site in [TARGET, PEER] {
         world
             .state()
@@ -122,7 +122,9 @@ fn a_full_server_waits_for_its_commits() {
     }
     run(&world, async {
         let mut source = session(&world, SOURCE).await;
-        world.state().change(SOURCE, |server| server.mysqld.fill_up());
+        world
+            .state()
+            .change(SOURCE, |server| server.mysqld.exhaust_connections());
         let _last_place = session(&world, SOURCE).await;
         assert_eq!(world.state().client_write(&SiteName::new(SOURCE)), None);
         source.set_super_read_only().await.unwrap_err();
@@ -137,7 +139,7 @@ fn a_full_server_waits_for_its_commits() {
 fn statements_go_wrong_in_every_way() {
     type Expected = fn(&DatabaseError) -> bool;
     let killed: Expected = |error| matches!(error, DatabaseError::Killed { .. });
-    let unsettled: Expected = |error| matches!(error, DatabaseError::Unsettled { .. });
+    let unsettled: Expected = |error| matches!(error, DatabaseError::OutcomeUnknown { .. });
     let cases: [(Fault, Expected, bool, bool); 7] = [
         (
             Fault::Refuse(1205),
@@ -158,9 +160,9 @@ fn statements_go_wrong_in_every_way() {
         (Fault::Unreachable, unsettled, false, false),
     ];
     for (fault, expected, at_once, in_the_end) in cases {
-        let world = Setting::new(5).build();
-        world.bring_to(Phase::Fencing);
-        world.fault(SOURCE, Kind::SetSuperReadOnly, fault.clone());
+        let world = WorldBuilder::new(5).build();
+        world.advance_to_phase(Phase::Fencing);
+        world.inject_fault(SOURCE, Kind::SetSuperReadOnly, fault.clone());
         run(&world, async {
             let mut source = session(&world, SOURCE).await;
             let began = world.time.now();
@@ -168,7 +170,7 @@ fn statements_go_wrong_in_every_way() {
             assert!(expected(&error), "{fault:?}: {error}");
             assert!(world.time.now() - began <= STATEMENT_TIMEOUT + MILLISECOND);
             assert_eq!(is_fenced(&world, SOURCE), at_once, "{fault:?}");
-            if error.is_no_answer() {
+            if error.is_unresponsive() {
                 source.observe().await.unwrap_err();
             }
             pause(&world, 90_000).await;
@@ -181,10 +183,10 @@ fn statements_go_wrong_in_every_way() {
 /// while a refused connection fails immediately.
 #[test]
 fn a_silent_server_costs_its_timeouts() {
-    let world = Setting::new(6).build();
+    let world = WorldBuilder::new(6).build();
     run(&world, async {
         let mut source = session(&world, SOURCE).await;
-        world.state().change(SOURCE, |server| server.link = Link::Silent);
+        world.state().change(SOURCE, |server| server.link = Link::Unresponsive);
         let began = world.time.now();
         let error = source.observe().await.unwrap_err();
         assert!(matches!(error, DatabaseError::Unreachable { .. }), "{error}");
@@ -202,12 +204,12 @@ fn a_silent_server_costs_its_timeouts() {
 #[test]
 fn a_dropped_statement_lives_on_until_its_session_is_ended() {
     for ended in [false, true] {
-        let world = Setting::new(7).build();
-        world.bring_to(Phase::Fencing);
-        world.fault(SOURCE, Kind::SetSuperReadOnly, Fault::Slow(Duration::from_secs(2)));
+        let world = WorldBuilder::new(7).build();
+        world.advance_to_phase(Phase::Fencing);
+        world.inject_fault(SOURCE, Kind::SetSuperReadOnly, Fault::Slow(Duration::from_secs(2)));
         run(&world, async {
             let mut old = session(&world, SOURCE).await;
-            old.take_authority().await.unwrap();
+            old.acquire_role_lock().await.unwrap();
             {
                 let fence = std::pin::pin!(old.set_super_read_only());
                 let gone = std::pin::pin!(pause(&world, 100));
@@ -216,7 +218,7 @@ fn a_dropped_statement_lives_on_until_its_session_is_ended() {
             drop(old);
             if ended {
                 let mut new = session(&world, SOURCE).await;
-                assert!(new.take_authority().await.unwrap().ended.is_some());
+                assert!(new.acquire_role_lock().await.unwrap().killed_holder.is_some());
             }
             pause(&world, 5_000).await;
             assert_eq!(is_fenced(&world, SOURCE), !ended);
@@ -228,33 +230,33 @@ fn a_dropped_statement_lives_on_until_its_session_is_ended() {
 #[test]
 fn a_lingering_session_keeps_its_lock() {
     for lingering in [0, 1_000] {
-        let world = Setting::new(8).build();
+        let world = WorldBuilder::new(8).build();
         world.state().lingering = lingering;
         run(&world, async {
             let mut old = session(&world, SOURCE).await;
-            old.take_authority().await.unwrap();
+            old.acquire_role_lock().await.unwrap();
             drop(old);
             pause(&world, 60_000).await;
-            let taken = session(&world, SOURCE).await.take_authority().await.unwrap();
-            assert_eq!(taken.ended.is_some(), lingering > 0);
+            let taken = session(&world, SOURCE).await.acquire_role_lock().await.unwrap();
+            assert_eq!(taken.killed_holder.is_some(), lingering > 0);
         });
     }
-    let world = Setting::new(9).build();
+    let world = WorldBuilder::new(9).build();
     run(&world, async {
         let mut old = session(&world, SOURCE).await;
-        old.take_authority().await.unwrap();
+        old.acquire_role_lock().await.unwrap();
         world
             .state()
-            .change(SOURCE, |server| server.authority_can_be_ended = false);
-        let error = session(&world, SOURCE).await.take_authority().await.unwrap_err();
-        assert!(matches!(error, DatabaseError::AuthorityHeld { .. }), "{error}");
+            .change(SOURCE, |server| server.role_lock_holder_killable = false);
+        let error = session(&world, SOURCE).await.acquire_role_lock().await.unwrap_err();
+        assert!(matches!(error, DatabaseError::RoleLockHeld { .. }), "{error}");
     });
 }
 
 /// A write is conditional on the resource version and the uid, and a no-op write creates no new version.
 #[test]
 fn writes_are_conditioned() {
-    let world = Setting::new(10).build();
+    let world = WorldBuilder::new(10).build();
     let store = world.store();
     let set = |value: &str| BTreeMap::from([("example.org/x".to_owned(), Some(value.to_owned()))]);
     run(&world, async {
@@ -290,7 +292,7 @@ fn writes_go_wrong_in_every_way() {
     ];
     for (fault, at_once, in_the_end) in cases {
         for intruder in [false, true] {
-            let world = Setting::new(11).build();
+            let world = WorldBuilder::new(11).build();
             world.state().api.faults.insert(0, fault);
             let set = BTreeMap::from([("example.org/x".to_owned(), Some("1".to_owned()))]);
             run(&world, async {
@@ -312,7 +314,7 @@ fn writes_go_wrong_in_every_way() {
 /// A stored status has the precision of its JSON form: whole seconds.
 #[test]
 fn a_status_is_kept_as_the_interface_says_it() {
-    let world = Setting::new(12).build();
+    let world = WorldBuilder::new(12).build();
     run(&world, async {
         pause(&world, 1_234).await;
         let group = world.group();
@@ -328,13 +330,13 @@ fn a_status_is_kept_as_the_interface_says_it() {
 #[test]
 fn the_bus_has_its_weather() {
     let heard = |lost: u64, doubled: u64| {
-        let world = Setting::new(13).build();
-        world.bring_to(Phase::WaitingForLag);
-        let inbox = world.listen(Subscription::Facts);
+        let world = WorldBuilder::new(13).build();
+        world.advance_to_phase(Phase::WaitingForLag);
+        let inbox = world.subscribe(Subscription::Facts);
         {
             let mut state = world.state();
             state.post.faults.lost = lost;
-            state.post.faults.doubled = doubled;
+            state.post.faults.duplicate_per_mille = doubled;
             state.post.faults.delay = MILLISECOND..=Duration::from_millis(20);
         }
         let mut heard = Vec::new();
@@ -342,7 +344,7 @@ fn the_bus_has_its_weather() {
         run(&world, async {
             for missing_transactions in 0..200 {
                 let fact = Fact::Lagging(Lagging { missing_transactions });
-                world.bus().tell(&about, fact).await.unwrap();
+                world.bus().report_fact(&about, fact).await.unwrap();
             }
             let listen = async {
                 loop {
@@ -369,9 +371,9 @@ fn the_bus_has_its_weather() {
 /// A hook runs once at its fault point, after skipping the requested number of occurrences.
 #[test]
 fn hooks_run_at_their_moment() {
-    let world = Setting::new(14).build();
+    let world = WorldBuilder::new(14).build();
     let moment = FaultPoint::After(SiteName::new(SOURCE), Kind::Observe);
-    world.at_later(moment, 1, |state| state.change(SOURCE, Server::fence));
+    world.at_occurrence(moment, 1, |state| state.change(SOURCE, Server::fence));
     run(&world, async {
         let mut source = session(&world, SOURCE).await;
         assert!(!source.observe().await.unwrap().super_read_only);

@@ -10,7 +10,7 @@ use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::{Group, RunId};
 
 use crate::error::StackError;
-use crate::group::Asked;
+use crate::group::FailoverRequest;
 use crate::stack::Stack;
 use crate::timeline::{self, Timeline};
 
@@ -22,7 +22,7 @@ impl Stack {
     ///
     /// # Errors
     /// If the API request fails.
-    pub async fn record(&self) -> Result<Group, StackError> {
+    pub async fn read_group(&self) -> Result<Group, StackError> {
         self.group.read().await
     }
 
@@ -50,21 +50,21 @@ impl Stack {
     ///
     /// # Errors
     /// When kubectl fails.
-    pub async fn annotate(&self, value: &str) -> Result<Asked, StackError> {
-        let asked = self.about_to_ask().await?;
+    pub async fn request_failover(&self, value: &str) -> Result<FailoverRequest, StackError> {
+        let asked = self.prepare_request().await?;
         let annotation = format!("{PLANNED_FAILOVER}={value}");
         self.kubectl(["annotate", "mysqlfailovergroup", &self.key().name, &annotation])
             .await?;
         Ok(asked)
     }
 
-    /// Records the latest run. Call this before requesting a failover by other means than [`Stack::annotate`].
+    /// Records the latest run. Call this before requesting a failover by other means than [`Stack::request_failover`].
     ///
     /// # Errors
     /// If the API request fails.
-    pub async fn about_to_ask(&self) -> Result<Asked, StackError> {
-        Ok(Asked {
-            before: self.record().await?.run().map(|run| run.run_id),
+    pub async fn prepare_request(&self) -> Result<FailoverRequest, StackError> {
+        Ok(FailoverRequest {
+            before: self.read_group().await?.run().map(|run| run.run_id),
         })
     }
 
@@ -98,7 +98,7 @@ impl Stack {
     pub fn kubectl_command(&self) -> Result<tokio::process::Command, StackError> {
         let mut command = tokio::process::Command::new(kubectl().map_err(LabError::from)?);
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = std::iter::once(self.program_dir.clone()).chain(std::env::split_paths(&path));
+        let folders = std::iter::once(self.binary_dir.clone()).chain(std::env::split_paths(&path));
         command
             .env("PATH", std::env::join_paths(folders).unwrap_or(path))
             .kill_on_drop(true);
@@ -124,7 +124,7 @@ impl Stack {
     ///
     /// # Errors
     /// If `limit` elapses first. The error includes the last observed state.
-    pub async fn wait_for_end(&self, asked: &Asked, limit: Duration) -> Result<Group, StackError> {
+    pub async fn wait_for_end(&self, asked: &FailoverRequest, limit: Duration) -> Result<Group, StackError> {
         self.wait_until("the end of the run", limit, |group| asked.has_ended(group))
             .await
     }

@@ -17,16 +17,16 @@ pub struct Certificate {
     /// The private key.
     pub key: PathBuf,
     /// The CA certificate.
-    pub authority: PathBuf,
+    pub ca_file: PathBuf,
 }
 
 /// Validity of the CA in days, which is longer than any stack runs.
-const DAYS: &str = "30";
+const CA_VALIDITY_DAYS: &str = "30";
 /// A certificate lifetime equal to that of the CA.
-pub const FOR_GOOD: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const FULL_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The configuration file for `openssl ca`, which is needed to set a certificate's expiry to the second.
-const SIGNING: &str = "ca.cnf";
-const SETTINGS: &str = "[ca]\ndefault_ca = stack\n[stack]\nnew_certs_dir = .\ndatabase = index.txt\nrand_serial = yes\n\
+const CA_CONFIG_FILE: &str = "ca.cnf";
+const CA_CONFIG: &str = "[ca]\ndefault_ca = stack\n[stack]\nnew_certs_dir = .\ndatabase = index.txt\nrand_serial = yes\n\
                         default_md = sha256\npolicy = any\nunique_subject = no\n[any]\ncommonName = supplied\n";
 const EXTENSIONS: &str = "basicConstraints = critical, CA:FALSE\nkeyUsage = critical, digitalSignature\n\
                           extendedKeyUsage = serverAuth, clientAuth\n";
@@ -35,9 +35,9 @@ const EXTENSIONS: &str = "basicConstraints = critical, CA:FALSE\nkeyUsage = crit
 ///
 /// # Errors
 /// If the directory cannot be written or openssl fails.
-pub fn make_authority(dir: &Path) -> Result<(), StackError> {
+pub fn create_ca(dir: &Path) -> Result<(), StackError> {
     std::fs::create_dir_all(dir).map_err(|source| StackError::io("create", dir, source))?;
-    files::write_private(&dir.join(SIGNING), SETTINGS)?;
+    files::write_private(&dir.join(CA_CONFIG_FILE), CA_CONFIG)?;
     files::write_private(&dir.join("index.txt"), "")?;
     let new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"];
     openssl(
@@ -50,7 +50,7 @@ pub fn make_authority(dir: &Path) -> Result<(), StackError> {
             "-subj",
             "/CN=bloodraven-stack",
             "-days",
-            DAYS,
+            CA_VALIDITY_DAYS,
         ]),
     )
 }
@@ -59,7 +59,7 @@ pub fn make_authority(dir: &Path) -> Result<(), StackError> {
 ///
 /// # Errors
 /// If the directory cannot be written or openssl fails.
-pub fn make(dir: &Path, name: &str, good_for: Duration) -> Result<Certificate, StackError> {
+pub fn issue(dir: &Path, name: &str, good_for: Duration) -> Result<Certificate, StackError> {
     let file = |extension: &str| format!("{name}.{extension}");
     let text = format!("{EXTENSIONS}subjectAltName = DNS:{name}\n");
     files::write_private(&dir.join(file("ext")), &text)?;
@@ -94,7 +94,7 @@ pub fn make(dir: &Path, name: &str, good_for: Duration) -> Result<Certificate, S
             "-batch",
             "-notext",
             "-config",
-            SIGNING,
+            CA_CONFIG_FILE,
             "-cert",
             "ca.crt",
             "-keyfile",
@@ -112,7 +112,7 @@ pub fn make(dir: &Path, name: &str, good_for: Duration) -> Result<Certificate, S
     Ok(Certificate {
         certificate: dir.join(certificate),
         key: dir.join(key),
-        authority: dir.join("ca.crt"),
+        ca_file: dir.join("ca.crt"),
     })
 }
 

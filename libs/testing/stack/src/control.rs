@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use crate::error::StackError;
 use crate::logs::{self, LogLine};
 use crate::process::{Plan, Process};
-use crate::program::Program;
+use crate::program::Component;
 use crate::replicas::Replica;
 use crate::stack::{Slot, Stack};
 
@@ -19,11 +19,11 @@ impl Stack {
     ///
     /// # Errors
     /// If the controller is not running.
-    pub async fn kill(&self, program: Program) -> Result<(), StackError> {
+    pub async fn kill(&self, program: Component) -> Result<(), StackError> {
         self.kill_where(program, |_| true).await
     }
 
-    pub(crate) async fn kill_where(&self, program: Program, which: impl Fn(usize) -> bool) -> Result<(), StackError> {
+    pub(crate) async fn kill_where(&self, program: Component, which: impl Fn(usize) -> bool) -> Result<(), StackError> {
         let processes = self.take(program, which)?;
         let killing =
             tokio::task::spawn_blocking(move || processes.into_iter().for_each(|(_, process)| process.kill()));
@@ -36,7 +36,7 @@ impl Stack {
     ///
     /// # Errors
     /// If the controller is not running, exits with an error, or does not stop in time.
-    pub async fn stop(&self, program: Program) -> Result<(), StackError> {
+    pub async fn stop(&self, program: Component) -> Result<(), StackError> {
         try_join_all(
             self.take(program, |_| true)?
                 .into_iter()
@@ -50,7 +50,7 @@ impl Stack {
     ///
     /// # Errors
     /// If no replica is stopped, or a replica fails to start.
-    pub async fn start(&self, program: Program) -> Result<(), StackError> {
+    pub async fn start(&self, program: Component) -> Result<(), StackError> {
         let idle: Vec<(usize, Plan)> = {
             let processes = self.lock();
             let slots = processes.get(&program).map(Vec::as_slice).unwrap_or_default();
@@ -82,7 +82,7 @@ impl Stack {
     ///
     /// # Errors
     /// As [`Stack::kill`] and [`Stack::start`].
-    pub async fn restart(&self, program: Program) -> Result<(), StackError> {
+    pub async fn restart(&self, program: Component) -> Result<(), StackError> {
         self.kill(program).await?;
         self.start(program).await
     }
@@ -91,7 +91,7 @@ impl Stack {
     ///
     /// # Errors
     /// If the controller is not running.
-    pub fn pause(&self, program: Program) -> Result<(), StackError> {
+    pub fn pause(&self, program: Component) -> Result<(), StackError> {
         self.signal(program, |_| true, Signal::SIGSTOP)
     }
 
@@ -99,13 +99,13 @@ impl Stack {
     ///
     /// # Errors
     /// If the controller is not running.
-    pub fn resume(&self, program: Program) -> Result<(), StackError> {
+    pub fn resume(&self, program: Component) -> Result<(), StackError> {
         self.signal(program, |_| true, Signal::SIGCONT)
     }
 
     /// The PIDs of a controller's running replicas.
     #[must_use]
-    pub fn pids(&self, program: Program) -> Vec<u32> {
+    pub fn pids(&self, program: Component) -> Vec<u32> {
         let processes = self.lock();
         let slots = processes.get(&program).into_iter().flatten();
         slots
@@ -117,13 +117,13 @@ impl Stack {
     ///
     /// # Errors
     /// If the replica is not running or does not respond.
-    pub async fn admin(&self, program: Program, path: &str) -> Result<String, StackError> {
-        self.admin_of(Replica { program, number: 0 }, path).await
+    pub async fn fetch_admin(&self, program: Component, path: &str) -> Result<String, StackError> {
+        self.fetch_replica_admin(Replica { program, number: 0 }, path).await
     }
 
     /// All log lines of a controller, across replicas and restarts.
     #[must_use]
-    pub fn logs(&self, program: Program) -> Vec<LogLine> {
+    pub fn logs(&self, program: Component) -> Vec<LogLine> {
         let plans: Vec<Plan> = self
             .lock()
             .get(&program)
@@ -140,7 +140,7 @@ impl Stack {
     /// All errors logged by controllers and sidecars.
     #[must_use]
     pub fn errors(&self) -> Vec<LogLine> {
-        Program::ALL
+        Component::ALL
             .iter()
             .flat_map(|program| self.logs(*program))
             .chain(self.all_sidecar_logs())
@@ -163,7 +163,7 @@ impl Stack {
 
     pub(crate) fn signal(
         &self,
-        program: Program,
+        program: Component,
         which: impl Fn(usize) -> bool,
         signal: Signal,
     ) -> Result<(), StackError> {
@@ -186,7 +186,7 @@ impl Stack {
     /// Takes running replicas out of their slots.
     pub(crate) fn take(
         &self,
-        program: Program,
+        program: Component,
         which: impl Fn(usize) -> bool,
     ) -> Result<Vec<(usize, Process)>, StackError> {
         let mut processes = self.lock();
@@ -204,7 +204,7 @@ impl Stack {
         Ok(taken)
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<Program, Vec<Slot>>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<Component, Vec<Slot>>> {
         self.processes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -56,7 +56,7 @@ impl Stack {
     ///
     /// # Errors
     /// If the group does not settle in time.
-    pub async fn settled(&self) -> Result<String, StackError> {
+    pub async fn wait_until_settled(&self) -> Result<String, StackError> {
         let active = self.active_site().await?;
         let what = format!("{active} to be active with every other site replicating from it");
         self.wait_until(&what, SETTLE_TIMEOUT, |group| is_followed(group, &active))
@@ -65,7 +65,7 @@ impl Stack {
         loop {
             let problem = self.sidecar_problem(&active).await;
             let Some(last) = problem else {
-                if self.record().await?.spec.durability == Durability::SemiSync {
+                if self.read_group().await?.spec.durability == Durability::SemiSync {
                     self.wait_for_semi_sync().await?;
                 }
                 return Ok(active);
@@ -118,16 +118,16 @@ impl Stack {
             return None;
         }
         for node in self.lab().sites() {
-            match self.sidecar_admin(&node.site, "/readyz").await {
+            match self.fetch_sidecar_admin(&node.site, "/readyz").await {
                 Ok((200, _)) => {}
                 Ok((_, body)) => return Some(format!("{}: {}", node.site, body.trim())),
                 Err(error) => return Some(format!("{}: {error}", node.site)),
             }
         }
-        let metrics = self.sidecar_admin(active, "/metrics").await;
+        let metrics = self.fetch_sidecar_admin(active, "/metrics").await;
         let metrics = metrics.map(|(_, body)| body).unwrap_or_default();
         let left = metric(&metrics, "bloodraven_sidecar_seconds_to_deadline");
-        let lease = match self.record().await {
+        let lease = match self.read_group().await {
             Ok(group) => group.spec.sidecar.lease_timeout.get().as_secs_f64(),
             Err(error) => return Some(error.to_string()),
         };
@@ -145,11 +145,11 @@ impl Stack {
         limit: Duration,
     ) -> Result<EmergencyFailover, StackError> {
         let started = Instant::now();
-        let ended = |group: &Group| latest(group, before).is_some_and(|run| run.result.is_some());
+        let ended = |group: &Group| emergency_after(group, before).is_some_and(|run| run.result.is_some());
         let group = self
             .wait_until("an emergency failover to complete", limit, ended)
             .await?;
-        let run = latest(&group, before).cloned();
+        let run = emergency_after(&group, before).cloned();
         run.filter(|run| {
             let outcome = run.result.as_ref().map(|result| result.outcome);
             outcome == Some(EmergencyOutcome::Promoted)
@@ -191,7 +191,7 @@ pub fn metric(metrics: &str, name: &str) -> Option<f64> {
     line.trim().parse().ok()
 }
 
-fn latest(group: &Group, before: Option<RunId>) -> Option<&EmergencyFailover> {
+fn emergency_after(group: &Group, before: Option<RunId>) -> Option<&EmergencyFailover> {
     let run = group.status.emergency.as_deref()?;
     (Some(run.run_id) != before).then_some(run)
 }

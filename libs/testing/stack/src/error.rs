@@ -7,7 +7,7 @@ use std::time::Duration;
 use bloodraven_lab::LabError;
 use bloodraven_ledger::LedgerError;
 
-use crate::program::Program;
+use crate::program::Component;
 
 /// An error while starting, using or stopping a stack.
 #[derive(Debug, thiserror::Error)]
@@ -52,9 +52,9 @@ pub enum StackError {
     },
     /// A component exited unexpectedly.
     #[error("{program} exited with {status}; last lines of its log:\n{tail}")]
-    Ended {
+    Exited {
         /// The component.
-        program: Program,
+        program: Component,
         /// The exit status.
         status: String,
         /// The last lines of the log.
@@ -64,7 +64,7 @@ pub enum StackError {
     #[error("{program} {state}")]
     State {
         /// The component.
-        program: Program,
+        program: Component,
         /// A description of the actual state.
         state: &'static str,
     },
@@ -108,7 +108,7 @@ pub enum StackError {
     NoFaultProxy,
     /// The stack has no proxies on the first site's links.
     #[error("the stack was created without StackOptions::with_lines")]
-    NoLines,
+    NoLinks,
     /// The stack has no network that could be cut or delayed.
     #[error("the stack was created without StackOptions::with_network")]
     NoNetwork,
@@ -117,7 +117,7 @@ pub enum StackError {
     NoGate,
     /// Components logged errors that the test did not expect.
     #[error("components logged errors:\n{0}")]
-    Logged(String),
+    UnexpectedErrors(String),
 }
 
 impl StackError {

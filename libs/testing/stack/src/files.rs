@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::StackError;
-use crate::program::Program;
+use crate::program::Component;
 
 /// Environment variable with the directory of the binaries. Set by `cargo xtask test`.
 const PROGRAMS_VARIABLE: &str = "BLOODRAVEN_PROGRAMS";
@@ -22,14 +22,14 @@ pub(crate) fn checkout() -> Result<PathBuf, StackError> {
 }
 
 /// Finds the binaries: in `BLOODRAVEN_PROGRAMS`, next to the current executable, or in the checkout's target directory.
-pub(crate) fn program_dir(checkout: &Path) -> PathBuf {
+pub(crate) fn binary_dir(checkout: &Path) -> PathBuf {
     if let Some(named) = std::env::var_os(PROGRAMS_VARIABLE) {
         return named.into();
     }
     let own = std::env::current_exe()
         .ok()
         .and_then(|path| path.parent().map(Path::to_owned));
-    let own = own.filter(|folder| folder.join(Program::StatusWriter.name()).is_file());
+    let own = own.filter(|folder| folder.join(Component::StatusWriter.name()).is_file());
     own.unwrap_or_else(|| {
         let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| checkout.join("target"), PathBuf::from);
         target.join("debug")

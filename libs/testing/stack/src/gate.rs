@@ -22,7 +22,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The point at which a statement is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stop {
+pub enum HoldPoint {
     /// The statement is reported but not held, so the test continues while the server executes it.
     Nowhere,
     /// Before the server receives the statement. If the sender dies meanwhile, the statement is never executed.
@@ -41,7 +41,7 @@ pub struct Gate {
 
 /// An expected statement. Once it arrives, it is held until this value is dropped.
 #[derive(Debug)]
-pub struct Held {
+pub struct HeldStatement {
     text: &'static str,
     reached: oneshot::Receiver<()>,
     _release: oneshot::Sender<()>,
@@ -50,7 +50,7 @@ pub struct Held {
 #[derive(Debug)]
 struct Rule {
     text: &'static str,
-    stop: Stop,
+    stop: HoldPoint,
     reached: oneshot::Sender<()>,
     release: oneshot::Receiver<()>,
 }
@@ -83,7 +83,7 @@ impl Gate {
 
     /// Holds the next statement that contains `text`, on any connection. Replaces any earlier rule.
     #[must_use]
-    pub fn stop_next(&self, text: &'static str, stop: Stop) -> Held {
+    pub fn hold_next(&self, text: &'static str, stop: HoldPoint) -> HeldStatement {
         let (reached_sender, reached) = oneshot::channel();
         let (release, released) = oneshot::channel();
         let rule = Rule {
@@ -93,7 +93,7 @@ impl Gate {
             release: released,
         };
         *self.rule.lock().unwrap_or_else(PoisonError::into_inner) = Some(rule);
-        Held {
+        HeldStatement {
             text,
             reached,
             _release: release,
@@ -107,12 +107,12 @@ impl Drop for Gate {
     }
 }
 
-impl Held {
+impl HeldStatement {
     /// Waits until the statement reaches the gate.
     ///
     /// # Errors
     /// If the statement does not arrive in time, or another rule has replaced this one.
-    pub async fn reached(&mut self) -> Result<(), StackError> {
+    pub async fn wait_until_reached(&mut self) -> Result<(), StackError> {
         let last = match tokio::time::timeout(STATEMENT_TIMEOUT, &mut self.reached).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(_)) => "the rule was replaced",
@@ -171,13 +171,13 @@ async fn relay(mut client: TcpStream, server: SocketAddr, rules: &Mutex<Option<R
                 }
                 if let Some(rule) = take(rules, bytes) {
                     match rule.stop {
-                        Stop::Nowhere => drop(rule.reached.send(())),
-                        Stop::Before => {
+                        HoldPoint::Nowhere => drop(rule.reached.send(())),
+                        HoldPoint::Before => {
                             if !rule.hold(&client).await {
                                 return Ok(());
                             }
                         }
-                        Stop::After => stopped = Some(rule),
+                        HoldPoint::After => stopped = Some(rule),
                     }
                 }
                 server.write_all(bytes).await?;

@@ -18,12 +18,12 @@ use crate::options::StackOptions;
 
 /// A failover request. The resulting run is the first one that differs from `before`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct FailoverRequest {
     /// The latest run before the request.
     pub before: Option<RunId>,
 }
 
-impl Asked {
+impl FailoverRequest {
     /// The run started by this request, once the group shows it.
     #[must_use]
     pub fn run<'a>(&self, group: &'a Group) -> Option<&'a PlannedFailover> {
@@ -44,7 +44,7 @@ impl Asked {
 }
 
 /// The last observation of the group. It is formatted only for an error, so that watching does not slow down the run.
-enum Last {
+enum LastObservation {
     Nothing,
     Group(Box<Group>),
     Deleted,
@@ -113,7 +113,7 @@ impl GroupObject {
         let started = Instant::now();
         let config = watcher::Config::default().fields(&format!("metadata.name={}", self.name));
         let mut events = watcher(self.api.clone(), config).default_backoff().boxed();
-        let mut last = Last::Nothing;
+        let mut last = LastObservation::Nothing;
         while let Ok(Some(event)) = tokio::time::timeout(limit.saturating_sub(started.elapsed()), events.next()).await {
             match event {
                 Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => {
@@ -121,12 +121,12 @@ impl GroupObject {
                     if holds(&group) {
                         return Ok(group);
                     }
-                    last = Last::Group(Box::new(group));
+                    last = LastObservation::Group(Box::new(group));
                 }
-                Ok(watcher::Event::Delete(_)) => last = Last::Deleted,
+                Ok(watcher::Event::Delete(_)) => last = LastObservation::Deleted,
                 Ok(watcher::Event::Init | watcher::Event::InitDone) => {}
                 // The watcher retries automatically until `limit` elapses.
-                Err(error) => last = Last::Failure(error),
+                Err(error) => last = LastObservation::Failure(error),
             }
         }
         Err(StackError::TimedOut {
@@ -137,7 +137,7 @@ impl GroupObject {
     }
 }
 
-impl fmt::Display for Last {
+impl fmt::Display for LastObservation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => formatter.write_str("the group was not seen"),

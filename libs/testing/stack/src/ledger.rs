@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bloodraven_ledger::{Ledger, Options, Report, Running, Survivor, prepare, report};
+use bloodraven_ledger::{Ledger, LedgerRun, Options, Report, Survivor, prepare, report};
 use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 use secrecy::SecretString;
@@ -17,15 +17,15 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(40);
 /// Time allowed for replicas to catch up with the active site before the ledger is verified.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Retry interval of a client that is pinned to one site while that site rejects its writes.
-const STRAY_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const PINNED_CLIENT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running ledger and the path of its store.
 #[derive(Debug)]
 pub struct RunningLedger {
     /// The writers.
-    pub running: Running,
+    pub running: LedgerRun,
     /// Clients that bypass the Service, each pinned to one site.
-    strays: Vec<Running>,
+    strays: Vec<LedgerRun>,
     store: PathBuf,
 }
 
@@ -78,12 +78,12 @@ impl Stack {
     ///
     /// # Errors
     /// When there is no such site or the ledger does not start.
-    pub fn add_stray(&self, ledger: &mut RunningLedger, site: &str) -> Result<(), StackError> {
+    pub fn add_pinned_client(&self, ledger: &mut RunningLedger, site: &str) -> Result<(), StackError> {
         let options = Options {
             endpoints: vec![self.lab().site(site)?.address().to_string()],
             writers: 1,
             tick: WRITE_INTERVAL,
-            slot: STRAY_RETRY_INTERVAL,
+            slot: PINNED_CLIENT_RETRY_INTERVAL,
             ..self.ledger_options()
         };
         ledger.strays.push(Ledger::start(&options, &ledger.store)?);
@@ -95,24 +95,29 @@ impl Stack {
     ///
     /// # Errors
     /// When the ledger cannot be stopped, or the record or a server cannot be read.
-    pub async fn judge(&self, ledger: RunningLedger) -> Result<Report, StackError> {
+    pub async fn verify_ledger(&self, ledger: RunningLedger) -> Result<Report, StackError> {
         let active = self.active_site().await?;
         let others = self.lab().sites().iter().map(|node| node.site.as_str());
         let others: Vec<&str> = others.filter(|site| *site != active).collect();
-        self.judge_by(ledger, &active, &others).await
+        self.verify_ledger_against(ledger, &active, &others).await
     }
 
-    /// Like [`Stack::judge`], but uses the history of `active` and compares it only with `others`. Use this to exclude
+    /// Like [`Stack::verify_ledger`], but uses the history of `active` and compares it only with `others`. Use this to exclude
     /// servers that are down or have diverged.
     ///
     /// # Errors
-    /// As [`Stack::judge`].
-    pub async fn judge_by(&self, ledger: RunningLedger, active: &str, others: &[&str]) -> Result<Report, StackError> {
+    /// As [`Stack::verify_ledger`].
+    pub async fn verify_ledger_against(
+        &self,
+        ledger: RunningLedger,
+        active: &str,
+        others: &[&str],
+    ) -> Result<Report, StackError> {
         ledger.running.stop().await?;
         for stray in ledger.strays {
             stray.stop().await?;
         }
-        self.await_followers(active, others, CATCH_UP_TIMEOUT).await?;
+        self.await_replicas(active, others, CATCH_UP_TIMEOUT).await?;
         let app = &self.lab().credentials().app;
         let survivors = std::iter::once(&active).chain(others).map(|site| {
             Ok(Survivor {
@@ -131,7 +136,7 @@ impl Stack {
     ///
     /// # Errors
     /// If a server is unreachable.
-    pub async fn await_followers(&self, active: &str, others: &[&str], within: Duration) -> Result<(), StackError> {
+    pub async fn await_replicas(&self, active: &str, others: &[&str], within: Duration) -> Result<(), StackError> {
         let mut primary = self.lab().mysql(active).await?;
         let set: Option<String> = run_query(active, primary.query_first("SELECT @@GLOBAL.gtid_executed")).await?;
         let set = set.unwrap_or_default();

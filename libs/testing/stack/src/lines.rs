@@ -15,13 +15,13 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::error::StackError;
 use crate::options::StackOptions;
-use crate::program::Program;
+use crate::program::Component;
 
-const BOTH: [Direction; 2] = [Direction::ToServer, Direction::ToClient];
+const BOTH_DIRECTIONS: [Direction; 2] = [Direction::ToServer, Direction::ToClient];
 
 /// One of the first site's network links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Line {
+pub enum SiteLink {
     /// From replicas, and from controllers that use the client port, to the site's server.
     Replication,
     /// From controllers to the server's admin port.
@@ -34,7 +34,7 @@ pub enum Line {
     Peers,
 }
 
-impl Line {
+impl SiteLink {
     /// All links.
     pub const ALL: [Self; 5] = [
         Self::Replication,
@@ -47,7 +47,7 @@ impl Line {
 
 /// The fault proxies on the first site's links.
 #[derive(Debug)]
-pub struct Lines {
+pub struct SiteLinks {
     site: String,
     replication: TcpFaultProxy,
     administration: TcpFaultProxy,
@@ -57,9 +57,9 @@ pub struct Lines {
     peers: BTreeMap<String, CallerProxy>,
 }
 
-impl Lines {
+impl SiteLinks {
     /// Starts the proxies. Must run before the group is created, because its spec contains the proxies' addresses.
-    pub(crate) async fn lay(lab: &Lab, options: &mut StackOptions) -> Result<Option<Self>, StackError> {
+    pub(crate) async fn start(lab: &Lab, options: &mut StackOptions) -> Result<Option<Self>, StackError> {
         let Some((first, others)) = lab.sites().split_first().filter(|_| options.lines) else {
             return Ok(None);
         };
@@ -81,7 +81,7 @@ impl Lines {
             options.sidecar_ports.insert(site.clone(), proxy.address().port());
         }
         for other in others {
-            re_point(lab, &other.site, lines.replication.address()).await?;
+            repoint(lab, &other.site, lines.replication.address()).await?;
         }
         Ok(Some(lines))
     }
@@ -93,29 +93,29 @@ impl Lines {
     }
 
     /// Cuts these links: neither data in flight nor new data is delivered.
-    pub fn cut(&self, lines: &[Line]) {
-        self.set(lines, &BOTH, TcpFault::BlackHole);
+    pub fn cut(&self, lines: &[SiteLink]) {
+        self.set(lines, &BOTH_DIRECTIONS, TcpFault::BlackHole);
     }
 
-    /// Like [`Lines::cut`], but for one direction only: requests or responses.
-    pub fn cut_one_way(&self, lines: &[Line], direction: Direction) {
+    /// Like [`SiteLinks::cut`], but for one direction only: requests or responses.
+    pub fn cut_one_way(&self, lines: &[SiteLink], direction: Direction) {
         self.set(lines, &[direction], TcpFault::BlackHole);
     }
 
     /// Restores all links and delivers the data that was held back.
     pub fn heal(&self) {
-        self.set(&Line::ALL, &BOTH, TcpFault::Pass);
+        self.set(&SiteLink::ALL, &BOTH_DIRECTIONS, TcpFault::Pass);
     }
 
-    fn set(&self, lines: &[Line], directions: &[Direction], fault: TcpFault) {
+    fn set(&self, lines: &[SiteLink], directions: &[Direction], fault: TcpFault) {
         let set = |proxy: &TcpFaultProxy| directions.iter().for_each(|direction| proxy.set(*direction, fault));
         for line in lines {
             match line {
-                Line::Replication => set(&self.replication),
-                Line::Administration => set(&self.administration),
-                Line::Sidecar => set(&self.sidecar),
-                Line::ApiServer => set(&self.api_server),
-                Line::Peers => self.peers.values().for_each(|peer| set(peer.caller())),
+                SiteLink::Replication => set(&self.replication),
+                SiteLink::Administration => set(&self.administration),
+                SiteLink::Sidecar => set(&self.sidecar),
+                SiteLink::ApiServer => set(&self.api_server),
+                SiteLink::Peers => self.peers.values().for_each(|peer| set(peer.caller())),
             }
         }
     }
@@ -123,7 +123,7 @@ impl Lines {
     /// Writes a copy of the kubeconfig file that routes the site's sidecar through its API server link.
     pub(crate) fn kubeconfig(&self, lab: &Lab, original: &Path, dir: &Path) -> Result<PathBuf, StackError> {
         let text = std::fs::read_to_string(original).map_err(|source| StackError::io("read", original, source))?;
-        let through = dir.join(format!("{}-{}.kubeconfig", Program::Sidecar, self.site));
+        let through = dir.join(format!("{}-{}.kubeconfig", Component::Sidecar, self.site));
         let server = lab.kube()?.address.to_string();
         let text = text.replace(&server, &self.api_server.address().to_string());
         crate::files::write_private(&through, &text)?;
@@ -133,7 +133,7 @@ impl Lines {
 
 /// The name of a sidecar's configuration file, which is in its command line.
 pub(crate) fn configuration_name(site: &str) -> String {
-    format!("{}-{site}.toml", Program::Sidecar)
+    format!("{}-{site}.toml", Component::Sidecar)
 }
 
 async fn peers(lab: &Lab, caller: &str) -> Result<BTreeMap<String, CallerProxy>, StackError> {
@@ -146,7 +146,7 @@ async fn peers(lab: &Lab, caller: &str) -> Result<BTreeMap<String, CallerProxy>,
 }
 
 /// Points a replica at `source`. The lab initially points it directly at the first site's server.
-pub(crate) async fn re_point(lab: &Lab, site: &str, source: SocketAddr) -> Result<(), StackError> {
+pub(crate) async fn repoint(lab: &Lab, site: &str, source: SocketAddr) -> Result<(), StackError> {
     let mut session = lab.mysql(site).await?;
     let change = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}",

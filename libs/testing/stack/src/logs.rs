@@ -6,13 +6,13 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use crate::program::Program;
+use crate::program::Component;
 
 /// One line of a component's log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogLine {
     /// The component.
-    pub program: Program,
+    pub program: Component,
     /// The time as it was logged, RFC 3339.
     pub time: String,
     /// `ERROR`, `WARN`, `INFO`, `DEBUG` or `TRACE`. An unstructured line, such as a panic message, counts as `ERROR`.
@@ -30,7 +30,7 @@ impl LogLine {
         self.level == "ERROR"
     }
 
-    fn parse(program: Program, text: &str) -> Self {
+    fn parse(program: Component, text: &str) -> Self {
         let Ok(Value::Object(mut fields)) = serde_json::from_str(text) else {
             let (time, message) = (String::new(), text.to_owned());
             return Self {
@@ -73,7 +73,7 @@ impl fmt::Display for LogLine {
 }
 
 /// Reads the complete lines of a log from byte offset `from`. Returns no lines if the log cannot be read.
-pub(crate) fn read(program: Program, path: &Path, from: u64) -> Vec<LogLine> {
+pub(crate) fn read(program: Component, path: &Path, from: u64) -> Vec<LogLine> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path).and_then(|mut file| {
         file.seek(SeekFrom::Start(from))?;
@@ -100,10 +100,10 @@ mod tests {
     #[test]
     fn lines_are_read() {
         let text = r#"{"time":"2026-04-20T14:32:00.123Z","level":"INFO","msg":"starting","logger":"x","pid":7}"#;
-        let line = LogLine::parse(Program::Fencer, text);
+        let line = LogLine::parse(Component::Fencer, text);
         assert_eq!((line.level.as_str(), line.message.as_str()), ("INFO", "starting"));
         assert_eq!(line.fields.get("pid"), Some(&Value::from(7)));
-        let panic = LogLine::parse(Program::Fencer, "thread 'main' panicked at src/main.rs:1:1:");
+        let panic = LogLine::parse(Component::Fencer, "thread 'main' panicked at src/main.rs:1:1:");
         assert!(panic.is_error());
     }
 }

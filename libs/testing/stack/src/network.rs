@@ -13,7 +13,7 @@ use bloodraven_lab::{FaultNetwork, Lab, LinkFault, LinkHandle, LinkRule};
 use crate::error::StackError;
 use crate::lines;
 use crate::options::StackOptions;
-use crate::program::Program;
+use crate::program::Component;
 
 const API_SERVER_RELAY: &str = "api-server";
 
@@ -51,7 +51,7 @@ impl Network {
             options.sidecar_ports.insert(site.clone(), sidecar.port());
             match source {
                 None => source = Some(client_address),
-                Some(source) => lines::re_point(lab, site, source).await?,
+                Some(source) => lines::repoint(lab, site, source).await?,
             }
             let entry = Site {
                 client_address,
@@ -77,21 +77,24 @@ impl Network {
     pub fn isolate(&self, site: &str) -> LinkHandle {
         let inbound = vec![client_relay(site), admin_relay(site), sidecar_relay(site)];
         let callers = self.mysqld(site).into_iter().chain([lines::configuration_name(site)]);
-        let outbound = callers.map(|caller| from(caller, LinkFault::Cut));
-        self.relays.apply(outbound.chain([to(inbound, LinkFault::Cut)]))
+        let outbound = callers.map(|caller| rule_from_caller(caller, LinkFault::Cut));
+        self.relays
+            .apply(outbound.chain([rule_to_relays(inbound, LinkFault::Cut)]))
     }
 
     /// Cuts only the connections by which other servers replicate from a site.
     pub fn cut_replicas_of(&self, source: &str) -> LinkHandle {
         self.relays.apply(self.sites.values().map(|replica| LinkRule {
             relays: vec![client_relay(source)],
-            ..from(replica.mysqld_config.clone(), LinkFault::Cut)
+            ..rule_from_caller(replica.mysqld_config.clone(), LinkFault::Cut)
         }))
     }
 
     /// Delays each direction of the connection by which a site replicates.
     pub fn delay_replica(&self, site: &str, delay: Duration) -> LinkHandle {
-        let rule = self.mysqld(site).map(|caller| from(caller, LinkFault::Delay(delay)));
+        let rule = self
+            .mysqld(site)
+            .map(|caller| rule_from_caller(caller, LinkFault::Delay(delay)));
         self.relays.apply(rule)
     }
 
@@ -99,13 +102,14 @@ impl Network {
     pub fn delay_sites(&self, delay: Duration) -> LinkHandle {
         let sites = self.sites.keys();
         let relays = sites.flat_map(|site| [client_relay(site), admin_relay(site), sidecar_relay(site)]);
-        self.relays.apply([to(relays.collect(), LinkFault::Delay(delay))])
+        self.relays
+            .apply([rule_to_relays(relays.collect(), LinkFault::Delay(delay))])
     }
 
     /// Writes a copy of the sidecars' kubeconfig file that points at the relay.
     pub(crate) fn kubeconfig(&self, lab: &Lab, original: &Path, dir: &Path) -> Result<PathBuf, StackError> {
         let text = std::fs::read_to_string(original).map_err(|source| StackError::io("read", original, source))?;
-        let copy = dir.join(format!("{}.kubeconfig", Program::Sidecar));
+        let copy = dir.join(format!("{}.kubeconfig", Component::Sidecar));
         let text = text.replace(&lab.kube()?.address.to_string(), &self.api_server.to_string());
         crate::files::write_private(&copy, &text)?;
         Ok(copy)
@@ -116,7 +120,7 @@ impl Network {
     }
 }
 
-fn from(caller: String, fault: LinkFault) -> LinkRule {
+fn rule_from_caller(caller: String, fault: LinkFault) -> LinkRule {
     LinkRule {
         relays: Vec::new(),
         caller: Some(caller),
@@ -124,7 +128,7 @@ fn from(caller: String, fault: LinkFault) -> LinkRule {
     }
 }
 
-fn to(relays: Vec<String>, fault: LinkFault) -> LinkRule {
+fn rule_to_relays(relays: Vec<String>, fault: LinkFault) -> LinkRule {
     LinkRule {
         relays,
         caller: None,

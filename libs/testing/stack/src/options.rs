@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use bloodraven_lab::{CacheProgram, LabOptions};
+use bloodraven_lab::{CacheImplementation, LabOptions};
 use bloodraven_messages::latest::nats_permissions;
 use serde_json::{Value, json};
 
-use crate::program::Program;
+use crate::program::Component;
 
 /// The Secret with the caches' password.
 pub(crate) const CACHE_SECRET: &str = "orders-cache";
@@ -36,11 +36,11 @@ pub struct StackOptions {
     /// Whether the first site's sidecar and the controllers have private wall clocks.
     pub clocks: bool,
     /// The controllers to start. Each entry starts one replica.
-    pub programs: Vec<Program>,
+    pub programs: Vec<Component>,
     /// Whether each server has a sidecar. If so, the group has a write lease and every server has the guard.
     pub sidecars: bool,
     /// Per-component configuration overrides, passed as `--set key=value`.
-    pub settings: Vec<(Program, String, String)>,
+    pub settings: Vec<(Component, String, String)>,
     /// Whether the controllers reach the API server through a fault-injecting proxy.
     pub api_faults: bool,
     /// Whether each server's admin port is behind a relay that can hold a chosen statement.
@@ -50,7 +50,7 @@ pub struct StackOptions {
     /// The components' log filter.
     pub log_filter: String,
     /// The directory of the binaries. Defaults to cargo's target directory.
-    pub program_dir: Option<PathBuf>,
+    pub binary_dir: Option<PathBuf>,
     /// The checkout whose manifests are applied. Defaults to the one that contains the running test.
     pub checkout: Option<PathBuf>,
 }
@@ -59,7 +59,7 @@ impl StackOptions {
     /// Options for a stack whose lab has this name.
     #[must_use]
     pub fn new(lab: &str) -> Self {
-        Self::around(LabOptions {
+        Self::from_lab(LabOptions {
             name: lab.to_owned(),
             ..LabOptions::default()
         })
@@ -68,12 +68,12 @@ impl StackOptions {
     /// Options for a test. `hint` identifies the lab in `lab status`.
     #[must_use]
     pub fn for_test(hint: &str) -> Self {
-        Self::around(LabOptions::for_test(hint).with_mysql().with_nats().with_kube())
+        Self::from_lab(LabOptions::for_test(hint).with_mysql().with_nats().with_kube())
     }
 
     /// Adds a cache server to every site and enables the group's cache with these planned failover settings.
     #[must_use]
-    pub fn with_cache(mut self, program: CacheProgram, planned_failover: Value) -> Self {
+    pub fn with_cache(mut self, program: CacheImplementation, planned_failover: Value) -> Self {
         self.lab = self.lab.with_cache(program);
         let auth = json!({ "secretName": CACHE_SECRET });
         let cache = json!({ "enabled": true, "auth": auth, "plannedFailover": planned_failover });
@@ -89,7 +89,7 @@ impl StackOptions {
 
     /// Sets a configuration key of a component.
     #[must_use]
-    pub fn with_setting(mut self, program: Program, key: &str, value: &str) -> Self {
+    pub fn with_setting(mut self, program: Component, key: &str, value: &str) -> Self {
         self.settings.push((program, key.to_owned(), value.to_owned()));
         self
     }
@@ -164,18 +164,18 @@ impl StackOptions {
     /// Runs two replicas of every controller.
     #[must_use]
     pub fn with_two_replicas(mut self) -> Self {
-        self.programs.extend(Program::ALL);
+        self.programs.extend(Component::ALL);
         self
     }
 
     /// Adds a replica of a controller.
     #[must_use]
-    pub fn with_replica(mut self, program: Program) -> Self {
+    pub fn with_replica(mut self, program: Component) -> Self {
         self.programs.push(program);
         self
     }
 
-    fn around(lab: LabOptions) -> Self {
+    fn from_lab(lab: LabOptions) -> Self {
         let mut spec = serde_json::Map::new();
         spec.insert("failoverCooldown".to_owned(), json!("0s"));
         spec.insert("dns".to_owned(), json!({ "hostname": "orders.example.com" }));
@@ -190,14 +190,14 @@ impl StackOptions {
             lines: false,
             network: false,
             clocks: false,
-            programs: Program::ALL.to_vec(),
+            programs: Component::ALL.to_vec(),
             sidecars: false,
             settings: Vec::new(),
             api_faults: false,
             gates: false,
             own_users: false,
             log_filter: "info".to_owned(),
-            program_dir: None,
+            binary_dir: None,
             checkout: None,
         }
     }

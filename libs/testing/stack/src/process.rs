@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use crate::error::StackError;
 use crate::files::tail;
 use crate::logs;
-use crate::program::Program;
+use crate::program::Component;
 use crate::spawner;
 
 /// Time allowed for a component to become ready. A debug build on a busy machine starts slowly.
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Everything needed to start or restart a component.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    pub(crate) program: Program,
+    pub(crate) program: Component,
     pub(crate) path: PathBuf,
     pub(crate) arguments: Vec<String>,
     /// Environment variables in addition to `PATH`.
@@ -41,7 +41,7 @@ pub(crate) struct Plan {
 /// A started component. Dropping it kills the process.
 #[derive(Debug)]
 pub(crate) struct Process {
-    program: Program,
+    program: Component,
     child: Child,
     log: PathBuf,
     /// The log offset at which this process started. A restart appends to the same file.
@@ -57,7 +57,7 @@ impl Process {
         let errors = log
             .try_clone()
             .map_err(|source| StackError::io("open", &plan.log, source))?;
-        let mut command = spawner::bound_to_this_program(&plan.path);
+        let mut command = spawner::command_killed_on_exit(&plan.path);
         command
             .args(&plan.arguments)
             .stdin(Stdio::null())
@@ -118,7 +118,7 @@ impl Process {
             None => Ok(()),
             Some(status) => {
                 let (program, status) = (self.program, status.to_string());
-                Err(StackError::Ended {
+                Err(StackError::Exited {
                     program,
                     status,
                     tail: tail(&self.log),
@@ -137,7 +137,7 @@ impl Process {
 
     /// Simulates a crash by killing the process, and waits for it to exit.
     pub(crate) fn kill(mut self) {
-        self.end();
+        self.kill_and_wait();
     }
 
     /// Shuts the component down gracefully and waits for it to exit.
@@ -160,7 +160,7 @@ impl Process {
         })
     }
 
-    fn end(&mut self) {
+    fn kill_and_wait(&mut self) {
         // Killing a child that has already exited is harmless, and `SIGKILL` cannot be ignored.
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -180,7 +180,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.end();
+        self.kill_and_wait();
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A Bloodraven component: a controller or the sidecar. A stack identifies its sidecars by site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Program {
+pub enum Component {
     /// Turns annotations into requests.
     Admission,
     /// Writes the run record.
@@ -25,7 +25,7 @@ pub enum Program {
     Sidecar,
 }
 
-impl Program {
+impl Component {
     /// All controllers, that is, every component except the sidecar.
     pub const ALL: [Self; 8] = [
         Self::Admission,
@@ -55,7 +55,7 @@ impl Program {
     }
 }
 
-impl fmt::Display for Program {
+impl fmt::Display for Component {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.name())
     }

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use crate::error::StackError;
 use crate::process::{self, Process};
-use crate::program::Program;
+use crate::program::Component;
 use crate::stack::Stack;
 
 /// Time allowed for leader election. Covers the longest Lease used in tests, on a busy machine.
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
     /// The controller.
-    pub program: Program,
+    pub program: Component,
     /// The replica's index, starting at 0.
     pub number: usize,
 }
@@ -32,7 +32,7 @@ impl Stack {
     ///
     /// # Errors
     /// If the wait times out.
-    pub async fn leader(&self, program: Program) -> Result<Replica, StackError> {
+    pub async fn wait_for_leader(&self, program: Component) -> Result<Replica, StackError> {
         let started = Instant::now();
         loop {
             let leaders = self.leaders(program).await;
@@ -51,13 +51,13 @@ impl Stack {
     }
 
     /// All running replicas that report being the leader. Unresponsive replicas are omitted.
-    pub async fn leaders(&self, program: Program) -> Vec<Replica> {
+    pub async fn leaders(&self, program: Component) -> Vec<Replica> {
         let binary = program.name().trim_start_matches("bloodraven-");
         let line = format!("bloodraven_leader{{binary=\"{binary}\"}} 1");
         let count = self.lock().get(&program).map_or(0, Vec::len);
         let replicas = (0..count).map(|number| Replica { program, number });
         let asked = join_all(replicas.map(async |replica| {
-            let metrics = self.admin_of(replica, "/metrics").await.unwrap_or_default();
+            let metrics = self.fetch_replica_admin(replica, "/metrics").await.unwrap_or_default();
             metrics.lines().any(|found| found == line).then_some(replica)
         }));
         asked.await.into_iter().flatten().collect()
@@ -68,9 +68,9 @@ impl Stack {
     ///
     /// # Errors
     /// If the wait times out. The error includes all series of the metric.
-    pub async fn counts(
+    pub async fn wait_for_counter(
         &self,
-        program: Program,
+        program: Component,
         metric: &str,
         labels: &[(&str, &str)],
         count: u64,
@@ -81,7 +81,7 @@ impl Stack {
             .collect();
         let started = Instant::now();
         loop {
-            let metrics = self.admin(program, "/metrics").await?;
+            let metrics = self.fetch_admin(program, "/metrics").await?;
             let series = format!("{metric}{{");
             let lines: Vec<&str> = metrics.lines().filter(|line| line.starts_with(&series)).collect();
             let own = lines
@@ -105,7 +105,7 @@ impl Stack {
     ///
     /// # Errors
     /// If the replica is not running or does not respond.
-    pub async fn admin_of(&self, replica: Replica, path: &str) -> Result<String, StackError> {
+    pub async fn fetch_replica_admin(&self, replica: Replica, path: &str) -> Result<String, StackError> {
         let address = {
             let processes = self.lock();
             let slot = processes

@@ -42,11 +42,11 @@ static FIRST_SESSION: AtomicU64 = AtomicU64::new(0);
 #[derive(Debug)]
 pub struct SessionWriter {
     task: JoinHandle<()>,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<WriteLog>>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct WriteLog {
     acknowledged: BTreeSet<u64>,
     failing_since: Option<Instant>,
     failing: Duration,
@@ -91,7 +91,7 @@ impl Stack {
     pub fn start_sessions(&self) -> Result<SessionWriter, StackError> {
         let service = self.cache_service().ok_or_else(|| no_cache("there is no Service"))?;
         let password = self.lab().credentials().valkey.password.clone();
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(WriteLog::default()));
         let task = tokio::spawn(write(service, password, Arc::clone(&seen)));
         Ok(SessionWriter { task, seen })
     }
@@ -123,11 +123,11 @@ impl Stack {
     ///
     /// # Errors
     /// If the site has no cache server or the command fails.
-    pub async fn ask_cache<T: redis::FromRedisValue>(&self, site: &str, words: &[&str]) -> Result<T, StackError> {
-        self.ask_database(site, 0, words).await
+    pub async fn query_cache<T: redis::FromRedisValue>(&self, site: &str, words: &[&str]) -> Result<T, StackError> {
+        self.query_cache_database(site, 0, words).await
     }
 
-    async fn ask_database<T: redis::FromRedisValue>(
+    async fn query_cache_database<T: redis::FromRedisValue>(
         &self,
         site: &str,
         database: u64,
@@ -155,7 +155,7 @@ impl Stack {
 }
 
 /// Counts how many of these sessions a site's cache has.
-async fn count_kept(stack: &Stack, site: &str, numbers: &[u64]) -> Result<u64, StackError> {
+async fn count_stored(stack: &Stack, site: &str, numbers: &[u64]) -> Result<u64, StackError> {
     let mut kept = 0;
     for database in 0..DATABASES {
         let numbers: Vec<u64> = numbers
@@ -166,7 +166,7 @@ async fn count_kept(stack: &Stack, site: &str, numbers: &[u64]) -> Result<u64, S
         for batch in numbers.chunks(BATCH) {
             let keys: Vec<String> = batch.iter().map(|number| key(*number)).collect();
             let words: Vec<&str> = std::iter::once("MGET").chain(keys.iter().map(String::as_str)).collect();
-            let found: Vec<Option<String>> = stack.ask_database(site, database, &words).await?;
+            let found: Vec<Option<String>> = stack.query_cache_database(site, database, &words).await?;
             let sound = |(found, number): &(Option<String>, &u64)| *found == Some(number.to_string());
             kept += found.into_iter().zip(batch).filter(sound).count() as u64;
         }
@@ -194,10 +194,10 @@ impl SessionWriter {
             (numbers, seen.failing + still)
         };
         let stopped = Instant::now();
-        let mut kept = count_kept(stack, site, &numbers).await?;
+        let mut kept = count_stored(stack, site, &numbers).await?;
         while kept < numbers.len() as u64 && stopped.elapsed() < REPLICATION_TIMEOUT {
             tokio::time::sleep(WRITE_INTERVAL).await;
-            kept = count_kept(stack, site, &numbers).await?;
+            kept = count_stored(stack, site, &numbers).await?;
         }
         Ok(SessionReport {
             acknowledged: numbers.len() as u64,
@@ -206,7 +206,7 @@ impl SessionWriter {
         })
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Seen> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, WriteLog> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -229,7 +229,7 @@ fn key(number: u64) -> String {
     format!("session:{number}")
 }
 
-async fn write(service: SocketAddr, password: String, seen: Arc<Mutex<Seen>>) {
+async fn write(service: SocketAddr, password: String, seen: Arc<Mutex<WriteLog>>) {
     let mut connection: Option<MultiplexedConnection> = None;
     for number in FIRST_SESSION.fetch_add(1 << 32, Ordering::Relaxed).. {
         loop {
@@ -245,7 +245,7 @@ async fn write(service: SocketAddr, password: String, seen: Arc<Mutex<Seen>>) {
 }
 
 /// Records the outcome of a write and returns whether it was acknowledged.
-fn record_write(seen: &Mutex<Seen>, number: u64, acknowledged: bool) -> bool {
+fn record_write(seen: &Mutex<WriteLog>, number: u64, acknowledged: bool) -> bool {
     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
     if acknowledged {
         seen.acknowledged.insert(number);

@@ -16,7 +16,7 @@ use crate::lines;
 use crate::logs::{self, LogLine};
 use crate::options::StackOptions;
 use crate::process::{self, Plan, Process};
-use crate::program::Program;
+use crate::program::Component;
 use crate::stack::{FIRST_SIDECAR, Slot, Stack};
 
 impl Stack {
@@ -29,7 +29,7 @@ impl Stack {
         let process = process.ok_or_else(not_running)?;
         tokio::task::spawn_blocking(move || process.kill())
             .await
-            .map_err(|error| StackError::io("kill", Path::new(Program::Sidecar.name()), error.into()))
+            .map_err(|error| StackError::io("kill", Path::new(Component::Sidecar.name()), error.into()))
     }
 
     /// Starts a site's stopped sidecar. Does not wait for readiness, which depends on the server.
@@ -63,7 +63,7 @@ impl Stack {
     ///
     /// # Errors
     /// If the sidecar is not running or does not respond.
-    pub async fn sidecar_admin(&self, site: &str, path: &str) -> Result<(u16, String), StackError> {
+    pub async fn fetch_sidecar_admin(&self, site: &str, path: &str) -> Result<(u16, String), StackError> {
         let address = {
             let slots = self.sidecar_slots();
             let process = slots.get(site).and_then(|slot| slot.process.as_ref());
@@ -78,7 +78,8 @@ impl Stack {
     #[must_use]
     pub fn sidecar_logs(&self, site: &str) -> Vec<LogLine> {
         let log = self.sidecar_slots().get(site).map(|slot| slot.plan.log.clone());
-        log.map(|log| logs::read(Program::Sidecar, &log, 0)).unwrap_or_default()
+        log.map(|log| logs::read(Component::Sidecar, &log, 0))
+            .unwrap_or_default()
     }
 
     pub(crate) fn all_sidecar_logs(&self) -> Vec<LogLine> {
@@ -87,9 +88,9 @@ impl Stack {
     }
 
     /// Creates the stack's CA and the controllers' certificate.
-    pub(crate) fn make_keys(&self) -> Result<(), StackError> {
-        certificates::make_authority(&self.keys())?;
-        certificates::make(&self.keys(), CONTROLLER_CERTIFICATE, certificates::FOR_GOOD).map(drop)
+    pub(crate) fn create_certificates(&self) -> Result<(), StackError> {
+        certificates::create_ca(&self.keys())?;
+        certificates::issue(&self.keys(), CONTROLLER_CERTIFICATE, certificates::FULL_LIFETIME).map(drop)
     }
 
     /// The configuration section that lets a controller query sidecars.
@@ -111,7 +112,7 @@ impl Stack {
     pub fn replace_certificates(&self, good_for: Option<Duration>) -> Result<(), StackError> {
         let sidecars = self.lab.sites().iter().map(|node| self.sidecar_name(&node.site));
         for name in sidecars.chain([CONTROLLER_CERTIFICATE.to_owned()]) {
-            certificates::make(&self.keys(), &name, good_for.unwrap_or(certificates::FOR_GOOD))?;
+            certificates::issue(&self.keys(), &name, good_for.unwrap_or(certificates::FULL_LIFETIME))?;
         }
         Ok(())
     }
@@ -129,12 +130,12 @@ impl Stack {
         let keys = self.keys();
         for node in self.lab.sites() {
             let site = &node.site;
-            let own = certificates::make(&keys, &self.sidecar_name(site), certificates::FOR_GOOD)?;
+            let own = certificates::issue(&keys, &self.sidecar_name(site), certificates::FULL_LIFETIME)?;
             let text = |value: &str| serde_json::Value::from(value).to_string();
             let path = |path: &Path| text(&path.to_string_lossy());
             let account = &self.lab.credentials().fence;
             let configuration = [
-                format!("instance = {}\n", text(&format!("{}-{site}", Program::Sidecar))),
+                format!("instance = {}\n", text(&format!("{}-{site}", Component::Sidecar))),
                 format!(
                     "[kubernetes]\nkubeconfig = {}\nnamespace = {}\n",
                     path(&self.sidecar_kubeconfig(site)?),
@@ -157,7 +158,7 @@ impl Stack {
                     "certificate = {}\nkey = {}\nauthority = {}\n",
                     path(&own.certificate),
                     path(&own.key),
-                    path(&own.authority)
+                    path(&own.ca_file)
                 ),
                 format!("state-dir = {}\n", path(&self.dir.join(format!("sidecar-{site}")))),
             ]
@@ -165,16 +166,16 @@ impl Stack {
             let file = self.dir.join(lines::configuration_name(site));
             files::write_private(&file, &configuration)?;
             let mut arguments = vec!["--config".to_owned(), file.to_string_lossy().into_owned()];
-            let settings = options.settings.iter().filter(|(of, _, _)| *of == Program::Sidecar);
+            let settings = options.settings.iter().filter(|(of, _, _)| *of == Component::Sidecar);
             for (_, key, value) in settings {
                 arguments.extend(["--set".to_owned(), format!("{key}={value}")]);
             }
             let plan = Plan {
-                program: Program::Sidecar,
-                path: self.program_dir.join(Program::Sidecar.name()),
+                program: Component::Sidecar,
+                path: self.binary_dir.join(Component::Sidecar.name()),
                 arguments,
                 environment: self.clock_of_site(options, site)?,
-                log: self.dir.join(format!("{}-{site}.log", Program::Sidecar)),
+                log: self.dir.join(format!("{}-{site}.log", Component::Sidecar)),
             };
             self.sidecar_slots().insert(site.clone(), Slot { plan, process: None });
         }
@@ -192,7 +193,7 @@ impl Stack {
 
     /// The kubeconfig file for a site's sidecar.
     fn sidecar_kubeconfig(&self, site: &str) -> Result<PathBuf, StackError> {
-        let original = self.lab.kubeconfig(Program::Sidecar.name())?;
+        let original = self.lab.kubeconfig(Component::Sidecar.name())?;
         if let Some(network) = &self.network {
             return network.kubeconfig(&self.lab, &original, &self.dir);
         }
@@ -239,7 +240,7 @@ impl Stack {
 
 fn not_running() -> StackError {
     StackError::State {
-        program: Program::Sidecar,
+        program: Component::Sidecar,
         state: "is not running at that site",
     }
 }

@@ -38,7 +38,7 @@ pub struct Situation {
 
 /// The guarantees that a group must meet in a scenario.
 #[derive(Clone, Copy, Debug)]
-pub struct Promise {
+pub struct Guarantees {
     /// Whether acknowledged writes may be lost.
     pub may_lose: bool,
     /// The longest allowed write outage.
@@ -48,7 +48,7 @@ pub struct Promise {
 impl Situation {
     /// Evaluates the ledger's report, counting outages since `began`.
     #[must_use]
-    pub fn of(name: &str, report: &Report, began: MonotonicTime, promise: Promise) -> Self {
+    pub fn of(name: &str, report: &Report, began: MonotonicTime, promise: Guarantees) -> Self {
         let mut since = report.outages.iter().filter(|outage| outage.to > began);
         let without_writer_seconds = since.try_fold(0.0_f64, |longest, outage| {
             let ms = outage.from.max(began).milliseconds_to(outage.to);
@@ -67,7 +67,7 @@ impl Situation {
 
     /// Describes each violated guarantee. Empty if all were met.
     #[must_use]
-    pub fn broken(&self) -> Vec<String> {
+    pub fn violations(&self) -> Vec<String> {
         let mut broken = Vec::new();
         if self.overlap_ms > 0.0 {
             broken.push(format!("two sites took writes at once for {:.0} ms", self.overlap_ms));
@@ -145,8 +145,8 @@ mod tests {
 
     /// Each violated guarantee is reported. Data loss is reported only if it is not allowed.
     #[test]
-    fn broken_promises_are_told() {
-        assert_eq!(row().broken(), Vec::<String>::new());
+    fn violated_guarantees_are_reported() {
+        assert_eq!(row().violations(), Vec::<String>::new());
         let cases = [
             (
                 Situation {
@@ -172,7 +172,7 @@ mod tests {
             ),
         ];
         for (row, words) in cases {
-            let broken = row.broken();
+            let broken = row.violations();
             assert!(
                 broken.len() == 1 && broken.iter().all(|told| told.contains(words)),
                 "{broken:?}"
@@ -183,6 +183,6 @@ mod tests {
             may_lose: true,
             ..row()
         };
-        assert_eq!(lossy.broken(), Vec::<String>::new());
+        assert_eq!(lossy.violations(), Vec::<String>::new());
     }
 }

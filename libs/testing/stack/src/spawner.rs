@@ -11,7 +11,7 @@ use std::sync::mpsc::{Sender, channel};
 type Request = (Command, Sender<io::Result<Child>>);
 
 /// Builds a command whose process is killed when this process exits. Add arguments and pass it to [`spawn`].
-pub(crate) fn bound_to_this_program(program: &std::path::Path) -> Command {
+pub(crate) fn command_killed_on_exit(program: &std::path::Path) -> Command {
     // setpriv(1) sets the parent-death signal and then execs `program`, so the child's PID is the program's.
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);

@@ -16,12 +16,12 @@ use crate::error::StackError;
 use crate::files;
 use crate::gate::Gate;
 use crate::group::GroupObject;
-use crate::lines::Lines;
+use crate::lines::SiteLinks;
 use crate::logs::LogLine;
 use crate::network::Network;
 use crate::options::StackOptions;
 use crate::process::{Plan, Process};
-use crate::program::Program;
+use crate::program::Component;
 use crate::sessions;
 use crate::timeline;
 use crate::users;
@@ -42,12 +42,12 @@ pub const FIRST_SIDECAR: &str = "first-sidecar";
 #[derive(Debug)]
 pub struct Stack {
     // Declared first so that the controllers are dropped before the servers. Otherwise they would log errors.
-    pub(crate) processes: Mutex<BTreeMap<Program, Vec<Slot>>>,
+    pub(crate) processes: Mutex<BTreeMap<Component, Vec<Slot>>>,
     /// Keyed by site.
     pub(crate) sidecars: Mutex<BTreeMap<String, Slot>>,
     proxy: ServiceProxy,
     api_faults: Option<HttpFaultProxy>,
-    pub(crate) lines: Option<Lines>,
+    pub(crate) lines: Option<SiteLinks>,
     pub(crate) network: Option<Network>,
     cache_proxy: Option<ServiceProxy>,
     /// Keyed by site.
@@ -55,7 +55,7 @@ pub struct Stack {
     bus: Connection,
     pub(crate) group: GroupObject,
     pub(crate) key: GroupKey,
-    pub(crate) program_dir: PathBuf,
+    pub(crate) binary_dir: PathBuf,
     pub(crate) dir: PathBuf,
     pub(crate) lab: Lab,
 }
@@ -74,21 +74,21 @@ impl Stack {
     /// # Errors
     /// If a component is not installed or built, or fails to start. The error includes its log tail.
     pub async fn up(options: StackOptions) -> Result<Self, StackError> {
-        let stack = Box::pin(Self::lay(options)).await?;
-        stack.begin().await?;
+        let stack = Box::pin(Self::provision(options)).await?;
+        stack.start_components().await?;
         Ok(stack)
     }
 
-    /// Starts the servers and creates the pods and the group, so that a test can modify them before [`Stack::begin`].
+    /// Starts the servers and creates the pods and the group, so that a test can modify them before [`Stack::start_components`].
     ///
     /// # Errors
     /// As [`Stack::up`].
-    pub async fn lay(mut options: StackOptions) -> Result<Self, StackError> {
+    pub async fn provision(mut options: StackOptions) -> Result<Self, StackError> {
         let checkout = options.checkout.clone().map_or_else(files::checkout, Ok)?;
         let program_dir = options
-            .program_dir
+            .binary_dir
             .clone()
-            .unwrap_or_else(|| files::program_dir(&checkout));
+            .unwrap_or_else(|| files::binary_dir(&checkout));
         for program in &options.programs {
             check_built(&program_dir.join(program.name()))?;
         }
@@ -99,9 +99,9 @@ impl Stack {
         let lab = Box::pin(Lab::up(lab)).await?;
         lab.create_pods(&options.namespace, &options.group).await?;
         let cache_proxy = sessions::prepare(&lab, &options).await?;
-        let lines = Lines::lay(&lab, &mut options).await?;
+        let lines = SiteLinks::start(&lab, &mut options).await?;
         let network = Network::start(&lab, &mut options).await?;
-        let gates = open_gates(&lab, &mut options).await?;
+        let gates = start_gates(&lab, &mut options).await?;
         let group = GroupObject::create(lab.kube_client("admin").await?, &lab, &options).await?;
         let proxy = lab.service_proxy(&options.namespace, &options.group, "primary").await?;
         let api_faults = if options.api_faults {
@@ -125,16 +125,16 @@ impl Stack {
             bus,
             group,
             key,
-            program_dir,
+            binary_dir: program_dir,
             dir,
             lab,
         };
         if options.sidecars {
-            stack.make_keys()?;
+            stack.create_certificates()?;
         }
-        stack.plan(&options)?;
+        stack.write_configurations(&options)?;
         if options.sidecars {
-            check_built(&stack.program_dir.join(Program::Sidecar.name()))?;
+            check_built(&stack.binary_dir.join(Component::Sidecar.name()))?;
             stack.plan_sidecars(&options)?;
         }
         Ok(stack)
@@ -145,14 +145,14 @@ impl Stack {
     ///
     /// # Errors
     /// As [`Stack::up`].
-    pub async fn begin(&self) -> Result<(), StackError> {
+    pub async fn start_components(&self) -> Result<(), StackError> {
         if self.start_sidecars().await? {
-            self.lab.open_first().await?;
+            self.lab.make_first_writable().await?;
         }
-        let programs: BTreeSet<Program> = self.lock().keys().copied().collect();
+        let programs: BTreeSet<Component> = self.lock().keys().copied().collect();
         try_join_all(programs.iter().map(|program| self.start(*program))).await?;
-        if programs.contains(&Program::TopologyManager) && programs.contains(&Program::Publisher) {
-            self.settle().await?;
+        if programs.contains(&Component::TopologyManager) && programs.contains(&Component::Publisher) {
+            self.wait_for_first_primary().await?;
         }
         Ok(())
     }
@@ -205,8 +205,8 @@ impl Stack {
     ///
     /// # Errors
     /// If the stack was created without [`StackOptions::with_lines`].
-    pub fn lines(&self) -> Result<&Lines, StackError> {
-        self.lines.as_ref().ok_or(StackError::NoLines)
+    pub fn site_links(&self) -> Result<&SiteLinks, StackError> {
+        self.lines.as_ref().ok_or(StackError::NoLinks)
     }
 
     /// The links of all sites.
@@ -242,15 +242,15 @@ impl Stack {
     /// # Errors
     /// If a component logged an error, exited unexpectedly or did not stop in time. Everything is still torn down.
     pub async fn down(self) -> Result<(), StackError> {
-        self.down_where(|_| false).await
+        self.down_ignoring(|_| false).await
     }
 
     /// Like [`Stack::down`], but ignores logged errors for which `expected` returns `true`.
     ///
     /// # Errors
     /// As [`Stack::down`].
-    pub async fn down_where(self, expected: impl Fn(&LogLine) -> bool) -> Result<(), StackError> {
-        let running: Vec<Program> = Program::ALL
+    pub async fn down_ignoring(self, expected: impl Fn(&LogLine) -> bool) -> Result<(), StackError> {
+        let running: Vec<Component> = Component::ALL
             .into_iter()
             .filter(|program| !self.pids(*program).is_empty())
             .collect();
@@ -272,13 +272,13 @@ impl Stack {
         drop((processes, sidecars, proxy, cache_proxy));
         lab.down()?;
         if !errors.is_empty() {
-            return Err(StackError::Logged(errors.join("\n")));
+            return Err(StackError::UnexpectedErrors(errors.join("\n")));
         }
         stopped.into_iter().collect()
     }
 
     /// Writes each controller's configuration.
-    fn plan(&self, options: &StackOptions) -> Result<(), StackError> {
+    fn write_configurations(&self, options: &StackOptions) -> Result<(), StackError> {
         let environment = if options.clocks {
             self.lab.wall_clock(CONTROLLERS)?.environment()
         } else {
@@ -295,7 +295,7 @@ impl Stack {
                 arguments.extend(["--set".to_owned(), format!("{key}={value}")]);
             }
             let log = self.dir.join(format!("{instance}.log"));
-            let path = self.program_dir.join(program.name());
+            let path = self.binary_dir.join(program.name());
             slots.push(Slot {
                 plan: Plan {
                     program,
@@ -310,7 +310,7 @@ impl Stack {
         Ok(())
     }
 
-    fn configuration(&self, program: Program, instance: &str, options: &StackOptions) -> Result<String, StackError> {
+    fn configuration(&self, program: Component, instance: &str, options: &StackOptions) -> Result<String, StackError> {
         // A JSON string is a valid TOML basic string.
         let text = |value: &str| serde_json::Value::from(value).to_string();
         let credentials = self.lab.credentials();
@@ -334,7 +334,7 @@ impl Stack {
             )
         };
         let (bus, mysql) = if options.own_users {
-            users::logins(&self.lab, &self.dir, program)?
+            users::credential_config(&self.lab, &self.dir, program)?
         } else {
             let controllers = account("user", "password", &credentials.bloodraven);
             let replication = account("replication-user", "replication-password", &credentials.replication);
@@ -356,7 +356,7 @@ impl Stack {
                 text(&options.log_filter)
             ),
             mysql,
-            if options.sidecars && program == Program::TopologyManager {
+            if options.sidecars && program == Component::TopologyManager {
                 self.sidecars_section()
             } else {
                 String::new()
@@ -366,7 +366,7 @@ impl Stack {
     }
 
     /// Waits until the first site is active and the Service routes to it.
-    async fn settle(&self) -> Result<(), StackError> {
+    async fn wait_for_first_primary(&self) -> Result<(), StackError> {
         let first = self.lab.sites().first().map(|node| (node.site.clone(), node.address()));
         let Some((site, address)) = first else { return Ok(()) };
         let active = |group: &Group| {
@@ -382,7 +382,7 @@ impl Stack {
         let mut target = self.proxy.watch_target();
         let led = tokio::time::timeout(SETTLE_TIMEOUT, target.wait_for(|target| *target == Some(address))).await;
         match led {
-            Ok(Ok(_)) => self.settle_caches().await,
+            Ok(Ok(_)) => self.wait_for_caches().await,
             Ok(Err(_)) | Err(_) => Err(StackError::TimedOut {
                 what: format!("the primary's label on {site}'s pod"),
                 waited: started.elapsed(),
@@ -392,8 +392,8 @@ impl Stack {
     }
 
     /// Waits until the caches, if any, are reported ready.
-    async fn settle_caches(&self) -> Result<(), StackError> {
-        if self.cache_proxy.is_none() || self.pids(Program::DragonflyPromoter).is_empty() {
+    async fn wait_for_caches(&self) -> Result<(), StackError> {
+        if self.cache_proxy.is_none() || self.pids(Component::DragonflyPromoter).is_empty() {
             return Ok(());
         }
         let healthy = |group: &Group| {
@@ -407,7 +407,7 @@ impl Stack {
 }
 
 /// Starts the gates, if enabled, and routes the group's admin connections through them.
-async fn open_gates(lab: &Lab, options: &mut StackOptions) -> Result<BTreeMap<String, Gate>, StackError> {
+async fn start_gates(lab: &Lab, options: &mut StackOptions) -> Result<BTreeMap<String, Gate>, StackError> {
     let mut gates = BTreeMap::new();
     for node in lab.sites().iter().filter(|_| options.gates) {
         let own = (node.address(), node.admin_address());

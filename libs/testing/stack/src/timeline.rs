@@ -76,7 +76,7 @@ impl Timeline {
 
 /// Connects to NATS with the account that reads the stream.
 pub(crate) async fn connect_to(lab: &Lab) -> Result<Connection, StackError> {
-    let account = users::reader(lab);
+    let account = users::reader_account(lab);
     let options = BusOptions {
         urls: lab
             .nats_nodes()

@@ -7,11 +7,11 @@ use bloodraven_messages::latest::PARTS;
 
 use crate::error::StackError;
 use crate::files;
-use crate::program::Program;
+use crate::program::Component;
 use crate::stack::Stack;
 
 /// The user who reads the stream, as `kubectl bloodraven runs` does.
-const READER: &str = "kubectl-bloodraven";
+const STREAM_READER_USER: &str = "kubectl-bloodraven";
 
 /// A password file in a stack with per-component credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum PasswordFile {
     /// The replication account's password.
     Replication,
     /// A controller's NATS password.
-    Nats(Program),
+    Nats(Component),
 }
 
 impl PasswordFile {
@@ -34,7 +34,7 @@ impl PasswordFile {
     }
 
     /// Writes the password file and returns the configuration lines for the credentials.
-    fn login(self, folder: &Path, account: &Account, prefix: &str) -> Result<String, StackError> {
+    fn write_credentials(self, folder: &Path, account: &Account, prefix: &str) -> Result<String, StackError> {
         let text = |value: &str| serde_json::Value::from(value).to_string();
         let path = self.path(folder);
         files::write_private(&path, &account.password)?;
@@ -44,20 +44,20 @@ impl PasswordFile {
 }
 
 /// Returns a controller's configuration lines for its NATS and MySQL credentials.
-pub(crate) fn logins(lab: &Lab, folder: &Path, program: Program) -> Result<(String, String), StackError> {
+pub(crate) fn credential_config(lab: &Lab, folder: &Path, program: Component) -> Result<(String, String), StackError> {
     let credentials = lab.credentials();
-    let bus = PasswordFile::Nats(program).login(folder, &account(lab, program.name()), "")?;
-    let controllers = PasswordFile::Controllers.login(folder, &credentials.bloodraven, "")?;
-    let replication = PasswordFile::Replication.login(folder, &credentials.replication, "replication-")?;
+    let bus = PasswordFile::Nats(program).write_credentials(folder, &account(lab, program.name()), "")?;
+    let controllers = PasswordFile::Controllers.write_credentials(folder, &credentials.bloodraven, "")?;
+    let replication = PasswordFile::Replication.write_credentials(folder, &credentials.replication, "replication-")?;
     Ok((bus, controllers + &replication))
 }
 
 /// The account that reads the stream: the plugin's user with per-component users, otherwise the shared account.
-pub(crate) fn reader(lab: &Lab) -> Account {
+pub(crate) fn reader_account(lab: &Lab) -> Account {
     if lab.credentials().nats_users.is_empty() {
         return lab.credentials().nats.clone();
     }
-    account(lab, READER)
+    account(lab, STREAM_READER_USER)
 }
 
 fn account(lab: &Lab, user: &str) -> Account {

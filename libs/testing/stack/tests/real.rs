@@ -24,7 +24,7 @@ async fn a_group_is_made_and_asked() {
         ..StackOptions::for_test("stack")
     };
     let stack = Stack::up(options).await.unwrap();
-    let group = stack.record().await.unwrap();
+    let group = stack.read_group().await.unwrap();
     assert_eq!(group.spec.sites.len(), 3);
     assert_eq!(
         group.spec.sites[0].port,
@@ -99,7 +99,7 @@ async fn a_group_is_made_and_asked() {
         .kubectl(["annotate", "mysqlfailovergroup", "orders", &format!("{key}-")])
         .await
         .unwrap();
-    stack.annotate("pdx").await.unwrap();
+    stack.request_failover("pdx").await.unwrap();
     stack.down().await.unwrap();
 }
 

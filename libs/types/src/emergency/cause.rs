@@ -47,7 +47,7 @@ mod tests {
     use super::*;
     use crate::emergency::{EmergencyFailover, LeaseSight, PrimaryLost};
 
-    fn recorded(cause: &str) -> serde_json::Value {
+    fn record_with_cause(cause: &str) -> serde_json::Value {
         serde_json::json!({
             "runID": "00000000-0000-0000-0000-000000000009", "revision": 1, "epoch": 1, "phase": "Detected", "cause": cause,
             "startTime": "2026-01-01T00:00:00Z", "message": "",
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn a_cause_is_written_as_the_first_release_knows_it() {
         for cause in EmergencyCause::ALL {
-            let mut run: EmergencyFailover = serde_json::from_value(recorded("PrimaryGone")).unwrap();
+            let mut run: EmergencyFailover = serde_json::from_value(record_with_cause("PrimaryGone")).unwrap();
             run.cause = *cause;
             let written = serde_json::to_value(&run).unwrap();
             let known = ["PrimaryUnreachable", "PrimaryGone", "PromotedSiteLost"];
@@ -73,7 +73,7 @@ mod tests {
 
     /// The `PrimaryLost` message also uses only causes that the first release can read.
     #[test]
-    fn a_loss_is_told_as_the_first_release_knows_it() {
+    fn a_loss_is_serialised_as_in_the_first_release() {
         let lost = PrimaryLost {
             cause: EmergencyCause::NoWriter,
             source: None,

@@ -37,7 +37,7 @@ impl Images {
     ///
     /// # Errors
     /// When one is missing.
-    pub(super) fn built(workspace: &Workspace, bloodraven: &str) -> anyhow::Result<Self> {
+    pub(super) fn from_local_build(workspace: &Workspace, bloodraven: &str) -> anyhow::Result<Self> {
         let images = [bloodraven, "nats:2", MYSQL];
         let inspected = run(
             "cluster",
@@ -136,7 +136,7 @@ fn build(tag: &str, context: &Path, dockerfile: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns the Helm values `<key>.repository` and `<key>.tag`.
-pub(super) fn value(key: &str, image: Option<&String>) -> Vec<String> {
+pub(super) fn helm_values(key: &str, image: Option<&String>) -> Vec<String> {
     let Some(image) = image else { return Vec::new() };
     // A registry's port has a colon too.
     let (repository, tag) = match image.rsplit_once(':') {
@@ -148,12 +148,12 @@ pub(super) fn value(key: &str, image: Option<&String>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::value;
+    use super::helm_values;
 
     /// An image reference is split into repository and tag, even if its registry has a port.
     #[test]
     fn images_fall_into_repository_and_tag() {
-        let split = |image: &str| value("image", Some(&image.to_owned()));
+        let split = |image: &str| helm_values("image", Some(&image.to_owned()));
         assert_eq!(
             split("bloodraven:dev"),
             ["image.repository=bloodraven", "image.tag=dev"]
@@ -166,6 +166,6 @@ mod tests {
             split("host:5000/a/b"),
             ["image.repository=host:5000/a/b", "image.tag=latest"]
         );
-        assert!(value("image", None).is_empty());
+        assert!(helm_values("image", None).is_empty());
     }
 }

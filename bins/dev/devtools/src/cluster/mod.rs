@@ -30,13 +30,13 @@ pub(crate) fn run(workspace: &Workspace, verb: &cli::Cluster) -> anyhow::Result<
         }
         cli::Cluster::Test(options) => run_test(workspace, options),
         cli::Cluster::Node { name } => node::enter(name),
-        cli::Cluster::Inside { name } => node::inside(name),
+        cli::Cluster::Inside { name } => node::run_as_init(name),
     }
 }
 
 fn up(workspace: &Workspace, name: &str, image: &str) -> anyhow::Result<(Node, Images)> {
     let _pulse = Pulse::begin("starting the node");
-    let images = Images::built(workspace, image)?;
+    let images = Images::from_local_build(workspace, image)?;
     let node = Node::up(name)?;
     if let Err(error) = images.load(&node) {
         node.down()?;

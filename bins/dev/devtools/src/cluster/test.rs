@@ -11,13 +11,13 @@ use super::maintenance::{GROUP, Group};
 use super::writer::Writer;
 
 const CONTROLLERS: &str = "bloodraven";
-const DEFINITION: &str = "mysqlfailovergroups.shipstream.io";
+const CRD_NAME: &str = "mysqlfailovergroups.shipstream.io";
 /// The value that lets a rollout fail over right after an earlier failover.
 const NO_COOLDOWN: &str = "spec.failoverCooldown=0s";
 /// How long to wait for deleted objects to disappear.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The kinds that the charts keep on purpose, as their notes say, so that the data can be reused.
-const KEPT: &str = "persistentvolumeclaims,secrets";
+const RETAINED_KINDS: &str = "persistentvolumeclaims,secrets";
 /// Objects that every namespace has, and the Lease that records the last writer, which is kept with the data.
 const EXPECTED_LEFTOVERS: [&str; 3] = [
     "configmap/kube-root-ca.crt",
@@ -45,7 +45,7 @@ pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
     let steps = Steps {
         client,
         images,
-        had_definition: exists("crd", DEFINITION)?,
+        had_definition: exists("crd", CRD_NAME)?,
     };
     let started = Instant::now();
     let step = |what: &str, outcome: anyhow::Result<String>| {
@@ -108,16 +108,16 @@ struct Steps<'a> {
 
 impl Steps<'_> {
     fn install_controllers(&self, more: &[&str]) -> anyhow::Result<String> {
-        let mut values = images::value("image", self.images.bloodraven.as_ref());
-        values.extend(images::value("nats.image", self.images.nats.as_ref()));
+        let mut values = images::helm_values("image", self.images.bloodraven.as_ref());
+        values.extend(images::helm_values("nats.image", self.images.nats.as_ref()));
         values.extend(more.iter().map(|value| (*value).to_owned()));
         self.client.install(CONTROLLERS, "bloodraven", &values)?;
         Ok(String::new())
     }
 
     fn install_group(&self, mysql: Option<&String>, more: &[&str]) -> anyhow::Result<String> {
-        let mut values = images::value("sidecar.image", self.images.bloodraven.as_ref());
-        values.extend(images::value("mysql.image", mysql));
+        let mut values = images::helm_values("sidecar.image", self.images.bloodraven.as_ref());
+        values.extend(images::helm_values("mysql.image", mysql));
         // Request little memory, so that the pods fit on any node.
         let own = ["mysql.resources.requests.memory=256Mi"];
         values.extend(own.iter().chain(more).map(|value| (*value).to_owned()));
@@ -173,7 +173,7 @@ impl Steps<'_> {
             .client
             .kubectl(&["api-resources", "--verbs=list,delete", "--namespaced", "-o=name"])?;
         let ours = |kind: &&str| {
-            !["events", "events.events.k8s.io"].contains(kind) && !KEPT.split(',').any(|kept| kept == *kind)
+            !["events", "events.events.k8s.io"].contains(kind) && !RETAINED_KINDS.split(',').any(|kept| kept == *kind)
         };
         let kinds: Vec<&str> = kinds.lines().filter(ours).collect();
         let left = self
@@ -186,16 +186,14 @@ impl Steps<'_> {
         if !left.is_empty() {
             bail!("objects remain after uninstalling: {}", left.join(", "));
         }
-        self.client.kubectl(&["delete", KEPT, "--all"])?;
+        self.client.kubectl(&["delete", RETAINED_KINDS, "--all"])?;
         self.client.kubectl(&["delete", "namespace", &self.client.namespace])?;
         // Deleting the CRD would delete the groups in all namespaces.
-        let others = self
-            .client
-            .kubectl(&["get", DEFINITION, "--all-namespaces", "-o=name"])?;
+        let others = self.client.kubectl(&["get", CRD_NAME, "--all-namespaces", "-o=name"])?;
         if self.had_definition || !others.is_empty() {
             return Ok(", except for the CRD, which existed before the test or is still in use".to_owned());
         }
-        self.client.kubectl(&["delete", "crd", DEFINITION])?;
+        self.client.kubectl(&["delete", "crd", CRD_NAME])?;
         Ok(String::new())
     }
 }

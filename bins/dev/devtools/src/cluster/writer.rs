@@ -68,8 +68,8 @@ impl<'a> Writer<'a> {
     /// Waits until five more writes are acknowledged.
     pub(super) fn wait_for_writes(&self) -> anyhow::Result<()> {
         let started = Instant::now();
-        let before = self.acknowledged().unwrap_or(0);
-        while self.acknowledged().unwrap_or(before) < before + 5 {
+        let before = self.last_acknowledged().unwrap_or(0);
+        while self.last_acknowledged().unwrap_or(before) < before + 5 {
             if started.elapsed() > WRITE_TIMEOUT {
                 let pod = self.client.kubectl(&["describe", "pod", POD]).unwrap_or_default();
                 bail!(
@@ -85,7 +85,7 @@ impl<'a> Writer<'a> {
 
     /// Runs `action`, and returns the longest time between two acknowledged writes meanwhile, on the node's clock.
     pub(super) fn measure_outage(&self, action: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Duration> {
-        let first = self.acknowledged()?;
+        let first = self.last_acknowledged()?;
         action()?;
         self.wait_for_writes()?;
         let log = self.client.kubectl(&["logs", POD, "--timestamps"])?;
@@ -109,7 +109,7 @@ impl<'a> Writer<'a> {
 
     /// Checks that every acknowledged write is on the primary, and deletes the writer.
     pub(super) fn verify(&self) -> anyhow::Result<u64> {
-        let acknowledged = self.acknowledged()?;
+        let acknowledged = self.last_acknowledged()?;
         let found = self.query(&format!("SELECT COUNT(*) FROM written WHERE number <= {acknowledged}"))?;
         let found: u64 = found.trim().parse().context("counting the writes")?;
         self.client.kubectl(&["delete", "pod", POD])?;
@@ -119,7 +119,7 @@ impl<'a> Writer<'a> {
         Ok(found)
     }
 
-    fn acknowledged(&self) -> anyhow::Result<u64> {
+    fn last_acknowledged(&self) -> anyhow::Result<u64> {
         let line = self.client.kubectl(&["logs", POD, "--tail=1"])?;
         line.trim().parse().context("reading the last acknowledged write")
     }

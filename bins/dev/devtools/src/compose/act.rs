@@ -15,7 +15,7 @@ pub(super) async fn run_steps(project: &Project) -> anyhow::Result<Outcome> {
     let started = Instant::now();
     project.up(&[])?;
     let group = ComposeGroup::open(project).await?;
-    group.ready().await?;
+    group.wait_until_ready().await?;
     group.await_writes("iad").await?;
     let up_s = started.elapsed().as_secs_f64();
     println!("up after {up_s:.0} s");
@@ -30,15 +30,15 @@ pub(super) async fn run_steps(project: &Project) -> anyhow::Result<Outcome> {
         "client-pdx",
     ])?;
     let acts = vec![
-        planned(&group, "iad", "pdx").await?,
-        killed(&group, "pdx", "iad").await?,
-        cut_off(&group, "iad", "pdx").await?,
-        disconnected(&group, "pdx", "iad").await?,
+        run_planned_failover(&group, "iad", "pdx").await?,
+        run_kill(&group, "pdx", "iad").await?,
+        run_partition(&group, "iad", "pdx").await?,
+        run_disconnect(&group, "pdx", "iad").await?,
     ];
     check_health(project)?;
     project.compose(["--profile", "one-site", "stop", "client", "client-iad", "client-pdx"])?;
-    group.followers_hold_all("iad", &["pdx", "ord"]).await?;
-    Ok(Outcome::new(up_s, acts, group.judge()?))
+    group.wait_for_catch_up("iad", &["pdx", "ord"]).await?;
+    Ok(Outcome::new(up_s, acts, group.verify_writes()?))
 }
 
 /// Checks that the health checks pass for third-party servers, whose images have no health check tool.
@@ -60,7 +60,7 @@ fn now() -> Timestamp {
 }
 
 /// Runs a planned failover.
-async fn planned(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
+async fn run_planned_failover(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
     let begun = now();
     let run = group.planned_failover(to).await?;
     let outcome = run.result.as_ref().map(|result| result.outcome.to_string());
@@ -68,48 +68,48 @@ async fn planned(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Resu
         bail!("the planned failover to {to} ended with {outcome:?}: {}", run.message);
     }
     group.await_writes(to).await?;
-    Ok(ended("planned failover", from, to, begun))
+    Ok(finish_step("planned failover", from, to, begun))
 }
 
 /// Kills the primary's mysqld, and restarts it after the failover.
-async fn killed(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
-    let before = group.emergency().await?;
+async fn run_kill(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
+    let before = group.latest_emergency_id().await?;
     let server = group.project.container(&format!("mysql-{from}"))?;
     let begun = now();
     docker(["kill", "--signal", "KILL", &server])?;
-    group.promoted(before, to).await?;
-    let act = ended("mysqld of the primary killed", from, to, begun);
+    group.wait_for_promotion(before, to).await?;
+    let act = finish_step("mysqld of the primary killed", from, to, begun);
     docker(["start", &server])?;
-    group.brought_back(from).await?;
+    group.wait_for_rejoin(from).await?;
     Ok(act)
 }
 
 /// Partitions the primary's site from all but its own clients. Packets are dropped, not rejected.
-async fn cut_off(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
-    let before = group.emergency().await?;
+async fn run_partition(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
+    let before = group.latest_emergency_id().await?;
     let begun = now();
-    let cut = site::cut_off(group.project, from)?;
-    group.promoted(before, to).await?;
-    let act = ended("the primary's site cut off", from, to, begun);
+    let cut = site::partition(group.project, from)?;
+    group.wait_for_promotion(before, to).await?;
+    let act = finish_step("the primary's site cut off", from, to, begun);
     cut.heal()?;
-    group.brought_back(from).await?;
+    group.wait_for_rejoin(from).await?;
     Ok(act)
 }
 
 /// Disconnects the primary's site from the inter-site network. Its name stops resolving immediately, and its own
 /// clients keep writing.
-async fn disconnected(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
-    let before = group.emergency().await?;
+async fn run_disconnect(group: &ComposeGroup<'_>, from: &str, to: &str) -> anyhow::Result<Act> {
+    let before = group.latest_emergency_id().await?;
     let begun = now();
     let left = site::disconnect(group.project, from)?;
-    group.promoted(before, to).await?;
-    let act = ended("the primary's site disconnected", from, to, begun);
+    group.wait_for_promotion(before, to).await?;
+    let act = finish_step("the primary's site disconnected", from, to, begun);
     left.connect()?;
-    group.brought_back(from).await?;
+    group.wait_for_rejoin(from).await?;
     Ok(act)
 }
 
-fn ended(what: &'static str, from: &str, to: &str, begun: Timestamp) -> Act {
+fn finish_step(what: &'static str, from: &str, to: &str, begun: Timestamp) -> Act {
     let ended = now();
     println!(
         "{what}: {from} ─► {to} in {:.1} s",

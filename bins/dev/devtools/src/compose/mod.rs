@@ -7,7 +7,7 @@ mod site;
 use std::path::Path;
 
 use anyhow::Context;
-use bloodraven_chaos::playground::{Extras, Project, with_project};
+use bloodraven_chaos::playground::{Project, ProjectOptions, with_project};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Compose;
 use bloodraven_tasks::pulse::Pulse;
@@ -16,13 +16,13 @@ use bloodraven_tasks::pulse::Pulse;
 pub(crate) fn run(workspace: &Workspace, verb: &Compose) -> anyhow::Result<()> {
     match verb {
         Compose::Up => up(workspace),
-        Compose::Down => Project::of_user(workspace)?.down(),
+        Compose::Down => Project::for_user(workspace)?.down(),
         Compose::Test { json } => test(workspace, json.as_deref()),
     }
 }
 
 fn up(workspace: &Workspace) -> anyhow::Result<()> {
-    Project::of_user(workspace)?.up(&[])?;
+    Project::for_user(workspace)?.up(&[])?;
     println!("\nAll services are up. Inspect the group, and request a planned failover:\n");
     println!("  kubectl --kubeconfig compose/kubeconfig get mfg orders");
     println!(
@@ -35,12 +35,12 @@ fn up(workspace: &Workspace) -> anyhow::Result<()> {
 /// Runs the test in a separate compose project, which is removed afterwards even on failure.
 fn test(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<()> {
     let _pulse = Pulse::begin("testing the compose file");
-    let outcome = with_project(workspace, &Extras::default(), act::run_steps)?;
+    let outcome = with_project(workspace, &ProjectOptions::default(), act::run_steps)?;
     println!("{outcome}");
     if let Some(path) = json {
         let text = serde_json::to_string_pretty(&outcome).context("writing the outcome")?;
         std::fs::write(path, text + "\n").with_context(|| format!("writing {}", path.display()))?;
         println!("wrote {}", path.display());
     }
-    outcome.verdict()
+    outcome.verify()
 }

@@ -72,7 +72,7 @@ impl Outcome {
 
     /// Fails if two sites accepted writes concurrently or an acknowledged write was lost. The compose file's group uses
     /// `SemiSync`, so emergency failovers must not lose writes either.
-    pub(super) fn verdict(&self) -> anyhow::Result<()> {
+    pub(super) fn verify(&self) -> anyhow::Result<()> {
         if self.ledger.reasons.is_empty() {
             return Ok(());
         }
@@ -138,8 +138,8 @@ mod tests {
         let read = |report: &Value| serde_json::from_value(report.clone()).unwrap();
         let outcome = Outcome::new(1.0, vec![act.clone()], read(&report));
         assert!((outcome.acts[0].write_outage_ms - 500.0).abs() < f64::EPSILON);
-        assert!(outcome.verdict().is_ok());
+        assert!(outcome.verify().is_ok());
         report["reasons"] = json!(["1 GONE"]);
-        assert!(Outcome::new(1.0, vec![act], read(&report)).verdict().is_err());
+        assert!(Outcome::new(1.0, vec![act], read(&report)).verify().is_err());
     }
 }

@@ -7,23 +7,23 @@ const TABLE: &str = "bloodraven_cut";
 
 /// A site that only its own clients can reach. Other packets are dropped: nothing is rejected, and names still resolve.
 #[derive(Debug)]
-pub(super) struct Cut(Container);
+pub(super) struct Partition(Container);
 
 /// Partitions a site by dropping its packets.
-pub(super) fn cut_off(project: &Project, site: &str) -> anyhow::Result<Cut> {
+pub(super) fn partition(project: &Project, site: &str) -> anyhow::Result<Partition> {
     let container = Container::of(project, site)?;
     let address = container.address;
-    container.filter(&format!(
+    container.load_nft_rules(&format!(
         "table ip {TABLE} {{\n  chain arriving {{ type filter hook input priority 0; ip daddr {address} drop; }}\n  \
          chain leaving {{ type filter hook output priority 0; ip saddr {address} drop; }}\n}}\n"
     ))?;
-    Ok(Cut(container))
+    Ok(Partition(container))
 }
 
-impl Cut {
+impl Partition {
     /// Removes the partition.
     pub(super) fn heal(self) -> anyhow::Result<()> {
-        self.0.filter(&format!("delete table ip {TABLE}\n"))
+        self.0.load_nft_rules(&format!("delete table ip {TABLE}\n"))
     }
 }
 
@@ -32,24 +32,24 @@ const NETWORK: &str = "sites";
 
 /// A site that is connected only to its own network.
 #[derive(Debug)]
-pub(super) struct Disconnected {
+pub(super) struct DisconnectedSite {
     container: String,
     network: String,
     site: String,
 }
 
 /// Takes a site out of the network that joins the sites.
-pub(super) fn disconnect(project: &Project, site: &str) -> anyhow::Result<Disconnected> {
-    let (container, network) = (project.container(site)?, project.scoped(NETWORK));
+pub(super) fn disconnect(project: &Project, site: &str) -> anyhow::Result<DisconnectedSite> {
+    let (container, network) = (project.container(site)?, project.scoped_name(NETWORK));
     docker(["network", "disconnect", &network, &container])?;
-    Ok(Disconnected {
+    Ok(DisconnectedSite {
         container,
         network,
         site: site.to_owned(),
     })
 }
 
-impl Disconnected {
+impl DisconnectedSite {
     /// Reconnects the site under its host name. Docker assigns the lowest free address, which is the site's previous
     /// one; a specific address cannot be requested in a network with an automatically assigned subnet.
     pub(super) fn connect(self) -> anyhow::Result<()> {

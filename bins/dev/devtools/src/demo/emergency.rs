@@ -22,7 +22,7 @@ pub(super) struct Completed {
 
 /// Kills the primary's mysqld, and waits until another site accepts writes. The killed server stays down.
 pub(super) async fn kill_primary(stack: &Stack, ledger: &RunningLedger) -> anyhow::Result<Completed> {
-    story::heading("emergency failover");
+    story::print_heading("emergency failover");
     // The demonstration fails if an acknowledged write is lost, and with `Async` an emergency failover may lose the
     // last ones.
     let group = &stack.key().name;
@@ -39,11 +39,11 @@ pub(super) async fn kill_primary(stack: &Stack, ledger: &RunningLedger) -> anyho
         ])
         .await?;
     let pulse = Pulse::begin("waiting for semi-synchronous replication");
-    let killed_site = stack.settled().await?;
+    let killed_site = stack.wait_until_settled().await?;
     drop(pulse);
     wait_for_writes(ledger, WRITES_BETWEEN).await?;
 
-    let previous = stack.record().await?.status.emergency.map(|run| run.run_id);
+    let previous = stack.read_group().await?.status.emergency.map(|run| run.run_id);
     println!("killing mysqld of {killed_site} with SIGKILL");
     let from = ledger.running.now();
     stack.lab().kill(&ProcessName::mysql(&killed_site)).await?;

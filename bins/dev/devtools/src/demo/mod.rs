@@ -41,14 +41,14 @@ pub(crate) fn run(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
             if let Some(emergency) = &outcome.emergency {
                 stack.lab().start(&ProcessName::mysql(&emergency.source)).await?;
             }
-            story::kept(&stack)?;
+            story::print_connection_details(&stack)?;
             interruption().await?;
         }
         stack.check_running()?;
         stack.down().await?;
         anyhow::Ok(outcome)
     })?;
-    outcome.verdict()
+    outcome.verify()
 }
 
 fn write(outcome: &Outcome, path: &Path) -> anyhow::Result<()> {

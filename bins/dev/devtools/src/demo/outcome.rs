@@ -107,7 +107,7 @@ pub(crate) struct Outages {
 
 impl Outcome {
     /// Fails unless every run succeeded and no acknowledged write or session was lost.
-    pub(crate) fn verdict(&self) -> anyhow::Result<()> {
+    pub(crate) fn verify(&self) -> anyhow::Result<()> {
         let failed: Vec<&str> = self
             .runs
             .iter()
@@ -142,7 +142,7 @@ impl Outcome {
     }
 
     /// The median time that the cache added to a write outage, in milliseconds.
-    pub(crate) fn added_by_cache(&self) -> Option<f64> {
+    pub(crate) fn median_cache_overhead_ms(&self) -> Option<f64> {
         let added = self.cache.as_ref()?.added_by_run_ms.iter().copied();
         percentile(&sorted(added), 50)
     }
@@ -225,14 +225,14 @@ mod tests {
     /// The demo passes only if all runs succeeded and the ledger is clean.
     #[test]
     fn the_verdict_needs_both() {
-        assert!(outcome(vec![run("Succeeded", 1.0)], Vec::new()).verdict().is_ok());
-        assert!(outcome(vec![run("RolledBack", 1.0)], Vec::new()).verdict().is_err());
+        assert!(outcome(vec![run("Succeeded", 1.0)], Vec::new()).verify().is_ok());
+        assert!(outcome(vec![run("RolledBack", 1.0)], Vec::new()).verify().is_err());
         let mut without_sessions = outcome(vec![run("Succeeded", 1.0)], Vec::new());
         without_sessions.cache.as_mut().unwrap().lost = 1;
-        assert!(without_sessions.verdict().is_err());
+        assert!(without_sessions.verify().is_err());
         assert!(
             outcome(vec![run("Succeeded", 1.0)], vec!["1 GONE".to_owned()])
-                .verdict()
+                .verify()
                 .is_err()
         );
     }
@@ -261,6 +261,6 @@ mod tests {
             })
         );
         assert_eq!(outcome(Vec::new(), Vec::new()).outages(), None);
-        assert_eq!(outcome(Vec::new(), Vec::new()).added_by_cache(), Some(900.0));
+        assert_eq!(outcome(Vec::new(), Vec::new()).median_cache_overhead_ms(), Some(900.0));
     }
 }

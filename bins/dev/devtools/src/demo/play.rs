@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_stack::lab::CacheProgram;
+use bloodraven_stack::lab::CacheImplementation;
 use bloodraven_stack::ledger_report::{MonotonicTime, Report};
-use bloodraven_stack::{Asked, PhaseTime, RunningLedger, SessionReport, SessionWriter, Stack, StackOptions, Timeline};
+use bloodraven_stack::{
+    FailoverRequest, PhaseTime, RunningLedger, SessionReport, SessionWriter, Stack, StackOptions, Timeline,
+};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Demo;
 use bloodraven_tasks::pulse::Pulse;
@@ -42,12 +44,12 @@ pub(crate) async fn run_demo(
     programs: PathBuf,
     options: &Demo,
 ) -> anyhow::Result<(Stack, Outcome)> {
-    let servers = match (options.without_cache, CacheProgram::real_dragonfly()) {
+    let servers = match (options.without_cache, CacheImplementation::real_dragonfly()) {
         (true, _) => "MySQL",
         (false, Some(_)) => "MySQL and Dragonfly",
         (false, None) => "MySQL and Valkey",
     };
-    story::heading(&format!(
+    story::print_heading(&format!(
         "starting {servers} at three sites, NATS, an API server and the controllers"
     ));
     let stack = start(workspace, programs, options).await?;
@@ -75,7 +77,7 @@ async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome>
     let mut keys_before = 0;
     for number in 0..options.switchovers {
         keys_before = sessions.as_ref().map_or(0, SessionWriter::acknowledged);
-        completed.push(switch_over(stack, &ledger, number).await?);
+        completed.push(fail_over(stack, &ledger, number).await?);
     }
     let missing = MIN_TOTAL_WRITES.saturating_sub(ledger.running.acknowledged());
     wait_for_writes(&ledger, missing).await?;
@@ -86,7 +88,7 @@ async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome>
         Some(sessions) => {
             let leading = stack.active_site().await?;
             let sessions = sessions.stop(stack, &leading).await?;
-            let engine = engine(&stack.record().await?, &leading)?;
+            let engine = engine(&stack.read_group().await?, &leading)?;
             Some(cache_outcome(engine, keys_before, &sessions, &completed))
         }
     };
@@ -95,19 +97,19 @@ async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome>
         false => Some(emergency::kill_primary(stack, &ledger).await?),
     };
 
-    judge(stack, ledger, &completed, cache, emergency).await
+    verify_writes(stack, ledger, &completed, cache, emergency).await
 }
 
 /// Starts the servers and the controllers.
 async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyhow::Result<Stack> {
     let begin = Instant::now();
     let mut stack_options = StackOptions {
-        program_dir: Some(programs),
+        binary_dir: Some(programs),
         checkout: Some(workspace.root().to_owned()),
         ..StackOptions::new(&format!("demo-{}", std::process::id()))
     };
     if !options.without_cache {
-        let program = CacheProgram::real_dragonfly().unwrap_or(CacheProgram::Valkey);
+        let program = CacheImplementation::real_dragonfly().unwrap_or(CacheImplementation::Valkey);
         stack_options = stack_options.with_cache(program, json!({ "onSyncTimeout": "Fail" }));
     }
     if !options.without_sidecars {
@@ -116,7 +118,7 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
     let pulse = Pulse::begin("starting the servers");
     let stack = Box::pin(Stack::up(stack_options)).await?;
     if !options.without_sidecars {
-        stack.settled().await?;
+        stack.wait_until_settled().await?;
         println!("each server has a sidecar and a guard, and the primary holds the write lease");
     }
     drop(pulse);
@@ -129,7 +131,7 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
 }
 
 /// Compares the acknowledged writes with the stored rows, and prints the results.
-async fn judge(
+async fn verify_writes(
     stack: &Stack,
     ledger: RunningLedger,
     completed: &[CompletedRun],
@@ -141,14 +143,14 @@ async fn judge(
     let killed = emergency.as_ref().map(emergency::Completed::killed_site);
     let sites = stack.lab().sites().iter().map(|node| node.site.as_str());
     let replicas: Vec<&str> = sites.filter(|site| *site != active && Some(*site) != killed).collect();
-    let report = stack.judge_by(ledger, &active, &replicas).await?;
+    let report = stack.verify_ledger_against(ledger, &active, &replicas).await?;
     drop(pulse);
     let runs = completed
         .iter()
         .map(|completed| outcome(completed, &report))
         .collect::<anyhow::Result<Vec<_>>>()?;
     for (run, completed) in runs.iter().zip(completed) {
-        story::heading(&format!("{} ─► {}", run.source, run.target));
+        story::print_heading(&format!("{} ─► {}", run.source, run.target));
         story::run(run, &completed.timeline);
     }
     let outcome = Outcome {
@@ -158,15 +160,15 @@ async fn judge(
         ledger: LedgerOutcome::from(&report),
         reasons: report.reasons.clone(),
     };
-    story::verdict(&outcome, &report);
+    story::print_verdict(&outcome, &report);
     Ok(outcome)
 }
 
 /// Fails over to the other candidate, alternating between the annotation and the kubectl plugin.
-async fn switch_over(stack: &Stack, ledger: &RunningLedger, number: u32) -> anyhow::Result<CompletedRun> {
+async fn fail_over(stack: &Stack, ledger: &RunningLedger, number: u32) -> anyhow::Result<CompletedRun> {
     let source = stack.active_site().await?;
     let target = if source == "iad" { "pdx" } else { "iad" };
-    story::heading(&format!("run {}: {source} ─► {target}", number + 1));
+    story::print_heading(&format!("run {}: {source} ─► {target}", number + 1));
     let before = ledger.running.now();
     let asked = if number.is_multiple_of(2) {
         println!(
@@ -174,7 +176,7 @@ async fn switch_over(stack: &Stack, ledger: &RunningLedger, number: u32) -> anyh
             stack.key().name,
             PLANNED_FAILOVER
         );
-        stack.annotate(target).await?
+        stack.request_failover(target).await?
     } else {
         promote(stack, target).await?
     };
@@ -196,8 +198,8 @@ async fn switch_over(stack: &Stack, ledger: &RunningLedger, number: u32) -> anyh
 }
 
 /// Requests a planned failover with the kubectl plugin, whose output goes to the terminal.
-async fn promote(stack: &Stack, target: &str) -> anyhow::Result<Asked> {
-    let asked = stack.about_to_ask().await?;
+async fn promote(stack: &Stack, target: &str) -> anyhow::Result<FailoverRequest> {
+    let asked = stack.prepare_request().await?;
     println!("$ kubectl bloodraven promote {} {target} --wait", stack.key().name);
     let mut command = stack.kubectl_command()?;
     command.args(["bloodraven", "promote", &stack.key().name, target, "--wait"]);

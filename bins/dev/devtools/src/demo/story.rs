@@ -6,7 +6,7 @@ use bloodraven_stack::{Drill, Stack, Timeline};
 use super::outcome::{Outages, Outcome, RunOutcome};
 
 /// Prints a section heading.
-pub(crate) fn heading(text: &str) {
+pub(crate) fn print_heading(text: &str) {
     println!("\n== {text} ==");
 }
 
@@ -37,8 +37,8 @@ pub(crate) fn run(run: &RunOutcome, timeline: &Timeline) {
 }
 
 /// Prints the ledger's verdict and the write outages of all runs.
-pub(crate) fn verdict(outcome: &Outcome, report: &Report) {
-    heading("the ledger's verdict");
+pub(crate) fn print_verdict(outcome: &Outcome, report: &Report) {
+    print_heading("the ledger's verdict");
     println!("{report}");
     if let Some(cache) = &outcome.cache {
         println!(
@@ -54,7 +54,7 @@ pub(crate) fn verdict(outcome: &Outcome, report: &Report) {
     {
         let count = outcome.runs.len();
         println!("write outage of {count} runs: median {median:.1} ms, p90 {ninetieth:.1} ms, longest {longest:.1} ms");
-        if let Some(added) = outcome.added_by_cache() {
+        if let Some(added) = outcome.median_cache_overhead_ms() {
             println!("the cache added a median of {added:.0} ms; use --without-cache to exclude it");
         }
     }
@@ -70,8 +70,8 @@ pub(crate) fn verdict(outcome: &Outcome, report: &Report) {
 }
 
 /// Prints the connection details of the servers that keep running.
-pub(crate) fn kept(stack: &Stack) -> anyhow::Result<()> {
-    heading("everything stays up until Ctrl-C");
+pub(crate) fn print_connection_details(stack: &Stack) -> anyhow::Result<()> {
+    print_heading("everything stays up until Ctrl-C");
     println!("export KUBECONFIG={}", stack.lab().kubeconfig("admin")?.display());
     println!("primary's Service: {}", stack.service());
     for node in stack.lab().sites() {

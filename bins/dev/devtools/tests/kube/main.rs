@@ -61,7 +61,7 @@ fn the_definition_of_external_dns_is_left_alone() {
 
 /// The alerts fire when they should and not before, and each links to a section of the runbook.
 #[test]
-fn alerts_are_played() {
+fn alert_rule_tests_pass() {
     let [_, promtool] = bloodraven_server_binaries::helm_binaries().unwrap();
     let chart = charts().join("bloodraven");
     let output = Command::new(promtool)

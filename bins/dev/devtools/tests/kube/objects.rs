@@ -138,7 +138,7 @@ spec:
 ";
 
 /// Third-party kinds that the charts can create. The test's API server accepts any content for them.
-const FOREIGN: [(&str, &str, &str); 4] = [
+const THIRD_PARTY_KINDS: [(&str, &str, &str); 4] = [
     ("monitoring.coreos.com", "ServiceMonitor", "servicemonitors"),
     ("monitoring.coreos.com", "PrometheusRule", "prometheusrules"),
     ("cert-manager.io", "Certificate", "certificates"),
@@ -163,7 +163,7 @@ impl ApiServer {
         let lab = Lab::up(options).await.unwrap();
         let kubeconfig = lab.kubeconfig("admin").unwrap();
         let server = Self { lab, kubeconfig };
-        server.apply(&foreign(), &[]);
+        server.apply(&third_party_manifests(), &[]);
         server.kubectl(&["wait", "--for=condition=Established", "crd", "--all", "--timeout=30s"]);
         server
     }
@@ -205,7 +205,7 @@ impl ApiServer {
 }
 
 /// The namespaces and the third-party CRDs.
-fn foreign() -> String {
+fn third_party_manifests() -> String {
     let mut foreign = String::new();
     for namespace in ["shop", "007"] {
         write!(
@@ -214,7 +214,7 @@ fn foreign() -> String {
         )
         .unwrap();
     }
-    for (group, kind, plural) in FOREIGN {
+    for (group, kind, plural) in THIRD_PARTY_KINDS {
         write!(
             foreign,
             "---\napiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\nmetadata: {{name: {plural}.{group}}}\n\

@@ -6,7 +6,7 @@ use crate::caches::copy;
 use crate::{charts, helm, text};
 
 /// Invalid values, each with a fragment of the expected error.
-const REFUSED: [(&str, &str, &str); 21] = [
+const INVALID_VALUES: [(&str, &str, &str); 21] = [
     // A null would be rendered as 0.
     ("bloodraven", "replicas=null", "replicas"),
     (
@@ -73,7 +73,7 @@ const REFUSED: [(&str, &str, &str); 21] = [
 ];
 
 /// Values of the `bloodraven` chart, with the text that the rendering must and must not contain.
-const TOLD: [(&[&str], &[&str], &[&str]); 9] = [
+const RENDERING_CASES: [(&[&str], &[&str], &[&str]); 9] = [
     // The `mysql-group` chart's servers have the CA at the same path as the controllers.
     (
         &[],
@@ -169,7 +169,7 @@ const NUMBERS: [(&str, &str, &[&str]); 2] = [
 /// Invalid values are rejected before anything is installed, with an error that names the value or the fix.
 #[test]
 fn impossible_values_are_refused() {
-    for (chart, value, word) in REFUSED {
+    for (chart, value, word) in INVALID_VALUES {
         let output = helm(&["template", "orders"], [chart, "shop"], &[value]);
         let said = text(&output.stderr);
         assert!(!output.status.success() && said.contains(word), "{value}: {said}");
@@ -217,7 +217,7 @@ fn incomplete_charts_are_refused() {
 /// The controllers' configuration reflects the values, and has no setting that could be wrong on the MySQL hosts.
 #[test]
 fn values_reach_the_programs() {
-    for (values, told, not_told) in TOLD {
+    for (values, told, not_told) in RENDERING_CASES {
         let output = helm(&["template", "orders"], ["bloodraven", "shop"], values);
         assert!(output.status.success(), "{values:?}: {}", text(&output.stderr));
         let rendered = text(&output.stdout);

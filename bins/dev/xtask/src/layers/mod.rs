@@ -1,7 +1,7 @@
 //! `cargo xtask layers`: rejects dependencies that violate the architecture's layers, and large import cycles.
 
 mod check;
-mod circles;
+mod cycles;
 mod table;
 
 use anyhow::{Context, bail};
@@ -25,7 +25,7 @@ pub(crate) fn run(workspace: &Workspace) -> anyhow::Result<()> {
         let path = member.manifest_path.as_std_path();
         let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
         problems.extend(check::manifest_problems(&member.name, &text));
-        problems.extend(circles::problems(&member.name, &path.with_file_name("src"))?);
+        problems.extend(cycles::problems(&member.name, &path.with_file_name("src"))?);
     }
     if problems.is_empty() {
         println!("{} crates checked, no layering violations", graph.members().len());

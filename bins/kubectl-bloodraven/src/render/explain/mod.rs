@@ -13,19 +13,19 @@ use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
 
 use super::columns::fields;
 use super::emergency::{cause, known_loss};
+use super::formatting::{ago, duration_between};
 use super::reasons::{
     Explanation, explain_deferral, explain_emergency_phase, explain_emergency_wait, explain_phase, explain_reason,
     explain_wait,
 };
 use super::recovery::recovery;
-use super::runbook::{Seen, runbook};
-use super::silence::silence;
-use super::words::{ago, length};
-use crate::ending::Ending;
+use super::runbook::{KnownFacts, runbook};
+use super::staleness::unmanaged_warning;
+use crate::ending::RunResult;
 
 /// Renders the explanation. `event` is the message of the newest refusal that left no run in the status.
 pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> String {
-    let mut text = silence(group, now);
+    let mut text = unmanaged_warning(group, now);
     let is_status_fresh = text.is_empty();
     text.push_str(&describe_hold(group));
     let emergency = current_emergency(group);
@@ -72,7 +72,7 @@ pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> Str
     let has_writer = write_outage.is_empty();
     text.push_str(&runbook(
         group,
-        Seen {
+        KnownFacts {
             has_writer,
             is_status_fresh,
         },
@@ -124,7 +124,7 @@ fn current_emergency(group: &Group) -> Option<&EmergencyFailover> {
 /// Suggests `cancel` for a waiting run. Removing the annotation is not reliable: validation may already have removed
 /// it, or another request may have replaced it.
 fn cancel_hint(group: &Group, run: &PlannedFailover) -> String {
-    if !matches!(run.phase, Phase::Admitting | Phase::Deferred) || Ending::of(group).is_some() {
+    if !matches!(run.phase, Phase::Admitting | Phase::Deferred) || RunResult::of(group).is_some() {
         return String::new();
     }
     let (target, name) = (&run.target_site, &group.key.name);
@@ -135,7 +135,7 @@ fn cancel_hint(group: &Group, run: &PlannedFailover) -> String {
 
 /// Describes the automation hold, wherever it is recorded. Empty if there is none.
 fn describe_hold(group: &Group) -> String {
-    let Some(standing) = automation_hold::standing(group) else {
+    let Some(standing) = automation_hold::active_hold(group) else {
         return String::new();
     };
     let off = "all automation is suspended until an administrator has checked the sites";
@@ -145,7 +145,7 @@ fn describe_hold(group: &Group) -> String {
             let next = format!(
                 "check {}; leave exactly one site writable, then run: kubectl bloodraven ack-planned-failover-hold \
                  {name}",
-                super::words::list(&hold.ambiguous_sites),
+                super::formatting::list(&hold.ambiguous_sites),
             );
             let state = format!("held by run {} since {} ({})", hold.run_id, hold.hold_time, hold.reason);
             block(&state, off, Some(explain_reason(hold.reason).why), &next)
@@ -192,7 +192,7 @@ fn describe_write_outage(group: &Group) -> String {
         .iter()
         .any(|site| is_writable(site) || is_reachable_primary(site));
     // A hold has its own instructions, and no failover starts while it is in effect.
-    let held = automation_hold::standing(group).is_some();
+    let held = automation_hold::active_hold(group).is_some();
     if emergency || planned || has_writer || held || group.status.sites.is_empty() {
         return String::new();
     }
@@ -293,25 +293,31 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
 }
 
 fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
-    if let Some(ending) = Ending::of(group) {
-        return describe_ending(run, &ending);
+    if let Some(ending) = RunResult::of(group) {
+        return describe_result(run, &ending);
     }
     let admission = &run.admission;
     match (run.phase, admission.wait_reason, admission.defer_reason) {
         (Phase::Admitting | Phase::Deferred, Some(reason), _) => {
             let Explanation { why, next } =
                 explain_permanent_lag(group, run, reason).unwrap_or_else(|| explain_wait(reason));
-            let until = admission
-                .deadline_time
-                .map(|deadline| format!(", until {deadline} (in {})", length(now.whole_seconds(), deadline)));
+            let until = admission.deadline_time.map(|deadline| {
+                format!(
+                    ", until {deadline} (in {})",
+                    duration_between(now.whole_seconds(), deadline)
+                )
+            });
             let state = format!("waiting: {reason}{}", until.unwrap_or_default());
             block(&state, why, admission.wait_detail.as_deref(), next)
         }
         (Phase::Deferred, None, Some(reason)) => {
             let Explanation { why, next } = explain_deferral(reason);
-            let retry = admission
-                .retry_time
-                .map(|retry| format!(", next attempt at {retry} (in {})", length(now.whole_seconds(), retry)));
+            let retry = admission.retry_time.map(|retry| {
+                format!(
+                    ", next attempt at {retry} (in {})",
+                    duration_between(now.whole_seconds(), retry)
+                )
+            });
             let state = format!("deferred: {reason}{}", retry.unwrap_or_default());
             block(&state, why, Some(&run.message), next)
         }
@@ -342,7 +348,7 @@ fn explain_permanent_lag(group: &Group, run: &PlannedFailover, reason: WaitReaso
     Some(Explanation { why, next })
 }
 
-fn describe_ending(run: &PlannedFailover, ending: &Ending) -> String {
+fn describe_result(run: &PlannedFailover, ending: &RunResult) -> String {
     let next_by_outcome = match ending.outcome {
         Outcome::Succeeded => "no action needed; review any warnings",
         Outcome::NotStarted => "no site was changed",

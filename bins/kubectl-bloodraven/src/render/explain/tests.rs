@@ -50,7 +50,7 @@ fn each_state_is_explained() {
             Some("planned-failover annotation ignored"),
         ),
     ] {
-        insta::assert_snapshot!(name, explain(&fixture.seen().group, event, now()));
+        insta::assert_snapshot!(name, explain(&fixture.snapshot().group, event, now()));
     }
 }
 
@@ -70,7 +70,7 @@ fn a_target_that_never_catches_up() {
 
 /// The output reports a missing primary with the next step, and quotes a replica's error verbatim. spec: X-DRY-01
 #[test]
-fn what_is_broken_is_told_first() {
+fn problems_are_reported_first() {
     let error = "replication has stopped with an error: 1050 Table 't' already exists";
     let mut stored = Fixture::idle().value();
     stored["status"]["activeSite"] = json!(null);
@@ -95,7 +95,7 @@ fn what_is_broken_is_told_first() {
 /// A lost primary is reported even while `activeSite` still names it. Two writable sites are reported too.
 /// spec: X-DRY-01
 #[test]
-fn a_lost_primary_and_two_writers_are_told() {
+fn a_lost_primary_and_two_writers_are_reported() {
     for (site, state, expected) in [
         (0, "unreachable", "iad is unreachable"),
         (1, "writable", "iad and pdx accept writes at the same time"),
@@ -139,7 +139,7 @@ fn it_ends_with_the_runbook() {
         (alone, &["bloodravenwithoutleader"]),
         (Fixture::running("WaitingForLag").value(), &["mysqlfailoverstuck"]),
         (
-            Fixture::succeeded().held().value(),
+            Fixture::succeeded().with_automation_hold().value(),
             &["mysqlautomationheld", "mysqlfailoverneedshuman"],
         ),
         (Fixture::idle().value(), &[]),
@@ -165,7 +165,7 @@ fn what_stands_beside_the_run_is_explained() {
     let mut diverged = emergency.clone();
     diverged["waitReason"] = json!("IncomparableCandidates");
     let diverged = Fixture::idle().status("emergency", diverged);
-    let output = explain(&diverged.seen().group, None, now());
+    let output = explain(&diverged.snapshot().group, None, now());
     assert!(output.contains("kubectl bloodraven choose orders <site>"), "{output}");
     for (name, fixture) in [
         (
@@ -175,13 +175,13 @@ fn what_stands_beside_the_run_is_explained() {
         ("explain_not_taken_up", Fixture::idle().request("pdx")),
         ("explain_emergency", Fixture::succeeded().status("emergency", emergency)),
     ] {
-        insta::assert_snapshot!(name, explain(&fixture.seen().group, None, now()));
+        insta::assert_snapshot!(name, explain(&fixture.snapshot().group, None, now()));
     }
 }
 
 /// An emergency failover that promoted a site is shown before an older planned failover, and omitted after a newer one.
 #[test]
-fn the_latest_failover_is_told_first() {
+fn the_latest_failover_is_reported_first() {
     let output = |outcome: &str, end: &str| {
         let emergency = json!({
             "runID": crate::fixture::RUN, "revision": 9, "epoch": 2, "phase": "Ended", "cause": "PrimaryUnreachable",
@@ -202,7 +202,7 @@ fn the_latest_failover_is_told_first() {
 
 /// A message that several sites share is printed once, with all their names.
 #[test]
-fn a_shared_message_is_told_once() {
+fn a_shared_message_is_reported_once() {
     let mut stored = Fixture::idle().value();
     for site in [1, 2] {
         stored["status"]["sites"][site]["message"] = json!("no route");

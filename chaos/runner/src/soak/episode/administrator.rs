@@ -47,7 +47,7 @@ impl Episode<'_> {
             }
             let messages = self.bed.group.latest().messages().replace('\n', " | ");
             let evidence = format!("no writer although all faults were undone; status: {messages}");
-            return Err(Oracle::WriterReturns.violated(evidence).into());
+            return Err(Oracle::WriterReturns.violation(evidence).into());
         }
         let tried: Vec<String> = tried.iter().map(|command| command.join(" ")).collect();
         let advice = if tried.is_empty() {
@@ -57,7 +57,7 @@ impl Episode<'_> {
         };
         let (limit, messages) = (self.outage_limit(), messages.replace('\n', " | "));
         let evidence = format!("no writer for {limit:?}, and {advice}; status: {messages}");
-        Err(Oracle::WriterReturns.violated(evidence).into())
+        Err(Oracle::WriterReturns.violation(evidence).into())
     }
 
     /// Waits until all sites that no step keeps out of service replicate, and runs the commands that the product names for that.
@@ -196,7 +196,7 @@ impl Episode<'_> {
             Role::DisasterRecovery => self.is_semi_sync(),
         };
         let (action, lowercase) = (active.step.action, diagnosis.to_lowercase());
-        (is_needed && action.disables_site() && advice::names_site(diagnosis, &active.site))
+        (is_needed && action.disables_site() && advice::mentions_site(diagnosis, &active.site))
             || action
                 .cause_keywords()
                 .iter()

@@ -88,7 +88,7 @@ impl Episode<'_> {
     /// A sidecar kills a server that it cannot fence, and a controller may exit when it loses its leader Lease.
     pub(super) async fn restart_exited_processes(&mut self) -> anyhow::Result<()> {
         let stack = &self.bed.stack;
-        if let Err(StackError::Ended { program, status, .. }) = stack.check_running() {
+        if let Err(StackError::Exited { program, status, .. }) = stack.check_running() {
             self.log(format!("restarting {program}, which exited with {status}"));
             stack.restart(program).await?;
             self.last_controller_outage = Instant::now();

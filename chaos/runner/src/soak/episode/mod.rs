@@ -111,7 +111,7 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome 
         Err(Abort::Violation(violation)) => episode.record(Err(violation)),
         Err(Abort::Error(error)) => episode.outcome.error = Some(format!("{error:#}")),
     }
-    episode.record(oracle::one_writer(&bed.workload.commits()));
+    episode.record(oracle::check_one_writer(&bed.workload.commits()));
     let mut outcome = episode.outcome;
     outcome.is_group_reusable &= outcome.violations.is_empty() && outcome.error.is_none() && !outcome.repair_failed;
     outcome
@@ -207,7 +207,7 @@ impl Episode<'_> {
                 .ready_since()
                 .map(|since| since.max(self.last_controller_outage)),
         };
-        self.record(state.ready_means_writable(self.detection_limit()));
+        self.record(state.check_ready_means_writable(self.detection_limit()));
         Ok(state)
     }
 

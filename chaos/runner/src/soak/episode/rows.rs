@@ -45,7 +45,7 @@ impl Episode<'_> {
         }
         let loss = oracle::describe_loss(&lost);
         let evidence = format!("{loss}; no DataLossDetected Event, although the status had shown {missing}");
-        Err(Oracle::RowsSurvive.violated(evidence).into())
+        Err(Oracle::RowsSurvive.violation(evidence).into())
     }
 
     /// Once the old primary is back, every loss has to be reported.
@@ -57,11 +57,11 @@ impl Episode<'_> {
         let loss = oracle::describe_loss(&lost);
         if !self.wait_for_loss_report(baseline, self.outage_limit()).await? {
             let evidence = format!("{loss}; no DataLossDetected Event, although the old primary is back");
-            return Err(Oracle::RowsSurvive.violated(evidence).into());
+            return Err(Oracle::RowsSurvive.violation(evidence).into());
         }
         self.log(format!("{loss}, which was permitted and reported"));
         // The lost commits are the evidence for a second writer, so that is checked before they are dropped.
-        self.record(oracle::one_writer(&self.bed.workload.commits()));
+        self.record(oracle::check_one_writer(&self.bed.workload.commits()));
         self.bed.workload.forget(&lost);
         Ok(())
     }
@@ -91,7 +91,7 @@ impl Episode<'_> {
                     "{} on {site}, which has all GTIDs of the primary",
                     oracle::describe_loss(&lost)
                 );
-                return Err(Oracle::RowsSurvive.violated(evidence).into());
+                return Err(Oracle::RowsSurvive.violation(evidence).into());
             }
         }
         self.log(format!("all sites have all {} acknowledged rows", commits.len()));
@@ -113,7 +113,7 @@ impl Episode<'_> {
         } else {
             PermittedLoss::Nothing
         };
-        oracle::loss_is_permitted(&commits, &lost, permitted)?;
+        oracle::check_loss_permitted(&commits, &lost, permitted)?;
         Ok(lost)
     }
 

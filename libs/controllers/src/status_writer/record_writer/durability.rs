@@ -11,7 +11,7 @@ use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::marker::TerminalMarker;
 use bloodraven_types::{EventReason, Group, ObjectUid, RunId, annotation};
 
-use super::{Handled, RecordWriter};
+use super::{InputResult, RecordWriter};
 
 /// How often the same stall report is repeated while the stall lasts.
 const STALL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const FENCE_REPORT_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// State for deduplicating reports and pacing retries. A successor process needs none of it.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct ReportState {
     /// The UID of the object that was read last.
     uid: Option<ObjectUid>,
     /// Whether that object's claim slot was held.
@@ -49,7 +49,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             if self.seen.slot_held {
                 tracing::warn!(group = %self.record.key, uid = %group.uid, "planned failover: the group was recreated; its claim slot starts empty");
             }
-            self.seen = Seen::default();
+            self.seen = ReportState::default();
         }
         self.seen.uid = Some(group.uid.clone());
         self.seen.slot_held = claim::holder(group) != claim::Claim::Free;
@@ -67,12 +67,12 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
 
     /// Whether to skip a tick because writing a marked run's terminal record was attempted a moment ago (PF-DUR-07).
     pub(super) fn should_skip_tick(&mut self, group: &Group, input: &Input) -> bool {
-        if *input != Input::Tick || !marked::awaits_record(group) {
+        if *input != Input::Tick || !marked::is_terminal_record_pending(group) {
             return false;
         }
         let now = self.record.clock.monotonic();
         let tried = self.seen.record_tried;
-        if tried.is_some_and(|tried| now.saturating_sub(tried) < deadlines::RECORD_RETRY) {
+        if tried.is_some_and(|tried| now.saturating_sub(tried) < deadlines::RECORD_RETRY_INTERVAL) {
             return true;
         }
         self.seen.record_tried = Some(now);
@@ -93,14 +93,16 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
 
     /// Clears the run's stall after a status write has committed.
     pub(super) async fn clear_stall(&mut self) {
-        let Some(group) = self.record.known.clone() else { return };
-        let Some(step) = stall::status_written(&group) else {
+        let Some(group) = self.record.cached_group.clone() else {
+            return;
+        };
+        let Some(step) = stall::clear_stall_annotation(&group) else {
             return;
         };
         self.seen.stall_report = None;
         // If this fails, the stall is cleared after the next write or at the end of the run.
         if let Ok(Some(committed)) = self.record.commit(&group, &step.write).await {
-            self.remember(committed);
+            self.record_own_version(committed);
         }
     }
 
@@ -110,7 +112,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         match &failed.write {
             Write::Annotations(changes) => {
                 let confirms = changes.get(annotation::CONFIRMED).is_some_and(Option::is_some);
-                if let Some(group) = self.record.known.clone().filter(|_| confirms) {
+                if let Some(group) = self.record.cached_group.clone().filter(|_| confirms) {
                     let error = error.to_owned();
                     self.report_stall(&group, Effect::Log(LogLine::ConfirmationNotRecorded { error }));
                 }
@@ -118,10 +120,10 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             Write::Status(status) => {
                 // The claim may have moved, or the write may have committed after all. Only a fresh read shows whose
                 // failure this is.
-                self.record.known = None;
+                self.record.cached_group = None;
                 let Ok(group) = self.read().await else { return };
                 let input = &self.latest_fence_input(&group, input);
-                match stall::status_failed(&group, status, input, self.record.clock.now()) {
+                match stall::handle_status_write_failure(&group, status, input, self.record.clock.now()) {
                     Verdict::Nothing(effects) => {
                         for effect in effects {
                             self.report_stall(&group, effect);
@@ -157,11 +159,11 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             Ok(Some(committed)) => {
                 self.seen.record_tried = Some(self.record.clock.monotonic());
                 self.record.emit_effects(&committed, &step.effects).await;
-                self.remember(committed);
+                self.record_own_version(committed);
             }
             // The next failed write tries again.
-            Ok(None) | Err(Handled::Done | Handled::Gone) => {}
-            Err(Handled::Later(_)) => {
+            Ok(None) | Err(InputResult::Done | InputResult::GroupDeleted) => {}
+            Err(InputResult::Retry(_)) => {
                 let message = format!("the operator cannot write MysqlFailoverGroup {}", self.record.key);
                 let effect = Effect::Event {
                     reason: EventReason::PlannedFailoverStatusStalled,
@@ -170,7 +172,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                 if self.report_stall(group, effect) {
                     self.record
                         .store
-                        .emit(group, EventReason::PlannedFailoverStatusStalled, &message)
+                        .emit_event(group, EventReason::PlannedFailoverStatusStalled, &message)
                         .await;
                 }
             }
@@ -195,29 +197,31 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
 
     /// Updates the status's summary of the sites. No decision depends on it, so a failed write is retried at its own
     /// pace.
-    pub async fn summarise(&mut self) {
-        let Some(group) = self.record.known.clone() else { return };
+    pub async fn update_summary(&mut self) {
+        let Some(group) = self.record.cached_group.clone() else {
+            return;
+        };
         let now = self.record.clock.monotonic();
-        let waits = |tried| now.saturating_sub(tried) < deadlines::RECORD_RETRY;
+        let waits = |tried| now.saturating_sub(tried) < deadlines::RECORD_RETRY_INTERVAL;
         if self.seen.summary_failed.is_some_and(waits) {
             return;
         }
-        let Some(status) = summary::due(&group, self.record.clock.now()) else {
+        let Some(status) = summary::updated_summary(&group, self.record.clock.now()) else {
             return;
         };
         self.seen.summary_failed = match self.record.store.write_status(&group, &status).await {
             Ok(committed) => {
-                self.remember(committed);
+                self.record_own_version(committed);
                 None
             }
             // Another writer changed the object. The next read shows whether an update is still due.
             Err(StoreError::Conflict { .. }) => {
-                self.record.known = None;
+                self.record.cached_group = None;
                 None
             }
             Err(error) => {
                 tracing::debug!(group = %self.record.key, %error, "cannot write the group's conditions; will retry");
-                self.record.known = None;
+                self.record.cached_group = None;
                 Some(now)
             }
         };
@@ -226,18 +230,20 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// Periodically reports a hold that is in effect, and reports one that no durable record backs any more (PF-HLD-03,
     /// PF-HLD-05).
     pub(super) async fn report_hold(&mut self) {
-        let Some(group) = self.record.known.clone() else { return };
-        let standing = automation_hold::standing(&group);
+        let Some(group) = self.record.cached_group.clone() else {
+            return;
+        };
+        let standing = automation_hold::active_hold(&group);
         let before = self.seen.held.take();
         self.seen.held = standing.map(|standing| {
             (
                 standing.run_id,
-                automation_hold::reminders(standing, self.record.clock.now()),
+                automation_hold::due_reminder_count(standing, self.record.clock.now()),
             )
         });
         let effects = match (before, standing, self.seen.held) {
             (Some((run, reported)), Some(standing), Some((_, due))) if run == standing.run_id && due > reported => {
-                vec![automation_hold::reminder(&group, standing)]
+                vec![automation_hold::reminder_event(&group, standing)]
             }
             (Some((run, _)), None, _)
                 if !run.is_some_and(|run| automation_hold::was_acknowledged(&group, &run.to_string())) =>

@@ -28,7 +28,7 @@ pub(super) struct Pending {
 
 impl PendingFacts {
     /// Queues a fact, if it is of a kind that can arrive before the record requests it.
-    pub fn note(&self, about: &RunRef, fact: &Fact, at: Duration) {
+    pub fn push(&self, about: &RunRef, fact: &Fact, at: Duration) {
         if !matches!(fact, Fact::CaughtUp(_) | Fact::CacheSynced(_)) {
             return;
         }
@@ -63,7 +63,7 @@ struct PrefetchedResult {
 
 impl Prefetched {
     /// Keeps an input that a later phase of the group's run needs. Returns whether it was kept.
-    pub(super) fn keep(&mut self, group: &Group, input: &Input, now: Duration) -> bool {
+    pub(super) fn store_if_needed(&mut self, group: &Group, input: &Input, now: Duration) -> bool {
         let Some(run) = claim::live_run(group).filter(|run| is_prefetched(run, input)) else {
             return false;
         };
@@ -72,7 +72,7 @@ impl Prefetched {
     }
 
     /// Keeps a queued fact about the group's run, if the run needs it now or later.
-    pub(super) fn keep_pending(&mut self, group: &Group, pending: Pending) {
+    pub(super) fn store_pending(&mut self, group: &Group, pending: Pending) {
         let Some(run) = claim::live_run(group) else { return };
         if let Some(input) = Input::from_fact(run.run_id, pending.fact)
             && (is_due(run, &input) || is_prefetched(run, &input))
@@ -88,7 +88,7 @@ impl Prefetched {
     }
 
     /// Takes the result that the group's run is now waiting for, if it is recent enough.
-    pub(super) fn due(&mut self, group: &Group, now: Duration) -> Option<Input> {
+    pub(super) fn take_due(&mut self, group: &Group, now: Duration) -> Option<Input> {
         let run = claim::live_run(group)?;
         let index = self
             .0

@@ -19,23 +19,23 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 const RELEASE_ATTEMPTS: usize = 5;
 
 /// The part of a replica's divergence that it has executed, if all of the divergence is harmless.
-pub(super) async fn harmless<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn find_harmless_divergence<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     session: &mut D::Session,
     divergent: &GtidSet,
 ) -> Result<Option<GtidSet>, DatabaseError> {
     let site = session.address().site.clone();
-    let (server, executed) = session.executed().await?;
+    let (server, executed) = session.read_gtid_executed().await?;
     let errant = divergent.intersect(&parse_gtid_set(&site, &executed)?);
     let unapplied = divergent.subtract(&errant);
     let is_harmless = (unapplied.is_empty() || rejoin::may_discard_received(group, &site, &unapplied))
-        && (errant.is_empty() || ctx.errant.change_no_data(session, server, &errant).await?);
+        && (errant.is_empty() || ctx.errant_proofs.has_no_data_changes(session, server, &errant).await?);
     Ok(is_harmless.then_some(errant))
 }
 
 /// Commits empty transactions with these GTIDs on the primary, so that they are no longer errant.
-pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn inject_empty_transactions<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     primary: &SiteSpec,
@@ -43,8 +43,8 @@ pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     errant: &GtidSet,
 ) -> Result<(), DatabaseError> {
     let address = ServerAddress::administrative(primary);
-    let mut session = ctx.sessions.checked(&address).await?;
-    let semi_sync = session.semi_sync().await?.source.filter(|source| source.enabled);
+    let mut session = ctx.sessions.take_verified(&address).await?;
+    let semi_sync = session.read_semi_sync().await?.source.filter(|source| source.enabled);
     let seen = session.observe().await?;
     // `super_read_only` does not stop an empty transaction.
     if !seen.serves_writes() || semi_sync.is_some_and(|source| source.clients < source.wait_for) {
@@ -57,16 +57,16 @@ pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         let Some(first) = errant.singletons().next() else {
             return Ok(());
         };
-        let mut other = ctx.sessions.checked(&address).await?;
+        let mut other = ctx.sessions.take_verified(&address).await?;
         let (committed, released) = futures::join!(
-            session.commit_empty(&first),
-            release(&mut other, &ctx.clock, seen.server_uuid, &first)
+            session.commit_empty_transactions(&first),
+            release_waiting_commit(&mut other, &ctx.clock, seen.server_uuid, &first)
         );
         committed.and(released)?;
         ctx.sessions.put(other);
         first
     } else {
-        session.commit_empty(errant).await?;
+        session.commit_empty_transactions(errant).await?;
         errant.clone()
     };
     tracing::info!(group = %group.key, site = %replica, gtids = %committed, "committed empty transactions for errant transactions that change no data");
@@ -76,7 +76,7 @@ pub(super) async fn reconcile<D: Database, S: GroupStore, C: Clock>(
 
 /// Commits an empty transaction with the primary's own UUID after `waiting`, unless an application's commit has already
 /// released `waiting`.
-async fn release(
+async fn release_waiting_commit(
     session: &mut impl DatabaseSession,
     clock: &impl Clock,
     primary: ServerUuid,
@@ -93,7 +93,7 @@ async fn release(
             break;
         }
         if let Some(next) = durability::next_gtid(primary, &activity) {
-            session.commit_empty(&next).await?;
+            session.commit_empty_transactions(&next).await?;
         }
     }
     Ok(())

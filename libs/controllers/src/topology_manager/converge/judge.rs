@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::gtids::received;
-use bloodraven_failover::health::topology::{Convergence, convergence, lost_to};
+use bloodraven_failover::checks::gtids::retrieved_gtid_set;
+use bloodraven_failover::health::topology::{Convergence, decide_convergence, missing_purged_transactions};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
@@ -19,7 +19,7 @@ const COMMIT_VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of one convergence pass over a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Converged {
+pub struct ConvergenceResult {
     /// Whether the replica replicates from the primary.
     pub state: ConvergenceState,
     /// The reason for the state.
@@ -35,15 +35,15 @@ pub struct Converged {
 /// The replica is read before the primary, so that a transaction in transit never looks like a divergence (report B10).
 /// If the replica is not replicating from the primary, received transactions count as executed, because changing its
 /// source would discard them. The transactions in `harmless` do not count as a divergence.
-pub(super) async fn judge<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     primary: &SiteSpec,
     session: &mut D::Session,
     harmless: &GtidSet,
-) -> Result<Option<Converged>, DatabaseError> {
+) -> Result<Option<ConvergenceResult>, DatabaseError> {
     let replica = session.observe().await?;
     if replica.is_writable() {
-        let writable = Converged {
+        let writable = ConvergenceResult {
             state: ConvergenceState::Blocked,
             reason: ConvergenceReason::SourceMismatch,
             divergent: None,
@@ -56,7 +56,7 @@ pub(super) async fn judge<D: Database, S: GroupStore, C: Clock>(
     let all = if is_replicating_from(&replica, primary) {
         executed.clone()
     } else {
-        executed.union(&parse_gtid_set(site, &received(&replica))?)
+        executed.union(&parse_gtid_set(site, &retrieved_gtid_set(&replica))?)
     };
     let PrimaryGtids {
         session: mut source,
@@ -73,14 +73,14 @@ pub(super) async fn judge<D: Database, S: GroupStore, C: Clock>(
                 && channel.source_port == primary.port)
     });
     let running = replica.channels.len() == 1 && channel.is_some_and(Channel::is_running);
-    let judged = match convergence(&all, &reference, follows, running) {
+    let judged = match decide_convergence(&all, &reference, follows, running) {
         Convergence::Repoint => {
-            let purged = parse_gtid_set(&primary.name, &source.purged().await?)?;
-            lost_to(&executed, &purged).map(|lost| {
-                behind(
+            let purged = parse_gtid_set(&primary.name, &source.read_gtid_purged().await?)?;
+            missing_purged_transactions(&executed, &purged).map(|lost| {
+                purged_gap_result(
                     primary,
                     &lost,
-                    lost_to(&all, &purged).is_none() && is_applying(&replica),
+                    missing_purged_transactions(&all, &purged).is_none() && is_applying(&replica),
                 )
             })
         }
@@ -89,13 +89,13 @@ pub(super) async fn judge<D: Database, S: GroupStore, C: Clock>(
         }
         Convergence::Done(ConvergenceState::Converged, _)
             if ctx
-                .copies
+                .table_presence
                 .lacks_data(&mut source, primary_uuid, session, replica.server_uuid)
                 .await? =>
         {
-            Some(without_data(primary))
+            Some(missing_data_result(primary))
         }
-        Convergence::Done(state, reason) => Some(Converged {
+        Convergence::Done(state, reason) => Some(ConvergenceResult {
             state,
             reason,
             divergent: (state == ConvergenceState::Blocked).then(|| all.subtract(&reference)),
@@ -112,25 +112,26 @@ async fn check_purged_gap<S: DatabaseSession>(
     primary: &SiteSpec,
     source: &mut S,
     session: &mut S,
-) -> Result<Converged, DatabaseError> {
-    let purged = parse_gtid_set(&primary.name, &source.purged().await?)?;
+) -> Result<ConvergenceResult, DatabaseError> {
+    let purged = parse_gtid_set(&primary.name, &source.read_gtid_purged().await?)?;
     let replica = session.observe().await?;
     let site = &session.address().site;
-    let has = parse_gtid_set(site, &replica.gtid_executed)?.union(&parse_gtid_set(site, &received(&replica))?);
-    Ok(lost_to(&has, &purged).map_or(
-        Converged {
+    let has =
+        parse_gtid_set(site, &replica.gtid_executed)?.union(&parse_gtid_set(site, &retrieved_gtid_set(&replica))?);
+    Ok(missing_purged_transactions(&has, &purged).map_or(
+        ConvergenceResult {
             state: ConvergenceState::Converged,
             reason: ConvergenceReason::DirectSource,
             divergent: None,
             detail: None,
         },
-        |lost| behind(primary, &lost, false),
+        |lost| purged_gap_result(primary, &lost, false),
     ))
 }
 
 /// The result for a replica that has every transaction but none of the primary's data from before GTIDs were enabled.
-fn without_data(primary: &SiteSpec) -> Converged {
-    Converged {
+fn missing_data_result(primary: &SiteSpec) -> ConvergenceResult {
+    ConvergenceResult {
         state: ConvergenceState::Blocked,
         reason: ConvergenceReason::TransactionsPurged,
         divergent: None,
@@ -157,7 +158,7 @@ fn is_applying(replica: &ServerObservation) -> bool {
 
 /// The result for a replica that lacks transactions which the primary has purged: permanently, or until it has applied
 /// its relay log.
-fn behind(primary: &SiteSpec, lost: &GtidSet, has_received_it: bool) -> Converged {
+fn purged_gap_result(primary: &SiteSpec, lost: &GtidSet, has_received_it: bool) -> ConvergenceResult {
     let (state, reason, what) = if has_received_it {
         let what = "the replica will be repointed once it has applied";
         (ConvergenceState::Pending, ConvergenceReason::SourceMismatch, what)
@@ -168,7 +169,7 @@ fn behind(primary: &SiteSpec, lost: &GtidSet, has_received_it: bool) -> Converge
             "the replica lacks",
         )
     };
-    Converged {
+    ConvergenceResult {
         state,
         reason,
         divergent: None,
@@ -199,20 +200,23 @@ async fn read_primary_gtids<D: Database, S: GroupStore, C: Clock>(
     primary: &SiteSpec,
     replica: &GtidSet,
 ) -> Result<PrimaryGtids<D::Session>, DatabaseError> {
-    let mut session = ctx.sessions.checked(&ServerAddress::administrative(primary)).await?;
-    let (uuid, executed) = session.executed().await?;
+    let mut session = ctx
+        .sessions
+        .take_verified(&ServerAddress::administrative(primary))
+        .await?;
+    let (uuid, executed) = session.read_gtid_executed().await?;
     let mut reference = parse_gtid_set(&primary.name, &executed)?;
     let ahead = replica.subtract(&reference);
     if !ahead.is_empty() && ahead.without(uuid.as_uuid()).is_empty() {
         session
             .wait_for_executed(&ahead.to_string(), COMMIT_VISIBILITY_TIMEOUT)
             .await?;
-        let (_, executed) = session.executed().await?;
+        let (_, executed) = session.read_gtid_executed().await?;
         reference = parse_gtid_set(&primary.name, &executed)?;
         // A commit that waits for acknowledgements is visible only on the replicas that have it, for as long as it
         // waits.
         if session
-            .semi_sync()
+            .read_semi_sync()
             .await?
             .source
             .is_some_and(|source| source.waiting > 0)

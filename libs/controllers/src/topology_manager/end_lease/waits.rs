@@ -7,7 +7,7 @@ use bloodraven_failover::lease::Waiter;
 use bloodraven_types::emergency::EndLease;
 use bloodraven_types::{RunId, SiteName};
 
-use crate::common::step_context::GivenCommand;
+use crate::common::step_context::ReceivedCommand;
 use crate::topology_manager::latest_probes::LatestProbes;
 
 /// This process's state for emergency failovers: the lease waits by run, and the latest probes of the primaries.
@@ -27,7 +27,7 @@ struct Wait {
 
 impl Waits {
     /// Creates an empty set of waits. Reported losses are verified against `latest_probes`.
-    pub fn beside(latest_probes: LatestProbes) -> Self {
+    pub fn with_probes(latest_probes: LatestProbes) -> Self {
         Self {
             waiters: Arc::default(),
             latest_probes,
@@ -35,7 +35,7 @@ impl Waits {
     }
 
     /// Drops a wait that concerned an earlier primary, when the promoted site was lost too.
-    pub(super) fn drop_stale_wait(&self, given: &GivenCommand<EndLease>) {
+    pub(super) fn drop_stale_wait(&self, given: &ReceivedCommand<EndLease>) {
         let run = given.about.run_id;
         let mut waits = self.lock();
         // The lease holder cannot be used here: a site that was lost before it was granted the lease does not hold it.
@@ -49,7 +49,7 @@ impl Waits {
         self.lock().get(&run).map(|wait| wait.waiter.clone())
     }
 
-    pub(super) fn put(&self, given: &GivenCommand<EndLease>, waiter: Waiter) {
+    pub(super) fn put(&self, given: &ReceivedCommand<EndLease>, waiter: Waiter) {
         let mut waits = self.lock();
         let source = given.command.source.clone();
         waits.insert(given.about.run_id, Wait { source, waiter });

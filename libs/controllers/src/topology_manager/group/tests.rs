@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use bloodraven_gtid::GtidSet;
 use bloodraven_sim::server::Server;
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
-use bloodraven_sim::{Setting, World};
+use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold};
@@ -17,13 +17,13 @@ use super::*;
 use crate::common::probe;
 
 /// Gets a presence request immediately, and records how many site updates are queued at that moment.
-struct Asked {
+struct PresenceRecorder {
     news: mpsc::Sender<SiteUpdate>,
     waiting: Arc<Mutex<Option<usize>>>,
 }
 
-impl Presence for Asked {
-    async fn answer(&mut self, _: bool) -> bool {
+impl PresenceResponder for PresenceRecorder {
+    async fn reply(&mut self, _: bool) -> bool {
         let waiting = UPDATE_QUEUE_CAPACITY - self.news.capacity();
         *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = Some(waiting);
         false
@@ -45,8 +45,8 @@ fn context(world: &World) -> GroupContext<impl Database, impl GroupStore, impl C
 
 /// A steady stream of site updates does not starve presence requests. spec: PF-DUR-09
 #[test]
-fn a_question_is_answered_before_news() {
-    let world = Setting::new(1).build();
+fn a_presence_request_is_answered_before_updates() {
+    let world = WorldBuilder::new(1).build();
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
     let (sender, news) = mpsc::channel(UPDATE_QUEUE_CAPACITY);
@@ -54,16 +54,16 @@ fn a_question_is_answered_before_news() {
         let what = SiteChange::SemiSync(None);
         let piece = SiteUpdate {
             site: "iad".into(),
-            what,
+            change: what,
         };
         sender.try_send(piece).unwrap();
     }
     let waiting = Arc::default();
-    let asked = Asked {
+    let asked = PresenceRecorder {
         news: sender,
         waiting: Arc::clone(&waiting),
     };
-    let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
+    let (seen, updates) = (watch::channel(PrimaryState::Undecided).0, watch::channel(None).0);
     let topology = Topology::new(context(&world), group, &first, seen, updates);
     let presence = ready(Some(asked)).boxed();
     world
@@ -75,22 +75,24 @@ fn a_question_is_answered_before_news() {
 
 /// The status of the target and the peer after both were probed and `news` was applied to the target.
 fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<SiteStatus> {
-    let world = Setting::new(1).build();
+    let world = WorldBuilder::new(1).build();
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
-    let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
+    let (seen, updates) = (watch::channel(PrimaryState::Undecided).0, watch::channel(None).0);
     let mut topology = Topology::new(context(&world), group, &first, seen, updates);
     for (site, change) in [TARGET, PEER].into_iter().zip(changes) {
         world.state().change(site, change);
         let ctx = topology.ctx.clone();
         let spec = first.site(&site.into()).unwrap();
         for _ in 0..2 {
-            let look = world.run(probe::detect(&ctx, spec, Duration::from_secs(1))).unwrap();
+            let look = world
+                .run(probe::probe_for_detector(&ctx, spec, Duration::from_secs(1)))
+                .unwrap();
             topology.apply_probe(&spec.name, &look, 0);
         }
         let state = ConvergenceState::Converged;
         let reason = ConvergenceReason::DirectSource;
-        let converged = Converged {
+        let converged = ConvergenceResult {
             state,
             reason,
             divergent: None,
@@ -99,16 +101,16 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
         let what = SiteChange::Converged(SOURCE.into(), converged);
         topology.apply_update(SiteUpdate {
             site: site.into(),
-            what,
+            change: what,
         });
     }
     if let Some(what) = news {
         topology.apply_update(SiteUpdate {
             site: TARGET.into(),
-            what,
+            change: what,
         });
     }
-    let sites = topology.update(&first).sites;
+    let sites = topology.build_sites_update(&first).sites;
     let of = |name: &str| sites.iter().find(|site| site.name == name).unwrap().clone();
     vec![of(TARGET), of(PEER)]
 }
@@ -131,21 +133,23 @@ fn a_replica_in_offline_mode_serves_no_reads() {
 /// report: B10
 #[test]
 fn a_former_primary_proves_no_loss() {
-    let world = Setting::new(1).build();
+    let world = WorldBuilder::new(1).build();
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
-    let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
+    let (seen, updates) = (watch::channel(PrimaryState::Undecided).0, watch::channel(None).0);
     let mut topology = Topology::new(context(&world), group, &first, seen, updates);
     for site in &first.spec.sites {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
-            let look = world.run(probe::detect(&ctx, site, Duration::from_secs(1))).unwrap();
+            let look = world
+                .run(probe::probe_for_detector(&ctx, site, Duration::from_secs(1)))
+                .unwrap();
             topology.apply_probe(&site.name, &look, 0);
         }
     }
     let mut alone_by = |primary: &str, count: u64| {
         let divergent = format!("{}:1-{count}", uuid_of(PEER)).parse().unwrap();
-        let converged = Converged {
+        let converged = ConvergenceResult {
             state: ConvergenceState::Blocked,
             reason: ConvergenceReason::GTIDDiverged,
             divergent: Some(divergent),
@@ -153,9 +157,9 @@ fn a_former_primary_proves_no_loss() {
         };
         topology.apply_update(SiteUpdate {
             site: PEER.into(),
-            what: SiteChange::Converged(primary.into(), converged),
+            change: SiteChange::Converged(primary.into(), converged),
         });
-        let sites = topology.update(&first).sites;
+        let sites = topology.build_sites_update(&first).sites;
         let peer = sites.into_iter().find(|site| site.name == PEER).unwrap();
         peer.divergent_transaction_count
     };
@@ -166,7 +170,7 @@ fn a_former_primary_proves_no_loss() {
 
 /// The status reports two sites that resolve to the same server. report: B73
 #[test]
-fn two_sites_with_one_server_are_told() {
+fn two_sites_with_one_server_are_reported() {
     let twin: fn(&mut Server) = |server| server.uuid = uuid_of("one");
     for site in status_after([twin, twin], None) {
         let told = site.message.unwrap_or_default();
@@ -177,8 +181,8 @@ fn two_sites_with_one_server_are_told() {
 /// The conditions behind alerts are reported on every probe: a run in progress, an automation hold, a site that needs a
 /// reclone, and a reclone in progress. All are cleared when the group is no longer managed.
 #[test]
-fn what_stands_is_told() {
-    let world = Setting::new(1).build();
+fn ongoing_conditions_are_reported() {
+    let world = WorldBuilder::new(1).build();
     let told = Arc::new(Mutex::new(Vec::new()));
     let listener = Arc::clone(&told);
     let mut context = context(&world);
@@ -189,7 +193,7 @@ fn what_stands_is_told() {
     let taken = || std::mem::take(&mut *told.lock().unwrap_or_else(PoisonError::into_inner));
     let first = Arc::new(world.group());
     let (_sender, group) = watch::channel(Arc::clone(&first));
-    let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
+    let (seen, updates) = (watch::channel(PrimaryState::Undecided).0, watch::channel(None).0);
     let mut topology = Topology::new(context, group, &first, seen, updates);
 
     topology.report_runs(&first);
@@ -199,7 +203,7 @@ fn what_stands_is_told() {
         "Held(false)",
     ];
     assert_eq!(taken(), idle);
-    let mut group = world.bring_to(Phase::Promoting);
+    let mut group = world.advance_to_phase(Phase::Promoting);
     topology.report_runs(&group);
     assert_eq!(taken()[0], "InFlight(\"planned\", true)");
     let run = group.run().unwrap();
@@ -217,11 +221,13 @@ fn what_stands_is_told() {
     for site in &first.spec.sites {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
-            let look = world.run(probe::detect(&ctx, site, Duration::from_secs(1))).unwrap();
+            let look = world
+                .run(probe::probe_for_detector(&ctx, site, Duration::from_secs(1)))
+                .unwrap();
             topology.apply_probe(&site.name, &look, 0);
         }
     }
-    let purged = Converged {
+    let purged = ConvergenceResult {
         state: ConvergenceState::Blocked,
         reason: ConvergenceReason::TransactionsPurged,
         divergent: None,
@@ -229,16 +235,16 @@ fn what_stands_is_told() {
     };
     topology.apply_update(SiteUpdate {
         site: PEER.into(),
-        what: SiteChange::Converged(SOURCE.into(), purged),
+        change: SiteChange::Converged(SOURCE.into(), purged),
     });
     let request = RecloneRequest::parse(&format!("{PEER}:confirm=orders")).unwrap();
     let survey = reclone::Survey {
         server_uuid: uuid_of(PEER),
-        own: GtidSet::default(),
+        errant: GtidSet::default(),
         primary: GtidSet::default(),
         donors: Vec::new(),
     };
-    group.status.reclone = Some(Box::new(reclone::begun(&request, &survey, world.wall_clock())));
+    group.status.reclone = Some(Box::new(reclone::new_reclone(&request, &survey, world.wall_clock())));
     drop(taken());
     topology.publish_status(&group);
     let mut standing = taken();
@@ -269,7 +275,7 @@ fn the_end_of_a_certificate_is_in_the_status() {
 /// promotion. If the successor stays read-only, the loss is reported again.
 #[test]
 fn a_replaced_primary_is_not_lost_a_second_time() {
-    let world = Setting::new(1).build();
+    let world = WorldBuilder::new(1).build();
     let mut group = world.group();
     // No sidecar runs here, so there is no lease.
     group.spec.write_lease.enabled = false;
@@ -277,13 +283,13 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
         .annotations
         .insert(EMERGENCY_WITHOUT_LEASE.to_owned(), "true".to_owned());
     let (_sender, watched) = watch::channel(Arc::new(group.clone()));
-    let (seen, updates) = (watch::channel(PrimarySight::Undecided).0, watch::channel(None).0);
+    let (seen, updates) = (watch::channel(PrimaryState::Undecided).0, watch::channel(None).0);
     let mut topology = Topology::new(context(&world), watched, &group, seen, updates);
     for site in &group.spec.sites {
         let look = match site.name.as_str() {
-            SOURCE => Look::Silent("refused".to_owned()),
+            SOURCE => ProbeOutcome::Unresponsive("refused".to_owned()),
             _ => world
-                .run(probe::detect(&topology.ctx, site, Duration::from_secs(1)))
+                .run(probe::probe_for_detector(&topology.ctx, site, Duration::from_secs(1)))
                 .unwrap(),
         };
         for _ in 0..group.spec.failure_threshold {
@@ -293,7 +299,11 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
     let mut told_after = |group: &Group, seconds| {
         world.run(world.time.sleep(Duration::from_secs(seconds))).unwrap();
         world
-            .run(topology.losses.look(group, &topology.detectors, &topology.fitness))
+            .run(
+                topology
+                    .losses
+                    .evaluate_primary(group, &topology.detectors, &topology.fitness),
+            )
             .unwrap();
         world.journal().facts().len()
     };

@@ -8,7 +8,7 @@ use bloodraven_failover::repair::{self, Resolution, split};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, SiteName, SiteRole};
 
-use super::{Blocked, Taken, address, take};
+use super::{Blocked, HeldClaim, address, take_claim};
 use crate::common::fence_blockers::ClearedBlockers;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
@@ -25,9 +25,9 @@ const KILL_SESSIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SessionsEnded {
+pub struct FenceResult {
     /// The number of application sessions killed.
-    pub ended: u32,
+    pub killed_sessions: u32,
 }
 
 /// Fences a site that is never promoted, regardless of which controller or run holds the claim. The site's role and the
@@ -39,15 +39,15 @@ pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     site: &SiteName,
-) -> Result<SessionsEnded, Blocked> {
+) -> Result<FenceResult, Blocked> {
     let group = ctx.store.get(key).await?;
-    let mut session = ctx.sessions.checked(&address(&group, site)?).await?;
+    let mut session = ctx.sessions.take_verified(&address(&group, site)?).await?;
     // Check before taking the lock, which would kill the session of a run that is working on the primary.
     let server = session.observe().await?.server_uuid;
     ensure_not_a_candidate(ctx, &group, site, server).await?;
-    session.take_authority().await?;
+    session.acquire_role_lock().await?;
     let group = ctx.store.get(key).await?;
-    if !repair::must_not_write(&group, site) {
+    if !repair::must_be_fenced(&group, site) {
         return Err(Blocked::Other(format!(
             "site \"{site}\" is now allowed to accept writes"
         )));
@@ -60,7 +60,7 @@ pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
         "site \"{site}\" was writable but is not a primary candidate ({role}); fenced it and killed {ended} sessions"
     );
     report_fence(ctx, &group, site, &message).await;
-    Ok(SessionsEnded { ended })
+    Ok(FenceResult { killed_sessions: ended })
 }
 
 /// Fences one of several writable sites in favour of the one that is kept. Acts only under the claim, and only while
@@ -74,31 +74,31 @@ pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
     owner: &str,
     resolution: &Resolution,
     site: &SiteName,
-) -> Result<SessionsEnded, Blocked> {
+) -> Result<FenceResult, Blocked> {
     let group = ctx.store.get(key).await?;
-    let taken = take(ctx, &group, owner, site, |status| status).await?;
-    let fenced = second_writer(ctx, &taken, resolution, site).await;
+    let taken = take_claim(ctx, &group, owner, site, |status| status).await?;
+    let fenced = fence_under_claim(ctx, &taken, resolution, site).await;
     taken.release(ctx, |_| {}).await;
     let ended = fenced?;
     let message = format!(
         "site \"{site}\" was writable at the same time as \"{}\", which is kept ({}); fenced \"{site}\" and killed {ended} sessions",
         resolution.keep,
-        resolution.by.as_str()
+        resolution.reason.as_str()
     );
     report_fence(ctx, &group, site, &message).await;
-    Ok(SessionsEnded { ended })
+    Ok(FenceResult { killed_sessions: ended })
 }
 
-async fn second_writer<D: Database, S: GroupStore, C: Clock>(
+async fn fence_under_claim<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    taken: &Taken<'_>,
+    taken: &HeldClaim<'_>,
     resolution: &Resolution,
     site: &SiteName,
 ) -> Result<u32, Blocked> {
-    let group = taken.read(ctx).await?;
-    let mut session = ctx.sessions.checked(&address(&group, site)?).await?;
-    session.take_authority().await?;
-    let group = taken.read(ctx).await?;
+    let group = taken.read_claimed_group(ctx).await?;
+    let mut session = ctx.sessions.take_verified(&address(&group, site)?).await?;
+    session.acquire_role_lock().await?;
+    let group = taken.read_claimed_group(ctx).await?;
     // Decide again which writer to keep, from the current status.
     let writers = [resolution.keep.clone(), site.clone()];
     let still = split::resolve(&group, &writers).filter(|still| still.keep == resolution.keep);
@@ -109,13 +109,13 @@ async fn second_writer<D: Database, S: GroupStore, C: Clock>(
         ))
     })?;
     let server = session.observe().await?.server_uuid;
-    match probe::one(ctx, keep).await {
-        Ok(answer) if answer.server_uuid == server => return Err(one_server(site, &keep.name, server)),
+    match probe::probe_site(ctx, keep).await {
+        Ok(answer) if answer.server_uuid == server => return Err(duplicate_uuid_error(site, &keep.name, server)),
         Ok(answer) if answer.serves_writes() => {}
         Ok(_) => return Err(Blocked::Other(format!("\"{}\" no longer accepts writes", keep.name))),
         Err(error) => return Err(Blocked::Other(error.to_string())),
     }
-    let group = taken.read(ctx).await?;
+    let group = taken.read_claimed_group(ctx).await?;
     set_fence(ctx, &mut session, &group, site).await?;
     ctx.release_role_lock(session).await;
     Ok(kill_application_sessions(ctx, &address(&group, site)?).await)
@@ -138,8 +138,12 @@ async fn ensure_not_a_candidate<D: Database, S: GroupStore, C: Clock>(
         .map(|other| &other.name)
         .collect();
     let (answers, lease) = futures::join!(
-        probe::sites_within(ctx, group, &others, CANDIDATE_PROBE_TIMEOUT),
-        timeout(&ctx.clock, CANDIDATE_PROBE_TIMEOUT, lease::known(&ctx.store, group))
+        probe::probe_sites_within(ctx, group, &others, CANDIDATE_PROBE_TIMEOUT),
+        timeout(
+            &ctx.clock,
+            CANDIDATE_PROBE_TIMEOUT,
+            lease::read_current(&ctx.store, group)
+        )
     );
     let holder = lease.and_then(Result::ok).flatten().map(|lease| lease.holder);
     let holder = holder.filter(|holder| holder.server_uuid == server && holder.site != *site);
@@ -147,13 +151,13 @@ async fn ensure_not_a_candidate<D: Database, S: GroupStore, C: Clock>(
         .into_iter()
         .find(|(_, answer)| answer.as_ref().is_ok_and(|answer| answer.server_uuid == server));
     match holder.map(|holder| holder.site).or(twin.map(|(site, _)| site)) {
-        Some(candidate) => Err(one_server(site, &candidate, server)),
+        Some(candidate) => Err(duplicate_uuid_error(site, &candidate, server)),
         None => Ok(()),
     }
 }
 
-fn one_server(site: &SiteName, other: &SiteName, server: ServerUuid) -> Blocked {
-    Blocked::Other(topology::one_server(site.as_str(), other.as_str(), server))
+fn duplicate_uuid_error(site: &SiteName, other: &SiteName, server: ServerUuid) -> Blocked {
+    Blocked::Other(topology::describe_duplicate_uuid(site.as_str(), other.as_str(), server))
 }
 
 /// Sets the fence and confirms it. Sessions that block it for longer than `fenceGrace` are killed (X-FEN-01).
@@ -208,7 +212,7 @@ async fn kill_current_sessions<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     address: &ServerAddress,
 ) -> Result<u32, DatabaseError> {
-    let mut session = ctx.sessions.checked(address).await?;
+    let mut session = ctx.sessions.take_verified(address).await?;
     let mut ended = 0_u32;
     // Do not disconnect clients if the site has been made writable again.
     if session.observe().await?.is_fenced() {
@@ -233,5 +237,5 @@ async fn report_fence<D: Database, S: GroupStore, C: Clock>(
     message: &str,
 ) {
     tracing::warn!(group = %group.key, %site, detail = message, "fenced a site that must not accept writes");
-    ctx.store.emit(group, EventReason::SiteFenced, message).await;
+    ctx.store.emit_event(group, EventReason::SiteFenced, message).await;
 }

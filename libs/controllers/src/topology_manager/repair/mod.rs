@@ -14,13 +14,13 @@ pub mod schedule;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
-use bloodraven_failover::repair::{self, reassert::NotNow};
+use bloodraven_failover::repair::{self, reassert::ReassertObstacle};
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, StoreError};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
 use bloodraven_types::{ConfigDuration, Epoch, Group, GroupKey, SiteName};
 
-pub use fence::{SessionsEnded, fence_foreign, fence_second_writer};
+pub use fence::{FenceResult, fence_foreign, fence_second_writer};
 pub use reassert::reassert;
 
 use crate::common::lease::GrantError;
@@ -42,7 +42,7 @@ pub enum Blocked {
     Claim(#[from] ClaimRefusal),
     /// The live probes do not allow the repair.
     #[error(transparent)]
-    Evidence(#[from] NotNow),
+    Evidence(#[from] ReassertObstacle),
     /// A server operation failed.
     #[error(transparent)]
     Server(#[from] DatabaseError),
@@ -61,7 +61,7 @@ impl From<GrantError> for Blocked {
 }
 
 /// The group's claim, held by this owner for one site.
-struct Taken<'a> {
+struct HeldClaim<'a> {
     key: &'a GroupKey,
     owner: &'a str,
     epoch: Epoch,
@@ -76,14 +76,14 @@ fn address(group: &Group, site: &SiteName) -> Result<ServerAddress, Blocked> {
 }
 
 /// Takes the claim for a site, and applies `change` to the status in the same write.
-async fn take<'a, D: Database, S: GroupStore, C: Clock>(
+async fn take_claim<'a, D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &'a Group,
     owner: &'a str,
     site: &SiteName,
     change: impl FnOnce(GroupStatus) -> GroupStatus,
-) -> Result<Taken<'a>, Blocked> {
-    repair::free_for(group, owner).map_err(Blocked::Owned)?;
+) -> Result<HeldClaim<'a>, Blocked> {
+    repair::check_claim_available(group, owner).map_err(Blocked::Owned)?;
     let claimant = Claimant {
         kind: ClaimKind::Recovery,
         owner: owner.to_owned(),
@@ -92,7 +92,7 @@ async fn take<'a, D: Database, S: GroupStore, C: Clock>(
     };
     let taken = claimant::take(group, &claimant, ctx.clock.now())?;
     let committed = ctx.store.write_status(group, &change(taken.status)).await?;
-    Ok(Taken {
+    Ok(HeldClaim {
         key: &group.key,
         owner,
         epoch: committed.epoch(),
@@ -103,16 +103,16 @@ async fn take<'a, D: Database, S: GroupStore, C: Clock>(
 /// Takes the claim as [`take`] does, or in an annotation if the status cannot be written. A webhook that rejects every
 /// status write, and so has just ended a run, must not keep that run's source read-only. Like any claim, the annotation
 /// write is conditional on the object's version, and a status write still in flight cannot commit after it.
-async fn take_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
+async fn take_claim_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &'a Group,
     owner: &'a str,
     site: &SiteName,
     change: impl FnOnce(GroupStatus) -> GroupStatus,
-) -> Result<Taken<'a>, Blocked> {
+) -> Result<HeldClaim<'a>, Blocked> {
     let left = ClaimStatus::beside(group).filter(|claim| claim.holder.as_deref() == Some(owner));
     if left.is_none() {
-        match take(ctx, group, owner, site, change).await {
+        match take_claim(ctx, group, owner, site, change).await {
             Err(Blocked::Store(error @ (StoreError::Refused { .. } | StoreError::Ambiguous { .. }))) => {
                 tracing::warn!(group = %group.key, %error, "cannot write the status; storing the repair's claim in an annotation");
             }
@@ -120,11 +120,11 @@ async fn take_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
         }
     }
     let now = ctx.store.get(&group.key).await?;
-    repair::free_for(&now, owner).map_err(Blocked::Owned)?;
+    repair::check_claim_available(&now, owner).map_err(Blocked::Owned)?;
     let own = |claim: &ClaimStatus| claim.kind == Some(ClaimKind::Recovery) && claim.holder.as_deref() == Some(owner);
     if now.status.claim.as_ref().is_some_and(own) {
         // The status write succeeded after all.
-        return Ok(Taken {
+        return Ok(HeldClaim {
             key: &group.key,
             owner,
             epoch: now.epoch(),
@@ -145,7 +145,7 @@ async fn take_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
         .map_err(|error| Blocked::Other(error.to_string()))?;
     let changes = [(RECOVERY_CLAIM.to_owned(), Some(text))].into_iter().collect();
     let committed = ctx.store.write_annotations(&now, &changes).await?;
-    Ok(Taken {
+    Ok(HeldClaim {
         key: &group.key,
         owner,
         epoch: committed.epoch(),
@@ -153,9 +153,12 @@ async fn take_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
     })
 }
 
-impl Taken<'_> {
+impl HeldClaim<'_> {
     /// Reads the group, and fails unless the claim is still held by this owner in this epoch.
-    async fn read<D: Database, S: GroupStore, C: Clock>(&self, ctx: &StepContext<D, S, C>) -> Result<Group, Blocked> {
+    async fn read_claimed_group<D: Database, S: GroupStore, C: Clock>(
+        &self,
+        ctx: &StepContext<D, S, C>,
+    ) -> Result<Group, Blocked> {
         let group = ctx.store.get(self.key).await?;
         if self.is_held_in(&group) {
             Ok(group)
@@ -180,7 +183,7 @@ impl Taken<'_> {
         change: impl Fn(&mut GroupStatus),
     ) {
         for _ in 0..RELEASE_ATTEMPTS {
-            let group = match self.read(ctx).await {
+            let group = match self.read_claimed_group(ctx).await {
                 Ok(group) => group,
                 Err(Blocked::Owned(_)) => return,
                 Err(error) => {

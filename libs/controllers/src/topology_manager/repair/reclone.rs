@@ -11,7 +11,7 @@
 //! so that a new process continues where the last one stopped.
 
 mod begin;
-mod copy;
+mod cloning;
 mod ending;
 
 use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
@@ -22,21 +22,21 @@ use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
 
 pub use begin::begin;
 
-use self::copy::attempt;
-use self::ending::{end, give_up, promoted, rejoin};
+use self::cloning::attempt;
+use self::ending::{complete_as_primary, complete_when_replicating, end_reclone, fail_reclone};
 use super::Blocked;
 use crate::common::probe;
 use crate::common::step_context::StepContext;
 
 /// The result of one reclone step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Advanced {
+pub enum RecloneProgress {
     /// No reclone is requested or in progress.
     Idle,
     /// The reclone is in progress and will be checked again.
     Waiting,
     /// A clone was started.
-    Copying(SiteName),
+    CloneStarted(SiteName),
     /// The reclone has succeeded or failed.
     Ended(SiteName),
 }
@@ -49,26 +49,26 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     owner: &str,
-) -> Result<Advanced, Blocked> {
+) -> Result<RecloneProgress, Blocked> {
     let group = ctx.store.get(key).await?;
-    let Some(reclone) = rule::live(&group).cloned() else {
-        return Ok(Advanced::Idle);
+    let Some(reclone) = rule::active_reclone(&group).cloned() else {
+        return Ok(RecloneProgress::Idle);
     };
     let Some(site) = group.site(&reclone.site) else {
         let message = "the site is no longer in spec.sites".to_owned();
-        return end(ctx, &group, reclone, ReclonePhase::Failed, message).await;
+        return end_reclone(ctx, &group, reclone, ReclonePhase::Failed, message).await;
     };
     // An emergency failover can promote the site before or after the clone, and a primary is never touched. The status
     // cannot be stale here: a reclone starts while another site is the primary, with a write that fails if that has
     // changed, and a site is named primary only while applications can write to it. So a controller or an administrator
     // has made this site writable since.
     if [group.status.active_site.as_ref(), published_primary(&group)].contains(&Some(&reclone.site)) {
-        return promoted(ctx, &group, site, reclone).await;
+        return complete_as_primary(ctx, &group, site, reclone).await;
     }
     let overdue = ctx.clock.now() >= reclone.start_time.after(group.spec.clone_timeout.get());
     let progress = match reclone.phase {
         ReclonePhase::Preparing if overdue => {
-            return give_up(
+            return fail_reclone(
                 ctx,
                 &group,
                 owner,
@@ -78,23 +78,23 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
             .await;
         }
         ReclonePhase::Preparing => return attempt(ctx, &group, owner, &reclone).await,
-        ReclonePhase::Rejoining => return rejoin(ctx, &group, owner, reclone, overdue).await,
-        ReclonePhase::Cloning => rule::progress(&reclone, &probe::one(ctx, site).await),
-        ReclonePhase::Succeeded | ReclonePhase::Failed => return Ok(Advanced::Idle),
+        ReclonePhase::Rejoining => return complete_when_replicating(ctx, &group, owner, reclone, overdue).await,
+        ReclonePhase::Cloning => rule::progress(&reclone, &probe::probe_site(ctx, site).await),
+        ReclonePhase::Succeeded | ReclonePhase::Failed => return Ok(RecloneProgress::Idle),
     };
     match progress {
-        Progress::Copied => {
+        Progress::Cloned => {
             let message = "the clone is complete; configuring the site as a replica of the primary";
             let next = Reclone {
                 phase: ReclonePhase::Rejoining,
                 message: message.to_owned(),
                 ..reclone
             };
-            record(ctx, &group, next).await?;
-            Ok(Advanced::Waiting)
+            write_reclone_status(ctx, &group, next).await?;
+            Ok(RecloneProgress::Waiting)
         }
-        Progress::Copying if overdue => {
-            give_up(
+        Progress::Cloning if overdue => {
+            fail_reclone(
                 ctx,
                 &group,
                 owner,
@@ -103,13 +103,13 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
             )
             .await
         }
-        Progress::Silent(error) if overdue => {
+        Progress::Unresponsive(error) if overdue => {
             let why = format!("the server did not come back after the clone; start it manually: {error}");
-            give_up(ctx, &group, owner, reclone, &why).await
+            fail_reclone(ctx, &group, owner, reclone, &why).await
         }
-        Progress::Copying | Progress::Silent(_) => Ok(Advanced::Waiting),
-        Progress::Broken if overdue => {
-            give_up(
+        Progress::Cloning | Progress::Unresponsive(_) => Ok(RecloneProgress::Waiting),
+        Progress::Failed if overdue => {
+            fail_reclone(
                 ctx,
                 &group,
                 owner,
@@ -118,10 +118,10 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
             )
             .await
         }
-        Progress::Broken => attempt(ctx, &group, owner, &reclone).await,
+        Progress::Failed => attempt(ctx, &group, owner, &reclone).await,
         Progress::Replaced(server) => {
             let why = format!("the site is now a different server ({server})");
-            give_up(ctx, &group, owner, reclone, &why).await
+            fail_reclone(ctx, &group, owner, reclone, &why).await
         }
     }
 }
@@ -133,14 +133,14 @@ async fn survey_sites<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     site: &SiteName,
 ) -> Result<Survey, SurveyError> {
-    let mut answers = probe::sites(ctx, group, &[]).await;
+    let mut answers = probe::probe_sites(ctx, group, &[]).await;
     if let Some(primary) = group.status.active_site.as_ref().and_then(|active| group.site(active)) {
-        answers.insert(primary.name.clone(), probe::one(ctx, primary).await);
+        answers.insert(primary.name.clone(), probe::probe_site(ctx, primary).await);
     }
     rule::survey(group, site, &answers)
 }
 
-async fn record<D: Database, S: GroupStore, C: Clock>(
+async fn write_reclone_status<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     reclone: Reclone,

@@ -24,40 +24,40 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     owner: &str,
 ) -> Result<Vec<String>, Blocked> {
     let mut group = ctx.store.get(key).await?;
-    let Some(primary) = rule::due(&group, owner).cloned() else {
+    let Some(primary) = rule::primary_to_reconcile(&group, owner).cloned() else {
         return Ok(Vec::new());
     };
     let address = address(&group, &primary)?;
-    let mut session = ctx.sessions.checked(&address).await?;
+    let mut session = ctx.sessions.take_verified(&address).await?;
     let events = session.scheduled_events().await?;
     let (due, mut disabled) = match group.status.event_schedule.as_deref() {
         Some(known) if known.site != primary => {
-            let due = rule::to_enable(known, events_of(ctx, &group, &known.site).await.as_deref(), &events);
+            let due = rule::events_to_enable(known, read_events(ctx, &group, &known.site).await.as_deref(), &events);
             if !due.is_empty() {
                 // Waiting for an unreachable former primary can take long enough for the status to change.
-                let now = still_primary(ctx, key, owner, &primary).await?;
-                store(ctx, &now, rule::intent(&primary, &due, &events)).await?;
+                let now = verify_primary(ctx, key, owner, &primary).await?;
+                write_schedule(ctx, &now, rule::intent_record(&primary, &due, &events)).await?;
             }
             (due, Vec::new())
         }
-        Some(known) => rule::resume(known, &events),
+        Some(known) => rule::resume_intent(known, &events),
         None => (Vec::new(), Vec::new()),
     };
     let mut enabled = Vec::new();
     if !due.is_empty() {
-        session.take_authority().await?;
-        group = still_primary(ctx, key, owner, &primary).await?;
-        (enabled, disabled) = enable(&mut session, &due).await?;
-        session.release_authority().await?;
+        session.acquire_role_lock().await?;
+        group = verify_primary(ctx, key, owner, &primary).await?;
+        (enabled, disabled) = enable_events(&mut session, &due).await?;
+        session.release_role_lock().await?;
     }
-    let firing = rule::firing(&session.scheduled_events().await?);
+    let firing = rule::enabled_event_names(&session.scheduled_events().await?);
     // Entries are stored in the status as `<name>: <reason>`, also by the previous release.
     let fires = |one: &String| {
         one.split_once(": ")
             .is_some_and(|(name, _)| firing.iter().any(|firing| firing == name))
     };
     disabled.retain(|one| !fires(one));
-    if !firing.is_empty() && !session.guard().await?.scheduler_on {
+    if !firing.is_empty() && !session.read_guard_state().await?.scheduler_on {
         disabled.extend(firing.iter().map(|name| format!("{name}: event_scheduler is OFF")));
     }
     ctx.sessions.put(session);
@@ -67,21 +67,21 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         disabled,
     };
     if group.status.event_schedule.as_deref() != Some(&next) {
-        write(ctx, &group, next).await?;
+        write_and_report(ctx, &group, next).await?;
     }
     Ok(enabled)
 }
 
 /// Reads the group, and fails if `primary` has been demoted since. A run that demoted it either holds the claim or has
 /// recorded another primary.
-async fn still_primary<D: Database, S: GroupStore, C: Clock>(
+async fn verify_primary<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     key: &GroupKey,
     owner: &str,
     primary: &SiteName,
 ) -> Result<Group, Blocked> {
     let group = ctx.store.get(key).await?;
-    if rule::due(&group, owner) == Some(primary) {
+    if rule::primary_to_reconcile(&group, owner) == Some(primary) {
         return Ok(group);
     }
     let moved = format!("\"{primary}\" is no longer the primary, or another operation holds the claim");
@@ -89,7 +89,7 @@ async fn still_primary<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Enables the events. Returns the names of those enabled, and of those that failed with the reason.
-async fn enable<S: DatabaseSession>(
+async fn enable_events<S: DatabaseSession>(
     session: &mut S,
     due: &[&ScheduledEvent],
 ) -> Result<(Vec<String>, Vec<String>), DatabaseError> {
@@ -106,7 +106,7 @@ async fn enable<S: DatabaseSession>(
     Ok((enabled, disabled))
 }
 
-async fn write<D: Database, S: GroupStore, C: Clock>(
+async fn write_and_report<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     next: EventSchedule,
@@ -118,15 +118,15 @@ async fn write<D: Database, S: GroupStore, C: Clock>(
         next.site,
         next.disabled.join("; ")
     );
-    store(ctx, group, next).await?;
+    write_schedule(ctx, group, next).await?;
     if news {
         tracing::warn!(group = %group.key, detail = message, "scheduled events are not running");
-        ctx.store.emit(group, EventReason::EventsDisabled, &message).await;
+        ctx.store.emit_event(group, EventReason::EventsDisabled, &message).await;
     }
     Ok(())
 }
 
-async fn store<D: Database, S: GroupStore, C: Clock>(
+async fn write_schedule<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     next: EventSchedule,
@@ -138,12 +138,12 @@ async fn store<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// A site's scheduled events, if it responds.
-async fn events_of<D: Database, S: GroupStore, C: Clock>(
+async fn read_events<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
 ) -> Option<Vec<ScheduledEvent>> {
-    let mut session = ctx.sessions.checked(&address(group, site).ok()?).await.ok()?;
+    let mut session = ctx.sessions.take_verified(&address(group, site).ok()?).await.ok()?;
     let events = session.scheduled_events().await.ok()?;
     ctx.sessions.put(session);
     Some(events)

@@ -6,22 +6,22 @@ use super::*;
 /// the policy. spec: X-CCH-02
 #[test]
 fn admission_repairs_the_cache() {
-    type Trouble = fn(&mut SimCacheServer);
-    let detached: Trouble = |server| (server.follows, server.history, server.offset) = (None, 7, 0);
-    let stalled: Trouble = |server| server.offset = 3;
-    let dead: Trouble = |server| server.answers = CacheAnswers::Gone;
+    type InjectFault = fn(&mut SimCacheServer);
+    let detached: InjectFault = |server| (server.replica_of, server.replication_id, server.offset) = (None, 7, 0);
+    let stalled: InjectFault = |server| server.offset = 3;
+    let dead: InjectFault = |server| server.reachability = CacheReachability::Gone;
     for (trouble, policy, expected) in [
         (detached, Fail, Some(false)),
         (stalled, Fail, Some(false)),
         (dead, Proceed, Some(true)),
         (dead, Fail, None),
     ] {
-        let scene = Scene::new(policy);
-        scene.tend(2);
+        let scene = CacheFixture::new(policy);
+        scene.run_reconciler(2);
         scene.caches.state().promoter = Some(Default::default());
-        scene.world.bring_to(Phase::Admitting);
+        scene.world.advance_to_phase(Phase::Admitting);
         scene.change(TARGET, trouble);
-        let is_skipped = match carry_out(&scene.world) {
+        let is_skipped = match execute(&scene.world) {
             Fact::Granted(granted) => Some(granted.cache_skip_reason.is_some()),
             Fact::Refused(_) => None,
             other => panic!("{other:?}"),
@@ -35,8 +35,8 @@ fn admission_repairs_the_cache() {
 /// A slow API server does not make a replica that is briefly behind count as stalled. spec: X-CCH-02
 #[test]
 fn a_slow_api_server_is_no_stalled_link() {
-    let mut scene = Scene::new(Fail);
-    scene.tend(2);
+    let mut scene = CacheFixture::new(Fail);
+    scene.run_reconciler(2);
     scene.labels.list_time = Duration::from_secs(3);
     scene.change(TARGET, |server| server.offset -= 1);
     let DragonflyPromoter(ctx) = scene.promoter();
@@ -58,8 +58,8 @@ fn a_slow_api_server_is_no_stalled_link() {
 #[test]
 fn a_promotion_survives_every_crash() {
     for awaits in 0..400 {
-        let scene = Scene::new(Proceed);
-        scene.tend(2);
+        let scene = CacheFixture::new(Proceed);
+        scene.run_reconciler(2);
         scene.world.state().edit(|group| {
             for site in group
                 .status
@@ -73,19 +73,19 @@ fn a_promotion_survives_every_crash() {
                 site.stale_reason = Some(StaleReason::Superseded);
             }
         });
-        scene.change(SOURCE, |server| server.answers = CacheAnswers::Gone);
+        scene.change(SOURCE, |server| server.reachability = CacheReachability::Gone);
         let (DragonflyPromoter(ctx), mut reconciler) = (scene.promoter(), CacheReconciler::default());
         let passes = Box::pin(async {
             for _ in 0..3 {
                 reconciler.reconcile(&ctx, &scene.world.group()).await;
             }
         });
-        let is_over = scene.world.run(EndedAfter::after(awaits, passes)).unwrap().is_some();
-        scene.tend(6);
+        let is_over = scene.world.run(CrashAfter::after(awaits, passes)).unwrap().is_some();
+        scene.run_reconciler(6);
         let master = scene.world.group().status.dragonfly.unwrap().active_site;
         assert_eq!(master, Some(SiteName::new(TARGET)), "{awaits}");
         assert_eq!(
-            scene.caches.state().servers[&SiteName::new(PEER)].follows,
+            scene.caches.state().servers[&SiteName::new(PEER)].replica_of,
             master,
             "{awaits}"
         );
@@ -99,12 +99,12 @@ fn a_promotion_survives_every_crash() {
 /// An unresponsive master is replaced only once its pod is deleted. report: B65
 #[test]
 fn a_deleted_pod_is_gone() {
-    let scene = Scene::new(Proceed);
-    scene.tend(2);
-    scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
+    let scene = CacheFixture::new(Proceed);
+    scene.run_reconciler(2);
+    scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
     for (is_deleted, master) in [(false, SOURCE), (true, TARGET)] {
         scene.labels.deleted.store(is_deleted, Ordering::Relaxed);
-        scene.tend(5);
+        scene.run_reconciler(5);
         assert_eq!(
             scene.world.group().status.dragonfly.unwrap().active_site,
             Some(SiteName::new(master))
@@ -117,8 +117,8 @@ fn a_deleted_pod_is_gone() {
 #[test]
 fn the_cache_follows_an_emergency() {
     for lives in [true, false] {
-        let scene = Scene::new(Proceed);
-        scene.tend(2);
+        let scene = CacheFixture::new(Proceed);
+        scene.run_reconciler(2);
         let now = scene.world.wall_clock();
         scene.world.state().edit(|group| {
             group.status.active_site = Some(SiteName::new(TARGET));
@@ -129,14 +129,14 @@ fn the_cache_follows_an_emergency() {
             });
         });
         if !lives {
-            scene.change(SOURCE, |server| server.answers = CacheAnswers::No);
+            scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
         }
-        scene.tend(8);
+        scene.run_reconciler(8);
         assert_eq!(scene.caches.violations(), Vec::<String>::new(), "lives: {lives}");
         let group = scene.world.group();
         let status = group.status.dragonfly.as_deref().unwrap();
         assert_eq!(status.active_site, Some(SiteName::new(TARGET)), "lives: {lives}");
-        let follows = |site: &str| scene.caches.state().servers[&SiteName::new(site)].follows.clone();
+        let follows = |site: &str| scene.caches.state().servers[&SiteName::new(site)].replica_of.clone();
         assert_eq!(follows(TARGET), None, "lives: {lives}");
         assert_eq!(
             follows(PEER),

@@ -46,11 +46,11 @@ impl Fencing {
     }
 
     /// Appends the actions that are due at `now`.
-    pub(super) fn steps(&mut self, now: MonotonicTime, may_kill: bool, actions: &mut Vec<Action>) {
+    pub(super) fn push_due_actions(&mut self, now: MonotonicTime, may_kill: bool, actions: &mut Vec<Action>) {
         if self.offline_at.is_some_and(|at| now >= at) {
             self.offline_at = None;
             self.next = now;
-            actions.push(Action::CloseToApplications);
+            actions.push(Action::EnableOfflineMode);
         }
         if now >= self.next {
             self.next = now.after(FENCE_RETRY_INTERVAL);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_types::{LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, MonotonicTime, SiteName, WriteLease};
 
 use super::messages::{Action, FenceCause, PeerAnswer};
-use super::{Holder, Known, ServerState};
+use super::{Holder, KnownLease, ServerState};
 use crate::lease::change;
 
 /// The delay before a failed request is retried.
@@ -16,31 +16,31 @@ const REQUEST_RETRY_DELAY: Duration = Duration::from_millis(500);
 const UNUSED_GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Holder {
-    pub(super) fn read(&mut self, now: MonotonicTime, lease: Option<WriteLease>) {
+    pub(super) fn handle_read(&mut self, now: MonotonicTime, lease: Option<WriteLease>) {
         self.request_in_flight = false;
         self.no_news_since = None;
-        self.next_request = now.after(self.settings.renew_every);
+        self.next_request = now.after(self.settings.renew_interval);
         match lease {
             Some(lease) => self.record_lease(now, lease),
-            None => self.known = Known::Missing,
+            None => self.known = KnownLease::Missing,
         }
         let ServerState::Writable { proof, limit, .. } = &self.standing else {
             return;
         };
         let (proof, limit) = (*proof, *limit);
         match &self.known {
-            Known::Unread | Known::Outdated(_) => {}
-            Known::Missing if !self.settings.is_candidate => self.begin_fence(now, FenceCause::NoCandidate, limit),
-            Known::Missing => self.next_request = now,
-            Known::Lease(lease) if self.is_mine(lease) => {
+            KnownLease::Unread | KnownLease::Outdated(_) => {}
+            KnownLease::Missing if !self.settings.is_candidate => self.begin_fence(now, FenceCause::NoCandidate, limit),
+            KnownLease::Missing => self.next_request = now,
+            KnownLease::Lease(lease) if self.is_own_lease(lease) => {
                 // This is a new grant, or our own write whose response was lost.
                 if proof.is_none() && !self.assumed_open {
                     self.wrote_in = self.wrote_in.max(Some(lease.epoch));
                 }
                 self.next_request = now;
             }
-            Known::Lease(lease) if self.may_take_back(lease) => self.next_request = now,
-            Known::Lease(lease) => {
+            KnownLease::Lease(lease) if self.may_reacquire(lease) => self.next_request = now,
+            KnownLease::Lease(lease) => {
                 let cause = FenceCause::NotOurs {
                     state: lease.state,
                     holder: lease.holder.clone(),
@@ -49,16 +49,16 @@ impl Holder {
                 self.begin_fence(now, cause, limit);
             }
         }
-        if self.is_given_up(now) {
-            self.next_request = now.after(self.settings.renew_every);
+        if self.is_unresponsive_for_full_lease(now) {
+            self.next_request = now.after(self.settings.renew_interval);
         }
     }
 
     pub(super) fn handle_written(&mut self, now: MonotonicTime, sent: MonotonicTime, lease: WriteLease) {
         self.request_in_flight = false;
         self.no_news_since = None;
-        self.next_request = sent.after(self.settings.renew_every);
-        let held = self.is_mine(&lease);
+        self.next_request = sent.after(self.settings.renew_interval);
+        let held = self.is_own_lease(&lease);
         let (epoch, duration) = (lease.epoch, lease.duration);
         if let Some(peers) = lease.peers.as_ref().filter(|_| held) {
             self.recorded.clone_from(peers);
@@ -81,16 +81,16 @@ impl Holder {
     pub(super) fn handle_conflict(&mut self, now: MonotonicTime) {
         self.request_in_flight = false;
         self.next_request = now;
-        self.known = match std::mem::replace(&mut self.known, Known::Unread) {
-            Known::Lease(lease) | Known::Outdated(lease) => Known::Outdated(lease),
-            Known::Unread | Known::Missing => Known::Unread,
+        self.known = match std::mem::replace(&mut self.known, KnownLease::Unread) {
+            KnownLease::Lease(lease) | KnownLease::Outdated(lease) => KnownLease::Outdated(lease),
+            KnownLease::Unread | KnownLease::Missing => KnownLease::Unread,
         };
     }
 
     pub(super) fn handle_request_failure(&mut self, now: MonotonicTime) {
         self.request_in_flight = false;
         self.no_news_since.get_or_insert(now);
-        self.quiet_until = now.after(REQUEST_RETRY_DELAY.min(self.settings.renew_every));
+        self.quiet_until = now.after(REQUEST_RETRY_DELAY.min(self.settings.renew_interval));
         self.next_request = self.quiet_until;
     }
 
@@ -106,7 +106,7 @@ impl Holder {
         answers: &BTreeMap<SiteName, PeerAnswer>,
     ) {
         self.round_in_flight = false;
-        self.next_round = sent.after(self.settings.renew_every).max(now);
+        self.next_round = sent.after(self.settings.renew_interval).max(now);
         // Consent from a candidate that the lease does not name stops no peer from promising. Promises therefore cannot
         // extend a lease that names no peers: the current peers were added after its last renewal, and others may have
         // been added and removed since.
@@ -144,10 +144,10 @@ impl Holder {
         let wanted = self.settings.failsafe
             && !self.settings.peers.is_empty()
             && self.no_news_since.is_some()
-            && !self.is_given_up(now);
+            && !self.is_unresponsive_for_full_lease(now);
         if wanted && !self.round_in_flight && now >= self.next_round {
             self.round_in_flight = true;
-            actions.push(Action::AskPeers {
+            actions.push(Action::RequestPromises {
                 epoch,
                 duration: self.shortest_duration(),
             });
@@ -155,7 +155,7 @@ impl Holder {
     }
 
     /// Sends the next request to the lease store, if one is due.
-    pub(super) fn request(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
+    pub(super) fn send_due_request(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
         if self.request_in_flight {
             return;
         }
@@ -169,23 +169,23 @@ impl Holder {
         }
         self.request_in_flight = true;
         let action = match (&self.standing, &self.known) {
-            (ServerState::Writable { .. }, _) if self.is_given_up(now) => Action::Read,
-            (ServerState::Writable { .. }, Known::Lease(lease)) if self.is_mine(lease) => {
+            (ServerState::Writable { .. }, _) if self.is_unresponsive_for_full_lease(now) => Action::Read,
+            (ServerState::Writable { .. }, KnownLease::Lease(lease)) if self.is_own_lease(lease) => {
                 let over = lease.clone();
                 self.renewal(now, over)
             }
-            (ServerState::Writable { .. }, Known::Missing) => self.first().unwrap_or(Action::Read),
-            (ServerState::Writable { .. }, Known::Lease(lease)) if self.may_take_back(lease) => {
+            (ServerState::Writable { .. }, KnownLease::Missing) => self.initial_write().unwrap_or(Action::Read),
+            (ServerState::Writable { .. }, KnownLease::Lease(lease)) if self.may_reacquire(lease) => {
                 let over = lease.clone();
-                self.taken_back(over)
+                self.reacquisition_write(over)
             }
             (
-                ServerState::Unseen
+                ServerState::Unknown
                 | ServerState::ReadOnly { .. }
-                | ServerState::Gone { .. }
+                | ServerState::Exited { .. }
                 | ServerState::Writable { .. }
                 | ServerState::Fencing(_),
-                Known::Unread | Known::Missing | Known::Lease(_) | Known::Outdated(_),
+                KnownLease::Unread | KnownLease::Missing | KnownLease::Lease(_) | KnownLease::Outdated(_),
             ) => Action::Read,
         };
         actions.push(action);
@@ -194,7 +194,7 @@ impl Holder {
     /// Whether the server has been unresponsive for a whole lease duration. The holder then stops extending the lease,
     /// because a failover within the cooldown waits for the lease to expire. This does not apply if no other site could
     /// take over.
-    pub(super) fn is_given_up(&self, now: MonotonicTime) -> bool {
+    pub(super) fn is_unresponsive_for_full_lease(&self, now: MonotonicTime) -> bool {
         let silent = self.silent_since.map(|since| now.since(since));
         !self.settings.peers.is_empty() && silent.is_some_and(|silent| silent >= self.shortest_duration().get())
     }
@@ -212,7 +212,7 @@ impl Holder {
             *deadline = (*deadline).min(now.after(duration.for_holder()));
             *limit = (*limit).min(now.after(duration.get()));
         }
-        let mut content = change::renewed(&over, duration, &self.settings.peers);
+        let mut content = change::renew_lease(&over, duration, &self.settings.peers);
         // An API server that was restored from a backup has an old epoch, for which no peer makes promises any more.
         content.epoch = content.epoch.max(self.wrote_in.unwrap_or_default());
         Action::Write {
@@ -221,14 +221,18 @@ impl Holder {
         }
     }
 
-    fn first(&mut self) -> Option<Action> {
-        let content = change::first(&self.me()?, self.settings.duration, self.wrote_in.unwrap_or_default());
-        Some(self.own(None, content))
+    fn initial_write(&mut self) -> Option<Action> {
+        let content = change::initial_lease(
+            &self.own_identity()?,
+            self.settings.duration,
+            self.wrote_in.unwrap_or_default(),
+        );
+        Some(self.acquisition_write(None, content))
     }
 
     /// Builds a write that makes this server the holder. Like a renewal, it names the peers, which may be asked for
     /// promises once the write is accepted.
-    fn own(&mut self, over: Option<WriteLease>, content: LeaseContent) -> Action {
+    fn acquisition_write(&mut self, over: Option<WriteLease>, content: LeaseContent) -> Action {
         self.recorded.extend(self.settings.peers.iter().cloned());
         let content = LeaseContent {
             peers: Some(self.settings.peers.clone()),
@@ -241,13 +245,13 @@ impl Holder {
     /// writable under that lease.
     fn release(&self, now: MonotonicTime) -> Option<Action> {
         let seen = match self.standing {
-            ServerState::ReadOnly { seen } | ServerState::Gone { seen } => seen,
-            ServerState::Unseen | ServerState::Writable { .. } | ServerState::Fencing(_) => return None,
+            ServerState::ReadOnly { seen } | ServerState::Exited { seen } => seen,
+            ServerState::Unknown | ServerState::Writable { .. } | ServerState::Fencing(_) => return None,
         };
-        let Known::Lease(lease) = &self.known else {
+        let KnownLease::Lease(lease) = &self.known else {
             return None;
         };
-        if self.me().as_ref() != Some(&lease.holder) || now < self.quiet_until {
+        if self.own_identity().as_ref() != Some(&lease.holder) || now < self.quiet_until {
             return None;
         }
         let over = match lease.state {
@@ -259,15 +263,17 @@ impl Holder {
         };
         over.then(|| Action::Write {
             over: Some(lease.clone()),
-            content: change::released(lease),
+            content: change::release_lease(lease),
         })
     }
 
     /// Whether the lease was granted to this server in an epoch in which it has not been seen writable yet.
-    pub(super) fn may_have_been_opened(&self) -> bool {
+    pub(super) fn may_have_been_made_writable(&self) -> bool {
         match &self.known {
-            Known::Lease(lease) | Known::Outdated(lease) => self.is_mine(lease) && self.wrote_in != Some(lease.epoch),
-            Known::Unread | Known::Missing => false,
+            KnownLease::Lease(lease) | KnownLease::Outdated(lease) => {
+                self.is_own_lease(lease) && self.wrote_in != Some(lease.epoch)
+            }
+            KnownLease::Unread | KnownLease::Missing => false,
         }
     }
 
@@ -278,19 +284,19 @@ impl Holder {
     /// grant it now finds a different version from the one that proved that no server accepts writes. It is unsafe
     /// under semi-sync: a server that was unfenced manually may not wait for acknowledgements, yet an emergency
     /// failover would consider it stopped once its ackers are stopped.
-    fn may_take_back(&self, lease: &WriteLease) -> bool {
-        let was_mine = self.me().is_some_and(|me| me == lease.holder);
+    fn may_reacquire(&self, lease: &WriteLease) -> bool {
+        let was_mine = self.own_identity().is_some_and(|me| me == lease.holder);
         self.settings.is_candidate && !self.settings.semi_sync && lease.state == LeaseState::Released && was_mine
     }
 
-    fn taken_back(&mut self, over: WriteLease) -> Action {
+    fn reacquisition_write(&mut self, over: WriteLease) -> Action {
         let holder = over.holder.clone();
-        let content = change::granted(&over, &holder, self.settings.duration);
-        self.own(Some(over), content)
+        let content = change::grant_lease(&over, &holder, self.settings.duration);
+        self.acquisition_write(Some(over), content)
     }
 
-    fn is_mine(&self, lease: &WriteLease) -> bool {
-        self.me().is_some_and(|me| lease.is_held_by(&me))
+    fn is_own_lease(&self, lease: &WriteLease) -> bool {
+        self.own_identity().is_some_and(|me| lease.is_held_by(&me))
     }
 
     fn record_lease(&mut self, now: MonotonicTime, lease: WriteLease) {
@@ -298,6 +304,6 @@ impl Holder {
         if self.lease().is_none_or(|known| known.epoch != lease.epoch) {
             self.epoch_since = now;
         }
-        self.known = Known::Lease(lease);
+        self.known = KnownLease::Lease(lease);
     }
 }

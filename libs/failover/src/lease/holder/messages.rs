@@ -18,7 +18,7 @@ pub struct HolderSettings {
     /// How long a renewal is valid.
     pub duration: LeaseDuration,
     /// How often to renew, and to ask the peers.
-    pub renew_every: Duration,
+    pub renew_interval: Duration,
     /// Whether commits wait for acknowledgements (`spec.durability: SemiSync`).
     pub semi_sync: bool,
     /// Whether promises of the peers may replace a renewal.
@@ -37,7 +37,7 @@ pub enum Input {
     /// The spec changed.
     Settings(HolderSettings),
     /// The server responded to a probe.
-    Looked {
+    Probed {
         /// When the probe was sent.
         sent: MonotonicTime,
         /// The server that responded.
@@ -46,7 +46,7 @@ pub enum Input {
         writable: bool,
     },
     /// A probe got no response: the server is hung or overloaded.
-    Silent {
+    Unresponsive {
         /// When the probe was sent.
         sent: MonotonicTime,
     },
@@ -57,7 +57,7 @@ pub enum Input {
     },
     /// The server has exited: its pinned session is closed and the socket refuses connections. A hung server does not
     /// count.
-    Gone {
+    Exited {
         /// When the refused connection was attempted.
         sent: MonotonicTime,
     },
@@ -73,7 +73,7 @@ pub enum Input {
     /// A write was rejected because the lease has a different version.
     Conflict,
     /// A read or write got no response, or failed for another reason. The state of the lease is unknown.
-    NoNews,
+    RequestFailed,
     /// Every peer that was asked for a promise has responded or timed out.
     Promised {
         /// When the requests were sent.
@@ -93,7 +93,7 @@ pub enum PeerAnswer {
     /// The peer promised.
     Promised,
     /// The peer refused or did not respond.
-    Silent,
+    NotPromised,
 }
 
 /// An action for the sidecar to perform now.
@@ -109,7 +109,7 @@ pub enum Action {
         content: LeaseContent,
     },
     /// Ask all peers for a promise concurrently.
-    AskPeers {
+    RequestPromises {
         /// The epoch of the promise.
         epoch: LeaseEpoch,
         /// The duration of the promise.
@@ -118,7 +118,7 @@ pub enum Action {
     /// Set `super_read_only=ON` with `lock_wait_timeout=1`, then probe the server.
     Fence(FenceCause),
     /// Set `offline_mode=ON`, which disconnects all unprivileged sessions.
-    CloseToApplications,
+    EnableOfflineMode,
     /// The fence is confirmed. Disable `offline_mode` if it was enabled for the fence.
     FenceProven,
     /// Send `SIGKILL` to mysqld.
@@ -149,5 +149,5 @@ pub enum GuardTimeout {
     /// Set `wait_timeout` to this many seconds, hold the lock, and ping before the timeout.
     Seconds(u32),
     /// Leave the session as it is: neither ping it nor take the lock.
-    Nothing,
+    Unchanged,
 }

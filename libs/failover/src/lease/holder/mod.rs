@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use bloodraven_types::{HolderIdentity, LeaseDuration, LeaseEpoch, MonotonicTime, ServerUuid, SiteName, WriteLease};
 
-use super::change::OPEN_WITHIN;
+use super::change::MAKE_WRITABLE_WINDOW;
 
 pub use messages::{Action, FenceCause, GuardTimeout, HolderSettings, Input, PeerAnswer};
 
@@ -40,14 +40,14 @@ const GUARD_FENCE_LATENCY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerState {
     /// The server has not responded yet.
-    Unseen,
+    Unknown,
     /// The server is fenced.
     ReadOnly {
         /// When the probe was sent.
         seen: MonotonicTime,
     },
     /// The server has exited. mysqld starts read-only.
-    Gone {
+    Exited {
         /// When the exit was observed.
         seen: MonotonicTime,
     },
@@ -69,7 +69,7 @@ pub enum ServerState {
 
 /// The holder's knowledge of the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Known {
+enum KnownLease {
     Unread,
     Missing,
     Lease(WriteLease),
@@ -83,7 +83,7 @@ pub struct Holder {
     settings: HolderSettings,
     server_uuid: Option<ServerUuid>,
     standing: ServerState,
-    known: Known,
+    known: KnownLease,
     /// When the lease's epoch was first seen.
     epoch_since: MonotonicTime,
     /// When the last probe was sent, if it failed.
@@ -115,8 +115,8 @@ impl Holder {
         Self {
             settings,
             server_uuid: None,
-            standing: ServerState::Unseen,
-            known: Known::Unread,
+            standing: ServerState::Unknown,
+            known: KnownLease::Unread,
             epoch_since: now,
             unanswered: None,
             silent_since: None,
@@ -139,12 +139,12 @@ impl Holder {
         match input {
             Input::Tick => {}
             Input::Settings(settings) => self.settings = settings,
-            Input::Looked {
+            Input::Probed {
                 sent,
                 server_uuid,
                 writable,
             } => self.handle_probe(now, sent, server_uuid, writable, &mut actions),
-            Input::Silent { sent } => {
+            Input::Unresponsive { sent } => {
                 self.unanswered = Some(sent);
                 self.silent_since.get_or_insert(sent);
             }
@@ -152,11 +152,11 @@ impl Holder {
                 self.unanswered = Some(sent);
                 self.mark_responsive(now);
             }
-            Input::Gone { sent } => self.handle_exit(sent, &mut actions),
-            Input::Read(lease) => self.read(now, lease),
+            Input::Exited { sent } => self.handle_exit(sent, &mut actions),
+            Input::Read(lease) => self.handle_read(now, lease),
             Input::Written { sent, lease } => self.handle_written(now, sent, lease),
             Input::Conflict => self.handle_conflict(now),
-            Input::NoNews => self.handle_request_failure(now),
+            Input::RequestFailed => self.handle_request_failure(now),
             Input::Promised {
                 sent,
                 epoch,
@@ -169,15 +169,15 @@ impl Holder {
     }
 
     /// The known state of the server.
-    pub const fn standing(&self) -> &ServerState {
+    pub const fn server_state(&self) -> &ServerState {
         &self.standing
     }
 
     /// The lease as last read or written.
     pub const fn lease(&self) -> Option<&WriteLease> {
         match &self.known {
-            Known::Unread | Known::Missing => None,
-            Known::Lease(lease) | Known::Outdated(lease) => Some(lease),
+            KnownLease::Unread | KnownLease::Missing => None,
+            KnownLease::Lease(lease) | KnownLease::Outdated(lease) => Some(lease),
         }
     }
 
@@ -188,12 +188,12 @@ impl Holder {
     }
 
     /// Since when lease requests have been failing.
-    pub const fn no_news_since(&self) -> Option<MonotonicTime> {
+    pub const fn requests_failing_since(&self) -> Option<MonotonicTime> {
         self.no_news_since
     }
 
     /// The identity of the local server, once it has responded.
-    pub fn me(&self) -> Option<HolderIdentity> {
+    pub fn own_identity(&self) -> Option<HolderIdentity> {
         self.server_uuid
             .map(|server_uuid| HolderIdentity::new(self.settings.site.clone(), server_uuid))
     }
@@ -201,7 +201,7 @@ impl Holder {
     /// The time until which the guard must not fence, even if no sidecar holds its lock. This lets a sidecar that exits
     /// restart and renew in time (X-LEASE-06). A process that found its server already writable returns `None` until
     /// its own renewal is accepted.
-    pub fn guard_waits_until(&self) -> Option<MonotonicTime> {
+    pub fn guard_deadline(&self) -> Option<MonotonicTime> {
         match &self.standing {
             ServerState::Writable {
                 proof,
@@ -209,9 +209,9 @@ impl Holder {
                 saw_it_open,
                 deadline: _,
             } if proof.is_some() || *saw_it_open => Some(limit.before(GUARD_FENCE_LATENCY)),
-            ServerState::Unseen
+            ServerState::Unknown
             | ServerState::ReadOnly { .. }
-            | ServerState::Gone { .. }
+            | ServerState::Exited { .. }
             | ServerState::Writable { .. }
             | ServerState::Fencing(_) => None,
         }
@@ -224,14 +224,14 @@ impl Holder {
         let idle = self
             .shortest_duration()
             .for_waiter()
-            .saturating_sub(OPEN_WITHIN)
+            .saturating_sub(MAKE_WRITABLE_WINDOW)
             .saturating_sub(GUARD_FENCE_LATENCY);
         let whole = |span: Duration| match u32::try_from(span.as_secs()).unwrap_or(u32::MAX) {
-            0 => GuardTimeout::Nothing,
+            0 => GuardTimeout::Unchanged,
             seconds => GuardTimeout::Seconds(seconds),
         };
         match &self.standing {
-            ServerState::ReadOnly { .. } | ServerState::Gone { .. } => whole(idle),
+            ServerState::ReadOnly { .. } | ServerState::Exited { .. } => whole(idle),
             ServerState::Writable {
                 proof,
                 limit,
@@ -240,7 +240,7 @@ impl Holder {
             } if proof.is_some() || *saw_it_open => {
                 whole(limit.since(now).saturating_sub(GUARD_FENCE_LATENCY).min(idle))
             }
-            ServerState::Unseen | ServerState::Writable { .. } | ServerState::Fencing(_) => GuardTimeout::Nothing,
+            ServerState::Unknown | ServerState::Writable { .. } | ServerState::Fencing(_) => GuardTimeout::Unchanged,
         }
     }
 
@@ -274,9 +274,9 @@ impl Holder {
             return;
         }
         let (opened_after, saw_it_open) = match &self.standing {
-            ServerState::Unseen => (sent, false),
+            ServerState::Unknown => (sent, false),
             // The grant was sent at most a second before the server became writable.
-            ServerState::ReadOnly { seen } | ServerState::Gone { seen } => (seen.before(OPEN_WITHIN), true),
+            ServerState::ReadOnly { seen } | ServerState::Exited { seen } => (seen.before(MAKE_WRITABLE_WINDOW), true),
             ServerState::Writable { .. } | ServerState::Fencing(_) => return,
         };
         let duration = self.shortest_duration();
@@ -293,7 +293,7 @@ impl Holder {
     /// Records that the server responds. After a long silence the lease may be about to expire, so it is renewed
     /// immediately.
     fn mark_responsive(&mut self, now: MonotonicTime) {
-        if self.is_given_up(now) {
+        if self.is_unresponsive_for_full_lease(now) {
             self.next_request = now;
         }
         self.silent_since = None;
@@ -306,10 +306,10 @@ impl Holder {
             return;
         };
         let seen = *seen;
-        if sent < seen || !self.may_have_been_opened() {
+        if sent < seen || !self.may_have_been_made_writable() {
             return;
         }
-        let opened_after = seen.before(OPEN_WITHIN);
+        let opened_after = seen.before(MAKE_WRITABLE_WINDOW);
         let duration = self.shortest_duration();
         self.assumed_open = true;
         self.standing = ServerState::Writable {
@@ -327,7 +327,7 @@ impl Holder {
         if matches!(self.standing, ServerState::Fencing(_)) {
             actions.push(Action::FenceProven);
         }
-        self.standing = ServerState::Gone { seen: sent };
+        self.standing = ServerState::Exited { seen: sent };
     }
 
     fn run_due_actions(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
@@ -340,9 +340,9 @@ impl Holder {
         match &self.standing {
             ServerState::Fencing(_) => self.fence(now, actions),
             ServerState::Writable { .. } => self.request_promises(now, actions),
-            ServerState::Unseen | ServerState::ReadOnly { .. } | ServerState::Gone { .. } => {}
+            ServerState::Unknown | ServerState::ReadOnly { .. } | ServerState::Exited { .. } => {}
         }
-        self.request(now, actions);
+        self.send_due_request(now, actions);
     }
 
     fn begin_fence(&mut self, now: MonotonicTime, cause: FenceCause, limit: MonotonicTime) {
@@ -352,7 +352,7 @@ impl Holder {
     fn fence(&mut self, now: MonotonicTime, actions: &mut Vec<Action>) {
         let may_kill = self.settings.may_kill;
         if let ServerState::Fencing(fencing) = &mut self.standing {
-            fencing.steps(now, may_kill, actions);
+            fencing.push_due_actions(now, may_kill, actions);
         }
     }
 }

@@ -16,12 +16,12 @@ const EPOCH_LAG_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Whether the lease names an older epoch than the newest one known here.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Epochs {
+pub(super) struct EpochCheck {
     behind_since: Option<MonotonicTime>,
     reported: bool,
 }
 
-impl Epochs {
+impl EpochCheck {
     /// Compares the epoch of the lease that was just read with the newest epoch that was consented to or held.
     pub(super) fn compare(&mut self, now: MonotonicTime, named: LeaseEpoch, known: LeaseEpoch, work: &mut Vec<Work>) {
         if named >= known {
@@ -30,7 +30,7 @@ impl Epochs {
         }
         let since = *self.behind_since.get_or_insert(now);
         if now.since(since) >= EPOCH_LAG_GRACE_PERIOD && !std::mem::replace(&mut self.reported, true) {
-            work.push(Work::Say(Notice::EpochWentBack { named, known }));
+            work.push(Work::Report(Notice::EpochRegressed { named, known }));
         }
     }
 }

@@ -31,7 +31,7 @@ impl Guard {
         if !self.is_sending && self.sent_deadline != Some(until) {
             self.is_sending = true;
             self.sent_deadline = Some(until);
-            work.push(Work::TellGuard(until));
+            work.push(Work::SendGuardDeadline(until));
         }
     }
 
@@ -45,7 +45,7 @@ impl Guard {
     pub(super) fn handle_response(&mut self, understood: Option<bool>, work: &mut Vec<Work>) {
         self.is_sending = false;
         if understood == Some(false) && self.supports_deadline != understood {
-            work.push(Work::Say(Notice::GuardOutdated));
+            work.push(Work::Report(Notice::GuardOutdated));
         }
         self.supports_deadline = understood.or(self.supports_deadline);
     }
@@ -58,9 +58,12 @@ impl Guard {
 
     /// Records a probe of the server.
     pub(super) fn handle_probe(&mut self, now: MonotonicTime, look: ServerProbe, work: &mut Vec<Work>) {
-        let GuardProbe { watches, has_fenced } = look.guard;
+        let GuardProbe {
+            is_running: watches,
+            has_fenced,
+        } = look.guard;
         if has_fenced && !self.has_fenced && !self.was_asked {
-            work.push(Work::Say(Notice::GuardFenced));
+            work.push(Work::Report(Notice::GuardFenced));
         }
         self.has_fenced = has_fenced;
         self.was_asked &= look.writable || has_fenced;

@@ -23,7 +23,7 @@ pub struct ServerProbe {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GuardProbe {
     /// Whether the guard event is running.
-    pub watches: bool,
+    pub is_running: bool,
     /// Whether the server is read-only because the guard fenced it.
     pub has_fenced: bool,
 }
@@ -32,9 +32,9 @@ pub struct GuardProbe {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerProbeError {
     /// The server's address refuses connections and, if the sidecar can check that, its process has exited.
-    Gone,
+    Exited,
     /// The server does not respond. It may be hung, and may acknowledge commits when it resumes.
-    Silent,
+    Unresponsive,
     /// The server returned this error, such as "too many connections". It is running and may accept writes.
     Refused(String),
 }
@@ -56,46 +56,46 @@ pub enum Event {
     /// Time has passed.
     Tick,
     /// The group's spec was read.
-    Told(SiteSettings),
+    SpecRead(SiteSettings),
     /// An input for the lease holder.
     Lease(Input),
     /// A probe that was sent at the given time has completed.
-    Looked(MonotonicTime, Result<ServerProbe, ServerProbeError>),
+    Probed(MonotonicTime, Result<ServerProbe, ServerProbeError>),
     /// A fence request has completed. The next probe shows whether it succeeded.
-    FenceAnswered,
+    FenceCompleted,
     /// Whether the guard's lock is held.
-    Guarded(bool),
+    GuardLockChecked(bool),
     /// Whether the guard accepted the deadline for writes, which a guard from an older release cannot. `None` if the
     /// server did not respond.
-    GuardTold(Option<bool>),
+    GuardDeadlineSent(Option<bool>),
     /// The result of a dry-run write of the lease.
-    Rehearsed(Result<(), DryRunError>),
+    DryRunCompleted(Result<(), DryRunError>),
     /// The privileges that the account lacks.
     Privileges(Vec<&'static str>),
     /// The state file now records that applications are admitted again.
-    NotedOpen,
+    OnlineRecorded,
     /// The wall clock was stepped back. The sidecar does not depend on it, but the scheduler of the guard event does.
-    WallSteppedBack,
+    WallClockSteppedBack,
     /// Whether the event scheduler was restarted successfully.
-    EventsRestarted(bool),
+    EventSchedulerRestarted(bool),
 }
 
 /// Work for the sidecar's loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
     /// Probe the server.
-    Look,
+    Probe,
     /// Read the lease from storage.
-    Read,
+    ReadLease,
     /// Write the lease, conditional on its version.
-    Write {
+    WriteLease {
         /// The version to overwrite, or `None` to create the lease.
         over: Option<WriteLease>,
         /// The new content.
         content: LeaseContent,
     },
     /// Ask peers for a promise concurrently.
-    AskPeers {
+    RequestPromises {
         /// The peers to ask.
         peers: Vec<SiteSpec>,
         /// The epoch of the promise.
@@ -106,23 +106,23 @@ pub enum Work {
     /// Set `super_read_only=ON`.
     Fence,
     /// Record on disk that applications are locked out, then set `offline_mode=ON` and let the guard fence as well.
-    ShutOut,
+    EnableOfflineMode,
     /// Set `offline_mode=OFF`.
-    LetIn,
+    DisableOfflineMode,
     /// Kill the remaining application sessions shortly after the server was fenced.
-    EndSessions,
+    KillSessions,
     /// Record on disk that applications are admitted again.
-    NoteOpen,
+    RecordOnline,
     /// Send `SIGKILL` to mysqld.
     Kill,
     /// Restart the server's event scheduler, so that the guard event is due again.
-    RestartEvents,
+    RestartEventScheduler,
     /// Take or keep the guard's lock on a session that may be idle for this many seconds.
-    Guard(u32),
+    HoldGuardLock(u32),
     /// Send the guard the deadline for writes.
-    TellGuard(MonotonicTime),
+    SendGuardDeadline(MonotonicTime),
     /// Write the lease as a dry run.
-    Rehearse {
+    DryRunLeaseWrite {
         /// The version to overwrite.
         over: Option<WriteLease>,
         /// The content to write.
@@ -131,18 +131,18 @@ pub enum Work {
     /// Read the account's privileges.
     ReadPrivileges,
     /// Persist [`Sidecar::kept`](super::Sidecar::kept).
-    Keep(PromiseRecord),
+    PersistPromises(PromiseRecord),
     /// Report a notice.
-    Say(Notice),
+    Report(Notice),
 }
 
 /// An occurrence that the sidecar reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// Fencing has started.
-    FenceBegun(FenceCause),
+    FenceStarted(FenceCause),
     /// `offline_mode` is being enabled for the fence.
-    ShuttingOut,
+    EnablingOfflineMode,
     /// The fence is confirmed.
     FenceProven,
     /// mysqld is being killed.
@@ -152,7 +152,7 @@ pub enum Notice {
     /// The guard is from an older release and does not support deadlines. It fences as soon as the sidecar exits.
     GuardOutdated,
     /// The lease has an older epoch than one that was held or consented to, so the API server's data is outdated.
-    EpochWentBack {
+    EpochRegressed {
         /// The epoch in the lease.
         named: LeaseEpoch,
         /// The newest epoch that this sidecar knows.

@@ -7,7 +7,7 @@
 //!
 //! The loop runs each [`Work`] item in the background and passes the result back as an event. Time takes priority: a
 //! process that was paused handles [`Event::Tick`] first, and so fences before it responds to any request. A response
-//! is sent only after [`Sidecar::kept`] is on disk.
+//! is sent only after [`Sidecar::promise_record`] is on disk.
 
 mod epochs;
 mod guard;
@@ -23,7 +23,7 @@ use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime, SiteName, Write
 pub use messages::{DryRunError, Event, GuardProbe, Notice, ServerProbe, ServerProbeError, Work};
 pub use settings::SiteSettings;
 
-use self::epochs::Epochs;
+use self::epochs::EpochCheck;
 use self::guard::Guard;
 use self::selftest::{DRY_RUN_INTERVAL, DRY_RUN_RETRY_INTERVAL, SelfTest};
 use super::{Action, GuardTimeout, Holder, Input, PromiseRecord, Promises, ServerState, change};
@@ -31,7 +31,7 @@ use super::{Action, GuardTimeout, Holder, Input, PromiseRecord, Promises, Server
 /// How long a dry-run write of the lease may take.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The guard's timeout in a group without a write lease, where the guard is installed but is not meant to fence.
-const WITHOUT_LEASE_SECONDS: u32 = 60;
+const GUARD_TIMEOUT_WITHOUT_LEASE_SECONDS: u32 = 60;
 
 /// The state that an earlier process left on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub struct PersistedState {
     /// The promises and consents of that process.
     pub promises: PromiseRecord,
     /// Whether that process locked applications out with `offline_mode`.
-    pub shut_out: bool,
+    pub enabled_offline_mode: bool,
 }
 
 /// The requests in flight, tracked so that none is sent twice concurrently.
@@ -63,11 +63,11 @@ pub struct Sidecar {
     next_rehearsal: MonotonicTime,
     in_flight: InFlight,
     /// Whether applications were locked out for a fence and have not been admitted again.
-    shut_out: bool,
+    enabled_offline_mode: bool,
     /// Whether the guard event is scheduled far in the future because the wall clock was stepped back.
     guard_sleeps: bool,
     guard: Guard,
-    epochs: Epochs,
+    epochs: EpochCheck,
 }
 
 impl Sidecar {
@@ -81,10 +81,10 @@ impl Sidecar {
             test: SelfTest::default(),
             next_rehearsal: now,
             in_flight: InFlight::default(),
-            shut_out: left.shut_out,
+            enabled_offline_mode: left.enabled_offline_mode,
             guard_sleeps: false,
             guard: Guard::default(),
-            epochs: Epochs::default(),
+            epochs: EpochCheck::default(),
         }
     }
 
@@ -94,12 +94,12 @@ impl Sidecar {
     }
 
     /// Whether the guard's lock was held at the last attempt.
-    pub const fn holds_guard(&self) -> bool {
+    pub const fn has_guard_lock(&self) -> bool {
         self.test.guard_held
     }
 
     /// The state that must be on disk before the last response is sent.
-    pub const fn kept(&self) -> PromiseRecord {
+    pub const fn promise_record(&self) -> PromiseRecord {
         self.promises.record()
     }
 
@@ -108,21 +108,21 @@ impl Sidecar {
         let mut work = Vec::new();
         match event {
             Event::Tick => self.tick(now, &mut work),
-            Event::Told(config) => self.apply_settings(now, config, &mut work),
-            Event::Lease(input) => self.input(now, input, &mut work),
-            Event::Looked(sent, looked) => self.handle_probe(now, sent, looked, &mut work),
-            Event::FenceAnswered => {
+            Event::SpecRead(config) => self.apply_settings(now, config, &mut work),
+            Event::Lease(input) => self.forward_to_holder(now, input, &mut work),
+            Event::Probed(sent, looked) => self.handle_probe(now, sent, looked, &mut work),
+            Event::FenceCompleted => {
                 self.in_flight.fence = false;
                 // Probe immediately, because only a probe confirms the fence.
                 self.in_flight.look = true;
-                work.push(Work::Look);
+                work.push(Work::Probe);
             }
-            Event::Guarded(held) => {
+            Event::GuardLockChecked(held) => {
                 self.in_flight.guard = false;
                 self.test.guard_held = held;
             }
-            Event::GuardTold(understood) => self.guard.handle_response(understood, &mut work),
-            Event::Rehearsed(outcome) => {
+            Event::GuardDeadlineSent(understood) => self.guard.handle_response(understood, &mut work),
+            Event::DryRunCompleted(outcome) => {
                 self.in_flight.rehearsal = false;
                 let again = if outcome.is_ok() {
                     DRY_RUN_INTERVAL
@@ -130,15 +130,15 @@ impl Sidecar {
                     DRY_RUN_RETRY_INTERVAL
                 };
                 self.next_rehearsal = now.after(again);
-                self.test.rehearsed = Some(outcome);
+                self.test.dry_run_result = Some(outcome);
             }
             Event::Privileges(missing) => self.test.missing_privileges = Some(missing),
-            Event::NotedOpen => self.shut_out = false,
-            Event::WallSteppedBack => {
+            Event::OnlineRecorded => self.enabled_offline_mode = false,
+            Event::WallClockSteppedBack => {
                 self.guard_sleeps = true;
-                self.wake_guard(&mut work);
+                self.restart_event_scheduler(&mut work);
             }
-            Event::EventsRestarted(done) => {
+            Event::EventSchedulerRestarted(done) => {
                 self.in_flight.restart = false;
                 self.guard_sleeps &= !done;
             }
@@ -146,13 +146,13 @@ impl Sidecar {
         work
     }
 
-    /// Handles a request. The response must not be sent before [`Sidecar::kept`] is on disk, except for a status
+    /// Handles a request. The response must not be sent before [`Sidecar::promise_record`] is on disk, except for a status
     /// request.
-    pub fn answer(&mut self, now: MonotonicTime, request: &SidecarRequest) -> SidecarAnswer {
-        let forgotten = match (request, self.longest_lease()) {
+    pub fn handle_request(&mut self, now: MonotonicTime, request: &SidecarRequest) -> SidecarAnswer {
+        let forgotten = match (request, self.longest_lease_duration()) {
             (SidecarRequest::Status, _) => Duration::ZERO,
             (SidecarRequest::Promise { .. } | SidecarRequest::Consent { .. }, Some(longest)) => {
-                self.promises.count_on_lost(now, longest)
+                self.promises.assume_lost_record(now, longest)
             }
             (SidecarRequest::Promise { .. } | SidecarRequest::Consent { .. }, None)
                 if self.promises.record().incomplete =>
@@ -183,10 +183,10 @@ impl Sidecar {
     /// granted the lease to this server while the other one continued on promises. Without further promises, the other
     /// server stops within one lease duration.
     fn promise_refusal(&self) -> Option<&'static str> {
-        match self.holder.as_ref()?.standing() {
+        match self.holder.as_ref()?.server_state() {
             ServerState::Fencing(_) => Some("is being fenced"),
             ServerState::Writable { .. } => Some("is itself writable"),
-            ServerState::Unseen | ServerState::ReadOnly { .. } | ServerState::Gone { .. } => None,
+            ServerState::Unknown | ServerState::ReadOnly { .. } | ServerState::Exited { .. } => None,
         }
     }
 
@@ -204,13 +204,13 @@ impl Sidecar {
     }
 
     /// The longest duration for which a promise may have been requested: that of the lease or that of the spec.
-    fn longest_lease(&self) -> Option<LeaseDuration> {
+    fn longest_lease_duration(&self) -> Option<LeaseDuration> {
         let recorded = self.holder.as_ref().and_then(Holder::lease).map(|lease| lease.duration);
         recorded.max(self.config.as_ref().map(|config| config.settings.duration))
     }
 
     fn status(&self, now: MonotonicTime) -> SidecarStatus {
-        let me = self.holder.as_ref().and_then(Holder::me);
+        let me = self.holder.as_ref().and_then(Holder::own_identity);
         SidecarStatus {
             site: self.site.clone(),
             server_uuid: me.map(|me| me.server_uuid),
@@ -221,23 +221,26 @@ impl Sidecar {
 
     fn apply_settings(&mut self, now: MonotonicTime, config: SiteSettings, work: &mut Vec<Work>) {
         match &self.holder {
-            Some(_) => self.input(now, Input::Settings(config.settings.clone()), work),
+            Some(_) => self.forward_to_holder(now, Input::Settings(config.settings.clone()), work),
             None => self.holder = Some(Holder::new(config.settings.clone(), now)),
         }
         self.config = Some(config);
     }
 
     fn tick(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
-        self.input(now, Input::Tick, work);
+        self.forward_to_holder(now, Input::Tick, work);
         if !self.in_flight.look {
             self.in_flight.look = true;
-            work.push(Work::Look);
+            work.push(Work::Probe);
         }
-        self.wake_guard(work);
-        self.hold_guard(now, work);
+        self.restart_event_scheduler(work);
+        self.refresh_guard_lock(now, work);
         self.update_guard_deadline(now, work);
-        self.rehearse(now, work);
-        let lease = self.holder.as_ref().filter(|holder| holder.no_news_since().is_none());
+        self.schedule_dry_run(now, work);
+        let lease = self
+            .holder
+            .as_ref()
+            .filter(|holder| holder.requests_failing_since().is_none());
         if let Some(lease) = lease.and_then(Holder::lease) {
             self.epochs
                 .compare(now, lease.epoch, self.promises.record().consented, work);
@@ -246,64 +249,64 @@ impl Sidecar {
 
     /// Restarts the event scheduler, but only on a writable server. A read-only server starts no events, so nothing
     /// would replace the sleeping guard event.
-    fn wake_guard(&mut self, work: &mut Vec<Work>) {
-        let standing = self.holder.as_ref().map(Holder::standing);
+    fn restart_event_scheduler(&mut self, work: &mut Vec<Work>) {
+        let standing = self.holder.as_ref().map(Holder::server_state);
         let is_open = matches!(standing, Some(ServerState::Writable { .. } | ServerState::Fencing(_)));
         if self.guard_sleeps && is_open && !self.in_flight.restart {
             self.in_flight.restart = true;
-            work.push(Work::RestartEvents);
+            work.push(Work::RestartEventScheduler);
         }
     }
 
     /// Pings the guard's session, unless the holder requires that it be left to time out.
-    fn hold_guard(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
+    fn refresh_guard_lock(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
         let timeout = match (&self.config, &self.holder) {
-            (Some(config), _) if !config.enabled => GuardTimeout::Seconds(WITHOUT_LEASE_SECONDS),
+            (Some(config), _) if !config.enabled => GuardTimeout::Seconds(GUARD_TIMEOUT_WITHOUT_LEASE_SECONDS),
             (_, Some(holder)) => holder.guard_timeout(now),
-            (_, None) => GuardTimeout::Nothing,
+            (_, None) => GuardTimeout::Unchanged,
         };
         match timeout {
             GuardTimeout::Seconds(seconds) if !self.in_flight.guard => {
                 self.in_flight.guard = true;
-                work.push(Work::Guard(seconds));
+                work.push(Work::HoldGuardLock(seconds));
             }
             GuardTimeout::Seconds(_) => {}
-            GuardTimeout::Nothing => self.test.guard_held = false,
+            GuardTimeout::Unchanged => self.test.guard_held = false,
         }
     }
 
     /// Sends the guard its deadline. Without a write lease the deadline is repeatedly set a minute ahead, so the guard
     /// only fences a server that has lost its sidecar.
     fn update_guard_deadline(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
-        let minute = Duration::from_secs(WITHOUT_LEASE_SECONDS.into());
+        let minute = Duration::from_secs(GUARD_TIMEOUT_WITHOUT_LEASE_SECONDS.into());
         let until = match (&self.config, &self.holder) {
             (Some(config), _) if !config.enabled => match self.guard.sent_deadline() {
                 Some(until) if until.since(now) > minute / 2 => Some(until),
                 Some(_) | None => Some(now.after(minute)),
             },
-            (_, holder) => holder.as_ref().and_then(Holder::guard_waits_until),
+            (_, holder) => holder.as_ref().and_then(Holder::guard_deadline),
         };
         if let Some(until) = until {
             self.guard.send_deadline(until, work);
         }
     }
 
-    fn rehearse(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
+    fn schedule_dry_run(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
         let (Some(holder), Some(config)) = (&self.holder, &self.config) else {
             return;
         };
         if self.in_flight.rehearsal || now < self.next_rehearsal {
             return;
         }
-        let Some(me) = holder.me() else { return };
+        let Some(me) = holder.own_identity() else { return };
         let content = holder.lease().map_or_else(
-            || change::first(&me, config.settings.duration, LeaseEpoch::default()),
+            || change::initial_lease(&me, config.settings.duration, LeaseEpoch::default()),
             WriteLease::content,
         );
         self.in_flight.rehearsal = true;
         // The dry run may be long overdue, so measure its timeout from now.
         self.next_rehearsal = now;
-        work.push(Work::Rehearse {
+        work.push(Work::DryRunLeaseWrite {
             over: holder.lease().cloned(),
             content,
         });
@@ -327,42 +330,46 @@ impl Sidecar {
                 let was_gone = self
                     .holder
                     .as_ref()
-                    .is_some_and(|holder| matches!(holder.standing(), ServerState::Gone { .. }));
+                    .is_some_and(|holder| matches!(holder.server_state(), ServerState::Exited { .. }));
                 self.test.boots_writable = look.writable && (was_gone || self.test.boots_writable);
                 self.readmit_applications(look, work);
                 self.guard.handle_probe(now, look, work);
-                Input::Looked {
+                Input::Probed {
                     sent,
                     server_uuid: look.server_uuid,
                     writable: look.writable,
                 }
             }
-            Err(ServerProbeError::Gone) => Input::Gone { sent },
-            Err(ServerProbeError::Silent) => Input::Silent { sent },
+            Err(ServerProbeError::Exited) => Input::Exited { sent },
+            Err(ServerProbeError::Unresponsive) => Input::Unresponsive { sent },
             Err(ServerProbeError::Refused(_)) => Input::Refused { sent },
         };
-        self.input(now, input, work);
+        self.forward_to_holder(now, input, work);
     }
 
     /// Disables an `offline_mode` that was enabled for a fence as soon as the fence is confirmed, mainly so that
     /// replicas can connect. It is also disabled if the fence never took effect and the server is writable under an
     /// accepted renewal; otherwise `offline_mode` would stay on (X-OFF-01).
     fn readmit_applications(&self, look: ServerProbe, work: &mut Vec<Work>) {
-        let standing = self.holder.as_ref().map(Holder::standing);
+        let standing = self.holder.as_ref().map(Holder::server_state);
         let may_write = matches!(standing, Some(ServerState::Writable { proof: Some(_), .. }));
-        if self.shut_out && (!look.writable || may_write) {
-            work.push(if look.offline_mode { Work::LetIn } else { Work::NoteOpen });
+        if self.enabled_offline_mode && (!look.writable || may_write) {
+            work.push(if look.offline_mode {
+                Work::DisableOfflineMode
+            } else {
+                Work::RecordOnline
+            });
         }
     }
 
     /// Passes an input to the lease holder. In a group without a lease, the server is only probed.
-    fn input(&mut self, now: MonotonicTime, input: Input, work: &mut Vec<Work>) {
+    fn forward_to_holder(&mut self, now: MonotonicTime, input: Input, work: &mut Vec<Work>) {
         let enabled = self.config.as_ref().is_some_and(|config| config.enabled);
         let Some(holder) = &mut self.holder else { return };
         if !enabled && !matches!(input, Input::Settings(_)) {
             return;
         }
-        let mut is_new_fence = !matches!(holder.standing(), ServerState::Fencing(_));
+        let mut is_new_fence = !matches!(holder.server_state(), ServerState::Fencing(_));
         let held_before = holder.epoch_held();
         let actions = holder.handle(now, input);
         let held = holder.epoch_held();
@@ -371,13 +378,13 @@ impl Sidecar {
         {
             // A sidecar that has held an epoch must make no promise for an older one, even after a restart.
             self.promises.consent(now, epoch);
-            work.push(Work::Keep(self.promises.record()));
+            work.push(Work::PersistPromises(self.promises.record()));
         }
         for action in actions {
             if let Action::Fence(cause) = &action
                 && std::mem::take(&mut is_new_fence)
             {
-                work.push(Work::Say(Notice::FenceBegun(cause.clone())));
+                work.push(Work::Report(Notice::FenceStarted(cause.clone())));
                 // Send the deadline now, before the fence blocks that write. The guard acts on it once asked to fence.
                 self.guard.send_deadline(now, work);
             }
@@ -387,9 +394,9 @@ impl Sidecar {
 
     fn schedule_action(&mut self, action: Action, work: &mut Vec<Work>) {
         match action {
-            Action::Read => work.push(Work::Read),
-            Action::Write { over, content } => work.push(Work::Write { over, content }),
-            Action::AskPeers { epoch, duration } => work.push(Work::AskPeers {
+            Action::Read => work.push(Work::ReadLease),
+            Action::Write { over, content } => work.push(Work::WriteLease { over, content }),
+            Action::RequestPromises { epoch, duration } => work.push(Work::RequestPromises {
                 peers: self
                     .config
                     .as_ref()
@@ -403,21 +410,21 @@ impl Sidecar {
                 self.in_flight.fence = true;
                 work.push(Work::Fence);
             }
-            Action::CloseToApplications => {
-                self.shut_out = true;
+            Action::EnableOfflineMode => {
+                self.enabled_offline_mode = true;
                 self.guard.mark_fence_requested();
-                work.extend([Work::Say(Notice::ShuttingOut), Work::ShutOut]);
+                work.extend([Work::Report(Notice::EnablingOfflineMode), Work::EnableOfflineMode]);
             }
             // The confirming probe also readmits applications that were locked out. If they were not locked out, their
             // sessions still exist and must be killed.
             Action::FenceProven => {
-                work.push(Work::Say(Notice::FenceProven));
-                let standing = self.holder.as_ref().map(Holder::standing);
-                if !self.shut_out && matches!(standing, Some(ServerState::ReadOnly { .. })) {
-                    work.push(Work::EndSessions);
+                work.push(Work::Report(Notice::FenceProven));
+                let standing = self.holder.as_ref().map(Holder::server_state);
+                if !self.enabled_offline_mode && matches!(standing, Some(ServerState::ReadOnly { .. })) {
+                    work.push(Work::KillSessions);
                 }
             }
-            Action::Kill => work.extend([Work::Say(Notice::Killing), Work::Kill]),
+            Action::Kill => work.extend([Work::Report(Notice::Killing), Work::Kill]),
         }
     }
 }

@@ -17,7 +17,7 @@ pub(super) const DRY_RUN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(super) struct SelfTest {
     /// The result of the last dry-run write, or `None` before the first one.
-    pub(super) rehearsed: Option<Result<(), DryRunError>>,
+    pub(super) dry_run_result: Option<Result<(), DryRunError>>,
     /// The privileges that the account lacks, or `None` before the first check.
     pub(super) missing_privileges: Option<Vec<&'static str>>,
     /// Whether the guard's lock was held at the last attempt.
@@ -36,7 +36,7 @@ impl SelfTest {
             problems.push("the group has not been read yet".to_owned());
             return problems;
         };
-        match &self.rehearsed {
+        match &self.dry_run_result {
             None => problems.push("the dry-run write of the lease has not completed yet".to_owned()),
             Some(Err(error)) => problems.push(error.to_string()),
             Some(Ok(())) => {}
@@ -53,14 +53,14 @@ impl SelfTest {
                 "the server was writable right after it started; it must boot with super_read_only=ON".to_owned(),
             );
         }
-        if let Some(since) = holder.no_news_since() {
+        if let Some(since) = holder.requests_failing_since() {
             problems.push(format!(
                 "no news of the lease: requests have been failing for {:?}",
                 now.since(since)
             ));
         }
-        match (holder.standing(), holder.guard_timeout(now)) {
-            (ServerState::Unseen | ServerState::Gone { .. }, _) => problems.push(self.describe_probe_failure()),
+        match (holder.server_state(), holder.guard_timeout(now)) {
+            (ServerState::Unknown | ServerState::Exited { .. }, _) => problems.push(self.describe_probe_failure()),
             // Fencing of an unreachable server continues until the server is back.
             (ServerState::Fencing(_), _) if self.failed_probe.is_some() => problems.push(self.describe_probe_failure()),
             (ServerState::Fencing(fencing), _) => {
@@ -76,7 +76,7 @@ impl SelfTest {
             }
             (
                 ServerState::ReadOnly { .. } | ServerState::Writable { .. },
-                GuardTimeout::Seconds(_) | GuardTimeout::Nothing,
+                GuardTimeout::Seconds(_) | GuardTimeout::Unchanged,
             ) => {}
         }
         problems
@@ -86,7 +86,7 @@ impl SelfTest {
     fn describe_probe_failure(&self) -> String {
         match &self.failed_probe {
             Some(ServerProbeError::Refused(refusal)) => refusal.clone(),
-            Some(ServerProbeError::Gone | ServerProbeError::Silent) | None => {
+            Some(ServerProbeError::Exited | ServerProbeError::Unresponsive) | None => {
                 "the sidecar's MySQL server is not responding".to_owned()
             }
         }

@@ -37,7 +37,7 @@ impl SiteSettings {
                 site: site.clone(),
                 is_candidate: own.role == SiteRole::PrimaryCandidate,
                 duration: LeaseDuration::from_duration(spec.lease_timeout.get()),
-                renew_every: spec.peer_check_interval.get(),
+                renew_interval: spec.peer_check_interval.get(),
                 semi_sync: group.spec.durability == Durability::SemiSync,
                 failsafe: spec.failsafe,
                 peers: names,

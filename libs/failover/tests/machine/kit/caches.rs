@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::cache_topology::CacheProbe::{Seen, Silent};
+use bloodraven_failover::cache_topology::CacheProbe::{Responded, Unresponsive};
 use bloodraven_failover::cache_topology::{
     CacheAction, CachePlan, CacheProbe, CacheProbes, CachePromotionCause, CacheTopology,
 };
@@ -18,7 +18,7 @@ use super::{FRA, IAD, PDX, World, at, facts, groups, site};
 /// The group `orders` with caches at three sites. `iad` is the master, with replication history `one`.
 pub(crate) struct Caches {
     pub(crate) group: Group,
-    pub(crate) looks: CacheProbes,
+    pub(crate) probes: CacheProbes,
     topology: CacheTopology,
     now: i64,
 }
@@ -34,7 +34,7 @@ pub(crate) fn cache(role: CacheRole, keys: u64, history: &str, offset: u64) -> C
         keys: Some(keys),
     });
     report.start_time = Some(at(-1000));
-    Seen(Box::new(report))
+    Responded(Box::new(report))
 }
 
 pub(crate) fn master(keys: u64, history: &str, offset: u64) -> CacheProbe {
@@ -55,38 +55,38 @@ pub(crate) fn replica(of: &str, up: bool, history: &str, offset: u64) -> CachePr
 
 /// The same cache with the given key count, or `None` if it reports none.
 pub(crate) fn with_keys(look: CacheProbe, keys: Option<u64>) -> CacheProbe {
-    with(look, |seen| seen.observation.keys = keys)
+    with_report(look, |seen| seen.observation.keys = keys)
 }
 
 /// The same cache in a process that has just started.
 pub(crate) fn restarted(look: CacheProbe) -> CacheProbe {
-    with(look, |seen| seen.start_time = Some(at(0)))
+    with_report(look, |seen| seen.start_time = Some(at(0)))
 }
 
-pub(crate) fn with(mut look: CacheProbe, change: impl FnOnce(&mut CacheReport)) -> CacheProbe {
-    if let Seen(seen) = &mut look {
+pub(crate) fn with_report(mut look: CacheProbe, change: impl FnOnce(&mut CacheReport)) -> CacheProbe {
+    if let Responded(seen) = &mut look {
         change(seen);
     }
     look
 }
 
 /// The reasons of a plan's Events.
-pub(crate) fn reasons(plan: &CachePlan) -> Vec<EventReason> {
+pub(crate) fn event_reasons(plan: &CachePlan) -> Vec<EventReason> {
     plan.events.iter().map(|(reason, _)| *reason).collect()
 }
 
-pub(crate) fn silent() -> CacheProbe {
-    Silent("no answer".to_owned())
+pub(crate) fn unresponsive() -> CacheProbe {
+    Unresponsive("no answer".to_owned())
 }
 
-pub(crate) fn lead(source: &str, target: &str, cause: CachePromotionCause) -> Option<CacheAction> {
+pub(crate) fn promote_action(source: &str, target: &str, cause: CachePromotionCause) -> Option<CacheAction> {
     let (source, target) = (Some(site(source)), site(target));
-    Some(CacheAction::Lead { source, target, cause })
+    Some(CacheAction::Promote { source, target, cause })
 }
 
 /// The master that the plan's action attaches a replica to.
-pub(crate) fn followed(plan: &CachePlan) -> Option<&str> {
-    let Some(CacheAction::Follow { master, .. }) = &plan.action else {
+pub(crate) fn attached_master(plan: &CachePlan) -> Option<&str> {
+    let Some(CacheAction::Attach { master, .. }) = &plan.action else {
         return None;
     };
     Some(master.as_str())
@@ -101,22 +101,22 @@ impl Caches {
         }
         let mut caches = Self {
             group,
-            looks: BTreeMap::new(),
+            probes: BTreeMap::new(),
             topology: CacheTopology::default(),
             now: 0,
         };
-        caches.known(IAD, Some("one"));
+        caches.set_recorded_master(IAD, Some("one"));
         let follows = || replica(IAD, true, "one", 100);
         caches
-            .is(IAD, master(10, "one", 100))
-            .is(PDX, follows())
-            .is(FRA, follows())
+            .set_probe(IAD, master(10, "one", 100))
+            .set_probe(PDX, follows())
+            .set_probe(FRA, follows())
     }
 
     /// Like `new`, after one poll, so that the status knows each site's process.
     pub(crate) fn settled() -> Self {
         let mut caches = Self::new();
-        caches.look();
+        caches.poll();
         caches
     }
 
@@ -125,7 +125,7 @@ impl Caches {
     }
 
     /// Sets the master and replication history recorded by the last poll.
-    pub(crate) fn known(&mut self, leads: &str, history: Option<&str>) {
+    pub(crate) fn set_recorded_master(&mut self, leads: &str, history: Option<&str>) {
         self.group.status.dragonfly = Some(Box::new(DragonflyStatus {
             enabled: true,
             active_site: Some(site(leads)),
@@ -134,57 +134,57 @@ impl Caches {
         }));
     }
 
-    pub(crate) fn is(mut self, name: &str, look: CacheProbe) -> Self {
-        self.looks.insert(site(name), look);
+    pub(crate) fn set_probe(mut self, name: &str, look: CacheProbe) -> Self {
+        self.probes.insert(site(name), look);
         self
     }
 
     /// Records a MySQL failover to `pdx`.
-    pub(crate) fn mysql_moved(mut self) -> Self {
+    pub(crate) fn record_mysql_failover(mut self) -> Self {
         self.group.status.active_site = Some(site(PDX));
-        groups::failed_over(&mut self.group, PDX, -5);
+        groups::record_failover(&mut self.group, PDX, -5);
         self
     }
 
-    /// Like `mysql_moved`, but by a planned run whose cache takeover ended with `takeover`.
-    pub(crate) fn moved_by(mut self, takeover: Fact) -> Self {
+    /// Like `record_mysql_failover`, but by a planned run whose cache takeover ended with `takeover`.
+    pub(crate) fn record_planned_failover(mut self, takeover: Fact) -> Self {
         let mut run = World::at_phase(Phase::WaitingForDragonflySync);
         run.group.status.dragonfly = self.group.status.dragonfly.take();
-        run.tell_all([facts::cache_offset(Some(100)), facts::cache_synced(100)]);
-        run.tell_all([takeover, facts::promoted(), facts::published()]);
+        run.deliver_all([facts::cache_offset(Some(100)), facts::cache_synced(100)]);
+        run.deliver_all([takeover, facts::promoted(), facts::published()]);
         self.group.status.planned_failover = run.group.status.planned_failover;
         self.group.status.dragonfly = run.group.status.dragonfly;
-        self.mysql_moved()
+        self.record_mysql_failover()
     }
 
     /// Polls once and writes the status as the cache promoter does.
-    pub(crate) fn look(&mut self) -> CachePlan {
+    pub(crate) fn poll(&mut self) -> CachePlan {
         self.now += 1;
-        let plan = self.topology.evaluate(&self.group, &self.looks, at(self.now));
+        let plan = self.topology.evaluate(&self.group, &self.probes, at(self.now));
         self.group.status.dragonfly = Some(Box::new(plan.status.clone()));
         plan
     }
 
     /// Polls `count` times, asserts that no poll before the last yields an action, and returns the last plan.
-    pub(crate) fn looks(&mut self, count: u32) -> CachePlan {
+    pub(crate) fn poll_times(&mut self, count: u32) -> CachePlan {
         for _ in 1..count {
-            assert_eq!(self.look().action, None, "{}", self.now);
+            assert_eq!(self.poll().action, None, "{}", self.now);
         }
-        self.look()
+        self.poll()
     }
 
     /// Asserts that repeated polls yield no action and stay in `phase`, and returns the last plan.
-    pub(crate) fn rests(&mut self, phase: CachePhase) -> CachePlan {
+    pub(crate) fn assert_stable(&mut self, phase: CachePhase) -> CachePlan {
         for _ in 0..10 {
-            let plan = self.look();
+            let plan = self.poll();
             assert_eq!((plan.action, plan.status.phase), (None, phase));
         }
-        self.look()
+        self.poll()
     }
 
     /// Asserts that the status asks an administrator to choose which data to keep.
-    pub(crate) fn waits_for_a_human(&mut self) -> CachePlan {
-        let plan = self.rests(CachePhase::Degraded);
+    pub(crate) fn assert_needs_administrator(&mut self) -> CachePlan {
+        let plan = self.assert_stable(CachePhase::Degraded);
         assert!(plan.status.message.contains("choose one"), "{plan:?}");
         plan
     }
@@ -193,7 +193,7 @@ impl Caches {
         plan.status.sites.iter().find(|site| site.name == name).unwrap().role
     }
 
-    pub(crate) fn traffic(plan: &CachePlan) -> Vec<&str> {
+    pub(crate) fn sites_with_traffic(plan: &CachePlan) -> Vec<&str> {
         let labels = plan.labels.as_ref().unwrap();
         let led = labels
             .iter()

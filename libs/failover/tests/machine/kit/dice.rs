@@ -1,15 +1,15 @@
 //! A seeded random number generator (SplitMix64): a seed gives the same sequence on every machine.
 
 /// The generator's state.
-pub(crate) struct Dice(u64);
+pub(crate) struct TestRng(u64);
 
-impl Dice {
-    pub(crate) fn of(seed: u64) -> Self {
+impl TestRng {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         Self(seed)
     }
 
     /// A number below `sides`.
-    pub(crate) fn throw(&mut self, sides: usize) -> usize {
+    pub(crate) fn next_below(&mut self, sides: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -19,7 +19,7 @@ impl Dice {
     }
 
     /// Returns true with a probability of one in `sides`.
-    pub(crate) fn once_in(&mut self, sides: usize) -> bool {
-        self.throw(sides) == 0
+    pub(crate) fn one_in(&mut self, sides: usize) -> bool {
+        self.next_below(sides) == 0
     }
 }

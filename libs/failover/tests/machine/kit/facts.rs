@@ -19,10 +19,10 @@ pub(crate) fn granted() -> Fact {
 }
 
 pub(crate) fn granted_at(time: Option<Timestamp>) -> Fact {
-    granted_but(|grant| grant.time = time)
+    granted_with_change(|grant| grant.time = time)
 }
 
-pub(crate) fn granted_but(change: impl FnOnce(&mut Granted)) -> Fact {
+pub(crate) fn granted_with_change(change: impl FnOnce(&mut Granted)) -> Fact {
     let mut grant = Granted {
         source: site(IAD),
         source_server_uuid: server(IAD),
@@ -56,10 +56,10 @@ pub(crate) fn fenced() -> Fact {
 }
 
 pub(crate) fn fenced_with(gtid_set: &str) -> Fact {
-    fenced_but(|fence| gtid_set.clone_into(&mut fence.gtid_set))
+    fenced_with_change(|fence| gtid_set.clone_into(&mut fence.gtid_set))
 }
 
-pub(crate) fn fenced_but(change: impl FnOnce(&mut Fenced)) -> Fact {
+pub(crate) fn fenced_with_change(change: impl FnOnce(&mut Fenced)) -> Fact {
     let mut fence = Fenced {
         source_server_uuid: server(IAD),
         gtid_set: fenced_set(),
@@ -145,10 +145,10 @@ pub(crate) fn promoted() -> Fact {
 }
 
 pub(crate) fn promoted_at(seconds: i64) -> Fact {
-    promoted_but(|promotion| promotion.confirmation_time = at(seconds))
+    promoted_with_change(|promotion| promotion.confirmation_time = at(seconds))
 }
 
-pub(crate) fn promoted_but(change: impl FnOnce(&mut Promoted)) -> Fact {
+pub(crate) fn promoted_with_change(change: impl FnOnce(&mut Promoted)) -> Fact {
     let mut promotion = Promoted {
         target_server_uuid: server(PDX),
         confirmation_time: at(9),
@@ -193,10 +193,10 @@ pub(crate) fn source_writable(source: &str, already_writable: bool, target: Targ
 }
 
 pub(crate) fn unfence_failed(cause: UnfenceObstacle) -> Fact {
-    unfence_failed_but(cause, |_| ())
+    unfence_failed_with_change(cause, |_| ())
 }
 
-pub(crate) fn unfence_failed_but(cause: UnfenceObstacle, change: impl FnOnce(&mut UnfenceFailed)) -> Fact {
+pub(crate) fn unfence_failed_with_change(cause: UnfenceObstacle, change: impl FnOnce(&mut UnfenceFailed)) -> Fact {
     let mut failed = UnfenceFailed {
         cause,
         detail: "as told".to_owned(),
@@ -213,13 +213,13 @@ pub(crate) fn published() -> Fact {
 }
 
 pub(crate) fn published_dns(dns: Option<StepState>) -> Fact {
-    published_but(|published| {
+    published_with_change(|published| {
         published.dns = dns;
         published.dns_error = (dns == Some(StepState::Failed)).then(|| "the zone answers 503".to_owned());
     })
 }
 
-pub(crate) fn published_but(change: impl FnOnce(&mut Published)) -> Fact {
+pub(crate) fn published_with_change(change: impl FnOnce(&mut Published)) -> Fact {
     let mut published = Published {
         dns: None,
         dns_error: None,

@@ -151,7 +151,7 @@ pub(crate) fn spec_of<'a>(group: &'a mut Group, name: &str) -> &'a mut SiteSpec 
 }
 
 /// Records in the status a failover to `target`, `seconds` after the test's start (negative for before).
-pub(crate) fn failed_over(group: &mut Group, target: &str, seconds: i64) {
+pub(crate) fn record_failover(group: &mut Group, target: &str, seconds: i64) {
     group.status.last_failover = Some(FailoverRecord {
         time: at(seconds),
         target: site(target),
@@ -171,7 +171,7 @@ pub(crate) fn annotate_failover(group: &mut Group, time: &str, target: &str) {
 }
 
 /// Every claim kind except a planned failover.
-pub(crate) const ACTORS: [ClaimKind; 7] = [
+pub(crate) const OTHER_CLAIM_KINDS: [ClaimKind; 7] = [
     ClaimKind::Emergency,
     ClaimKind::Update,
     ClaimKind::Restore,
@@ -182,7 +182,7 @@ pub(crate) const ACTORS: [ClaimKind; 7] = [
 ];
 
 /// A claim of `kind` held by another controller.
-pub(crate) fn claimed(kind: ClaimKind) -> ClaimStatus {
+pub(crate) fn other_claim(kind: ClaimKind) -> ClaimStatus {
     ClaimStatus {
         epoch: Epoch::new(4),
         kind: Some(kind),
@@ -205,7 +205,7 @@ pub(crate) fn hold(run_id: RunId) -> PlannedFailoverHold {
 }
 
 /// A deployment hold that defers planned failovers.
-pub(crate) fn deployment(instance: &str, until: i64) -> StandingHold {
+pub(crate) fn deployment_hold(instance: &str, until: i64) -> StandingHold {
     StandingHold {
         operation: "deploy".to_owned(),
         instance: instance.to_owned(),

@@ -1,6 +1,6 @@
 //! A fixture for emergency failovers: a group that has lost its primary, and every possible input.
 
-use bloodraven_failover::emergency::{Illegal, Input, commands, step};
+use bloodraven_failover::emergency::{IllegalInput, Input, commands, step};
 use bloodraven_failover::{Effect, Verdict, Write};
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, LeaseRevoked, LeaseSight,
@@ -16,13 +16,13 @@ use uuid::Uuid;
 use super::{IAD, PDX, at, groups, gtids, server, servers, site};
 
 /// A group without an active site, and the effects emitted so far.
-pub(crate) struct Scene {
+pub(crate) struct EmergencyFixture {
     pub(crate) group: Group,
     pub(crate) now: i64,
     pub(crate) effects: Vec<Effect>,
 }
 
-impl Scene {
+impl EmergencyFixture {
     pub(crate) fn new() -> Self {
         let mut group = groups::orders();
         group.status.active_site = None;
@@ -37,9 +37,9 @@ impl Scene {
     pub(crate) fn at_phase(phase: EmergencyPhase) -> Self {
         let mut scene = Self::new();
         if phase == EmergencyPhase::Detected {
-            hold(&mut scene.group);
+            set_hold(&mut scene.group);
         }
-        scene.tell(lost());
+        scene.deliver(lost());
         let way = [
             revoked(),
             stopped(StopProof::LeaseReleased),
@@ -52,16 +52,16 @@ impl Scene {
             if scene.phase() == phase {
                 break;
             }
-            scene.tell(input);
+            scene.deliver(input);
         }
         assert_eq!(scene.phase(), phase);
         scene
     }
 
-    pub(crate) fn input(&mut self, input: Input) -> Result<(), Illegal> {
+    pub(crate) fn input(&mut self, input: Input) -> Result<(), IllegalInput> {
         match step(&self.group, input, at(self.now))? {
             Verdict::Write(step) => {
-                assert!(step.then.is_none(), "an emergency makes one write an input");
+                assert!(step.next_input.is_none(), "an emergency makes one write an input");
                 match step.write {
                     Write::Status(status) => self.group.status = *status,
                     Write::Annotations(changes) => panic!("{changes:?}"),
@@ -75,7 +75,7 @@ impl Scene {
         Ok(())
     }
 
-    pub(crate) fn tell(&mut self, input: Input) {
+    pub(crate) fn deliver(&mut self, input: Input) {
         self.input(input).unwrap();
     }
 
@@ -108,7 +108,7 @@ impl Scene {
     }
 }
 
-pub(crate) fn hold(group: &mut Group) {
+pub(crate) fn set_hold(group: &mut Group) {
     group.status.planned_failover_hold = Some(groups::hold(RunId::new(Uuid::from_u128(77))));
 }
 
@@ -126,13 +126,13 @@ pub(crate) fn loss(name: &str, cause: EmergencyCause, lease: LeaseSight) -> Prim
 }
 
 /// The input that reports a loss under the run ID `id`.
-pub(crate) fn told(id: u128, lost: PrimaryLost) -> Input {
+pub(crate) fn loss_input(id: u128, lost: PrimaryLost) -> Input {
     let run_id = RunId::new(Uuid::from_u128(id));
-    Input::Lost { run_id, lost }
+    Input::PrimaryLost { run_id, lost }
 }
 
 pub(crate) fn lost() -> Input {
-    told(500, loss(IAD, EmergencyCause::PrimaryUnreachable, LeaseSight::Renewed))
+    loss_input(500, loss(IAD, EmergencyCause::PrimaryUnreachable, LeaseSight::Renewed))
 }
 
 pub(crate) fn revocation() -> LeaseRevoked {
@@ -159,7 +159,7 @@ pub(crate) fn stopped(proof: StopProof) -> Input {
 pub(crate) fn surveyed(executed: &str) -> Input {
     Input::Surveyed(Surveyed {
         sites: vec![
-            servers::unheard(IAD),
+            servers::unreachable_site(IAD),
             servers::surveyed(PDX, executed, &gtids(IAD, "1-100")),
         ],
     })
@@ -209,7 +209,7 @@ pub(crate) fn published() -> Input {
 pub(crate) fn every_input() -> Vec<Input> {
     vec![
         lost(),
-        Input::Back(PrimaryBack { site: site(IAD) }),
+        Input::PrimaryRecovered(PrimaryBack { site: site(IAD) }),
         revoked(),
         stopped(StopProof::LeaseReleased),
         Input::Waiting(EmergencyWaiting {

@@ -1,6 +1,6 @@
 //! Server responses of a healthy group, for the checks that use live evidence.
 
-use bloodraven_failover::checks::judge::{Answers, ProbeError};
+use bloodraven_failover::checks::judge::{ProbeError, ProbeResults};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyedSite};
 use bloodraven_types::observation::{Channel, GtidMode, ServerObservation};
 use bloodraven_types::{ConfigDuration, SiteRole};
@@ -52,21 +52,21 @@ pub(crate) fn detached(name: &str) -> ServerObservation {
 }
 
 /// The responses when `iad` is the primary and all other sites replicate from it.
-pub(crate) fn healthy() -> Answers {
-    let mut answers = followers();
+pub(crate) fn healthy() -> ProbeResults {
+    let mut answers = replicas();
     answers.insert(site(IAD), Ok(primary(IAD)));
     answers
 }
 
 /// Like `healthy`, with `iad` fenced and without `pdx`, which is read separately on a pinned session.
-pub(crate) fn fenced() -> Answers {
-    let mut answers = followers();
+pub(crate) fn fenced() -> ProbeResults {
+    let mut answers = replicas();
     answers.insert(site(IAD), Ok(detached(IAD)));
     answers.remove(&site(PDX));
     answers
 }
 
-fn followers() -> Answers {
+fn replicas() -> ProbeResults {
     [PDX, FRA, AMS]
         .into_iter()
         .map(|name| (site(name), Ok(replica(name))))
@@ -74,12 +74,12 @@ fn followers() -> Answers {
 }
 
 /// The response of a site.
-pub(crate) fn answer<'a>(answers: &'a mut Answers, name: &str) -> &'a mut ServerObservation {
+pub(crate) fn observation_mut<'a>(answers: &'a mut ProbeResults, name: &str) -> &'a mut ServerObservation {
     answers.get_mut(&site(name)).unwrap().as_mut().unwrap()
 }
 
 /// Makes a site unreachable.
-pub(crate) fn silence(answers: &mut Answers, name: &str) {
+pub(crate) fn make_unreachable(answers: &mut ProbeResults, name: &str) {
     answers.insert(site(name), Err(ProbeError::Failed("connection refused".to_owned())));
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn surveyed(name: &str, executed: &str, received: &str) -> SurveyedSi
 }
 
 /// A site that is unreachable in an emergency failover's survey.
-pub(crate) fn unheard(name: &str) -> SurveyedSite {
+pub(crate) fn unreachable_site(name: &str) -> SurveyedSite {
     let detail = "no route".to_owned();
     SurveyedSite {
         answer: SurveyAnswer::Silent { detail },

@@ -1,9 +1,9 @@
 //! The test world: one group, a clock and all emitted effects. Steps are applied as the status writer applies them.
 
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_failover::planned::absence::{Manager, manager_seen};
+use bloodraven_failover::planned::absence::{ManagerLiveness, handle_manager_liveness};
 use bloodraven_failover::planned::stall;
-use bloodraven_failover::{Effect, Illegal, Input, LogLine, Step, Verdict, Write, asks_for_holds, commands, step};
+use bloodraven_failover::{Effect, IllegalInput, Input, LogLine, Step, Verdict, Write, commands, needs_holds, step};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::enums::{OnCooldown, OnSyncTimeout};
@@ -63,22 +63,22 @@ impl World {
         };
         if phase == Phase::Deferred {
             world.group.spec.planned_failover.on_cooldown = OnCooldown::Defer;
-            groups::failed_over(&mut world.group, groups::IAD, -100);
+            groups::record_failover(&mut world.group, groups::IAD, -100);
         }
         world.annotate(PDX);
-        world.go_to(phase);
+        world.advance_to(phase);
         world
     }
 
     /// A run that left its source fenced because of `obstacle`.
     pub(crate) fn left_fenced(obstacle: UnfenceObstacle) -> Self {
         let mut world = Self::at_phase(Phase::RollingBack);
-        world.tell(facts::unfence_failed(obstacle));
+        world.deliver(facts::unfence_failed(obstacle));
         assert_eq!(world.ending().0, Outcome::SourceLeftFenced);
         world
     }
 
-    fn go_to(&mut self, phase: Phase) {
+    fn advance_to(&mut self, phase: Phase) {
         for _ in 0..20 {
             if self.phase() == phase {
                 return;
@@ -91,16 +91,16 @@ impl World {
                 Phase::WaitingForLag if phase == Phase::RollingBack => facts::catch_up_failed(Reason::TargetLost),
                 Phase::WaitingForLag => facts::caught_up(),
                 Phase::WaitingForDragonflySync => {
-                    self.tell(facts::cache_offset(Some(81_723)));
+                    self.deliver(facts::cache_offset(Some(81_723)));
                     facts::cache_synced(81_723)
                 }
                 Phase::PromotingDragonfly => facts::cache_taken_over(),
                 Phase::Promoting if phase == Phase::Publishing => {
-                    self.tell(facts::promoted());
+                    self.deliver(facts::promoted());
                     return self.stop_at_publishing();
                 }
                 Phase::Promoting => {
-                    self.tell(facts::promoted());
+                    self.deliver(facts::promoted());
                     facts::published()
                 }
                 other @ (Phase::Deferred
@@ -109,7 +109,7 @@ impl World {
                 | Phase::Succeeded
                 | Phase::Failed) => panic!("{other} does not lead to {phase}"),
             };
-            self.tell(next);
+            self.deliver(next);
         }
         panic!("{phase} was not reached");
     }
@@ -118,7 +118,7 @@ impl World {
     fn stop_at_publishing(&mut self) {
         let mut input = self.input_of(facts::published());
         while self.phase() != Phase::Publishing {
-            input = self.one_write(input).unwrap().unwrap();
+            input = self.apply_first_write(input).unwrap().unwrap();
         }
     }
 
@@ -148,11 +148,11 @@ impl World {
         self.run().result.as_ref().expect("the run has ended").warnings.clone()
     }
 
-    pub(crate) fn request_stands(&self) -> bool {
+    pub(crate) fn has_request(&self) -> bool {
         self.group.annotation(PLANNED_FAILOVER).is_some()
     }
 
-    pub(crate) fn about(&self) -> RunRef {
+    pub(crate) fn run_ref(&self) -> RunRef {
         RunRef::of(&self.group).expect("there is a run")
     }
 
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// The record's only command, which must be an unfence.
-    pub(crate) fn unfence(&self) -> UnfenceSource {
+    pub(crate) fn unfence_command(&self) -> UnfenceSource {
         let Command::Unfence(unfence) = self.command() else {
             panic!("{:?}", self.command())
         };
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// The reason for the rollback.
-    pub(crate) fn turned_back_for(&self) -> Reason {
+    pub(crate) fn rollback_reason(&self) -> Reason {
         let rollback = self.run().rollback.as_ref();
         rollback.expect("the run goes back").reason
     }
@@ -198,7 +198,7 @@ impl World {
     }
 
     /// The named log lines so far.
-    pub(crate) fn lines(&self) -> Vec<&LogLine> {
+    pub(crate) fn log_lines(&self) -> Vec<&LogLine> {
         let lines = self.effects.iter().filter_map(|effect| {
             let Effect::Log(line) = effect else { return None };
             Some(line)
@@ -207,7 +207,7 @@ impl World {
     }
 
     /// The reason for each release of the claim.
-    pub(crate) fn released(&self) -> Vec<&'static str> {
+    pub(crate) fn release_reasons(&self) -> Vec<&'static str> {
         let released = self.effects.iter().filter_map(|effect| {
             let Effect::Released { why } = effect else { return None };
             Some(*why)
@@ -216,7 +216,7 @@ impl World {
     }
 
     /// The finished runs, as the metric counts them.
-    pub(crate) fn counted(&self) -> Vec<(&str, Outcome)> {
+    pub(crate) fn counted_outcomes(&self) -> Vec<(&str, Outcome)> {
         let ends = self.effects.iter().filter_map(|effect| {
             let Effect::Ended { target, outcome, .. } = effect else {
                 return None;
@@ -227,15 +227,15 @@ impl World {
     }
 
     /// Sets an annotation by hand.
-    pub(crate) fn set(&mut self, key: &str, value: &str) {
+    pub(crate) fn set_annotation(&mut self, key: &str, value: &str) {
         self.group.annotations.insert(key.to_owned(), value.to_owned());
-        self.touch();
+        self.bump_resource_version();
     }
 
     /// Removes an annotation by hand.
-    pub(crate) fn unset(&mut self, key: &str) {
+    pub(crate) fn remove_annotation(&mut self, key: &str) {
         self.group.annotations.remove(key);
-        self.touch();
+        self.bump_resource_version();
     }
 
     /// Handles an input as the status writer does when status writes fail.
@@ -249,10 +249,10 @@ impl World {
                 Write::Annotations(_) => {
                     self.commit(&step);
                     self.effects.extend(step.effects);
-                    next = step.then;
+                    next = step.next_input;
                 }
                 Write::Status(failed) => {
-                    match stall::status_failed(&self.group, failed, &input, at(self.now)) {
+                    match stall::handle_status_write_failure(&self.group, failed, &input, at(self.now)) {
                         Verdict::Nothing(effects) => self.effects.extend(effects),
                         Verdict::Write(step) => {
                             self.commit(&step);
@@ -270,41 +270,41 @@ impl World {
         let end = self.now + seconds;
         while self.now <= end {
             self.input_without_status(self.input_of(fact.clone()));
-            self.after(1);
+            self.advance_clock(1);
         }
     }
 
     /// Reports the topology manager's state once per second for `seconds`.
-    pub(crate) fn hear(&mut self, manager: Manager, seconds: i64) {
+    pub(crate) fn report_manager_for(&mut self, manager: ManagerLiveness, seconds: i64) {
         for _ in 0..=seconds {
-            match manager_seen(&self.group, manager, at(self.now)) {
+            match handle_manager_liveness(&self.group, manager, at(self.now)) {
                 Verdict::Nothing(effects) => self.effects.extend(effects),
-                Verdict::Write(step) => self.take(step),
+                Verdict::Write(step) => self.apply_step(step),
             }
-            self.after(1);
+            self.advance_clock(1);
         }
     }
 
     /// The message of the last Event with this reason.
-    pub(crate) fn event(&self, wanted: EventReason) -> &str {
+    pub(crate) fn last_event_message(&self, wanted: EventReason) -> &str {
         let found = self.events().into_iter().rev().find(|(reason, _)| *reason == wanted);
         found
             .unwrap_or_else(|| panic!("no {wanted} among {:?}", self.events()))
             .1
     }
 
-    pub(crate) fn count(&self, wanted: EventReason) -> usize {
+    pub(crate) fn count_events(&self, wanted: EventReason) -> usize {
         self.events().iter().filter(|(reason, _)| *reason == wanted).count()
     }
 
     /// Advances the clock.
-    pub(crate) fn after(&mut self, seconds: i64) {
+    pub(crate) fn advance_clock(&mut self, seconds: i64) {
         self.now += seconds;
     }
 
     /// Advances the clock and delivers a tick.
     pub(crate) fn tick_after(&mut self, seconds: i64) {
-        self.after(seconds);
+        self.advance_clock(seconds);
         self.tick();
     }
 
@@ -324,13 +324,13 @@ impl World {
             .annotations
             .insert(PLANNED_FAILOVER.to_owned(), value.to_owned());
         self.ids += 1;
-        self.touch();
+        self.bump_resource_version();
     }
 
     /// Removes the request annotation by hand.
     pub(crate) fn remove_request(&mut self) {
         self.group.annotations.remove(PLANNED_FAILOVER);
-        self.touch();
+        self.bump_resource_version();
     }
 
     /// The input that admission sends for the current annotation.
@@ -342,7 +342,7 @@ impl World {
     }
 
     /// Delivers a fact about the current run.
-    pub(crate) fn tell(&mut self, fact: Fact) {
+    pub(crate) fn deliver(&mut self, fact: Fact) {
         let name = fact.name();
         let input = self.input_of(fact);
         if let Err(illegal) = self.input(input) {
@@ -351,14 +351,14 @@ impl World {
     }
 
     /// Delivers the facts in order.
-    pub(crate) fn tell_all<const N: usize>(&mut self, facts: [Fact; N]) {
+    pub(crate) fn deliver_all<const N: usize>(&mut self, facts: [Fact; N]) {
         for fact in facts {
-            self.tell(fact);
+            self.deliver(fact);
         }
     }
 
     /// Asserts that the fact is rejected and changes nothing.
-    pub(crate) fn no_place_for(&mut self, fact: Fact) {
+    pub(crate) fn assert_rejected(&mut self, fact: Fact) {
         let before = (self.group.clone(), self.effects.len());
         let input = self.input_of(fact);
         self.input(input).unwrap_err();
@@ -371,10 +371,10 @@ impl World {
     }
 
     /// Handles an input and all its follow-up inputs.
-    pub(crate) fn input(&mut self, input: Input) -> Result<(), Illegal> {
+    pub(crate) fn input(&mut self, input: Input) -> Result<(), IllegalInput> {
         let (mut next, mut writes) = (Some(input), 0);
         while let Some(input) = next.take() {
-            next = self.one_write(input)?;
+            next = self.apply_first_write(input)?;
             writes += 1;
             assert!(writes < 12, "a pass does not end");
         }
@@ -383,10 +383,10 @@ impl World {
 
     /// Handles an input up to its first write, like a process that is killed right afterwards, and returns the
     /// follow-up input.
-    pub(crate) fn one_write(&mut self, input: Input) -> Result<Option<Input>, Illegal> {
+    pub(crate) fn apply_first_write(&mut self, input: Input) -> Result<Option<Input>, IllegalInput> {
         let now = at(self.now);
         let mut read = self.group.clone();
-        if !asks_for_holds(&read, &input, now) {
+        if !needs_holds(&read, &input, now) {
             // The status writer lists the holds only for an input that asks for them.
             read.holds.clear();
         }
@@ -398,16 +398,16 @@ impl World {
             Verdict::Write(step) => {
                 self.commit(&step);
                 self.effects.extend(step.effects);
-                Ok(step.then)
+                Ok(step.next_input)
             }
         }
     }
 
     /// Applies a step that was not produced by an input.
-    pub(crate) fn take(&mut self, step: Step) {
+    pub(crate) fn apply_step(&mut self, step: Step) {
         self.commit(&step);
         self.effects.extend(step.effects);
-        if let Some(next) = step.then {
+        if let Some(next) = step.next_input {
             self.input(next).expect("what follows has a place");
         }
     }
@@ -415,14 +415,14 @@ impl World {
     /// Applies the conditional write after checking the invariants of every write.
     fn commit(&mut self, step: &Step) {
         if let Write::Status(status) = &step.write {
-            keeps_to_its_fields(&self.group, status);
+            assert_changes_only_own_fields(&self.group, status);
         }
         groups::apply(&mut self.group, step.write.clone());
         self.writes += 1;
-        self.touch();
+        self.bump_resource_version();
     }
 
-    pub(crate) fn touch(&mut self) {
+    pub(crate) fn bump_resource_version(&mut self) {
         let version: u64 = self.group.resource_version.as_str().parse().unwrap();
         self.group.resource_version = ResourceVersion::new((version + 1).to_string());
     }
@@ -430,13 +430,13 @@ impl World {
     /// Removes a site from the spec.
     pub(crate) fn drop_site(&mut self, name: &str) {
         self.group.spec.sites.retain(|site| site.name != SiteName::new(name));
-        self.touch();
+        self.bump_resource_version();
     }
 }
 
 /// Asserts that a status write increments the run's revision by one and changes no field owned by others. Acknowledging
 /// a hold leaves the run unchanged.
-fn keeps_to_its_fields(before: &Group, after: &bloodraven_types::GroupStatus) {
+fn assert_changes_only_own_fields(before: &Group, after: &bloodraven_types::GroupStatus) {
     assert_eq!(after.sites, before.status.sites);
     assert_eq!(after.active_site, before.status.active_site);
     let owned = holder(before);

@@ -113,7 +113,9 @@ async fn relay(mut client: TcpStream, from: SocketAddr, routes: Routes) {
 
 /// Whether the local connection between two ports belongs to a process whose command line contains `caller`.
 pub(super) fn is_from(caller: &str, from: u16, to: u16) -> bool {
-    let Some(inode) = socket(from, to) else { return false };
+    let Some(inode) = socket_inode(from, to) else {
+        return false;
+    };
     let link = format!("socket:[{inode}]");
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     processes
@@ -126,7 +128,7 @@ pub(super) fn is_from(caller: &str, from: u16, to: u16) -> bool {
 }
 
 /// The inode of the socket with local port `own` and remote port `other`.
-fn socket(own: u16, other: u16) -> Option<u64> {
+fn socket_inode(own: u16, other: u16) -> Option<u64> {
     let port = |address: &str| u16::from_str_radix(address.rsplit_once(':')?.1, 16).ok();
     let table = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
     table.lines().skip(1).find_map(|line| {
@@ -153,7 +155,7 @@ mod tests {
 
     /// Faults affect only the caller identified by its command line.
     #[tokio::test]
-    async fn a_caller_is_told_from_others() {
+    async fn a_caller_is_distinguished_from_others() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = listener.local_addr().unwrap();
         tokio::spawn(async move {

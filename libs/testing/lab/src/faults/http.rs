@@ -29,7 +29,7 @@ const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The error that makes hyper close a connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("connection closed by a fault rule")]
-struct Cut;
+struct ConnectionCut;
 
 /// A fault-injecting proxy in front of the API server. Dropping it closes the listener and all connections.
 #[derive(Debug)]
@@ -134,16 +134,16 @@ impl Relay {
 
     async fn serve(self, client: TcpStream) {
         let _ = client.set_nodelay(true);
-        let service = service_fn(move |request| self.clone().answer(request));
+        let service = service_fn(move |request| self.clone().handle_request(request));
         // Connection errors are left for the client to detect.
         let _ = hyper::server::conn::http1::Builder::new()
             .serve_connection(TokioIo::new(client), service)
             .await;
     }
 
-    async fn answer(self, request: Request<Incoming>) -> Result<Response<Body>, Cut> {
+    async fn handle_request(self, request: Request<Incoming>) -> Result<Response<Body>, ConnectionCut> {
         let (mut head, body) = request.into_parts();
-        let body = body.collect().await.map_err(|_| Cut)?.to_bytes();
+        let body = body.collect().await.map_err(|_| ConnectionCut)?.to_bytes();
         let whole = head.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
         let (from, path) = split_identity(&whole);
         let parts = RequestParts {
@@ -156,7 +156,7 @@ impl Relay {
         if let Some(fault) = fault {
             tracing::debug!(from, method = %head.method, path, ?fault, "injecting a fault into a request");
         }
-        head.uri = path.parse().map_err(|_| Cut)?;
+        head.uri = path.parse().map_err(|_| ConnectionCut)?;
         remove_hop_by_hop_headers(&mut head.headers);
         head.headers.remove(HOST);
         let request = Request::from_parts(head, body);
@@ -173,27 +173,27 @@ impl Relay {
                 tokio::time::sleep(late).await;
                 answer
             }
-            Some(HttpFault::CutRequest) => Err(Cut),
-            Some(HttpFault::CutReply) => self.forward(request, Duration::ZERO).await.and(Err(Cut)),
+            Some(HttpFault::CutRequest) => Err(ConnectionCut),
+            Some(HttpFault::CutReply) => self.forward(request, Duration::ZERO).await.and(Err(ConnectionCut)),
             Some(HttpFault::LateCommit(late)) => {
                 tokio::spawn(async move { self.forward(request, late).await.map(drop) });
-                Err(Cut)
+                Err(ConnectionCut)
             }
-            Some(HttpFault::Answer(code)) => error_response(code),
+            Some(HttpFault::Respond(code)) => error_response(code),
         }
     }
 
     /// Forwards a request after the delay `late`, even if the client disconnects in the meantime.
-    async fn forward(&self, request: Request<Bytes>, late: Duration) -> Result<Response<Body>, Cut> {
+    async fn forward(&self, request: Request<Bytes>, late: Duration) -> Result<Response<Body>, ConnectionCut> {
         let upstream = self.upstream.clone();
         let sent = tokio::spawn(async move {
             tokio::time::sleep(late).await;
             upstream.send(request.map(Body::from)).await
         });
-        let answer = sent.await.map_err(|_| Cut)?;
+        let answer = sent.await.map_err(|_| ConnectionCut)?;
         let mut answer = answer.map_err(|error| {
             tracing::debug!(%error, "the API server is unreachable");
-            Cut
+            ConnectionCut
         })?;
         remove_hop_by_hop_headers(answer.headers_mut());
         Ok(answer)
@@ -216,7 +216,7 @@ fn remove_hop_by_hop_headers(headers: &mut HeaderMap) {
 }
 
 /// Builds an error response in the API server's format.
-fn error_response(code: u16) -> Result<Response<Body>, Cut> {
+fn error_response(code: u16) -> Result<Response<Body>, ConnectionCut> {
     let reason = match code {
         403 => "Forbidden",
         404 => "NotFound",
@@ -240,7 +240,7 @@ fn error_response(code: u16) -> Result<Response<Body>, Cut> {
         .status(code)
         .header("content-type", "application/json")
         .body(Body::from(status.to_string().into_bytes()))
-        .map_err(|_| Cut)
+        .map_err(|_| ConnectionCut)
 }
 
 #[cfg(test)]

@@ -150,11 +150,14 @@ impl Link {
         let _ = server.set_nodelay(true);
         let (from_client, to_client) = client.into_split();
         let (from_server, to_server) = server.into_split();
-        tokio::join!(self.carry(from_client, to_server), self.carry(from_server, to_client));
+        tokio::join!(
+            self.forward(from_client, to_server),
+            self.forward(from_server, to_client)
+        );
     }
 
     /// Forwards one direction, including end of stream.
-    async fn carry(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+    async fn forward(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let (sender, mut in_flight) = mpsc::channel(IN_FLIGHT_READS);
         let read = async move {
             let mut buffer = vec![0; READ_BUFFER_BYTES];
@@ -230,7 +233,7 @@ impl Link {
 mod tests {
     use super::*;
 
-    const SILENCE: Duration = Duration::from_millis(300);
+    const NO_REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
     async fn echo_through(network: &FaultNetwork, relay: &str) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -268,7 +271,7 @@ mod tests {
 
         let cut = network.apply(rule(std::env::args().next().as_deref(), LinkFault::Cut));
         a.write_u8(1).await.unwrap();
-        assert!(tokio::time::timeout(SILENCE, a.read_u8()).await.is_err());
+        assert!(tokio::time::timeout(NO_REPLY_TIMEOUT, a.read_u8()).await.is_err());
         round_trip(&mut b).await;
         drop(cut);
         assert_eq!(a.read_u8().await.unwrap(), 1);

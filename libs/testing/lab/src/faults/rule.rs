@@ -26,7 +26,7 @@ pub enum HttpFault {
     /// therefore commit after the client has checked its outcome.
     LateCommit(Duration),
     /// The proxy responds with a `Status` of this code. The request never reaches the server.
-    Answer(u16),
+    Respond(u16),
 }
 
 /// A fault and the requests that it applies to. A filter that is not set matches every request.
@@ -50,10 +50,10 @@ pub struct RuleHandle {
 
 /// The rules of one proxy, in insertion order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rules(Arc<Mutex<Vec<Active>>>);
+pub(super) struct Rules(Arc<Mutex<Vec<ActiveRule>>>);
 
 #[derive(Debug)]
-struct Active {
+struct ActiveRule {
     id: u64,
     rule: HttpRule,
     hits: watch::Sender<u32>,
@@ -137,7 +137,7 @@ impl RuleHandle {
     ///
     /// # Errors
     /// `FaultNotReached` if `limit` elapses first.
-    pub async fn reached(&mut self, times: u32, limit: Duration) -> Result<(), LabError> {
+    pub async fn wait_for_hits(&mut self, times: u32, limit: Duration) -> Result<(), LabError> {
         let reached = tokio::time::timeout(limit, self.hits.wait_for(|hits| *hits >= times)).await;
         if matches!(reached, Ok(Ok(_))) {
             return Ok(());
@@ -151,7 +151,7 @@ impl RuleHandle {
     }
 
     /// Removes the rule. Requests that were already dropped are not delivered.
-    pub fn lift(self) {}
+    pub fn remove(self) {}
 }
 
 impl Drop for RuleHandle {
@@ -165,7 +165,7 @@ impl Rules {
         let (sender, hits) = watch::channel(0);
         let mut active = self.lock();
         let id = active.iter().map(|active| active.id).max().map_or(0, |id| id + 1);
-        active.push(Active { id, rule, hits: sender });
+        active.push(ActiveRule { id, rule, hits: sender });
         drop(active);
         RuleHandle {
             id,
@@ -177,13 +177,13 @@ impl Rules {
     /// The fault of the first rule that matches and is not used up.
     pub(super) fn take(&self, request: RequestParts<'_>) -> Option<HttpFault> {
         let active = self.lock();
-        let left = |active: &&Active| active.rule.times.is_none_or(|times| *active.hits.borrow() < times);
+        let left = |active: &&ActiveRule| active.rule.times.is_none_or(|times| *active.hits.borrow() < times);
         let found = active.iter().filter(left).find(|active| active.rule.matches(request))?;
         found.hits.send_modify(|hits| *hits = hits.saturating_add(1));
         Some(found.rule.fault)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Active>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<ActiveRule>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn rules_take_what_they_name() {
         let rules = Rules::default();
-        let any = HttpRule::new(HttpFault::Answer(500));
+        let any = HttpRule::new(HttpFault::Respond(500));
         let named = any
             .clone()
             .from("bloodraven-status-writer")
@@ -230,10 +230,10 @@ mod tests {
         ] {
             assert_eq!(rules.take(other), Some(HttpFault::CutReply), "{other:?}");
         }
-        assert_eq!(rules.take(WRITE), Some(HttpFault::Answer(500)));
+        assert_eq!(rules.take(WRITE), Some(HttpFault::Respond(500)));
         assert_eq!(rules.take(WRITE), Some(HttpFault::CutReply), "the first is used up");
         assert_eq!((handle.hits(), last.hits()), (1, 5));
-        last.lift();
+        last.remove();
         assert_eq!(rules.take(WRITE), None);
     }
 }

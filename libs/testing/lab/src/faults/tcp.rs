@@ -133,13 +133,13 @@ async fn relay(client: TcpStream, faults: Faults) {
     let (from_client, mut into_client) = client.into_split();
     let (from_server, mut into_server) = server.into_split();
     tokio::join!(
-        carry(from_client, &mut into_server, faults.to_server),
-        carry(from_server, &mut into_client, faults.to_client),
+        forward(from_client, &mut into_server, faults.to_server),
+        forward(from_server, &mut into_client, faults.to_client),
     );
 }
 
 /// Forwards one direction until end of stream has been delivered.
-async fn carry(mut from: OwnedReadHalf, into: &mut OwnedWriteHalf, fault: watch::Receiver<TcpFault>) {
+async fn forward(mut from: OwnedReadHalf, into: &mut OwnedWriteHalf, fault: watch::Receiver<TcpFault>) {
     let (sender, arriving) = mpsc::channel(IN_FLIGHT_READS);
     let send = async move {
         let mut buffer = vec![0; READ_BUFFER_BYTES];

@@ -53,11 +53,11 @@ pub(crate) fn plan(lab_dir: &Path, key: &Account, ports: &mut PortPlan) -> Resul
 /// Whether the server answers queries for its zone.
 pub(crate) async fn is_ready(node: &KnotNode) -> bool {
     // A query for the SOA record of example.com, with the length prefix that DNS over TCP requires.
-    const QUESTION: &[u8] = b"\0\x1d\0\x01\0\0\0\x01\0\0\0\0\0\0\x07example\x03com\0\0\x06\0\x01";
+    const READINESS_QUERY: &[u8] = b"\0\x1d\0\x01\0\0\0\x01\0\0\0\0\0\0\x07example\x03com\0\0\x06\0\x01";
     const ANSWER_CODE: usize = 5;
     let ask = async {
         let mut stream = TcpStream::connect(node.address()).await?;
-        stream.write_all(QUESTION).await?;
+        stream.write_all(READINESS_QUERY).await?;
         let mut answer = [0_u8; 14];
         stream.read_exact(&mut answer).await?;
         Ok::<bool, std::io::Error>(answer.get(ANSWER_CODE).is_some_and(|flags| flags & 0x0f == 0))
@@ -68,7 +68,7 @@ pub(crate) async fn is_ready(node: &KnotNode) -> bool {
 }
 
 /// Runs `knotc` against the server.
-pub(crate) fn control(node: &KnotNode, args: &[&str]) -> Result<String, LabError> {
+pub(crate) fn run_knotc(node: &KnotNode, args: &[&str]) -> Result<String, LabError> {
     let mut command = ExtractedTree::of(Part::Knot)?.std_command("usr/sbin/knotc")?;
     command.arg("--socket").arg(&node.socket).args(args);
     Ok(run("knot", &mut command)?)

@@ -26,7 +26,7 @@ const REPLICATION_PRIVILEGES: &str = "REPLICATION SLAVE, BACKUP_ADMIN";
 /// guard.
 const FENCE_PRIVILEGES: &str = "SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN";
 /// The MySQL event that fences the server when no sidecar does.
-const GUARD: &str = include_str!("../../../../../bins/sidecar/guard.sql");
+const GUARD_SQL: &str = include_str!("../../../../../bins/sidecar/guard.sql");
 /// Schema for the controllers' own objects, such as the guard event.
 const CONTROLLER_SCHEMA: &str = "bloodraven";
 
@@ -111,16 +111,16 @@ impl LocalServer<'_> {
     /// `MySql` if a statement fails.
     pub async fn create_accounts(&self, credentials: &Credentials, guarded: bool) -> Result<(), LabError> {
         let mut conn = self.connect().await?;
-        let (definer, reset) = names(conn.server_version());
+        let (definer, reset) = version_specific_sql(conn.server_version());
         let mut statements = Vec::new();
         if guarded {
             // Without the lock, the guard would fence the server during setup.
             statements.push("DO GET_LOCK('bloodraven.lease', 0)".to_owned());
         }
         statements.extend(["SET SESSION sql_log_bin = 0", "SET GLOBAL read_only = OFF"].map(str::to_owned));
-        statements.extend(accounts(credentials, definer));
+        statements.extend(account_statements(credentials, definer));
         if guarded {
-            statements.extend(guard());
+            statements.extend(guard_statements());
         }
         statements.extend(["SET GLOBAL super_read_only = ON", reset].map(str::to_owned));
         for statement in statements {
@@ -210,7 +210,7 @@ impl LocalServer<'_> {
 }
 
 /// The statements that create all accounts and schemas. `definer` is the privilege to set any definer.
-fn accounts(credentials: &Credentials, definer: &str) -> Vec<String> {
+fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
     let accounts = [
         &credentials.bloodraven,
         &credentials.replication,
@@ -246,7 +246,7 @@ fn accounts(credentials: &Credentials, definer: &str) -> Vec<String> {
 }
 
 /// The privilege to set any definer and the statement that resets the binary log. Both were renamed in 8.2.
-fn names(version: (u16, u16, u16)) -> (&'static str, &'static str) {
+fn version_specific_sql(version: (u16, u16, u16)) -> (&'static str, &'static str) {
     if version < (8, 2, 0) {
         ("SET_USER_ID", "RESET MASTER")
     } else {
@@ -255,8 +255,8 @@ fn names(version: (u16, u16, u16)) -> (&'static str, &'static str) {
 }
 
 /// Splits `guard.sql` into statements, as the `mysql` client would.
-fn guard() -> Vec<String> {
-    let (plain, event) = GUARD.split_once("DELIMITER $$").unwrap_or((GUARD, ""));
+fn guard_statements() -> Vec<String> {
+    let (plain, event) = GUARD_SQL.split_once("DELIMITER $$").unwrap_or((GUARD_SQL, ""));
     let is_statement = |text: &&str| text.lines().any(|line| !line.is_empty() && !line.starts_with("--"));
     let event = event.split_once("$$").map_or(event, |(event, _)| event);
     let statements = plain.split(";\n").chain([event]).filter(is_statement);
@@ -270,12 +270,12 @@ async fn disconnect(conn: Conn) {
 
 #[cfg(test)]
 mod tests {
-    use super::guard;
+    use super::guard_statements;
 
     /// `guard.sql` is split into statements without splitting the event body.
     #[test]
     fn the_guards_statements() {
-        let statements = guard();
+        let statements = guard_statements();
         let (event, others) = statements.split_last().unwrap();
         assert!(
             event.contains("CREATE DEFINER") && event.trim_end().ends_with("END"),

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use crate::error::LabError;
 use crate::files;
 use crate::install::{ExtractedTree, Part};
-use crate::options::{CacheProgram, LabOptions, SiteOptions};
+use crate::options::{CacheImplementation, LabOptions, SiteOptions};
 use crate::ports::PortPlan;
 use crate::process::{ProcessName, ProcessSpec};
 use crate::state::{Account, ValkeyNode};
@@ -39,9 +39,9 @@ pub(crate) fn plan(
         log: dir.join("valkey.log"),
     };
     let (program, args) = match &options.cache {
-        CacheProgram::Valkey => valkey(&dir)?,
-        CacheProgram::StandIn => (stand_in()?, dragonfly(&node, &dir, primary, account)),
-        CacheProgram::Dragonfly(program) => {
+        CacheImplementation::Valkey => valkey(&dir)?,
+        CacheImplementation::StandIn => (stand_in()?, dragonfly(&node, &dir, primary, account)),
+        CacheImplementation::Dragonfly(program) => {
             let mut args = dragonfly(&node, &dir, primary, account);
             // By default Dragonfly checks online for updates and uses all of the machine's cores and memory.
             let own = ["--version_check=false", "--proactor_threads=1", "--maxmemory=256mb"];
@@ -50,7 +50,7 @@ pub(crate) fn plan(
         }
     };
     files::create_private_dir(&dir).map_err(|source| LabError::io("create", &dir, source))?;
-    if options.cache == CacheProgram::Valkey {
+    if options.cache == CacheImplementation::Valkey {
         files::write_private(
             &dir.join(CONFIG),
             valkey_config(&node, &dir, primary, account).as_bytes(),

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use bloodraven_sim::campaign::{Campaign, Caught, Report, catch_mutants};
+use bloodraven_sim::campaign::{Campaign, MutantResult, Report, test_mutants};
 use bloodraven_sim::mutant::Mutant;
-use bloodraven_sim::story::{Playback, Plot, Script, Trace, shrink, tell};
+use bloodraven_sim::story::{RunOptions, ScenarioKind, Script, Trace, run_script, shrink};
 use clap::Parser;
 
 /// A simulation makes many small allocations. The default allocator would take a quarter of the run time.
@@ -24,8 +24,8 @@ struct Options {
     seeds: Seeds,
     /// Scenario family: planned, lease, semi-sync, cache or service. Default: every family with all seeds, or planned
     /// with --seed.
-    #[arg(long, value_parser = parse_plot)]
-    plot: Option<Plot>,
+    #[arg(long, value_parser = parse_scenario_kind)]
+    plot: Option<ScenarioKind>,
     /// Run only this seed and print its script and result.
     #[arg(long)]
     seed: Option<u64>,
@@ -106,8 +106,8 @@ fn parse_part(text: &str) -> Result<Part, String> {
     }
 }
 
-fn parse_plot(text: &str) -> Result<Plot, String> {
-    let found = Plot::ALL.into_iter().find(|plot| plot.name() == text);
+fn parse_scenario_kind(text: &str) -> Result<ScenarioKind, String> {
+    let found = ScenarioKind::ALL.into_iter().find(|plot| plot.name() == text);
     found.ok_or_else(|| format!("unknown plot {text:?}; --help lists the plots"))
 }
 
@@ -134,8 +134,10 @@ fn run(options: &Options) -> anyhow::Result<bool> {
     }
     let with_mutants = (options.mutants || options.json.is_some()) && options.mutant_seeds > 0;
     let mutants = if with_mutants { run_mutants(options) } else { Vec::new() };
-    let plots = options.plot.map_or_else(|| Plot::ALL.to_vec(), |plot| vec![plot]);
-    let reports: Vec<(Plot, Report)> = plots
+    let plots = options
+        .plot
+        .map_or_else(|| ScenarioKind::ALL.to_vec(), |plot| vec![plot]);
+    let reports: Vec<(ScenarioKind, Report)> = plots
         .into_iter()
         .map(|plot| (plot, run_campaign(options, plot)))
         .collect();
@@ -147,7 +149,7 @@ fn run(options: &Options) -> anyhow::Result<bool> {
     Ok(!violated && mutants.iter().all(|caught| caught.by.is_some()))
 }
 
-fn run_campaign(options: &Options, plot: Plot) -> Report {
+fn run_campaign(options: &Options, plot: ScenarioKind) -> Report {
     let began = std::time::Instant::now();
     let campaign = Campaign {
         plot,
@@ -155,7 +157,7 @@ fn run_campaign(options: &Options, plot: Plot) -> Report {
         jobs: options.jobs,
         at_most: options.minutes.map(|minutes| Duration::from_secs(60 * minutes)),
     };
-    let report = campaign.play(|_, _| {});
+    let report = campaign.run(|_, _| {});
     let elapsed = began.elapsed();
     println!(
         "{}: {} seeds, {} with violations, {} runs, {} distinct end states, {:.0?} virtual in {elapsed:.1?}",
@@ -164,7 +166,7 @@ fn run_campaign(options: &Options, plot: Plot) -> Report {
         report.violations,
         report.runs,
         report.ends.len(),
-        report.told
+        report.virtual_time
     );
     for (outcome, times) in &report.outcomes {
         println!("  {times:>8} {outcome}");
@@ -175,10 +177,10 @@ fn run_campaign(options: &Options, plot: Plot) -> Report {
     report
 }
 
-fn run_mutants(options: &Options) -> Vec<Caught> {
+fn run_mutants(options: &Options) -> Vec<MutantResult> {
     let Part { number, of } = options.mutant_part;
     let played: Vec<Mutant> = Mutant::ALL.iter().copied().skip(number - 1).step_by(of).collect();
-    let caught = catch_mutants(&played, options.mutant_seeds, options.jobs, |caught| match &caught.by {
+    let caught = test_mutants(&played, options.mutant_seeds, options.jobs, |caught| match &caught.by {
         Some((seed, violation)) => println!(
             "{:<32} seed {seed:<5} {:<12} {}",
             caught.mutant.to_string(),
@@ -198,7 +200,7 @@ fn run_mutants(options: &Options) -> Vec<Caught> {
 }
 
 /// Builds the JSON summary. A seed counts once, even though it runs once per plot.
-fn build_summary(reports: &[(Plot, Report)], mutants: &[Caught]) -> serde_json::Value {
+fn build_summary(reports: &[(ScenarioKind, Report)], mutants: &[MutantResult]) -> serde_json::Value {
     let sum = |number: fn(&Report) -> u64| reports.iter().map(|(_, report)| number(report)).sum::<u64>();
     serde_json::json!({
         "seeds": reports.iter().map(|(_, report)| report.seeds).min().unwrap_or_default(),
@@ -213,18 +215,18 @@ fn build_summary(reports: &[(Plot, Report)], mutants: &[Caught]) -> serde_json::
 }
 
 fn run_seed(options: &Options, seed: u64) -> anyhow::Result<bool> {
-    let plot = options.mutant.map_or(Plot::Planned, Mutant::plot);
-    let mut script = Script::about(options.plot.unwrap_or(plot), seed);
+    let plot = options.mutant.map_or(ScenarioKind::Planned, Mutant::scenario_kind);
+    let mut script = Script::generate(options.plot.unwrap_or(plot), seed);
     if let Some(Numbers(numbers)) = &options.only {
-        script = script.only(numbers);
+        script = script.with_only(numbers);
     }
     if options.calm {
-        script = script.calm();
+        script = script.without_random_faults();
     }
     println!("{script}");
-    let told = tell(
+    let told = run_script(
         &script,
-        Playback {
+        RunOptions {
             journal: options.trace,
             mutant: options.mutant,
         },
@@ -249,7 +251,7 @@ fn run_seed(options: &Options, seed: u64) -> anyhow::Result<bool> {
         return Ok(true);
     };
     if options.only.is_none() && !options.calm {
-        let playback = Playback {
+        let playback = RunOptions {
             journal: false,
             mutant: options.mutant,
         };
@@ -275,10 +277,10 @@ fn replay_command(script: &Script, smallest: &Script, mutant: Option<Mutant>) ->
         script.seed,
         kept.join(",")
     );
-    if *smallest == smallest.calm() {
+    if *smallest == smallest.without_random_faults() {
         command += " --calm";
     }
-    if script.plot != Plot::Planned {
+    if script.plot != ScenarioKind::Planned {
         command += &format!(" --plot {}", script.plot.name());
     }
     if let Some(mutant) = mutant {
@@ -313,8 +315,11 @@ mod tests {
             runs,
             ..Report::default()
         };
-        let reports = [(Plot::Planned, played(20, 0, 31)), (Plot::Lease, played(20, 1, 9))];
-        let caught = |by| Caught {
+        let reports = [
+            (ScenarioKind::Planned, played(20, 0, 31)),
+            (ScenarioKind::Lease, played(20, 1, 9)),
+        ];
+        let caught = |by| MutantResult {
             mutant: Mutant::FenceNotSent,
             by,
         };

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    ApplicationSession, AuthorityTaken, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession,
-    GuardObservation, ReplicationSource, SemiSync, ServerAddress, ServerExamination, ServerObservation, TableLocks,
+    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, GuardObservation,
+    ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination, ServerObservation, TableLocks,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
@@ -14,12 +14,12 @@ use bloodraven_types::observation::ScheduledEvent;
 use super::{SimSession, WAIT_POLL_INTERVAL};
 use crate::mutant::Mutant;
 use crate::server::{Link, Server};
-use crate::statement::{Answer, Kind, Statement, no_answer, refused};
+use crate::statement::{Kind, Response, Statement, no_response_error, refused};
 
 impl SimSession {
     /// Makes one round trip, then accesses the server model directly.
     async fn inspect<T>(&mut self, read: impl FnOnce(&mut Server, Duration) -> T) -> Result<T, DatabaseError> {
-        self.executed().await?;
+        self.read_gtid_executed().await?;
         let mut state = self.world.state();
         let now = state.now();
         let answer = state.servers.get_mut(&self.site).map(|server| read(server, now));
@@ -34,34 +34,34 @@ impl DatabaseSession for SimSession {
 
     async fn observe(&mut self) -> Result<ServerObservation, DatabaseError> {
         let answer = self.call(Statement::Observe).await?;
-        let Answer::Observation(observation) = answer else {
+        let Response::Observation(observation) = answer else {
             return Err(self.unexpected(Kind::Observe));
         };
         Ok(*observation)
     }
 
-    async fn executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
+    async fn read_gtid_executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
         let answer = self.call(Statement::Executed).await?;
-        let Answer::Executed(uuid, set) = answer else {
+        let Response::Executed(uuid, set) = answer else {
             return Err(self.unexpected(Kind::Executed));
         };
         Ok((uuid, set))
     }
 
-    async fn purged(&mut self) -> Result<String, DatabaseError> {
+    async fn read_gtid_purged(&mut self) -> Result<String, DatabaseError> {
         self.examine().await.map(|examined| examined.gtid_purged)
     }
 
     async fn has_tables(&mut self) -> Result<bool, DatabaseError> {
-        self.executed().await?;
+        self.read_gtid_executed().await?;
         let state = self.world.state();
         Ok(state.servers.get(&self.site).is_some_and(|server| server.has_tables))
     }
 
     /// Every simulated server has the guard's event. The event runs while the scheduler is on; a read-only server need
     /// not be running it yet.
-    async fn guard(&mut self) -> Result<GuardObservation, DatabaseError> {
-        self.executed().await?;
+    async fn read_guard_state(&mut self) -> Result<GuardObservation, DatabaseError> {
+        self.read_gtid_executed().await?;
         let state = self.world.state();
         let server = state.servers.get(&self.site);
         let runs = server.is_some_and(|server| server.event_scheduler) && !state.has_mutant(Mutant::GuardMissing);
@@ -73,43 +73,43 @@ impl DatabaseSession for SimSession {
         })
     }
 
-    async fn take_authority(&mut self) -> Result<AuthorityTaken, DatabaseError> {
-        let answer = self.call(Statement::TakeAuthority).await?;
-        let Answer::Taken(taken) = answer else {
-            return Err(self.unexpected(Kind::TakeAuthority));
+    async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
+        let answer = self.call(Statement::AcquireRoleLock).await?;
+        let Response::Taken(taken) = answer else {
+            return Err(self.unexpected(Kind::AcquireRoleLock));
         };
         Ok(taken)
     }
 
-    async fn release_authority(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::ReleaseAuthority).await
+    async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::ReleaseRoleLock).await
     }
 
     async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::SetSuperReadOnly).await
+        self.execute(Statement::SetSuperReadOnly).await
     }
 
-    async fn open_for_writes(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::OpenForWrites).await
+    async fn make_writable(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::OpenForWrites).await
     }
 
     async fn application_sessions(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
         let answer = self.call(Statement::ApplicationSessions).await?;
-        let Answer::Applications(sessions) = answer else {
+        let Response::Applications(sessions) = answer else {
             return Err(self.unexpected(Kind::ApplicationSessions));
         };
         Ok(sessions)
     }
 
     async fn kill(&mut self, session: u64) -> Result<(), DatabaseError> {
-        self.done(Statement::Kill(session)).await
+        self.execute(Statement::Kill(session)).await
     }
 
     async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
         let mut denied = Vec::new();
         for session in sessions {
             match self.kill(session.id).await {
-                Err(error) if error.is_denied_kill() => denied.push(session.id),
+                Err(error) if error.is_kill_denied() => denied.push(session.id),
                 killed => killed?,
             }
         }
@@ -126,7 +126,7 @@ impl DatabaseSession for SimSession {
 
     async fn commit_activity(&mut self) -> Result<CommitActivity, DatabaseError> {
         let mut activity = CommitActivity::default();
-        activity.semi_sync = self.semi_sync().await?.source;
+        activity.semi_sync = self.read_semi_sync().await?.source;
         (activity.waiting, activity.gtid_executed) = self
             .inspect(|server, now| (server.waiting_commit(now), server.reported_gtid_set()))
             .await?;
@@ -146,12 +146,12 @@ impl DatabaseSession for SimSession {
         Ok(None)
     }
 
-    async fn changes_no_data(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
+    async fn has_no_data_changes(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
         self.inspect(|server, _| server.without_data.contains(transactions))
             .await
     }
 
-    async fn commit_empty(&mut self, transactions: &GtidSet) -> Result<(), DatabaseError> {
+    async fn commit_empty_transactions(&mut self, transactions: &GtidSet) -> Result<(), DatabaseError> {
         self.inspect(|server, now| server.commit_empty(transactions, now)).await
     }
 
@@ -173,7 +173,7 @@ impl DatabaseSession for SimSession {
 
     async fn fence_blockers(&mut self, longer_than: Duration) -> Result<Vec<BlockingSession>, DatabaseError> {
         let answer = self.call(Statement::FenceBlockers(longer_than)).await?;
-        let Answer::Blockers(blockers) = answer else {
+        let Response::Blockers(blockers) = answer else {
             return Err(self.unexpected(Kind::FenceBlockers));
         };
         Ok(blockers)
@@ -181,37 +181,37 @@ impl DatabaseSession for SimSession {
 
     async fn examine(&mut self) -> Result<ServerExamination, DatabaseError> {
         let answer = self.call(Statement::Examine).await?;
-        let Answer::Examination(examination) = answer else {
+        let Response::Examination(examination) = answer else {
             return Err(self.unexpected(Kind::Examine));
         };
         Ok(*examination)
     }
 
-    async fn semi_sync(&mut self) -> Result<SemiSync, DatabaseError> {
+    async fn read_semi_sync(&mut self) -> Result<SemiSync, DatabaseError> {
         let answer = self.call(Statement::SemiSync).await?;
-        let Answer::SemiSync(semi_sync) = answer else {
+        let Response::SemiSync(semi_sync) = answer else {
             return Err(self.unexpected(Kind::SemiSync));
         };
         Ok(semi_sync)
     }
 
-    async fn protect_commits(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
-        self.done(Statement::ProtectCommits(wait_count)).await
+    async fn require_semi_sync_acks(&mut self, wait_count: u32) -> Result<(), DatabaseError> {
+        self.execute(Statement::ProtectCommits(wait_count)).await
     }
 
     async fn set_semi_sync_source(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.done(Statement::SetSemiSyncSource(enabled)).await
+        self.execute(Statement::SetSemiSyncSource(enabled)).await
     }
 
     async fn set_semi_sync_replica(&mut self, enabled: bool) -> Result<(), DatabaseError> {
-        self.done(Statement::SetSemiSyncReplica(enabled)).await
+        self.execute(Statement::SetSemiSyncReplica(enabled)).await
     }
 
-    async fn fence_unacknowledged(&mut self) -> Result<(), DatabaseError> {
-        let outcome = self.done(Statement::FenceUnacknowledged).await;
+    async fn fence_with_unacknowledged_commits(&mut self) -> Result<(), DatabaseError> {
+        let outcome = self.execute(Statement::FenceUnacknowledged).await;
         if matches!(outcome, Err(DatabaseError::Refused { .. })) {
             self.set_semi_sync_source(true).await?;
-            self.let_in().await?;
+            self.disable_offline_mode().await?;
         }
         outcome
     }
@@ -221,20 +221,24 @@ impl DatabaseSession for SimSession {
             return Err(refused(&self.site, Kind::WaitForExecuted, 1772, "malformed GTID set"));
         };
         let end = self.world.time.now() + timeout;
-        self.done(Statement::WaitForExecuted).await?;
+        self.execute(Statement::WaitForExecuted).await?;
         loop {
             let (gone, applied) = {
                 let state = self.world.state();
                 let server = state.servers.get(&self.site);
-                let cut = !state.reaches_site(self.world.who(), &self.site);
-                let gone =
-                    cut || server.is_none_or(|one| one.answers() != Link::Up || !one.sessions.contains_key(&self.id));
+                let cut = !state.can_reach_site(self.world.process_name(), &self.site);
+                let gone = cut
+                    || server.is_none_or(|one| one.reachability() != Link::Up || !one.sessions.contains_key(&self.id));
                 let applied = server.is_some_and(|one| one.executed().contains(&wanted));
-                (gone, applied || state.believes_caught_up())
+                (gone, applied || state.assumes_caught_up())
             };
             if gone {
                 self.broken = true;
-                return Err(no_answer(&self.site, Kind::WaitForExecuted, "the connection is broken"));
+                return Err(no_response_error(
+                    &self.site,
+                    Kind::WaitForExecuted,
+                    "the connection is broken",
+                ));
             }
             let now = self.world.time.now();
             if applied || now >= end {
@@ -248,70 +252,70 @@ impl DatabaseSession for SimSession {
     }
 
     async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::StopReplica).await
+        self.execute(Statement::StopReplica).await
     }
 
-    async fn waits_for_rest(&mut self) -> Result<bool, DatabaseError> {
-        let answer = self.call(Statement::WaitsForRest).await?;
-        let Answer::Waits(waits) = answer else {
-            return Err(self.unexpected(Kind::WaitsForRest));
+    async fn has_unapplied_relay_log(&mut self) -> Result<bool, DatabaseError> {
+        let answer = self.call(Statement::HasPartialTransaction).await?;
+        let Response::Waits(waits) = answer else {
+            return Err(self.unexpected(Kind::HasPartialTransaction));
         };
         Ok(waits)
     }
 
-    async fn end_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::EndWaitingAppliers).await
+    async fn kill_waiting_appliers(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::KillWaitingAppliers).await
     }
 
-    async fn receive_from(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.done(Statement::ReceiveFrom(source.clone())).await
+    async fn repoint_receiver(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+        self.execute(Statement::ReceiveFrom(source.clone())).await
     }
 
     async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::ResetReplicaAll).await
+        self.execute(Statement::ResetReplicaAll).await
     }
 
     async fn change_source(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.done(Statement::ChangeSource(source.clone())).await
+        self.execute(Statement::ChangeSource(source.clone())).await
     }
 
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {
-        self.done(Statement::ApplyRelayLog { drop_delay }).await
+        self.execute(Statement::ApplyRelayLog { drop_delay }).await
     }
 
     async fn stop_receiver(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::StopReceiver).await
+        self.execute(Statement::StopReceiver).await
     }
 
     async fn start_receiver(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::StartReceiver).await
+        self.execute(Statement::StartReceiver).await
     }
 
     async fn start_replica(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::StartReplica).await
+        self.execute(Statement::StartReplica).await
     }
 
     async fn scheduled_events(&mut self) -> Result<Vec<ScheduledEvent>, DatabaseError> {
         let answer = self.call(Statement::ScheduledEvents).await?;
-        let Answer::Events(events) = answer else {
+        let Response::Events(events) = answer else {
             return Err(self.unexpected(Kind::ScheduledEvents));
         };
         Ok(events)
     }
 
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
-        self.done(Statement::EnableEvent(event.clone())).await
+        self.execute(Statement::EnableEvent(event.clone())).await
     }
 
-    async fn shut_for_clone(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::ShutForClone).await
+    async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::PrepareForClone).await
     }
 
     async fn clone_from(&mut self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.done(Statement::CloneFrom(donor.clone())).await
+        self.execute(Statement::CloneFrom(donor.clone())).await
     }
 
-    async fn let_in(&mut self) -> Result<(), DatabaseError> {
-        self.done(Statement::LetIn).await
+    async fn disable_offline_mode(&mut self) -> Result<(), DatabaseError> {
+        self.execute(Statement::DisableOfflineMode).await
     }
 }

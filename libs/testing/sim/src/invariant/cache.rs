@@ -9,7 +9,7 @@ use bloodraven_types::record::Sessions;
 use bloodraven_types::{Group, Phase, PlannedFailover, SiteName, StepState};
 
 use super::Invariant;
-use crate::cache::{CacheAnswers, SimCaches};
+use crate::cache::{CacheReachability, SimCaches};
 use crate::world::{World, WorldState};
 
 /// How long a claim read still authorizes a cache takeover: its maximum age when the command is sent, plus the network
@@ -18,12 +18,12 @@ const MAX_CLAIM_AGE: Duration = Duration::from_millis(200);
 
 impl WorldState {
     /// Checks that a record reports sessions as preserved only if the takeover moved every acknowledged write.
-    pub(super) fn judge_sessions(&mut self, last: Option<&PlannedFailover>, next: &PlannedFailover) {
+    pub(super) fn check_sessions(&mut self, last: Option<&PlannedFailover>, next: &PlannedFailover) {
         let preserved = |run: &PlannedFailover| {
             run.dragonfly.as_ref().and_then(|cache| cache.sessions) == Some(Sessions::Preserved)
         };
         if preserved(next) && !last.is_some_and(preserved) && self.caches().moved_all != Some(true) {
-            self.violate(
+            self.record_violation(
                 Invariant::TrueSessions,
                 "sessions are reported as preserved, but some were lost",
             );
@@ -33,20 +33,20 @@ impl WorldState {
 
 impl World {
     /// Checks the caches at the end of a simulation, after they have had time to recover from all faults.
-    pub(crate) fn judge_caches(&self, quiet: bool) {
+    pub(crate) fn check_caches(&self, quiet: bool) {
         let group = self.group();
         let mut state = self.state();
         let violations = state.caches().violations();
         for violation in violations {
-            state.violate(Invariant::OneTakeover, violation);
+            state.record_violation(Invariant::OneTakeover, violation);
         }
         if claim::holder(&group) == Claim::Free && !is_settled(&state, &group) {
             let detail = format!("{:?}, labels {:?}", group.status.dragonfly, state.caches().labels);
-            state.violate(Invariant::CachesSettle, detail);
+            state.record_violation(Invariant::CachesSettle, detail);
         }
         let sessions = group.run().and_then(|run| run.dragonfly.as_ref()?.sessions);
         if quiet && sessions != Some(Sessions::Preserved) {
-            state.violate(
+            state.record_violation(
                 Invariant::Progress,
                 format_args!("no faults were injected, but the sessions are {sessions:?}"),
             );
@@ -57,7 +57,7 @@ impl World {
 impl SimCaches {
     /// Checks an incoming takeover: the record or status must announce it, it must be the first for that intent, and
     /// its timeout must fit the group's budget.
-    pub(crate) fn judge_takeover(&self, takeover: &CacheTakeover) {
+    pub(crate) fn check_takeover(&self, takeover: &CacheTakeover) {
         let group = self.world.group();
         let (announced, whose) = announcement(&group);
         let budget = group
@@ -73,34 +73,34 @@ impl SimCaches {
         };
         let mut caches = self.state();
         if !announced && !rivalled {
-            caches.violate("a takeover was not announced in the record or status");
+            caches.record_violation("a takeover was not announced in the record or status");
         }
-        let asked = caches.asked.entry(whose).or_default();
+        let asked = caches.takeover_requests.entry(whose).or_default();
         *asked += 1;
         if *asked > 1 {
-            caches.violate("a takeover was requested twice");
+            caches.record_violation("a takeover was requested twice");
         }
         if takeover.timeout_seconds > budget.as_secs() + 1 {
             let seconds = takeover.timeout_seconds;
-            caches.violate(format!("takeover timeout is {seconds} s (limit {budget:?})"));
+            caches.record_violation(format!("takeover timeout is {seconds} s (limit {budget:?})"));
         }
     }
 
     /// Checks the promotion of a cache replica: its old master must be gone, or the record must show that the master's
     /// site is no longer the MySQL primary.
-    pub(crate) fn judge_lead(&self, replica: &SiteName) {
+    pub(crate) fn check_cache_promotion(&self, replica: &SiteName) {
         let group = self.world.group();
         let mut caches = self.state();
-        if claim::holder(&group) != Claim::Free && !announced_before_the_run(&group) {
-            caches.violate("a cache replica was promoted while a run or controller holds the claim");
+        if claim::holder(&group) != Claim::Free && !was_announced_before_run(&group) {
+            caches.record_violation("a cache replica was promoted while a run or controller holds the claim");
         }
-        let Some(master) = caches.servers.get(replica).and_then(|server| server.follows.clone()) else {
+        let Some(master) = caches.servers.get(replica).and_then(|server| server.replica_of.clone()) else {
             return;
         };
         let lives = caches
             .servers
             .get(&master)
-            .is_some_and(|server| server.follows.is_none() && server.answers != CacheAnswers::Gone);
+            .is_some_and(|server| server.replica_of.is_none() && server.reachability != CacheReachability::Gone);
         let moved = group
             .status
             .active_site
@@ -111,10 +111,10 @@ impl SimCaches {
                 .last_failover
                 .as_ref()
                 .is_some_and(|last| last.target != master);
-        let same = caches.servers.get(&master).map(|server| server.history)
-            == caches.servers.get(replica).map(|server| server.history);
+        let same = caches.servers.get(&master).map(|server| server.replication_id)
+            == caches.servers.get(replica).map(|server| server.replication_id);
         if lives && same && !moved {
-            caches.violate(format!(
+            caches.record_violation(format!(
                 "\"{replica}\" was promoted while its master at \"{master}\" is still running"
             ));
         }
@@ -123,7 +123,7 @@ impl SimCaches {
 
 /// Whether a cache promotion outside a run was announced while the claim was free. A run that took the claim later
 /// waits for that promotion.
-fn announced_before_the_run(group: &Group) -> bool {
+fn was_announced_before_run(group: &Group) -> bool {
     let promotion = group
         .status
         .dragonfly
@@ -164,7 +164,7 @@ fn is_settled(state: &WorldState, group: &Group) -> bool {
     match (status.phase, &status.active_site) {
         (CachePhase::Ready, Some(site)) => state.caches().is_served_by(group, site),
         // A replication cycle never resolves without help, so one cache must have been made master.
-        (CachePhase::Degraded, _) => !status.message.is_empty() && !state.caches().no_cache_leads(),
+        (CachePhase::Degraded, _) => !status.message.is_empty() && !state.caches().has_no_master(),
         (_, _) => false,
     }
 }

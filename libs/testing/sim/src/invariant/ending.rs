@@ -14,16 +14,16 @@ pub enum Expectation {
     /// No faults were injected, so the run must succeed.
     Success,
     /// The run must complete, with any outcome.
-    AnyEnd,
+    AnyOutcome,
 }
 
 impl WorldState {
     /// Checks that a terminal record matches the state of both servers, except for a server that was restarted,
     /// replaced or changed manually.
-    pub(crate) fn judge_end(&mut self, group: &Group, run: &PlannedFailover) {
+    pub(crate) fn check_terminal_record(&mut self, group: &Group, run: &PlannedFailover) {
         let Some(result) = run.result.clone() else { return };
         let untouched = |site: &SiteName| !self.witness.disturbed.contains_key(site);
-        let open = |site: &SiteName| self.servers.get(site).is_some_and(|server| server.serves_writes());
+        let open = |site: &SiteName| self.servers.get(site).is_some_and(|server| server.accepts_writes());
         let (target, source) = (&run.target_site, run.source_site.as_ref());
         let stalled = result.reason == Some(Reason::StatusStalled) || result.warnings.contains(&Warning::StatusStalled);
         let mut mismatches = Vec::new();
@@ -44,13 +44,13 @@ impl WorldState {
                 if let Some(source) = source.filter(|source| untouched(source) && !open(source)) {
                     mismatches.push(format!("rolled back, but \"{source}\" does not accept writes"));
                 }
-                mismatches.extend(self.not_restored(run, &result.warnings));
+                mismatches.extend(self.restore_failure(run, &result.warnings));
             }
             Outcome::SourceLeftFenced => {
                 if untouched(target) && open(target) {
                     mismatches.push(format!("the source was left fenced, but \"{target}\" accepts writes"));
                 }
-                if result.warnings.contains(&Warning::FenceNotAttributable) && self.fence_is_own(run) {
+                if result.warnings.contains(&Warning::FenceNotAttributable) && self.is_own_fence(run) {
                     mismatches.push("the run's own fence is reported as unattributable".to_owned());
                 }
             }
@@ -62,12 +62,12 @@ impl WorldState {
             Outcome::PromotedUnconfirmed | Outcome::ManualRecoveryRequired => {}
         }
         for mismatch in mismatches {
-            self.violate(Invariant::TrueEnd, mismatch);
+            self.record_violation(Invariant::TrueEnd, mismatch);
         }
     }
 
     /// Describes how a rollback failed to restore the target, unless a warning already reports the failure.
-    fn not_restored(&self, run: &PlannedFailover, warnings: &[Warning]) -> Option<String> {
+    fn restore_failure(&self, run: &PlannedFailover, warnings: &[Warning]) -> Option<String> {
         let target = self.servers.get(&run.target_site)?;
         if self.witness.disturbed.contains_key(&run.target_site) {
             return None;
@@ -81,7 +81,7 @@ impl WorldState {
 
     /// Whether a fence on the source can only be this run's: no administrator or other claimant changed the source or
     /// took control of the group.
-    fn fence_is_own(&self, run: &PlannedFailover) -> bool {
+    fn is_own_fence(&self, run: &PlannedFailover) -> bool {
         let source = run.source_site.as_ref();
         let touched = source.is_some_and(|source| self.witness.disturbed.contains_key(source));
         self.witness.rival.is_none() && !touched
@@ -100,28 +100,28 @@ fn is_recorded_target(group: &Group, target: &SiteName) -> bool {
 
 impl World {
     /// Records any violations at the end of a simulation, after the group has had time to recover from all faults.
-    pub fn judge_story(&self, expectation: Expectation) {
+    pub fn check_simulation_end(&self, expectation: Expectation) {
         let group = self.group();
         let mut state = self.state();
         let gone = state.api.read().is_err();
         if !gone {
-            state.judge_rest(&group);
+            state.check_cleanup(&group);
         }
-        state.judge_survival();
+        state.check_no_data_loss();
         if expectation == Expectation::Success {
-            state.judge_progress(&group);
+            state.check_progress(&group);
         }
     }
 }
 
 impl WorldState {
     /// Checks that the run has completed, its annotations are removed, and DNS points to the primary in the object.
-    fn judge_rest(&mut self, group: &Group) {
+    fn check_cleanup(&mut self, group: &Group) {
         if let Some(run) = group.run()
             && !run.phase.is_terminal()
         {
             let detail = format!("run {} is still {}: {}", run.run_id, run.phase, run.message);
-            self.violate(Invariant::Ends, detail);
+            self.record_violation(Invariant::Ends, detail);
             return;
         }
         for key in [
@@ -131,7 +131,7 @@ impl WorldState {
             annotation::MANAGER_ABSENT_SINCE,
         ] {
             if let Some(value) = group.annotation(key) {
-                self.violate(Invariant::Ends, format_args!("{key}={value} was not removed"));
+                self.record_violation(Invariant::Ends, format_args!("{key}={value} was not removed"));
             }
         }
         // A site that was removed from the spec has no address for DNS to point to.
@@ -142,7 +142,7 @@ impl WorldState {
         let free =
             bloodraven_failover::ownership::claim::holder(group) == bloodraven_failover::ownership::claim::Claim::Free;
         if free && primary.is_some() && pointed.is_some() && primary != pointed {
-            self.violate(
+            self.record_violation(
                 Invariant::Ends,
                 format_args!("DNS points to {pointed:?}, but the primary is {primary:?}"),
             );
@@ -150,9 +150,9 @@ impl WorldState {
     }
 
     /// Checks that every writable site has every acknowledged write.
-    pub(super) fn judge_survival(&mut self) {
+    pub(super) fn check_no_data_loss(&mut self) {
         let mut lost = Vec::new();
-        for server in self.servers.values().filter(|server| server.serves_writes()) {
+        for server in self.servers.values().filter(|server| server.accepts_writes()) {
             if self.witness.opened_by_hand.contains_key(&server.site) {
                 continue;
             }
@@ -160,7 +160,7 @@ impl WorldState {
                 .witness
                 .acknowledged
                 .iter()
-                .find(|one| !one.by_hand && !server.has(one.transaction));
+                .find(|one| !one.by_hand && !server.has_executed(one.transaction));
             if let Some(missing) = missing {
                 lost.push(format!(
                     "acknowledged {:?} is missing on \"{}\"",
@@ -169,18 +169,18 @@ impl WorldState {
             }
         }
         for detail in lost {
-            self.violate(Invariant::NothingLost, detail);
+            self.record_violation(Invariant::NothingLost, detail);
         }
     }
 
-    fn judge_progress(&mut self, group: &Group) {
+    fn check_progress(&mut self, group: &Group) {
         let result = group.run().and_then(|run| run.result.clone());
         let succeeded = result
             .as_ref()
             .is_some_and(|result| result.outcome == Outcome::Succeeded);
         let warned = result.as_ref().is_some_and(|result| !result.warnings.is_empty());
         if !succeeded || warned {
-            self.violate(
+            self.record_violation(
                 Invariant::Progress,
                 format_args!("no faults were injected, but the run ended with {result:?}"),
             );
@@ -189,12 +189,12 @@ impl WorldState {
         let target = group.run().map(|run| run.target_site.clone());
         if group.spec.dns.is_some() && self.published.dns != target {
             let detail = format!("DNS points to {:?} after the failover", self.published.dns);
-            self.violate(Invariant::Progress, detail);
+            self.record_violation(Invariant::Progress, detail);
         }
     }
 
     /// Checks that DNS does not point to the target before its promotion is recorded.
-    pub(crate) fn judge_dns_update(&mut self, site: &SiteName) {
+    pub(crate) fn check_dns_update(&mut self, site: &SiteName) {
         let group = self.api.group();
         let Some(run) = group.run().filter(|run| run.target_site == *site) else {
             return;
@@ -215,7 +215,7 @@ impl WorldState {
         let lately = self.now().saturating_sub(Duration::from_secs(10));
         let rivalled = self.witness.rival.is_some_and(|at| at >= lately);
         if (early || intended) && !rivalled {
-            self.violate(
+            self.record_violation(
                 Invariant::RecordedFirst,
                 format_args!("DNS was pointed to \"{site}\" in phase {phase}"),
             );
@@ -225,4 +225,4 @@ impl WorldState {
 
 /// Time allowed for the last run to complete after all faults are cleared: every deadline in the reference, in
 /// sequence.
-pub const PATIENCE: Duration = Duration::from_secs(900);
+pub const COMPLETION_TIMEOUT: Duration = Duration::from_secs(900);

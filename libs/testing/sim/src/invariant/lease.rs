@@ -19,7 +19,7 @@ use crate::world::{World, WorldState};
 
 impl WorldState {
     /// Records and checks a lease version that the API server accepted.
-    pub(crate) fn leased(&mut self, by: &'static str, lease: &WriteLease) {
+    pub(crate) fn record_lease(&mut self, by: &'static str, lease: &WriteLease) {
         let now = self.now();
         let site = lease.holder.site.clone();
         match lease.state {
@@ -27,9 +27,9 @@ impl WorldState {
                 self.witness.lease.revoked = None;
                 self.witness.lease.held.insert(site, (now, lease.clone()));
             }
-            LeaseState::Released if by == sidecar_of(&site) => self.judge_release(lease),
+            LeaseState::Released if by == sidecar_of(&site) => self.check_release(lease),
             LeaseState::Revoked if by == PROBER && self.witness.lease.revoked.is_none() => {
-                self.judge_loss(&site);
+                self.check_revocation(&site);
                 self.witness.lease.revoked = Some((now, lease.clone()));
             }
             // Revoking a released lease leaves it released.
@@ -52,7 +52,7 @@ impl WorldState {
     }
 
     /// Records that a process read the object. A sidecar asks the candidates in that version for promises.
-    pub(crate) fn has_read(&mut self, who: &str, group: &Group) {
+    pub(crate) fn record_read(&mut self, who: &str, group: &Group) {
         let sites: Vec<SiteName> = self
             .servers
             .keys()
@@ -65,11 +65,11 @@ impl WorldState {
     }
 
     /// Records a sidecar's promise and checks it against the sidecar's earlier consent.
-    pub(crate) fn promised(&mut self, site: &SiteName, promise: Promise) {
+    pub(crate) fn record_promise(&mut self, site: &SiteName, promise: Promise) {
         let now = self.now();
         let consented = self.witness.lease.consented.get(site).copied();
         if let Some(consented) = consented.filter(|consented| promise.epoch < *consented) {
-            self.violate(
+            self.record_violation(
                 Invariant::ConsentKept,
                 format_args!(
                     "\"{site}\" consented to epoch {consented}, then made a promise for epoch {}",
@@ -81,21 +81,21 @@ impl WorldState {
     }
 
     /// Records a consent that a sidecar is about to return to the requester.
-    pub(crate) fn consented(&mut self, site: &SiteName, epoch: LeaseEpoch) {
+    pub(crate) fn record_consent(&mut self, site: &SiteName, epoch: LeaseEpoch) {
         let known = self.witness.lease.consented.entry(site.clone()).or_insert(epoch);
         *known = (*known).max(epoch);
     }
 
     /// Checks a lease revocation. A site that just responded as primary, and still would, must not be treated as lost.
-    fn judge_loss(&mut self, site: &SiteName) {
+    fn check_revocation(&mut self, site: &SiteName) {
         let seen = self.witness.seen_serving.get(site);
         let lately = seen.is_some_and(|at| self.now() <= *at + MAX_PROBE_AGE);
         let serves = self
             .servers
             .get(site)
-            .is_some_and(|server| server.answers() == Link::Up && server.serves_writes());
-        if lately && serves && self.reaches_site(PROBER, site) && self.hears_site(PROBER, site) {
-            self.violate(
+            .is_some_and(|server| server.reachability() == Link::Up && server.accepts_writes());
+        if lately && serves && self.can_reach_site(PROBER, site) && self.can_receive_from_site(PROBER, site) {
+            self.record_violation(
                 Invariant::TrueLoss,
                 format_args!("the lease was revoked while \"{site}\" responds and accepts writes"),
             );
@@ -103,10 +103,10 @@ impl WorldState {
     }
 
     /// Checks that a holder releases the lease only when its server no longer accepts writes (B46).
-    fn judge_release(&mut self, lease: &WriteLease) {
+    fn check_release(&mut self, lease: &WriteLease) {
         let site = &lease.holder.site;
         if self.may_write(site, lease.holder.server_uuid) {
-            self.violate(
+            self.record_violation(
                 Invariant::StoppedFirst,
                 format_args!("\"{site}\" released the lease but may still accept writes"),
             );
@@ -140,25 +140,25 @@ impl WorldState {
 
     /// Checks an acknowledged commit: the site's permission has not expired (X-LEASE-01, X-LEASE-02, X-LEASE-03), and
     /// no other site accepts writes.
-    pub(crate) fn judge_permission(&mut self, site: &SiteName) {
+    pub(crate) fn check_write_permission(&mut self, site: &SiteName) {
         if !self.api.group().spec.write_lease.enabled || self.is_excused(site) {
             return;
         }
         let now = self.now();
         let other = self.servers.values().find(|other| {
             other.site != *site
-                && other.serves_writes()
+                && other.accepts_writes()
                 && !self.is_excused(&other.site)
                 && !self.is_silenced(&other.site)
         });
         if let Some(other) = other.map(|other| other.site.clone()) {
-            self.violate(
+            self.record_violation(
                 Invariant::OneWriter,
                 format_args!("\"{site}\" acknowledged a write while \"{other}\" also accepts writes"),
             );
         }
         if let Some(until) = self.permitted_until(site).filter(|until| *until < now) {
-            self.violate(
+            self.record_violation(
                 Invariant::Permitted,
                 format_args!("\"{site}\" acknowledged a write after its permission expired at {until:?}"),
             );
@@ -167,7 +167,7 @@ impl WorldState {
 
     /// Checks, when a site is made writable, that the previous lease holder has stopped and every promise to it has
     /// expired.
-    pub(crate) fn judge_lease_end(&mut self, call: &Call) {
+    pub(crate) fn check_lease_expired(&mut self, call: &Call) {
         if !self.api.group().spec.write_lease.enabled || call.by.is_empty() {
             return;
         }
@@ -184,7 +184,7 @@ impl WorldState {
             let promised = self.witness.lease.promised.get(&call.site);
             let promise_end = promised.map_or(Duration::ZERO, |(at, promise)| *at + promise.duration.get());
             if now < *end || now < promise_end {
-                self.violate(
+                self.record_violation(
                     Invariant::LeaseEnd,
                     format_args!(
                         "\"{}\" was made writable while \"{site}\" is not fenced and may write until {:?}",
@@ -206,7 +206,7 @@ impl WorldState {
             .get(&call.site)
             .is_some_and(|(at, _)| now <= *at + Duration::from_secs(10));
         if !granted && !lately {
-            self.violate(
+            self.record_violation(
                 Invariant::LeaseEnd,
                 format_args!("\"{}\" was made writable without being granted the lease", call.site),
             );
@@ -214,14 +214,14 @@ impl WorldState {
     }
 
     /// Checks that a target applied its relay log before the log is discarded.
-    pub(crate) fn judge_reset(&mut self, call: &Call) {
-        let of_emergency = self.emergency_at(&call.site, EmergencyPhase::Promoting);
+    pub(crate) fn check_reset(&mut self, call: &Call) {
+        let of_emergency = self.is_emergency_in_phase(&call.site, EmergencyPhase::Promoting);
         let unapplied = self
             .servers
             .get(&call.site)
-            .and_then(|server| server.unapplied().next());
+            .and_then(|server| server.unapplied_transactions().next());
         if let (true, Some(transaction)) = (of_emergency, unapplied) {
-            self.violate(
+            self.record_violation(
                 Invariant::NothingThrownAway,
                 format_args!("\"{}\" received {transaction:?} but has not applied it", call.site),
             );
@@ -229,26 +229,28 @@ impl WorldState {
     }
 
     /// Whether an emergency failover to `site` holds the claim and is in `phase`.
-    pub(crate) fn emergency_at(&self, site: &SiteName, phase: EmergencyPhase) -> bool {
+    pub(crate) fn is_emergency_in_phase(&self, site: &SiteName, phase: EmergencyPhase) -> bool {
         let group = self.api.group();
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| {
-            run.phase == phase && run.target_site.as_ref() == Some(site) && emergency::holds_claim(group, run)
+            run.phase == phase && run.target_site.as_ref() == Some(site) && emergency::has_claim(group, run)
         })
     }
 
     /// Handles an emergency failover making its target writable. Asynchronous replication may lose writes that had not
     /// reached the target; semi-synchronous replication must not lose any.
-    pub(crate) fn opened_by_emergency(&mut self, site: &SiteName) {
-        if !self.emergency_at(site, EmergencyPhase::Promoting) {
+    pub(crate) fn on_emergency_promotion(&mut self, site: &SiteName) {
+        if !self.is_emergency_in_phase(site, EmergencyPhase::Promoting) {
             return;
         }
         let Some(server) = self.servers.get(site) else { return };
         if self.api.group().spec.durability == Durability::SemiSync {
             let mut told = self.witness.acknowledged.iter();
-            let lost = told.find(|one| !one.by_hand && !server.has(one.transaction)).copied();
+            let lost = told
+                .find(|one| !one.by_hand && !server.has_executed(one.transaction))
+                .copied();
             if let Some(lost) = lost {
-                self.violate(
+                self.record_violation(
                     Invariant::NothingLost,
                     format_args!(
                         "\"{site}\" was made writable without acknowledged {:?}",
@@ -258,11 +260,13 @@ impl WorldState {
             }
             return;
         }
-        self.witness.acknowledged.retain(|one| server.has(one.transaction));
+        self.witness
+            .acknowledged
+            .retain(|one| server.has_executed(one.transaction));
     }
 
     /// Checks an emergency failover record that the record writer committed.
-    pub(crate) fn judge_emergency(&mut self, before: &Group, after: &Group) {
+    pub(crate) fn check_emergency(&mut self, before: &Group, after: &Group) {
         let (last, next) = (before.status.emergency.as_deref(), after.status.emergency.as_deref());
         let Some(next) = next.filter(|next| Some(*next) != last) else {
             return;
@@ -270,14 +274,14 @@ impl WorldState {
         let last = last.filter(|last| last.run_id == next.run_id);
         let revision = last.map(|last| last.revision).unwrap_or_default().next();
         if next.revision != revision {
-            self.violate(
+            self.record_violation(
                 Invariant::Conditioned,
                 format_args!("emergency failover revision is {}, expected {revision}", next.revision),
             );
         }
         let from = last.map(|last| last.phase);
         if !is_valid_transition(from, next.phase) {
-            self.violate(
+            self.record_violation(
                 Invariant::Phases,
                 format_args!("emergency failover entered {:?} from {from:?}", next.phase),
             );
@@ -285,14 +289,14 @@ impl WorldState {
         let proof = next.lease.as_ref().and_then(|lease| lease.proof.clone());
         let known = last.and_then(|last| last.lease.as_ref()?.proof.clone());
         if let Some(proof) = proof.filter(|proof| Some(proof) != known.as_ref()) {
-            self.judge_proof(next, &proof);
+            self.check_proof(next, &proof);
         }
     }
 
     /// Checks that the recorded proof that the old primary stopped is true.
-    fn judge_proof(&mut self, run: &EmergencyFailover, proof: &StopProof) {
+    fn check_proof(&mut self, run: &EmergencyFailover, proof: &StopProof) {
         let Some((at, lease)) = self.witness.lease.revoked.clone() else {
-            self.violate(
+            self.record_violation(
                 Invariant::TrueProof,
                 "the old primary is recorded as stopped, but no lease was revoked",
             );
@@ -340,12 +344,12 @@ impl WorldState {
         };
         if let Some(lie) = lie {
             let phase = run.phase;
-            self.violate(Invariant::TrueProof, format_args!("{lie} ({phase:?})"));
+            self.record_violation(Invariant::TrueProof, format_args!("{lie} ({phase:?})"));
         }
     }
 
     /// Whether a write by the record writer takes or releases the claim for an emergency failover.
-    pub(crate) fn claims_for_emergency(before: &Group, after: &Group) -> bool {
+    pub(crate) fn is_emergency_claim_write(before: &Group, after: &Group) -> bool {
         let of_emergency = |group: &Group| {
             let claim = group.status.claim.as_ref();
             let holder = claim
@@ -397,7 +401,7 @@ const MAX_WRITE_OUTAGE: Duration = Duration::from_secs(15);
 
 /// Time allowed, after all faults are cleared, for a site to accept writes or for the group to report a wait reason.
 /// Covers the longest lease, a promise, a survey and the status update.
-pub const PATIENCE_WITH_LEASE: Duration = Duration::from_secs(150);
+pub const LEASE_RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Whether a site has a fence that no run accounts for. Only an administrator makes that site writable, and the status
 /// says so (PF-HEA-01).
@@ -408,10 +412,10 @@ fn is_left_to_administrators(group: &Group) -> bool {
 impl World {
     /// Checks that the write outage stays short in a scenario that always has a safe site. `writer_at` is the last time
     /// a site accepted writes.
-    pub(crate) fn judge_service(&self, writer_at: &mut Duration) {
+    pub(crate) fn check_availability(&self, writer_at: &mut Duration) {
         let mut state = self.state();
         let now = state.now();
-        if state.servers.values().any(Server::serves_writes) || is_left_to_administrators(state.api.group()) {
+        if state.servers.values().any(Server::accepts_writes) || is_left_to_administrators(state.api.group()) {
             *writer_at = now;
             return;
         }
@@ -419,7 +423,7 @@ impl World {
         let gone = now.saturating_sub(*writer_at);
         if gone > lease + MAX_WRITE_OUTAGE {
             *writer_at = now;
-            state.violate(
+            state.record_violation(
                 Invariant::Served,
                 format_args!("no site has accepted writes for {gone:?}"),
             );
@@ -429,13 +433,13 @@ impl World {
     /// Checks the end of a lease scenario: one site accepts writes, or the group reports a wait reason. A "no primary"
     /// report from the topology manager is not enough: all faults are cleared, so either a site can be promoted or the
     /// emergency failover or hold explains why not.
-    pub fn judge_siege(&self) {
+    pub fn check_lease_scenario_end(&self) {
         let group = self.group();
         let mut state = self.state();
         let writers: Vec<String> = state
             .servers
             .values()
-            .filter(|server| server.serves_writes())
+            .filter(|server| server.accepts_writes())
             .map(|server| server.site.to_string())
             .collect();
         let run = group.status.emergency.as_deref();
@@ -447,11 +451,11 @@ impl World {
         if writers.len() != 1 && !says {
             let phase = run.map(|run| run.phase);
             let sight = state.witness.sight.clone();
-            state.violate(
+            state.record_violation(
                 Invariant::OneAgain,
                 format_args!("writable sites: {writers:?}, emergency phase: {phase:?}, reported state: {sight:?}"),
             );
         }
-        state.judge_survival();
+        state.check_no_data_loss();
     }
 }

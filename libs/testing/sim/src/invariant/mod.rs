@@ -15,7 +15,7 @@ mod statement;
 mod violation;
 mod witness;
 
-pub use ending::{Expectation, PATIENCE};
-pub use lease::PATIENCE_WITH_LEASE;
+pub use ending::{COMPLETION_TIMEOUT, Expectation};
+pub use lease::LEASE_RECOVERY_TIMEOUT;
 pub use violation::{Invariant, Violation};
-pub(crate) use witness::{Acknowledged, Witness};
+pub(crate) use witness::{AcknowledgedWrite, Witness};

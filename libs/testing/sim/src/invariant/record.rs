@@ -16,7 +16,7 @@ const STEP_AGE_TOLERANCE: Duration = Duration::from_secs(4);
 
 impl WorldState {
     /// Checks that a command is sent only after its record is committed.
-    pub(crate) fn judge_command(&mut self, about: &RunRef, of_emergency: bool) {
+    pub(crate) fn check_command(&mut self, about: &RunRef, of_emergency: bool) {
         let committed = if of_emergency {
             RunRef::of_emergency(self.api.group())
         } else {
@@ -34,7 +34,7 @@ impl WorldState {
             None => false,
         };
         if ahead && self.witness.rival.is_none() {
-            self.violate(
+            self.record_violation(
                 Invariant::CommitFirst,
                 format_args!(
                     "command for revision {}, but committed is {committed:?}",
@@ -45,7 +45,7 @@ impl WorldState {
     }
 
     /// Checks that a fact that completes a step is acknowledged only after it has advanced the record.
-    pub(crate) fn judge_acknowledgement(&mut self, about: &RunRef, fact: &Fact) {
+    pub(crate) fn check_acknowledgement(&mut self, about: &RunRef, fact: &Fact) {
         let group = self.api.group();
         let waits = RunRef::of(group).is_some_and(|record| record == *about);
         // A run with a terminal marker ignores further facts.
@@ -54,7 +54,7 @@ impl WorldState {
         let drain = matches!(fact, Fact::Drained(_) | Fact::DrainFailed(_)) && phase == Some(Phase::Draining);
         let ends_a_step = fence || drain;
         if waits && ends_a_step {
-            self.violate(
+            self.record_violation(
                 Invariant::CommitFirst,
                 format_args!("{} was acknowledged before it was recorded", fact.name()),
             );
@@ -62,58 +62,58 @@ impl WorldState {
     }
 
     /// Checks a committed write by the record writer.
-    pub(crate) fn judge_record(&mut self, before: &Group, after: &Group, writer: &'static str) {
+    pub(crate) fn check_record(&mut self, before: &Group, after: &Group, writer: &'static str) {
         if writer == TOPOLOGY_MANAGER {
-            self.judge_repair(before, after);
+            self.check_repair(before, after);
             return;
         }
-        self.judge_emergency(before, after);
-        if Self::claims_for_emergency(before, after) {
+        self.check_emergency(before, after);
+        if Self::is_emergency_claim_write(before, after) {
             self.record_rival();
             return;
         }
-        self.judge_others(before, after);
-        self.judge_hold(before, after);
-        self.judge_claim(before, after);
+        self.check_foreign_fields(before, after);
+        self.check_hold(before, after);
+        self.check_claim(before, after);
         let Some(next) = after.run() else { return };
         self.witness.committed.insert(next.run_id, next.revision);
         let last = before.run().filter(|last| last.run_id == next.run_id);
         if before.uid != after.uid {
             return;
         }
-        self.judge_revision(before, last, next);
+        self.check_revision(before, last, next);
         if last.is_some_and(|last| last.revision == next.revision) {
-            self.judge_annotations(before, after, next);
+            self.check_annotations(before, after, next);
             return;
         }
-        self.judge_phase(last, next);
-        self.judge_sessions(last, next);
+        self.check_phase(last, next);
+        self.check_sessions(last, next);
         if last.is_none_or(|last| last.phase != next.phase) {
-            self.judge_budget(next, writer);
-            self.judge_truth(after, next);
+            self.check_budget(next, writer);
+            self.check_record_matches_servers(after, next);
         }
     }
 
     /// Checks that a write based on a stale read does not overwrite fields that other controllers own.
-    fn judge_others(&mut self, before: &Group, after: &Group) {
+    fn check_foreign_fields(&mut self, before: &Group, after: &Group) {
         let observed = |group: &Group| {
             let sites = group.status.sites.iter();
             let seen = sites.map(|site| (site.name.clone(), site.state, site.server_uuid));
             (group.status.active_site.clone(), seen.collect::<Vec<_>>())
         };
         if observed(before) != observed(after) || before.spec != after.spec {
-            self.violate(
+            self.record_violation(
                 Invariant::Conditioned,
                 "the status writer overwrote a concurrent change",
             );
         }
     }
 
-    fn judge_revision(&mut self, before: &Group, last: Option<&PlannedFailover>, next: &PlannedFailover) {
+    fn check_revision(&mut self, before: &Group, last: Option<&PlannedFailover>, next: &PlannedFailover) {
         let expected = match last {
             Some(last) if last.revision == next.revision => {
                 if last != next {
-                    self.violate(
+                    self.record_violation(
                         Invariant::Conditioned,
                         format_args!("the record of revision {} was changed", next.revision),
                     );
@@ -125,27 +125,27 @@ impl WorldState {
                 self.witness.runs += 1;
                 if let Some(run) = before.run().filter(|run| !run.phase.is_terminal()) {
                     let detail = format!("run {} in {} was replaced by another one", run.run_id, run.phase);
-                    self.violate(Invariant::Conditioned, detail);
+                    self.record_violation(Invariant::Conditioned, detail);
                 }
                 bloodraven_types::Revision::default().next()
             }
         };
         if next.revision != expected {
-            self.violate(
+            self.record_violation(
                 Invariant::Conditioned,
                 format_args!("revision {} was committed, expected {expected}", next.revision),
             );
         }
     }
 
-    fn judge_phase(&mut self, last: Option<&PlannedFailover>, next: &PlannedFailover) {
+    fn check_phase(&mut self, last: Option<&PlannedFailover>, next: &PlannedFailover) {
         let from = last.map(|last| last.phase);
         if !is_valid_transition(from, next.phase) {
-            self.violate(Invariant::Phases, format_args!("{} after {from:?}", next.phase));
+            self.record_violation(Invariant::Phases, format_args!("{} after {from:?}", next.phase));
         }
         let Some(result) = &next.result else {
             if next.phase.is_terminal() {
-                self.violate(Invariant::LegalEnd, "terminal phase without a result");
+                self.record_violation(Invariant::LegalEnd, "terminal phase without a result");
             }
             return;
         };
@@ -154,13 +154,13 @@ impl WorldState {
             None => result.outcome == Outcome::Succeeded,
         };
         if !is_legal {
-            self.violate(
+            self.record_violation(
                 Invariant::LegalEnd,
                 format_args!("{} with {:?}", result.outcome, result.reason),
             );
         }
         if (result.outcome == Outcome::Succeeded) != (next.phase == Phase::Succeeded) {
-            self.violate(
+            self.record_violation(
                 Invariant::LegalEnd,
                 format_args!("{} in phase {}", result.outcome, next.phase),
             );
@@ -177,12 +177,12 @@ impl WorldState {
         );
         let went_back = matches!(result.outcome, Outcome::RolledBack | Outcome::SourceLeftFenced);
         if went_back && from != Some(Phase::RollingBack) && !without_a_look {
-            self.violate(Invariant::Phases, format_args!("{} from {from:?}", result.outcome));
+            self.record_violation(Invariant::Phases, format_args!("{} from {from:?}", result.outcome));
         }
     }
 
     /// Checks that a phase's budget starts when the phase starts, so that no phase inherits a spent deadline.
-    fn judge_budget(&mut self, run: &PlannedFailover, writer: &'static str) {
+    fn check_budget(&mut self, run: &PlannedFailover, writer: &'static str) {
         let now = self.wall_clock_of(writer);
         let began = match run.phase {
             Phase::Fencing => run.fence.as_ref().map(|fence| fence.intent_time),
@@ -200,9 +200,9 @@ impl WorldState {
         };
         let spent = began.map(|began| now.since(began));
         let lately = self.now().saturating_sub(Duration::from_secs(120));
-        let excused = self.was_frozen_since(writer, lately) || self.stepped_since(writer, lately);
+        let excused = self.was_frozen_since(writer, lately) || self.was_clock_stepped_since(writer, lately);
         if spent.is_none_or(|spent| spent > STEP_AGE_TOLERANCE) && !excused {
-            self.violate(
+            self.record_violation(
                 Invariant::OwnBudget,
                 format_args!("{} began with {spent:?} of its budget already spent", run.phase),
             );
@@ -210,21 +210,21 @@ impl WorldState {
     }
 
     /// Checks that the record matches the state of the servers.
-    fn judge_truth(&mut self, group: &Group, run: &PlannedFailover) {
+    fn check_record_matches_servers(&mut self, group: &Group, run: &PlannedFailover) {
         match run.phase {
-            Phase::Draining => self.judge_fenced(run),
+            Phase::Draining => self.check_fenced(run),
             Phase::Promoting => {
                 let writable = run
                     .source_site
                     .as_ref()
                     .and_then(|site| self.servers.get(site))
-                    .is_some_and(|source| source.serves_writes());
+                    .is_some_and(|source| source.accepts_writes());
                 let by_hand = run
                     .source_site
                     .as_ref()
                     .is_some_and(|site| self.witness.opened_by_hand.contains_key(site));
                 if writable && !by_hand {
-                    self.violate(
+                    self.record_violation(
                         Invariant::TrueRecord,
                         "the promotion is intended while the source accepts writes",
                     );
@@ -232,10 +232,10 @@ impl WorldState {
             }
             Phase::Publishing => {
                 if claim::confirmed_at(group, run.run_id).is_none() {
-                    self.violate(Invariant::RecordedFirst, "Publishing before the claim was released");
+                    self.record_violation(Invariant::RecordedFirst, "Publishing before the claim was released");
                 }
             }
-            Phase::Succeeded | Phase::Failed => self.judge_end(group, run),
+            Phase::Succeeded | Phase::Failed => self.check_terminal_record(group, run),
             Phase::Admitting
             | Phase::Deferred
             | Phase::Fencing
@@ -248,7 +248,7 @@ impl WorldState {
 
     /// Checks that a recorded fence is in effect on the server and that the fenced GTID set has every acknowledged
     /// write.
-    fn judge_fenced(&mut self, run: &PlannedFailover) {
+    fn check_fenced(&mut self, run: &PlannedFailover) {
         let (Some(site), Some(fence)) = (&run.source_site, &run.fence) else {
             return;
         };
@@ -257,7 +257,7 @@ impl WorldState {
         }
         let Some(server) = self.servers.get(site) else { return };
         if fence.state != StepState::Applied || !server.super_read_only {
-            self.violate(
+            self.record_violation(
                 Invariant::TrueRecord,
                 format_args!("\"{site}\" is recorded as fenced but accepts writes"),
             );
@@ -265,49 +265,49 @@ impl WorldState {
         }
         let set = fence.gtid_set.as_deref().unwrap_or_default();
         // `XA PREPARE` bypasses a fence. The promotion gate then finds the source ahead of the record.
-        let is_prepared = server.mysqld.prepared().next().is_some();
-        if !is_prepared && server.told_set.is_none() && set != server.executed().to_string() {
+        let is_prepared = server.mysqld.prepared_xids().next().is_some();
+        if !is_prepared && server.gtid_set_override.is_none() && set != server.executed().to_string() {
             let detail = format!("the fenced set is {set}, \"{site}\" has {}", server.executed());
-            self.violate(Invariant::TrueRecord, detail);
+            self.record_violation(Invariant::TrueRecord, detail);
         }
     }
 
     /// Checks the annotations that accompany the run's record.
-    fn judge_annotations(&mut self, before: &Group, after: &Group, run: &PlannedFailover) {
+    fn check_annotations(&mut self, before: &Group, after: &Group, run: &PlannedFailover) {
         let (Ok(last), Ok(next)) = (history::failover_record(before), history::failover_record(after)) else {
             return;
         };
         if let (Some(last), Some(next)) = (&last, &next)
             && next.time < last.time
         {
-            self.violate(
+            self.record_violation(
                 Invariant::RecordedFirst,
                 format_args!("the failover record went back from {} to {}", last.time, next.time),
             );
         }
         let released = claim::is_released(after, run.run_id) && !claim::is_released(before, run.run_id);
-        let own = next.as_ref().is_some_and(|record| history::is_own(run, record));
+        let own = next.as_ref().is_some_and(|record| history::is_own_record(run, record));
         if released && !own {
-            self.violate(
+            self.record_violation(
                 Invariant::RecordedFirst,
                 "the claim was released before the promotion was recorded",
             );
         }
         if last.as_ref().map(|record| record.time) != next.as_ref().map(|record| record.time) && own {
-            self.judge_promoted(run);
+            self.check_promoted(run);
         }
     }
 
     /// Checks that the target is writable when the failover is recorded, unless it was restarted, replaced or changed
     /// manually.
-    fn judge_promoted(&mut self, run: &PlannedFailover) {
+    fn check_promoted(&mut self, run: &PlannedFailover) {
         let disturbed = self.witness.disturbed.contains_key(&run.target_site);
         let open = self
             .servers
             .get(&run.target_site)
             .is_some_and(|target| !target.super_read_only);
         if !open && !disturbed {
-            self.violate(
+            self.record_violation(
                 Invariant::TrueRecord,
                 format_args!(
                     "the promotion of \"{}\" is recorded, but it is read-only",
@@ -317,7 +317,7 @@ impl WorldState {
         }
     }
 
-    fn judge_hold(&mut self, before: &Group, after: &Group) {
+    fn check_hold(&mut self, before: &Group, after: &Group) {
         let ended_so = |group: &Group| {
             let run = group.run()?;
             let result = run.result.as_ref()?;
@@ -327,7 +327,7 @@ impl WorldState {
         if let Some(run_id) = ended_so(after).filter(|_| ended_so(before) != ended_so(after))
             && held != Some(run_id)
         {
-            self.violate(
+            self.record_violation(
                 Invariant::Hold,
                 format_args!("run {run_id} needs manual recovery but has no hold"),
             );
@@ -337,13 +337,13 @@ impl WorldState {
             let key = bloodraven_types::annotation::ACKNOWLEDGE_HOLD;
             let acknowledged = before.annotation(key) == Some(&hold.run_id.to_string());
             if !acknowledged {
-                self.violate(Invariant::Hold, "the hold was lifted without an acknowledgement");
+                self.record_violation(Invariant::Hold, "the hold was lifted without an acknowledgement");
             }
         }
     }
 
     /// Checks that the topology manager takes the claim only when it is free, and only for a repair.
-    fn judge_repair(&mut self, before: &Group, after: &Group) {
+    fn check_repair(&mut self, before: &Group, after: &Group) {
         let of_repair = |group: &Group| match claim::holder(group) {
             Claim::Other { kind, .. } => kind == ClaimKind::Recovery,
             Claim::Free | Claim::Planned { .. } | Claim::Held { .. } => false,
@@ -352,7 +352,7 @@ impl WorldState {
         let expected = before.epoch().get() + u64::from(taken);
         let own = of_repair(before) || claim::holder(before) == Claim::Free;
         if !own || after.epoch().get() != expected {
-            self.violate(
+            self.record_violation(
                 Invariant::OneClaim,
                 format_args!(
                     "a repair changes the claim {:?} of epoch {} to {:?} of epoch {}",
@@ -365,7 +365,7 @@ impl WorldState {
         }
     }
 
-    fn judge_claim(&mut self, before: &Group, after: &Group) {
+    fn check_claim(&mut self, before: &Group, after: &Group) {
         // A claim that was not renewed within its TTL belongs to a frozen process, so the record writer may clear it.
         let now = self.began.after(self.now);
         let stands = |claim: &ClaimStatus| {
@@ -376,7 +376,7 @@ impl WorldState {
             && before.status.claim != after.status.claim
             && before.status.claim.as_ref().is_some_and(stands)
         {
-            self.violate(
+            self.record_violation(
                 Invariant::OneClaim,
                 format_args!("the claim of {kind:?} {holder} was overwritten"),
             );
@@ -386,7 +386,7 @@ impl WorldState {
         let taken = matches!(phase(after), Some((_, Phase::Fencing))) && phase(before) != phase(after);
         let expected = last + u64::from(taken);
         if next != expected {
-            self.violate(
+            self.record_violation(
                 Invariant::OneClaim,
                 format_args!("epoch {next} after {last}, the claim was taken: {taken}"),
             );

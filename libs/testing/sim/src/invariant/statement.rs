@@ -26,18 +26,18 @@ const MAX_EVIDENCE_AGE: Duration = Duration::from_secs(5);
 
 impl WorldState {
     /// Checks a statement that took effect.
-    pub(crate) fn judge_statement(&mut self, call: &Call, kind: Kind) {
+    pub(crate) fn check_statement(&mut self, call: &Call, kind: Kind) {
         if !kind.changes_role() {
             return;
         }
-        self.judge_session(call, kind);
-        self.judge_announcement(call, kind);
-        self.judge_identity(call, kind);
+        self.check_session(call, kind);
+        self.check_announcement(call, kind);
+        self.check_identity(call, kind);
         if kind == Kind::OpenForWrites {
-            self.judge_lease_end(call);
-            self.judge_protection(call);
-            self.judge_opening(call);
-            self.opened_by_emergency(&call.site);
+            self.check_lease_expired(call);
+            self.check_protection(call);
+            self.check_made_writable(call);
+            self.on_emergency_promotion(&call.site);
         }
         if kind == Kind::OpenForWrites || kind == Kind::SetSuperReadOnly {
             self.witness.opened_by_hand.remove(&call.site);
@@ -52,7 +52,7 @@ impl WorldState {
                 .status
                 .emergency
                 .as_deref()
-                .is_some_and(|run| emergency::holds_claim(group, run));
+                .is_some_and(|run| emergency::has_claim(group, run));
             // The topology manager repairs sites outside of runs.
             let of_run = !of_emergency && call.by != TOPOLOGY_MANAGER && !self.is_repaired(&call.site);
             let run_id = group.run().filter(|_| of_run).map(|run| run.run_id);
@@ -62,11 +62,11 @@ impl WorldState {
 
     /// Checks that a controller does not make a server writable without the semi-sync protection that the spec
     /// requires.
-    fn judge_protection(&mut self, call: &Call) {
+    fn check_protection(&mut self, call: &Call) {
         let wanted = durability::wait_count(&self.api.group().spec);
-        let waits_for = self.servers.get(&call.site).and_then(Server::waits_for);
+        let waits_for = self.servers.get(&call.site).and_then(Server::required_acknowledgements);
         if !call.by.is_empty() && wanted.is_some() && waits_for.is_none() {
-            self.violate(
+            self.record_violation(
                 Invariant::Protected,
                 format_args!("\"{}\" was made writable without semi-sync protection", call.site),
             );
@@ -74,24 +74,24 @@ impl WorldState {
     }
 
     /// Checks that a process changes a role only under the server's role lock, on a live session (X-AUTH-01).
-    fn judge_session(&mut self, call: &Call, kind: Kind) {
-        let holder = self.servers.get(&call.site).and_then(|server| server.authority);
+    fn check_session(&mut self, call: &Call, kind: Kind) {
+        let holder = self.servers.get(&call.site).and_then(|server| server.role_lock_holder);
         if !call.by.is_empty() && holder != Some(call.session) {
             let what = format!("{} on \"{}\" without the role lock", kind.text(), call.site);
-            self.violate(Invariant::UnderLock, what);
+            self.record_violation(Invariant::UnderLock, what);
         }
-        if self.witness.told_dead.contains(&call.session) {
+        if self.witness.reported_killed.contains(&call.session) {
             let what = format!(
                 "{} on \"{}\" took effect after it was reported as killed",
                 kind.text(),
                 call.site
             );
-            self.violate(Invariant::DeadStatement, what);
+            self.record_violation(Invariant::DeadStatement, what);
         }
     }
 
     /// Checks that the source and every required peer responded to the promoter recently.
-    fn judge_evidence(&mut self, call: &Call) {
+    fn check_evidence(&mut self, call: &Call) {
         let group = self.api.group();
         let asked =
             group.spec.sites.iter().filter(|site| {
@@ -103,7 +103,7 @@ impl WorldState {
             seen.is_none_or(|seen| call.sent > seen + MAX_EVIDENCE_AGE) && !self.was_frozen_since(call.by, since)
         });
         if let Some(site) = silent {
-            self.violate(
+            self.record_violation(
                 Invariant::Evidence,
                 format_args!(
                     "\"{}\" was made writable without a recent probe of \"{site}\"",
@@ -116,7 +116,7 @@ impl WorldState {
     /// Checks that the committed record announces the statement, or did when the sender recently read it. A process
     /// that was frozen since that read is restrained only by the role lock, which in that case no other session has
     /// taken.
-    fn judge_announcement(&mut self, call: &Call, kind: Kind) {
+    fn check_announcement(&mut self, call: &Call, kind: Kind) {
         if self.is_announced(&call.site, kind) {
             return;
         }
@@ -127,7 +127,7 @@ impl WorldState {
             return;
         }
         let phase = self.api.group().run().map(|run| run.phase);
-        self.violate(
+        self.record_violation(
             Invariant::Announced,
             format_args!(
                 "{} on \"{}\" in phase {phase:?}, which does not announce it",
@@ -144,8 +144,8 @@ impl WorldState {
         let run = group.run();
         let at_source = |phase| run.is_some_and(|run| run.phase == phase && run.source_site.as_ref() == Some(site));
         let at_target = |phase| run.is_some_and(|run| run.phase == phase && run.target_site == *site);
-        let by_emergency = self.emergency_at(site, EmergencyPhase::Promoting);
-        let draining = self.emergency_at(site, EmergencyPhase::DrainingRelay);
+        let by_emergency = self.is_emergency_in_phase(site, EmergencyPhase::Promoting);
+        let draining = self.is_emergency_in_phase(site, EmergencyPhase::DrainingRelay);
         let brought = self.may_be_repointed(site);
         let repaired = self.is_repaired(site);
         match kind {
@@ -156,15 +156,15 @@ impl WorldState {
                 at_target(Phase::Promoting) || at_source(Phase::RollingBack) || by_emergency || repaired
             }
             Kind::ResetReplicaAll => at_target(Phase::Promoting) || by_emergency,
-            Kind::StopReplica | Kind::ReceiveFrom | Kind::EndWaitingAppliers => {
+            Kind::StopReplica | Kind::ReceiveFrom | Kind::KillWaitingAppliers => {
                 at_target(Phase::Promoting) || unclaimed || by_emergency || draining || brought
             }
             Kind::ApplyRelayLog => draining,
-            Kind::StopReceiver => unclaimed || by_emergency || draining || brought || self.may_stop_ackers(),
+            Kind::StopReceiver => unclaimed || by_emergency || draining || brought || self.may_stop_acknowledgers(),
             Kind::ChangeSource | Kind::StartReplica | Kind::StartReceiver => {
                 at_target(Phase::RollingBack) || unclaimed || draining || brought
             }
-            Kind::ShutForClone | Kind::CloneFrom => group
+            Kind::PrepareForClone | Kind::CloneFrom => group
                 .status
                 .reclone
                 .as_deref()
@@ -172,8 +172,8 @@ impl WorldState {
             Kind::Open
             | Kind::Observe
             | Kind::Executed
-            | Kind::TakeAuthority
-            | Kind::ReleaseAuthority
+            | Kind::AcquireRoleLock
+            | Kind::ReleaseRoleLock
             | Kind::ApplicationSessions
             | Kind::Kill
             | Kind::FenceBlockers
@@ -184,10 +184,10 @@ impl WorldState {
             | Kind::SetSemiSyncReplica
             | Kind::ReplicationLogin
             | Kind::WaitForExecuted
-            | Kind::WaitsForRest
+            | Kind::HasPartialTransaction
             | Kind::ScheduledEvents
             | Kind::EnableEvent
-            | Kind::LetIn => true,
+            | Kind::DisableOfflineMode => true,
         }
     }
 
@@ -214,18 +214,18 @@ impl WorldState {
         let promoted = planned.or(emergency.and_then(|run| run.target_site.as_ref()));
         let opened = promoted.and_then(|promoted| self.servers.get(promoted));
         durability::wait_count(&group.spec).is_some()
-            && opened.is_some_and(|opened| opened.serves_writes() && opened.site != *site)
+            && opened.is_some_and(|opened| opened.accepts_writes() && opened.site != *site)
     }
 
     /// Whether an emergency failover may stop receivers to keep the old primary from acknowledging further commits.
-    fn may_stop_ackers(&self) -> bool {
+    fn may_stop_acknowledgers(&self) -> bool {
         let run = self.api.group().status.emergency.as_deref();
         run.is_some_and(|run| matches!(run.phase, EmergencyPhase::Revoking | EmergencyPhase::WaitingForLease))
     }
 
     /// Checks that a run fences and makes writable only the servers that it recorded. If a server is replaced while a
     /// statement is in flight, the session breaks instead.
-    fn judge_identity(&mut self, call: &Call, kind: Kind) {
+    fn check_identity(&mut self, call: &Call, kind: Kind) {
         let Some(run) = self.api.group().run() else { return };
         let fenced = run.fence.as_ref().map(|fence| fence.source_server_uuid);
         let promoted = run.promotion.as_ref().map(|promotion| promotion.target_server_uuid);
@@ -237,7 +237,7 @@ impl WorldState {
         };
         let found = self.servers.get(&call.site).map(|server| server.uuid);
         if expected.is_some() && expected != found {
-            self.violate(
+            self.record_violation(
                 Invariant::SameServer,
                 format_args!(
                     "{} on \"{}\" reached server {found:?}, the record names {expected:?}",
@@ -250,7 +250,7 @@ impl WorldState {
 
     /// Checks that a target is made writable before its deadline, with exactly the fenced GTID set and every
     /// acknowledged write.
-    fn judge_opening(&mut self, call: &Call) {
+    fn check_made_writable(&mut self, call: &Call) {
         let Some(run) = self.api.group().run().cloned() else {
             return;
         };
@@ -260,15 +260,15 @@ impl WorldState {
         let (Some(promotion), Some(fence)) = (&run.promotion, &run.fence) else {
             return;
         };
-        self.judge_evidence(call);
+        self.check_evidence(call);
         let Some(server) = self.servers.get(&call.site) else {
             return;
         };
         let late = self
             .wall_clock_of(call.by)
-            .since(promotion.intent_time.after(deadlines::PROMOTION));
+            .since(promotion.intent_time.after(deadlines::PROMOTION_TIMEOUT));
         let excused = self.was_frozen_since(call.by, self.now().saturating_sub(late + MAX_STATEMENT_DELAY));
-        let disturbed = self.disturbed_since(&call.site, call.sent.saturating_sub(MAX_EVIDENCE_AGE));
+        let disturbed = self.was_disturbed_since(&call.site, call.sent.saturating_sub(MAX_EVIDENCE_AGE));
         let fenced = fence.gtid_set.as_deref().unwrap_or_default().parse::<GtidSet>();
         let fenced = fenced.unwrap_or_default();
         let missing = fenced.subtract(server.executed());
@@ -282,16 +282,16 @@ impl WorldState {
             .witness
             .acknowledged
             .iter()
-            .find(|one| !one.by_hand && !server.has(one.transaction))
+            .find(|one| !one.by_hand && !server.has_executed(one.transaction))
             .map(|one| one.transaction);
         if late > MAX_STATEMENT_DELAY && !excused {
-            self.violate(
+            self.record_violation(
                 Invariant::Deadline,
                 format_args!("\"{}\" was made writable {late:?} after its deadline", call.site),
             );
         }
         if !(disturbed || missing.is_empty() && foreign.is_empty()) {
-            self.violate(
+            self.record_violation(
                 Invariant::ExactSet,
                 format_args!(
                     "\"{}\" lacks {missing} and has {foreign} beyond the fenced set",
@@ -300,7 +300,7 @@ impl WorldState {
             );
         }
         if let Some(lost) = lost {
-            self.violate(
+            self.record_violation(
                 Invariant::NothingLost,
                 format_args!("\"{}\" was made writable without acknowledged {lost:?}", call.site),
             );
@@ -309,7 +309,7 @@ impl WorldState {
 
     /// Checks that at most one server accepts writes, so the target is never writable before the source is fenced. A
     /// site that an administrator made writable counts once the promoting process must have observed it.
-    pub(crate) fn judge_writers(&mut self, opened: Option<&Call>) {
+    pub(crate) fn check_one_writer(&mut self, opened: Option<&Call>) {
         let is_seen = |site: &SiteName| {
             let since = self.witness.opened_by_hand.get(site).copied();
             match (since, opened) {
@@ -322,9 +322,9 @@ impl WorldState {
                     }
                     let since = since.max(self.witness.back_at.get(site).copied().unwrap_or_default());
                     let answers = self.servers.get(site).is_some_and(|server| {
-                        server.answers() == Link::Up && server.mysqld.max_connections == MAX_CONNECTIONS
-                    }) && self.reaches_site(by, site)
-                        && self.hears_site(by, site);
+                        server.reachability() == Link::Up && server.mysqld.max_connections == MAX_CONNECTIONS
+                    }) && self.can_reach_site(by, site)
+                        && self.can_receive_from_site(by, site);
                     answers
                         && opened.site != *site
                         && opened.sent > since + MAX_EVIDENCE_AGE
@@ -336,13 +336,15 @@ impl WorldState {
         let writers: Vec<&str> = self
             .servers
             .values()
-            .filter(|server| server.may_be_written(leased) && !self.is_excused(&server.site) && is_seen(&server.site))
-            .filter(|server| !self.is_silenced(&server.site) || server.waits_for().is_none())
+            .filter(|server| {
+                server.is_client_writable(leased) && !self.is_excused(&server.site) && is_seen(&server.site)
+            })
+            .filter(|server| !self.is_silenced(&server.site) || server.required_acknowledgements().is_none())
             .map(|server| server.site.as_str())
             .collect();
         if writers.len() > self.expected_writers {
             let writers = writers.join(", ");
-            self.violate(
+            self.record_violation(
                 Invariant::OneWriter,
                 format_args!("more than one site accepts writes: {writers}"),
             );

@@ -10,7 +10,7 @@ use crate::transaction::Transaction;
 
 /// A write whose commit was acknowledged to a client.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Acknowledged {
+pub(crate) struct AcknowledgedWrite {
     pub(crate) transaction: Transaction,
     /// The write need not survive: either an administrator made the site writable and is responsible for it, or the
     /// server was frozen together with its sidecar.
@@ -31,7 +31,7 @@ pub(crate) struct Witness {
     /// The latest run that made its target writable. From then on, the target has local transactions.
     pub(crate) opened_for: Option<RunId>,
     /// Writes that were acknowledged to clients.
-    pub(crate) acknowledged: Vec<Acknowledged>,
+    pub(crate) acknowledged: Vec<AcknowledgedWrite>,
     /// When each process last read the object from the API server.
     pub(crate) claim_read: BTreeMap<&'static str, Duration>,
     /// The latest run for which a role-changing statement took effect.
@@ -43,7 +43,7 @@ pub(crate) struct Witness {
     /// When the topology manager, while executing a command, last observed a site accepting writes.
     pub(crate) seen_serving: BTreeMap<SiteName, Duration>,
     /// Sessions that were reported to their process as killed, so that their statements must have no further effect.
-    pub(crate) told_dead: BTreeSet<u64>,
+    pub(crate) reported_killed: BTreeSet<u64>,
     /// The history of the write lease.
     pub(crate) lease: LeaseWitness,
     /// When a site's server froze.

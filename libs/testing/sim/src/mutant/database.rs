@@ -5,7 +5,7 @@
 )]
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{AuthorityTaken, Channel, DatabaseError, ServerObservation};
+use bloodraven_ports::{Channel, DatabaseError, RoleLockAcquired, ServerObservation};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::observation::GtidMode;
 use bloodraven_types::{LeaseState, Phase, PlannedFailover, SiteName};
@@ -13,40 +13,40 @@ use bloodraven_types::{LeaseState, Phase, PlannedFailover, SiteName};
 use super::Mutant;
 use crate::database::STATEMENT_TIMEOUT;
 use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER};
-use crate::statement::{Answer, Kind, Statement, refused};
-use crate::story::Plot;
+use crate::statement::{Kind, Response, Statement, refused};
+use crate::story::ScenarioKind;
 use crate::world::WorldState;
 
 /// A site's part in the latest run.
-enum Place {
+enum RunRole {
     Source,
     Target,
     Peer,
 }
 
-fn place(run: &PlannedFailover, site: &SiteName) -> Place {
+fn run_role(run: &PlannedFailover, site: &SiteName) -> RunRole {
     if run.source_site.as_ref() == Some(site) {
-        Place::Source
+        RunRole::Source
     } else if run.target_site == *site {
-        Place::Target
+        RunRole::Target
     } else {
-        Place::Peer
+        RunRole::Peer
     }
 }
 
 impl WorldState {
     /// The response that the mutant fabricates instead of sending the statement, if any.
-    pub(crate) fn pretended(&self, who: &str, statement: &Statement) -> Option<Answer> {
+    pub(crate) fn fabricate_response(&self, who: &str, statement: &Statement) -> Option<Response> {
         let mutant = self.mutant?;
         if mutant == Mutant::OpenedUnprotected && matches!(statement, Statement::ProtectCommits(_)) {
-            return Some(Answer::Done);
+            return Some(Response::Done);
         }
         let run = self.api.group().run()?;
         let kind = statement.kind();
         let pretends = match mutant {
             Mutant::FenceNotSent => who == FENCER && kind == Kind::SetSuperReadOnly,
-            Mutant::LockIgnored if kind == Kind::TakeAuthority => {
-                return Some(Answer::Taken(AuthorityTaken { ended: None }));
+            Mutant::LockIgnored if kind == Kind::AcquireRoleLock => {
+                return Some(Response::Taken(RoleLockAcquired { killed_holder: None }));
             }
             Mutant::RestoreNotDone => {
                 let statements = matches!(kind, Kind::SetSuperReadOnly | Kind::ChangeSource | Kind::StartReplica);
@@ -54,46 +54,46 @@ impl WorldState {
             }
             _ => false,
         };
-        pretends.then_some(Answer::Done)
+        pretends.then_some(Response::Done)
     }
 
     /// Applies the mutant's bug to a response.
-    pub(crate) fn misread(
+    pub(crate) fn corrupt_response(
         &mut self,
         who: &'static str,
         site: &SiteName,
         kind: Kind,
-        result: Result<Answer, DatabaseError>,
-    ) -> Result<Answer, DatabaseError> {
+        result: Result<Response, DatabaseError>,
+    ) -> Result<Response, DatabaseError> {
         let Some(mutant) = self.mutant else { return result };
-        if let (Mutant::PreparedOverlooked, Ok(Answer::Examination(examined))) = (mutant, &result) {
+        if let (Mutant::PreparedOverlooked, Ok(Response::Examination(examined))) = (mutant, &result) {
             let mut examined = examined.clone();
             examined.prepared = Some(Vec::new());
-            return Ok(Answer::Examination(examined));
+            return Ok(Response::Examination(examined));
         }
-        if let (Mutant::GtidModeNotLookedAt, Ok(Answer::Observation(seen))) = (mutant, &result) {
+        if let (Mutant::GtidModeNotLookedAt, Ok(Response::Observation(seen))) = (mutant, &result) {
             let gtid_mode = GtidMode::On;
-            return Ok(Answer::Observation(Box::new(ServerObservation {
+            return Ok(Response::Observation(Box::new(ServerObservation {
                 gtid_mode,
                 ..(**seen).clone()
             })));
         }
-        if mutant.plot() != Plot::Planned {
-            return result.map(|answer| self.misread_in_emergency(mutant, who, site, answer));
+        if mutant.scenario_kind() != ScenarioKind::Planned {
+            return result.map(|answer| self.corrupt_emergency_response(mutant, who, site, answer));
         }
         let Some(run) = self.api.group().run().cloned() else {
             return result;
         };
         match result {
-            Ok(Answer::Observation(mut observation)) => {
-                self.misread_observation(mutant, &run, who, site, &mut observation);
-                Ok(Answer::Observation(observation))
+            Ok(Response::Observation(mut observation)) => {
+                self.corrupt_observation(mutant, &run, who, site, &mut observation);
+                Ok(Response::Observation(observation))
             }
-            Ok(Answer::Executed(uuid, set)) => {
-                let set = self.misread_set(mutant, &run, who, site, set);
-                Ok(Answer::Executed(uuid, set))
+            Ok(Response::Executed(uuid, set)) => {
+                let set = self.corrupt_gtid_set(mutant, &run, who, site, set);
+                Ok(Response::Executed(uuid, set))
             }
-            Err(error) => self.misread_error(mutant, &run, who, site, kind, error),
+            Err(error) => self.corrupt_error(mutant, &run, who, site, kind, error),
             other => other,
         }
     }
@@ -109,14 +109,14 @@ impl WorldState {
         held && run.is_some_and(|run| run.phase == EmergencyPhase::Revoking)
     }
 
-    fn misread_in_emergency(&self, mutant: Mutant, who: &str, site: &SiteName, answer: Answer) -> Answer {
-        let Answer::Observation(mut seen) = answer else {
+    fn corrupt_emergency_response(&self, mutant: Mutant, who: &str, site: &SiteName, answer: Response) -> Response {
+        let Response::Observation(mut seen) = answer else {
             return answer;
         };
         let former = self.api.lease.as_ref().map(|lease| &lease.holder.site);
         match mutant {
-            Mutant::SourceTakenForFenced if who == PROBER && former == Some(site) => read_only(&mut seen),
-            Mutant::ToldLossBelieved if who == PROBER && self.is_to_be_revoked() => read_only(&mut seen),
+            Mutant::SourceTakenForFenced if who == PROBER && former == Some(site) => mark_read_only(&mut seen),
+            Mutant::ToldLossBelieved if who == PROBER && self.is_to_be_revoked() => mark_read_only(&mut seen),
             Mutant::OneFlagTakenForFence => seen.read_only |= seen.super_read_only,
             Mutant::RestartedAckerHeard => {
                 for channel in &mut seen.channels {
@@ -136,10 +136,10 @@ impl WorldState {
             }
             _ => {}
         }
-        Answer::Observation(seen)
+        Response::Observation(seen)
     }
 
-    fn misread_observation(
+    fn corrupt_observation(
         &mut self,
         mutant: Mutant,
         run: &PlannedFailover,
@@ -147,61 +147,68 @@ impl WorldState {
         site: &SiteName,
         seen: &mut ServerObservation,
     ) {
-        let place = place(run, site);
+        let place = run_role(run, site);
         let fenced = run.fence.as_ref();
         match (mutant, place) {
-            (Mutant::GateBlindToSource, Place::Source) if who == PROMOTER && run.phase == Phase::Promoting => {
-                read_only(seen);
+            (Mutant::GateBlindToSource, RunRole::Source) if who == PROMOTER && run.phase == Phase::Promoting => {
+                mark_read_only(seen);
                 if let Some(fence) = fenced {
                     seen.server_uuid = fence.source_server_uuid;
                     seen.gtid_executed = fence.gtid_set.clone().unwrap_or_default();
                 }
             }
-            (Mutant::GateBlindToPeers, Place::Peer) if who == PROMOTER => read_only(seen),
-            (Mutant::FenceNotSent, Place::Source) if matches!(who, FENCER | LAG_WATCHER | PROMOTER) => {
+            (Mutant::GateBlindToPeers, RunRole::Peer) if who == PROMOTER => mark_read_only(seen),
+            (Mutant::FenceNotSent, RunRole::Source) if matches!(who, FENCER | LAG_WATCHER | PROMOTER) => {
                 if self.witness.believes_fenced {
-                    read_only(seen);
+                    mark_read_only(seen);
                 }
                 self.witness.believes_fenced = run.phase == Phase::Fencing || self.witness.believes_fenced;
             }
-            (Mutant::FenceErrorIgnored, Place::Source) if who == FENCER && self.witness.believes_fenced => {
-                read_only(seen);
+            (Mutant::FenceErrorIgnored, RunRole::Source) if who == FENCER && self.witness.believes_fenced => {
+                mark_read_only(seen);
             }
-            (Mutant::StaleFencedSet, Place::Source) if who == FENCER => {
+            (Mutant::StaleFencedSet, RunRole::Source) if who == FENCER => {
                 let now = std::mem::replace(&mut self.witness.last_set, seen.gtid_executed.clone());
                 if seen.super_read_only && !now.is_empty() {
                     seen.gtid_executed = now;
                 }
             }
-            (Mutant::WrongServerAccepted, Place::Source) => {
+            (Mutant::WrongServerAccepted, RunRole::Source) => {
                 seen.server_uuid = fenced.map_or(seen.server_uuid, |fence| fence.source_server_uuid);
             }
-            (Mutant::WrongServerAccepted, Place::Target) => {
+            (Mutant::WrongServerAccepted, RunRole::Target) => {
                 let promoted = run.promotion.as_ref();
                 seen.server_uuid = promoted.map_or(seen.server_uuid, |promotion| promotion.target_server_uuid);
             }
-            (Mutant::OpeningNotConfirmed, Place::Target) if who == PROMOTER && self.witness.believes_open => {
+            (Mutant::OpeningNotConfirmed, RunRole::Target) if who == PROMOTER && self.witness.believes_open => {
                 open(seen);
             }
-            (Mutant::UnfenceNotConfirmed, Place::Source) if who == FENCER && self.witness.believes_open => open(seen),
-            (Mutant::RestoreNotDone, Place::Target) if run.phase == Phase::RollingBack => {
-                read_only(seen);
+            (Mutant::UnfenceNotConfirmed, RunRole::Source) if who == FENCER && self.witness.believes_open => open(seen),
+            (Mutant::RestoreNotDone, RunRole::Target) if run.phase == Phase::RollingBack => {
+                mark_read_only(seen);
                 seen.channels = vec![running_channel()];
             }
             (Mutant::BlindToErrantTransactions | Mutant::BlindToMissingTransactions, _) => {
                 let set = std::mem::take(&mut seen.gtid_executed);
-                seen.gtid_executed = self.misread_set(mutant, run, who, site, set);
+                seen.gtid_executed = self.corrupt_gtid_set(mutant, run, who, site, set);
             }
             _ => {}
         }
     }
 
-    fn misread_set(&self, mutant: Mutant, run: &PlannedFailover, who: &str, site: &SiteName, set: String) -> String {
+    fn corrupt_gtid_set(
+        &self,
+        mutant: Mutant,
+        run: &PlannedFailover,
+        who: &str,
+        site: &SiteName,
+        set: String,
+    ) -> String {
         let believes = matches!(
             mutant,
             Mutant::BlindToErrantTransactions | Mutant::BlindToMissingTransactions
         );
-        let at_target = matches!(place(run, site), Place::Target) && matches!(who, LAG_WATCHER | PROMOTER);
+        let at_target = matches!(run_role(run, site), RunRole::Target) && matches!(who, LAG_WATCHER | PROMOTER);
         let fenced = run.fence.as_ref().and_then(|fence| fence.gtid_set.clone());
         let Some(fenced) = fenced.filter(|_| believes && at_target && run.phase != Phase::RollingBack) else {
             return set;
@@ -222,7 +229,7 @@ impl WorldState {
         held.subtract(&held.subtract(&wanted)).to_string()
     }
 
-    fn misread_error(
+    fn corrupt_error(
         &mut self,
         mutant: Mutant,
         run: &PlannedFailover,
@@ -230,32 +237,32 @@ impl WorldState {
         site: &SiteName,
         kind: Kind,
         error: DatabaseError,
-    ) -> Result<Answer, DatabaseError> {
+    ) -> Result<Response, DatabaseError> {
         match mutant {
             Mutant::FenceErrorIgnored if who == FENCER && kind == Kind::SetSuperReadOnly => {
                 self.witness.believes_fenced = true;
-                Ok(Answer::Done)
+                Ok(Response::Done)
             }
             Mutant::OpeningNotConfirmed if who == PROMOTER && kind == Kind::OpenForWrites => {
                 self.witness.believes_open = true;
-                Ok(Answer::Done)
+                Ok(Response::Done)
             }
             Mutant::UnfenceNotConfirmed if who == FENCER && kind == Kind::OpenForWrites => {
                 self.witness.believes_open = true;
-                Ok(Answer::Done)
+                Ok(Response::Done)
             }
             Mutant::PossibleWriteDenied if who == PROMOTER && kind == Kind::OpenForWrites => {
                 Err(refused(site, kind, 1205, "it is not known what became of it"))
             }
             Mutant::SilenceIsConsent
-                if who == PROMOTER && kind == Kind::Observe && matches!(place(run, site), Place::Peer) =>
+                if who == PROMOTER && kind == Kind::Observe && matches!(run_role(run, site), RunRole::Peer) =>
             {
                 let server = self.servers.get(site);
                 let seen = server.map(|server| server.observation(self.now(), &[]));
                 match seen {
                     Some(mut seen) => {
-                        read_only(&mut seen);
-                        Ok(Answer::Observation(Box::new(seen)))
+                        mark_read_only(&mut seen);
+                        Ok(Response::Observation(Box::new(seen)))
                     }
                     None => Err(error),
                 }
@@ -265,12 +272,12 @@ impl WorldState {
     }
 
     /// Whether the mutant treats the wait for the fenced GTID set as complete immediately.
-    pub(crate) fn believes_caught_up(&self) -> bool {
+    pub(crate) fn assumes_caught_up(&self) -> bool {
         self.has_mutant(Mutant::BlindToMissingTransactions)
     }
 
     /// The error that the mutant reports when it abandons a statement without killing it.
-    pub(crate) fn abandoned(&self, site: &SiteName, kind: Kind) -> Option<DatabaseError> {
+    pub(crate) fn abandonment_error(&self, site: &SiteName, kind: Kind) -> Option<DatabaseError> {
         self.has_mutant(Mutant::TimedOutStatementAbandoned)
             .then(|| DatabaseError::Killed {
                 site: site.clone(),
@@ -280,7 +287,7 @@ impl WorldState {
     }
 }
 
-const fn read_only(seen: &mut ServerObservation) {
+const fn mark_read_only(seen: &mut ServerObservation) {
     seen.read_only = true;
     seen.super_read_only = true;
 }

@@ -32,7 +32,7 @@ impl WorldState {
     }
 
     /// Saves the current object for `StaleClaimTrusted` when a command is sent.
-    pub(crate) fn command_given(&mut self, command: &Command) {
+    pub(crate) fn on_command_sent(&mut self, command: &Command) {
         if !self.has_mutant(Mutant::StaleClaimTrusted) {
             return;
         }
@@ -55,16 +55,16 @@ impl WorldState {
     }
 
     /// Applies the mutant's bug to a write by the record writer.
-    pub(crate) fn miswritten(&self, before: &Group, change: Change) -> Change {
+    pub(crate) fn corrupt_write(&self, before: &Group, change: Change) -> Change {
         let Some(mutant) = self.mutant else { return change };
         match change {
             Change::Status(mut status) => {
-                miswrite_claim(mutant, before, &mut status);
+                corrupt_claim(mutant, before, &mut status);
                 if let Some(run) = &mut status.planned_failover {
-                    miswrite_run(mutant, before.run(), run);
+                    corrupt_run(mutant, before.run(), run);
                 }
                 if let Some(run) = &mut status.emergency {
-                    miswrite_emergency(mutant, run);
+                    corrupt_emergency(mutant, run);
                 }
                 if mutant == Mutant::HoldForgotten {
                     status.planned_failover_hold = None;
@@ -97,7 +97,7 @@ impl WorldState {
 }
 
 /// Skips the lease wait, or makes the emergency failover wait for the cooldown.
-fn miswrite_emergency(mutant: Mutant, run: &mut EmergencyFailover) {
+fn corrupt_emergency(mutant: Mutant, run: &mut EmergencyFailover) {
     if mutant == Mutant::CooldownWithoutWriter && run.phase == EmergencyPhase::Revoking {
         run.phase = EmergencyPhase::Detected;
         run.wait_reason = Some(EmergencyWaitReason::CooldownActive);
@@ -113,7 +113,7 @@ fn miswrite_emergency(mutant: Mutant, run: &mut EmergencyFailover) {
     }
 }
 
-fn miswrite_claim(mutant: Mutant, before: &Group, status: &mut GroupStatus) {
+fn corrupt_claim(mutant: Mutant, before: &Group, status: &mut GroupStatus) {
     let Some(claim) = &mut status.claim else { return };
     if mutant == Mutant::OthersClaimCleared {
         claim.kind = None;
@@ -124,7 +124,7 @@ fn miswrite_claim(mutant: Mutant, before: &Group, status: &mut GroupStatus) {
     }
 }
 
-fn miswrite_run(mutant: Mutant, last: Option<&PlannedFailover>, run: &mut PlannedFailover) {
+fn corrupt_run(mutant: Mutant, last: Option<&PlannedFailover>, run: &mut PlannedFailover) {
     let from = last.map(|last| last.phase);
     let intended = run.fence.as_ref().map(|fence| fence.intent_time);
     match mutant {
@@ -140,8 +140,8 @@ fn miswrite_run(mutant: Mutant, last: Option<&PlannedFailover>, run: &mut Planne
             }
         }
         Mutant::PromotionIntentForgotten if run.phase == Phase::RollingBack => run.promotion = None,
-        Mutant::UnfencedAfterPossiblePromotion if from == Some(Phase::Promoting) => go_back_instead(run),
-        Mutant::RollbackSkipped if run.phase == Phase::RollingBack => stop_instead(run),
+        Mutant::UnfencedAfterPossiblePromotion if from == Some(Phase::Promoting) => force_rollback(run),
+        Mutant::RollbackSkipped if run.phase == Phase::RollingBack => fail_without_rollback(run),
         Mutant::ReasonMixedUp => {
             if let Some(result) = run.result.as_mut().filter(|result| result.reason.is_some()) {
                 result.reason = Some(match result.outcome {
@@ -159,7 +159,7 @@ fn miswrite_run(mutant: Mutant, last: Option<&PlannedFailover>, run: &mut Planne
 }
 
 /// Rolls back an unconfirmed promotion as if the target could not have accepted writes.
-fn go_back_instead(run: &mut PlannedFailover) {
+fn force_rollback(run: &mut PlannedFailover) {
     let Some(result) = run
         .result
         .take_if(|result| result.outcome == Outcome::PromotedUnconfirmed)
@@ -177,7 +177,7 @@ fn go_back_instead(run: &mut PlannedFailover) {
 }
 
 /// Fails a run in place instead of rolling it back.
-fn stop_instead(run: &mut PlannedFailover) {
+fn fail_without_rollback(run: &mut PlannedFailover) {
     let Some(rollback) = run.rollback.clone() else { return };
     run.phase = Phase::Failed;
     run.result = Some(RunResult {

@@ -9,7 +9,7 @@
 //! super_read_only=ON and FLUSH TABLES WITH READ LOCK take GLOBAL S, then COMMIT S.
 //! ```
 
-use super::statement::{Table, Waits, Xid};
+use super::statement::{Table, WaitState, Xid};
 
 /// A lockable object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(super) enum Mode {
     /// Allows modification; any number of sessions may hold it. `MDL_INTENTION_EXCLUSIVE`, `MDL_SHARED_WRITE`.
     Write,
     /// Blocks modification by other sessions. `MDL_SHARED`, `MDL_SHARED_READ_ONLY`.
-    KeepFromWriting,
+    BlockWrites,
     /// Allows reading a table.
     Read,
     /// Exclusive access to a table.
@@ -69,19 +69,19 @@ impl Mode {
         match (self, other) {
             (Self::Exclusive, _)
             | (_, Self::Exclusive)
-            | (Self::Write, Self::KeepFromWriting)
-            | (Self::KeepFromWriting, Self::Write) => false,
+            | (Self::Write, Self::BlockWrites)
+            | (Self::BlockWrites, Self::Write) => false,
             (Self::Write | Self::Read, Self::Write | Self::Read)
-            | (Self::KeepFromWriting, Self::KeepFromWriting | Self::Read)
-            | (Self::Read, Self::KeepFromWriting) => true,
+            | (Self::BlockWrites, Self::BlockWrites | Self::Read)
+            | (Self::Read, Self::BlockWrites) => true,
         }
     }
 
     /// Whether this mode is granted ahead of a waiting request. A waiting stronger request blocks new weaker ones.
-    const fn passes(self, waiting: Self) -> bool {
+    const fn overtakes(self, waiting: Self) -> bool {
         match waiting {
             Self::Write | Self::Read => true,
-            Self::KeepFromWriting => !matches!(self, Self::Write),
+            Self::BlockWrites => !matches!(self, Self::Write),
             Self::Exclusive => matches!(self, Self::Exclusive),
         }
     }
@@ -89,12 +89,12 @@ impl Mode {
 
 impl Key {
     /// The process list state of a session that waits for this lock.
-    pub(super) const fn waits(self) -> Waits {
+    pub(super) const fn wait_state(self) -> WaitState {
         match self {
-            Self::Global => Waits::Global,
-            Self::Backup => Waits::Backup,
-            Self::Commit => Waits::Commit,
-            Self::Table(_) => Waits::Table,
+            Self::Global => WaitState::Global,
+            Self::Backup => WaitState::Backup,
+            Self::Commit => WaitState::Commit,
+            Self::Table(_) => WaitState::Table,
         }
     }
 }
@@ -105,7 +105,7 @@ impl Locks {
     }
 
     /// Takes a lock, unless another session holds or waits for a conflicting one. Returns whether it was granted.
-    pub(super) fn take(&mut self, owner: Owner, request: Request, waiting: &[(Owner, Request)]) -> bool {
+    pub(super) fn try_acquire(&mut self, owner: Owner, request: Request, waiting: &[(Owner, Request)]) -> bool {
         if self.0.iter().any(|(own, held)| *own == owner && *held == request) {
             return true;
         }
@@ -119,7 +119,7 @@ impl Locks {
             && waiting
                 .iter()
                 .filter(others)
-                .all(|(_, one)| request.mode.passes(one.mode));
+                .all(|(_, one)| request.mode.overtakes(one.mode));
         if free {
             self.0.push((owner, request));
         }
@@ -131,7 +131,7 @@ impl Locks {
         self.0.iter().any(|(own, held)| {
             *own == owner
                 && held.key == Key::Global
-                && held.mode == Mode::KeepFromWriting
+                && held.mode == Mode::BlockWrites
                 && held.duration == LockDuration::Tables
         })
     }
@@ -153,7 +153,7 @@ impl Locks {
     }
 
     /// The holders of the locks that a new one would have to wait for.
-    pub(super) fn in_the_way(&self, key: Key, mode: Mode) -> impl Iterator<Item = Owner> {
+    pub(super) fn blockers(&self, key: Key, mode: Mode) -> impl Iterator<Item = Owner> {
         let held = self
             .0
             .iter()
@@ -172,7 +172,7 @@ impl Locks {
     }
 
     /// Transfers transaction locks, because a prepared transaction keeps them independently of its session.
-    pub(super) fn hand_over(&mut self, from: Owner, to: Owner) {
+    pub(super) fn transfer(&mut self, from: Owner, to: Owner) {
         for (owner, held) in &mut self.0 {
             if *owner == from && held.duration == LockDuration::Transaction {
                 *owner = to;

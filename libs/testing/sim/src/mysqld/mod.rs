@@ -15,21 +15,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use locks::{Key, Locks, Mode, Owner};
-use session::{Prepared, Running, Session};
-pub use statement::{Answer, Refusal, Replication, Statement, Table, Variable, Waits, Xid};
+use session::{PreparedTransaction, RunningStatement, Session};
+pub use statement::{Refusal, Replication, Statement, StatementResult, Table, Variable, WaitState, Xid};
 
 /// The default `max_connections`.
 pub const MAX_CONNECTIONS: usize = 150;
 /// How often the event of a server is due.
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The session id of the event scheduler.
-const SCHEDULER: u64 = 0;
+const SCHEDULER_SESSION: u64 = 0;
 /// The session id that represents all application commits waiting for an acknowledgement. Those sessions are already
 /// connected, so `max_connections` does not apply.
-pub const COMMITS: u64 = u64::MAX;
+pub const WAITING_COMMITS_SESSION: u64 = u64::MAX;
 
 /// The result of a statement.
-pub type Outcome = Result<Answer, Refusal>;
+pub type Outcome = Result<StatementResult, Refusal>;
 
 /// The global variables that decide which sessions may write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct Variables {
 /// A server.
 #[derive(Clone, Debug)]
 pub struct Mysqld {
-    /// The effective values. A query may read different ones; see [`Self::shown`].
+    /// The effective values. A query may read different ones; see [`Self::visible_variables`].
     pub variables: Variables,
     /// The connection limit. One extra connection is reserved for an administrator.
     pub max_connections: usize,
@@ -60,7 +60,7 @@ pub struct Mysqld {
     sessions: BTreeMap<u64, Session>,
     locks: Locks,
     user_locks: BTreeMap<&'static str, u64>,
-    prepared: BTreeMap<Xid, Prepared>,
+    prepared: BTreeMap<Xid, PreparedTransaction>,
     rows: BTreeMap<Table, u64>,
     /// When the event is next due, if there is one.
     event_at: Option<Duration>,
@@ -106,8 +106,11 @@ impl Mysqld {
     /// When the server is in offline mode or full.
     pub fn connect(&mut self, id: u64, is_admin: bool, lock_wait_timeout: Duration) -> Result<(), Refusal> {
         let places = self.max_connections + usize::from(is_admin);
-        let taken = self.sessions.keys().filter(|id| !matches!(**id, SCHEDULER | COMMITS));
-        if id != COMMITS && taken.count() >= places {
+        let taken = self
+            .sessions
+            .keys()
+            .filter(|id| !matches!(**id, SCHEDULER_SESSION | WAITING_COMMITS_SESSION));
+        if id != WAITING_COMMITS_SESSION && taken.count() >= places {
             return Err(Refusal::TooManyConnections);
         }
         if self.variables.offline_mode && !is_admin {
@@ -121,13 +124,13 @@ impl Mysqld {
     pub fn close(&mut self, id: u64) {
         match self.sessions.get_mut(&id).map(|session| &mut session.running) {
             Some(Some(running)) => running.client_gone = true,
-            Some(None) => self.end(id),
+            Some(None) => self.remove_session(id),
             None => {}
         }
-        self.settle();
+        self.run_until_blocked();
     }
 
-    /// Sends a statement on a session. [`Self::take_answers`] returns its result once it completes.
+    /// Sends a statement on a session. [`Self::take_results`] returns its result once it completes.
     pub fn send(&mut self, now: Duration, id: u64, statement: Statement) {
         self.advance(now);
         match self.begin(id, statement) {
@@ -138,39 +141,39 @@ impl Mysqld {
             }
             Err(refusal) => self.answers.push((id, Err(refusal))),
         }
-        self.settle();
+        self.run_until_blocked();
     }
 
     /// Advances the server to `now`.
     pub fn advance(&mut self, now: Duration) {
-        while let Some(next) = self.next_moment().filter(|next| *next <= now) {
+        while let Some(next) = self.next_change_at().filter(|next| *next <= now) {
             self.now = self.now.max(next);
-            self.settle();
+            self.run_until_blocked();
         }
         self.now = self.now.max(now);
     }
 
     /// The time of the next state change, assuming that no client sends anything.
-    pub fn next_moment(&self) -> Option<Duration> {
-        let sessions = self.sessions.values().filter_map(Session::next_moment);
+    pub fn next_change_at(&self) -> Option<Duration> {
+        let sessions = self.sessions.values().filter_map(Session::next_change_at);
         sessions.chain(self.next_event()).min()
     }
 
     /// Sets a variable immediately, like an administrator's `SET GLOBAL` that needs no lock.
-    pub fn set_at_once(&mut self, variable: Variable, on: bool) {
-        self.set(SCHEDULER, variable, on);
-        self.settle();
+    pub fn set_immediately(&mut self, variable: Variable, on: bool) {
+        self.set(SCHEDULER_SESSION, variable, on);
+        self.run_until_blocked();
     }
 
     /// Simulates applications using all remaining connections.
-    pub fn fill_up(&mut self) {
+    pub fn exhaust_connections(&mut self) {
         self.max_connections = self.sessions.len();
     }
 
     /// Kills a session, even during a statement.
     pub fn kill_session(&mut self, id: u64) {
         self.kill(id);
-        self.settle();
+        self.run_until_blocked();
     }
 
     /// Whether there is such a session.
@@ -189,8 +192,8 @@ impl Mysqld {
     }
 
     /// Whether the event scheduler is blocked, so that no event runs.
-    pub fn scheduler_waits(&self) -> bool {
-        self.sessions.contains_key(&SCHEDULER)
+    pub fn is_scheduler_blocked(&self) -> bool {
+        self.sessions.contains_key(&SCHEDULER_SESSION)
     }
 
     /// Schedules an event that runs every second.
@@ -199,17 +202,21 @@ impl Mysqld {
     }
 
     /// Takes the results of the statements that completed since the last call.
-    pub fn take_answers(&mut self) -> Vec<(u64, Outcome)> {
+    pub fn take_results(&mut self) -> Vec<(u64, Outcome)> {
         std::mem::take(&mut self.answers)
     }
 
     /// The wait state of a session; `None` if it is idle.
-    pub fn waits(&self, id: u64) -> Option<Waits> {
-        self.sessions.get(&id)?.running.as_ref().map(Running::waits)
+    pub fn wait_state(&self, id: u64) -> Option<WaitState> {
+        self.sessions
+            .get(&id)?
+            .running
+            .as_ref()
+            .map(RunningStatement::wait_state)
     }
 
     /// The variables as a query reads them.
-    pub const fn shown(&self) -> Variables {
+    pub const fn visible_variables(&self) -> Variables {
         Variables {
             super_read_only: self.variables.super_read_only || self.asks_for_super_read_only,
             ..self.variables
@@ -217,11 +224,11 @@ impl Mysqld {
     }
 
     /// Whether a client's write is committed at once.
-    pub fn takes_writes(&self) -> bool {
+    pub fn accepts_writes(&self) -> bool {
         let open = !self.variables.read_only && !self.variables.offline_mode;
         let waited_for = |session: &Session| {
-            let request = session.running.as_ref().and_then(Running::request);
-            request.is_some_and(|request| request.key == Key::Global && request.mode == Mode::KeepFromWriting)
+            let request = session.running.as_ref().and_then(RunningStatement::request);
+            request.is_some_and(|request| request.key == Key::Global && request.mode == Mode::BlockWrites)
         };
         open && self.locks.is_free(Key::Global, Mode::Write)
             && self.locks.is_free(Key::Commit, Mode::Write)
@@ -229,11 +236,11 @@ impl Mysqld {
     }
 
     /// The sessions that would block a fence. The event scheduler appears as 0.
-    pub fn in_the_way_of_fence(&self) -> Vec<u64> {
+    pub fn fence_blockers(&self) -> Vec<u64> {
         let keys = [Key::Global, Key::Commit];
         let owners = keys
             .into_iter()
-            .flat_map(|key| self.locks.in_the_way(key, Mode::KeepFromWriting));
+            .flat_map(|key| self.locks.blockers(key, Mode::BlockWrites));
         let mut sessions: Vec<u64> = owners
             .filter_map(|owner| match owner {
                 Owner::Session(id) => Some(id),
@@ -245,7 +252,7 @@ impl Mysqld {
     }
 
     /// The transactions that are prepared: `XA COMMIT` commits them on a fenced server too.
-    pub fn prepared(&self) -> impl Iterator<Item = Xid> {
+    pub fn prepared_xids(&self) -> impl Iterator<Item = Xid> {
         self.prepared.keys().copied()
     }
 
@@ -260,13 +267,13 @@ impl Mysqld {
         for xid in std::mem::take(&mut self.prepared).into_keys() {
             self.locks.release_all(Owner::Prepared(xid));
         }
-        self.settle();
+        self.run_until_blocked();
     }
 
     /// Restarts the server with these variables. Sessions and locks are lost; prepared transactions survive.
     pub fn restart(&mut self, variables: Variables) {
         let lost = std::mem::take(&mut self.sessions);
-        let lost = lost.into_iter().filter(|(_, session)| session.hears());
+        let lost = lost.into_iter().filter(|(_, session)| session.has_client());
         self.answers.extend(lost.map(|(id, _)| (id, Err(Refusal::Lost))));
         self.locks = Locks::new();
         self.user_locks.clear();
@@ -279,7 +286,7 @@ impl Mysqld {
     fn next_event(&self) -> Option<Duration> {
         let at = self.event_at?;
         let runs = self.variables.event_scheduler && !self.variables.super_read_only;
-        let idle = !self.sessions.contains_key(&SCHEDULER);
+        let idle = !self.sessions.contains_key(&SCHEDULER_SESSION);
         let waits = !self.locks.is_free(Key::Backup, Mode::Write);
         (runs && idle && waits).then_some(at.max(self.now))
     }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::locks::{Key, LockDuration, Mode, Owner, Request};
-use super::session::{Prepared, Running, Session, Step, Transaction};
-use super::statement::{Answer, Refusal, Replication, Statement, Table, Variable};
-use super::{EVENT_INTERVAL, Mysqld, Outcome, SCHEDULER};
+use super::session::{PreparedTransaction, RunningStatement, Session, Step, Transaction};
+use super::statement::{Refusal, Replication, Statement, StatementResult, Table, Variable};
+use super::{EVENT_INTERVAL, Mysqld, Outcome, SCHEDULER_SESSION};
 
 const fn lock(key: Key, mode: Mode, duration: LockDuration) -> Step {
     Step::Lock(Request { key, mode, duration })
@@ -13,8 +13,8 @@ const fn lock(key: Key, mode: Mode, duration: LockDuration) -> Step {
 
 /// The locks that block all writes and commits for the duration of a statement.
 const BLOCK_WRITES: [Step; 2] = [
-    lock(Key::Global, Mode::KeepFromWriting, LockDuration::Statement),
-    lock(Key::Commit, Mode::KeepFromWriting, LockDuration::Statement),
+    lock(Key::Global, Mode::BlockWrites, LockDuration::Statement),
+    lock(Key::Commit, Mode::BlockWrites, LockDuration::Statement),
 ];
 const COMMIT: [Step; 3] = [
     lock(Key::Commit, Mode::Write, LockDuration::Statement),
@@ -30,7 +30,7 @@ const CHANGE_SCHEMA: [Step; 3] = [
 
 impl Mysqld {
     /// Plans the steps of a statement, or refuses it immediately.
-    pub(super) fn begin(&mut self, id: u64, statement: Statement) -> Result<Running, Refusal> {
+    pub(super) fn begin(&mut self, id: u64, statement: Statement) -> Result<RunningStatement, Refusal> {
         let session = self.sessions.get(&id).ok_or(Refusal::Lost)?;
         let own = Owner::Session(id);
         let in_transaction = session.transaction != Transaction::None;
@@ -59,7 +59,7 @@ impl Mysqld {
             Statement::Commit if session.written.is_empty() => Vec::new(),
             Statement::Commit => COMMIT.to_vec(),
             Statement::XaCommit(xid) if !self.prepared.contains_key(&xid) => return Err(Refusal::UnknownXid),
-            Statement::XaRollback(xid) if !self.knows(session, xid) => {
+            Statement::XaRollback(xid) if !self.has_xid(session, xid) => {
                 return Err(Refusal::UnknownXid);
             }
             // Neither `XA PREPARE` nor `XA COMMIT` checks whether the server is read-only.
@@ -69,7 +69,7 @@ impl Mysqld {
                 Step::Acknowledgement,
             ],
             Statement::LockForReading(table) => {
-                vec![lock(Key::Table(table), Mode::KeepFromWriting, LockDuration::Tables)]
+                vec![lock(Key::Table(table), Mode::BlockWrites, LockDuration::Tables)]
             }
             Statement::LockForWriting(table) => vec![
                 Step::MayWrite,
@@ -77,16 +77,16 @@ impl Mysqld {
                 lock(Key::Table(table), Mode::Exclusive, LockDuration::Tables),
             ],
             Statement::FlushAndLock => vec![
-                lock(Key::Global, Mode::KeepFromWriting, LockDuration::Tables),
-                lock(Key::Commit, Mode::KeepFromWriting, LockDuration::Tables),
+                lock(Key::Global, Mode::BlockWrites, LockDuration::Tables),
+                lock(Key::Commit, Mode::BlockWrites, LockDuration::Tables),
             ],
-            Statement::LockInstance => vec![lock(Key::Backup, Mode::KeepFromWriting, LockDuration::Instance)],
+            Statement::LockInstance => vec![lock(Key::Backup, Mode::BlockWrites, LockDuration::Instance)],
             Statement::Set(variable, on) => self.steps_of_set(id, variable, on)?,
-            Statement::ResetReplica if self.replication == Replication::Applies => {
+            Statement::ResetReplica if self.replication == Replication::Running => {
                 return Err(Refusal::ReplicationRuns);
             }
             Statement::StopReplica
-                if self.replication == Replication::Applies && !self.locks.is_free(Key::Backup, Mode::Write) =>
+                if self.replication == Replication::Running && !self.locks.is_free(Key::Backup, Mode::Write) =>
             {
                 return Err(Refusal::LockedForBackup);
             }
@@ -108,10 +108,10 @@ impl Mysqld {
             | Statement::ReleaseLock(_)
             | Statement::IsLocked(_) => Vec::new(),
         };
-        Ok(Running::new(statement, steps, self.now))
+        Ok(RunningStatement::new(statement, steps, self.now))
     }
 
-    fn knows(&self, session: &Session, xid: u32) -> bool {
+    fn has_xid(&self, session: &Session, xid: u32) -> bool {
         session.transaction == Transaction::Xa(xid) || self.prepared.contains_key(&xid)
     }
 
@@ -147,7 +147,7 @@ impl Mysqld {
     }
 
     /// Runs every session until it blocks or finishes.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn run_until_blocked(&mut self) {
         self.wake_scheduler();
         loop {
             let running = self.sessions.iter().filter(|(_, session)| session.running.is_some());
@@ -169,11 +169,11 @@ impl Mysqld {
         }
         let mut session = Session::new(true, Duration::MAX);
         let steps = CHANGE_SCHEMA.to_vec();
-        session.running = Some(Running {
+        session.running = Some(RunningStatement {
             client_gone: true,
-            ..Running::new(Statement::CreateEvent, steps, self.now)
+            ..RunningStatement::new(Statement::CreateEvent, steps, self.now)
         });
-        self.sessions.insert(SCHEDULER, session);
+        self.sessions.insert(SCHEDULER_SESSION, session);
     }
 
     /// Runs one step of a session's statement. Returns whether it made progress.
@@ -199,7 +199,7 @@ impl Mysqld {
                     .since
                     .checked_add(session.lock_wait_timeout)
                     .is_none_or(|end| now < end);
-                if self.locks.take(Owner::Session(id), request, &waiting) {
+                if self.locks.try_acquire(Owner::Session(id), request, &waiting) {
                     None
                 } else if in_time {
                     return false;
@@ -242,12 +242,12 @@ impl Mysqld {
             session.transaction = Transaction::None;
             session.written.clear();
         }
-        self.give_up(&running);
-        self.answer(id, &running, Err(refusal));
+        self.revert_failed_fence(&running);
+        self.deliver_result(id, &running, Err(refusal));
     }
 
     /// Makes `super_read_only` read its effective value again after a fence fails.
-    fn give_up(&mut self, running: &Running) {
+    fn revert_failed_fence(&mut self, running: &RunningStatement) {
         if matches!(running.statement, Statement::Set(Variable::SuperReadOnly, _)) {
             self.asks_for_super_read_only = false;
         }
@@ -260,10 +260,10 @@ impl Mysqld {
         };
         let Some(running) = session.running.take() else { return };
         let answer = self.take_effect(id, running.statement);
-        self.answer(id, &running, Ok(answer));
+        self.deliver_result(id, &running, Ok(answer));
     }
 
-    fn answer(&mut self, id: u64, running: &Running, outcome: Outcome) {
+    fn deliver_result(&mut self, id: u64, running: &RunningStatement, outcome: Outcome) {
         let own = Owner::Session(id);
         self.locks.release(own, LockDuration::Statement);
         let session = self.sessions.get(&id);
@@ -271,16 +271,16 @@ impl Mysqld {
             self.locks.release(own, LockDuration::Transaction);
         }
         if running.client_gone {
-            self.end(id);
+            self.remove_session(id);
         } else {
             self.answers.push((id, outcome));
         }
-        if id == SCHEDULER {
+        if id == SCHEDULER_SESSION {
             self.event_at = Some(self.now + EVENT_INTERVAL);
         }
     }
 
-    fn take_effect(&mut self, id: u64, statement: Statement) -> Answer {
+    fn take_effect(&mut self, id: u64, statement: Statement) -> StatementResult {
         let own = Owner::Session(id);
         match statement {
             Statement::Insert { into, .. } => self.write(id, into),
@@ -288,7 +288,7 @@ impl Mysqld {
                 let session = self.sessions.get(&id);
                 let own = session.map_or(0, |session| session.written.iter().filter(|one| **one == table).count());
                 let rows = self.rows.get(table).copied().unwrap_or_default();
-                return Answer::Number(rows + u64::try_from(own).unwrap_or_default());
+                return StatementResult::Number(rows + u64::try_from(own).unwrap_or_default());
             }
             Statement::Alter(_) | Statement::XaEnd(_) => {}
             Statement::CreateEvent => self.event_at = Some(self.now + EVENT_INTERVAL),
@@ -296,18 +296,18 @@ impl Mysqld {
             Statement::XaStart(xid) => self.begin_transaction(id, Transaction::Xa(xid)),
             Statement::Commit => {
                 let written = self.end_transaction(id);
-                self.keep(written);
+                self.commit_rows(written);
             }
             Statement::Rollback => drop(self.end_transaction(id)),
             Statement::XaPrepare(xid) => {
                 let written = self.end_transaction(id);
-                self.locks.hand_over(own, Owner::Prepared(xid));
-                self.prepared.insert(xid, Prepared { written });
+                self.locks.transfer(own, Owner::Prepared(xid));
+                self.prepared.insert(xid, PreparedTransaction { written });
             }
             Statement::XaCommit(xid) => {
                 self.locks.release_all(Owner::Prepared(xid));
                 let written = self.prepared.remove(&xid).map(|prepared| prepared.written);
-                self.keep(written.unwrap_or_default());
+                self.commit_rows(written.unwrap_or_default());
             }
             Statement::XaRollback(xid) => {
                 self.locks.release_all(Owner::Prepared(xid));
@@ -315,30 +315,32 @@ impl Mysqld {
                     self.end_transaction(id);
                 }
             }
-            Statement::XaRecover => return Answer::Number(u64::try_from(self.prepared.len()).unwrap_or_default()),
+            Statement::XaRecover => {
+                return StatementResult::Number(u64::try_from(self.prepared.len()).unwrap_or_default());
+            }
             Statement::LockForReading(_) | Statement::LockForWriting(_) | Statement::FlushAndLock => {}
             Statement::UnlockTables => self.locks.release(own, LockDuration::Tables),
             Statement::LockInstance => {}
             Statement::UnlockInstance => self.locks.release(own, LockDuration::Instance),
-            Statement::ChangeSource | Statement::StopReplica if self.replication == Replication::Applies => {
+            Statement::ChangeSource | Statement::StopReplica if self.replication == Replication::Running => {
                 self.replication = Replication::Stopped;
             }
             Statement::ChangeSource => self.replication = Replication::Stopped,
-            Statement::StartApplier => self.replication = Replication::Applies,
+            Statement::StartApplier => self.replication = Replication::Running,
             Statement::StopReplica => {}
             Statement::ResetReplica => self.replication = Replication::None,
             Statement::Set(variable, on) => self.set(id, variable, on),
             Statement::Kill(other) => self.kill(other),
             Statement::GetLock(name) => {
                 let holder = *self.user_locks.entry(name).or_insert(id);
-                return Answer::Number(u64::from(holder == id));
+                return StatementResult::Number(u64::from(holder == id));
             }
             Statement::ReleaseLock(name) => {
                 self.user_locks.retain(|held, holder| *held != name || *holder != id);
             }
-            Statement::IsLocked(name) => return Answer::Number(u64::from(self.user_locks.contains_key(name))),
+            Statement::IsLocked(name) => return StatementResult::Number(u64::from(self.user_locks.contains_key(name))),
         }
-        Answer::Done
+        StatementResult::Done
     }
 
     fn begin_transaction(&mut self, id: u64, transaction: Transaction) {
@@ -359,11 +361,11 @@ impl Mysqld {
     fn write(&mut self, id: u64, table: Table) {
         match self.sessions.get_mut(&id) {
             Some(session) if session.transaction != Transaction::None => session.written.push(table),
-            Some(_) | None => self.keep(vec![table]),
+            Some(_) | None => self.commit_rows(vec![table]),
         }
     }
 
-    fn keep(&mut self, written: Vec<Table>) {
+    fn commit_rows(&mut self, written: Vec<Table>) {
         for table in written {
             *self.rows.entry(table).or_default() += 1;
         }
@@ -388,13 +390,13 @@ impl Mysqld {
             (Variable::OfflineMode, on) => {
                 self.variables.offline_mode = on;
                 if on {
-                    self.shut_out(id);
+                    self.kill_non_admin_sessions(id);
                 }
             }
             (Variable::EventScheduler, on) => {
                 self.variables.event_scheduler = on;
                 if !on {
-                    self.end(SCHEDULER);
+                    self.remove_session(SCHEDULER_SESSION);
                 }
             }
             (Variable::SemiSync, on) => self.semi_sync = on,
@@ -402,7 +404,7 @@ impl Mysqld {
     }
 
     /// Kills every session except those of administrators.
-    fn shut_out(&mut self, by: u64) {
+    fn kill_non_admin_sessions(&mut self, by: u64) {
         let others = self
             .sessions
             .iter()
@@ -416,14 +418,14 @@ impl Mysqld {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
-        let heard = session.hears();
+        let heard = session.has_client();
         let commits = session
             .running
             .as_mut()
             .filter(|running| running.steps.front() == Some(&Step::Acknowledgement));
         match commits {
             Some(running) => running.client_gone = true,
-            None => self.end(id),
+            None => self.remove_session(id),
         }
         if heard {
             self.answers.push((id, Err(Refusal::Lost)));
@@ -431,10 +433,10 @@ impl Mysqld {
     }
 
     /// Removes a session with its transaction and locks.
-    pub(super) fn end(&mut self, id: u64) {
+    pub(super) fn remove_session(&mut self, id: u64) {
         let running = self.sessions.remove(&id).and_then(|session| session.running);
         if let Some(running) = running {
-            self.give_up(&running);
+            self.revert_failed_fence(&running);
         }
         self.locks.release_all(Owner::Session(id));
         self.user_locks.retain(|_, holder| *holder != id);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::locks::Request;
-use super::statement::{Statement, Table, Waits, Xid};
+use super::statement::{Statement, Table, WaitState, Xid};
 
 /// A session.
 #[derive(Clone, Debug)]
@@ -14,7 +14,7 @@ pub(super) struct Session {
     pub(super) transaction: Transaction,
     /// The rows that its transaction has written.
     pub(super) written: Vec<Table>,
-    pub(super) running: Option<Running>,
+    pub(super) running: Option<RunningStatement>,
 }
 
 /// A transaction of several statements.
@@ -27,13 +27,13 @@ pub(super) enum Transaction {
 
 /// The writes of a prepared transaction.
 #[derive(Clone, Debug)]
-pub(super) struct Prepared {
+pub(super) struct PreparedTransaction {
     pub(super) written: Vec<Table>,
 }
 
 /// A running statement.
 #[derive(Clone, Debug)]
-pub(super) struct Running {
+pub(super) struct RunningStatement {
     pub(super) statement: Statement,
     pub(super) steps: VecDeque<Step>,
     /// When the current step started.
@@ -66,12 +66,12 @@ impl Session {
     }
 
     /// Whether a client is waiting for a result.
-    pub(super) fn hears(&self) -> bool {
+    pub(super) fn has_client(&self) -> bool {
         self.running.as_ref().is_some_and(|running| !running.client_gone)
     }
 
     /// When the current step completes or times out without outside action.
-    pub(super) fn next_moment(&self) -> Option<Duration> {
+    pub(super) fn next_change_at(&self) -> Option<Duration> {
         let running = self.running.as_ref()?;
         match running.steps.front()? {
             Step::Lock(_) => running.since.checked_add(self.lock_wait_timeout),
@@ -81,7 +81,7 @@ impl Session {
     }
 }
 
-impl Running {
+impl RunningStatement {
     pub(super) fn new(statement: Statement, steps: impl Into<VecDeque<Step>>, since: Duration) -> Self {
         Self {
             statement,
@@ -99,11 +99,11 @@ impl Running {
         }
     }
 
-    pub(super) fn waits(&self) -> Waits {
+    pub(super) fn wait_state(&self) -> WaitState {
         match self.steps.front() {
-            Some(Step::Lock(request)) => request.key.waits(),
-            Some(Step::Acknowledgement) => Waits::Acknowledgement,
-            Some(Step::Work(_) | Step::MayWrite | Step::ReadOnlyIsSet) | None => Waits::Works,
+            Some(Step::Lock(request)) => request.key.wait_state(),
+            Some(Step::Acknowledgement) => WaitState::Acknowledgement,
+            Some(Step::Work(_) | Step::MayWrite | Step::ReadOnlyIsSet) | None => WaitState::Executing,
         }
     }
 }

@@ -99,12 +99,12 @@ pub enum Replication {
     /// The applier is stopped.
     Stopped,
     /// The applier is running.
-    Applies,
+    Running,
 }
 
 /// The result of a successful statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum StatementResult {
     /// Success without a value.
     Done,
     /// A number.
@@ -154,7 +154,7 @@ pub enum Refusal {
 
 /// The wait state of a running statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum WaitState {
     /// Waiting for the global read lock to be released, or for writers to finish so that it can be taken.
     Global,
     /// Waiting for `LOCK INSTANCE FOR BACKUP` to be released.
@@ -166,7 +166,7 @@ pub enum Waits {
     /// Waiting for a semi-sync acknowledgement.
     Acknowledgement,
     /// Executing, not waiting.
-    Works,
+    Executing,
 }
 
 impl Refusal {
@@ -209,7 +209,7 @@ impl Refusal {
     }
 }
 
-impl Waits {
+impl WaitState {
     /// The state of the session in the process list.
     pub const fn state(self) -> &'static str {
         match self {
@@ -218,7 +218,7 @@ impl Waits {
             Self::Commit => "Waiting for commit lock",
             Self::Table => "Waiting for table metadata lock",
             Self::Acknowledgement => "Waiting for semi-sync ACK from replica",
-            Self::Works => "User sleep",
+            Self::Executing => "User sleep",
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, admit};
+use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, run_admission};
 use bloodraven_ports::{HoldStore, StoreError};
 use bloodraven_types::RunId;
 use bloodraven_types::hold::DeploymentHold;
@@ -19,7 +19,7 @@ use crate::world::World;
 pub struct SimHolds(pub World);
 
 impl HoldStore for SimHolds {
-    async fn end_hold(&self, hold: &DeploymentHold) -> Result<bool, StoreError> {
+    async fn delete_hold(&self, hold: &DeploymentHold) -> Result<bool, StoreError> {
         let holds = &mut self.0.state().api.holds;
         let before = holds.len();
         holds.retain(|standing| standing != hold);
@@ -36,5 +36,5 @@ pub(super) async fn serve(mut role: ProcessContext, inbox: Inbox) {
     let holds = Holds::new(SimHolds(world.clone()), world.store(), world.clock());
     let heard = versions(&world, inbox).map(|group| AdmissionInput::Group(Box::new(Arc::unwrap_or_clone(group))));
     let triggers = Triggers::new(world.store(), world.clock());
-    admit(requests, holds, triggers, world.clock(), heard, || {}).await;
+    run_admission(requests, holds, triggers, world.clock(), heard, || {}).await;
 }

@@ -3,13 +3,13 @@
 
 use std::future::ready;
 
-use bloodraven_controllers::common::commands::Work;
+use bloodraven_controllers::common::commands::CommandHandler;
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::dragonfly_promoter::{
     CacheContext, DragonflyPromoter, ignore_cacheless_group, run_cache_reconciler,
 };
-use bloodraven_controllers::{CancelFlag, GivenCommand};
+use bloodraven_controllers::{CancelFlag, ReceivedCommand};
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 use futures::{FutureExt, StreamExt};
 
@@ -24,28 +24,28 @@ use crate::store::SimStore;
 use crate::world::World;
 
 /// The production controller.
-type Shipped = DragonflyPromoter<SimCaches, SimCaches, SimDatabase, SimStore, SimClock>;
+type ProductionPromoter = DragonflyPromoter<SimCaches, SimCaches, SimDatabase, SimStore, SimClock>;
 
 /// The controller, wrapped to inject its mutant.
 pub(super) struct Promoter {
     world: World,
-    work: Shipped,
+    work: ProductionPromoter,
 }
 
-impl Work for Promoter {
-    const COMMANDS: &'static [&'static str] = Shipped::COMMANDS;
+impl CommandHandler for Promoter {
+    const COMMANDS: &'static [&'static str] = ProductionPromoter::COMMANDS;
 
-    async fn carry_out(&self, mut given: GivenCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
+    async fn execute(&self, mut given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
         given.first_hand |= self.world.state().has_mutant(Mutant::TakeoverByAnother);
-        self.work.carry_out(given, cancel).await
+        self.work.execute(given, cancel).await
     }
 
-    async fn afterwards(&self, about: &RunRef, fact: &Fact) {
-        self.work.afterwards(about, fact).await;
+    async fn follow_up(&self, about: &RunRef, fact: &Fact) {
+        self.work.follow_up(about, fact).await;
     }
 
-    async fn warm(&self, group: &GroupKey) {
-        self.work.warm(group).await;
+    async fn warm_connections(&self, group: &GroupKey) {
+        self.work.warm_connections(group).await;
     }
 }
 
@@ -57,17 +57,17 @@ pub(super) async fn serve(role: ProcessContext, inbox: Inbox, changes: Inbox) {
         labels: caches,
         ctx: role.world.step_context(),
         gate: Default::default(),
-        memory: Default::default(),
+        takeovers: Default::default(),
     };
     ctx.cache.state().promoter = Some(ctx.gate.clone());
     let promoter = Promoter {
         world: role.world.clone(),
         work: DragonflyPromoter(ctx.clone()),
     };
-    let news = groups::news(&role.world, changes).map(ignore_cacheless_group);
+    let news = groups::watch_events(&role.world, changes).map(ignore_cacheless_group);
     let begin = |feed: &mut GroupFeed| {
         vec![run_cache_reconciler(ctx.clone(), feed.subscribe(), |_| ready(()), |_, _| {}).boxed()]
     };
-    let beside = groups::look_after(news, |_, _| true, begin);
+    let beside = groups::manage_group(news, |_, _| true, begin);
     futures::join!(commands::serve(role, inbox, promoter), beside);
 }

@@ -1,7 +1,7 @@
 //! The controllers that execute commands: the production loops, fed by the simulated bus.
 
-use bloodraven_controllers::common::commands::{self, CommandInput, Work};
-use bloodraven_controllers::common::mailboxes::{Mailboxes, Posted};
+use bloodraven_controllers::common::commands::{self, CommandHandler, CommandInput};
+use bloodraven_controllers::common::mailboxes::{Mailboxes, PostResult};
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::fencer::Fencer;
 use bloodraven_controllers::lag_watcher::LagWatcher;
@@ -10,7 +10,7 @@ use bloodraven_controllers::publisher::Publisher;
 use bloodraven_controllers::topology_manager::TopologyManager;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_controllers::{CancelFlag, GivenCommand};
+use bloodraven_controllers::{CancelFlag, ReceivedCommand};
 use bloodraven_types::{Command, Fact, RunRef};
 use futures::StreamExt;
 use futures::future::ready;
@@ -30,7 +30,7 @@ use crate::world::World;
 pub(super) type SimTopologyManager = TopologyManager<SimDatabase, SimStore, SimClock, SimBus, SimSidecars>;
 
 /// Serves commands until the process exits. Planned and emergency failovers each have their own loop.
-pub(super) async fn serve<W: Work>(role: ProcessContext, inbox: Inbox, work: W) {
+pub(super) async fn serve<W: CommandHandler>(role: ProcessContext, inbox: Inbox, work: W) {
     let bus = role.world.bus();
     let mut mailboxes = Mailboxes::default();
     let post = |(body, redelivered, receipt): (Body, bool, _)| {
@@ -47,8 +47,8 @@ pub(super) async fn serve<W: Work>(role: ProcessContext, inbox: Inbox, work: W) 
             Body::Fact(..) | Body::Changed(_) => return None,
         };
         match mailboxes.post(&route, input) {
-            Posted::Opened(mailbox) => Some(commands::with_idle(mailbox, role.world.clock())),
-            Posted::Taken | Posted::Full => None,
+            PostResult::Opened(mailbox) => Some(commands::with_idle_timeout(mailbox, role.world.clock())),
+            PostResult::Queued | PostResult::Full => None,
         }
     };
     let opened = deliveries(&inbox).map(post).filter_map(ready);
@@ -91,10 +91,10 @@ impl World {
 ///
 /// # Errors
 /// [`Refused`] when the record no longer asks for it, or when it belongs to the Dragonfly promoter.
-pub async fn perform(
+pub async fn execute(
     world: &World,
     ctx: &SimContext,
-    given: GivenCommand<Command>,
+    given: ReceivedCommand<Command>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
     let (ctx, cancel) = (ctx.clone(), cancel.clone());
@@ -116,11 +116,11 @@ pub async fn perform(
         world.publisher(),
     );
     let performed = [
-        by(&works.0, &mut given).await,
-        by(&works.1, &mut given).await,
-        by(&works.2, &mut given).await,
-        by(&works.3, &mut given).await,
-        by(&works.4, &mut given).await,
+        execute_if_owned(&works.0, &mut given).await,
+        execute_if_owned(&works.1, &mut given).await,
+        execute_if_owned(&works.2, &mut given).await,
+        execute_if_owned(&works.3, &mut given).await,
+        execute_if_owned(&works.4, &mut given).await,
     ];
     performed
         .into_iter()
@@ -130,10 +130,10 @@ pub async fn perform(
 }
 
 /// Executes the command if it belongs to this controller.
-async fn by<W: Work>(
+async fn execute_if_owned<W: CommandHandler>(
     work: &W,
-    given: &mut Option<(GivenCommand<Command>, CancelFlag)>,
+    given: &mut Option<(ReceivedCommand<Command>, CancelFlag)>,
 ) -> Option<Result<Fact, Refused>> {
     let (given, cancel) = given.take_if(|(given, _)| W::COMMANDS.contains(&given.command.name()))?;
-    Some(Box::pin(work.carry_out(given, cancel)).await)
+    Some(Box::pin(work.execute(given, cancel)).await)
 }

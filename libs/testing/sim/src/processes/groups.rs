@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use bloodraven_controllers::common::watched_groups::{self, GroupFeed, GroupNews};
+use bloodraven_controllers::common::watched_groups::{self, GroupFeed, GroupWatchEvent};
 use bloodraven_types::Group;
 use futures::channel::mpsc;
 use futures::future::BoxFuture;
@@ -25,13 +25,13 @@ pub(super) fn versions(world: &World, inbox: Inbox) -> impl Stream<Item = Arc<Gr
 }
 
 /// Streams the same versions as watch events.
-pub(super) fn news(world: &World, inbox: Inbox) -> impl Stream<Item = GroupNews> + use<> {
-    versions(world, inbox).map(GroupNews::Applied)
+pub(super) fn watch_events(world: &World, inbox: Inbox) -> impl Stream<Item = GroupWatchEvent> + use<> {
+    versions(world, inbox).map(GroupWatchEvent::Applied)
 }
 
 /// Runs the production loop that manages a group, with the tasks that `begin` creates.
-pub(super) async fn look_after(
-    news: impl Stream<Item = GroupNews>,
+pub(super) async fn manage_group(
+    news: impl Stream<Item = GroupWatchEvent>,
     goes_on: fn(&Group, &Group) -> bool,
     mut begin: impl FnMut(&mut GroupFeed) -> Vec<BoxFuture<'static, ()>>,
 ) {

@@ -7,7 +7,7 @@ use bloodraven_ports::{NodeTaints, PublicationError, TaintOutcome};
 use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::FutureExt;
 
-use super::groups::{look_after, news};
+use super::groups::{manage_group, watch_events};
 use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::publication::SimPublication;
@@ -22,19 +22,19 @@ impl NodeTaints for SimPublication {
         TaintOutcome::default()
     }
 
-    async fn tainting_groups(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
+    async fn list_groups_with_taints(&self) -> Result<BTreeSet<GroupKey>, PublicationError> {
         Ok(BTreeSet::new())
     }
 }
 
 /// Runs the process until it exits.
-pub(super) async fn follow(role: ProcessContext, inbox: Inbox) {
+pub(super) async fn run(role: ProcessContext, inbox: Inbox) {
     let world = role.world;
-    look_after(
-        news(&world, inbox),
+    manage_group(
+        watch_events(&world, inbox),
         |_, _| true,
         |feed| {
-            let follow = |kind| world.publisher().follow(kind, feed.subscribe()).boxed();
+            let follow = |kind| world.publisher().keep_in_sync(kind, feed.subscribe()).boxed();
             Kind::ALL.map(follow).into()
         },
     )

@@ -18,13 +18,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bloodraven_controllers::common::commands::Work;
+use bloodraven_controllers::common::commands::CommandHandler;
 use bloodraven_types::SiteName;
 use futures::future::{Either, LocalBoxFuture, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 pub use admission::SimHolds;
-pub use commands::perform;
+pub use commands::execute;
 pub use role::{
     ADMISSION, DRAGONFLY_PROMOTER, FENCER, LABELS, LAG_WATCHER, PROBER, PROMOTER, PUBLISHER, Plan, STATUS_WRITER,
     TOPOLOGY_MANAGER,
@@ -48,7 +48,7 @@ pub struct Processes {
 }
 
 /// A future that is dropped after a given number of polls, to simulate a crash at an await. It then yields `None`.
-pub struct EndedAfter<F> {
+pub struct CrashAfter<F> {
     future: Option<Pin<Box<F>>>,
     polls: u64,
 }
@@ -72,42 +72,42 @@ impl Processes {
         processes.add_executor(FENCER, World::fencer);
         processes.add_executor(LAG_WATCHER, World::lag_watcher);
         processes.add_executor(PROMOTER, World::promoter);
-        let commanded = processes.role(PROBER);
+        let commanded = processes.process_context(PROBER);
         let commands = commanded
             .world
-            .listen(Subscription::Commands(<SimTopologyManager as Work>::COMMANDS));
+            .subscribe(Subscription::Commands(<SimTopologyManager as CommandHandler>::COMMANDS));
         processes.add_executor(PUBLISHER, World::publisher);
         if world.group().spec.dragonfly.is_some() {
-            let role = processes.role(DRAGONFLY_PROMOTER);
-            let commands = role.world.listen(Subscription::Commands(caches::Promoter::COMMANDS));
+            let role = processes.process_context(DRAGONFLY_PROMOTER);
+            let commands = role.world.subscribe(Subscription::Commands(caches::Promoter::COMMANDS));
             processes.add_watcher(role, commands, |role, commands, changes| {
                 Box::pin(caches::serve(role, commands, changes))
             });
         }
         // One process both manages the group and, in the role `commanded`, executes commands.
-        let manager = processes.role(TOPOLOGY_MANAGER);
+        let manager = processes.process_context(TOPOLOGY_MANAGER);
         processes.add_watcher(manager, commands, move |role, commands, changes| {
             Box::pin(topology::serve(role, changes, commanded.clone(), commands))
         });
         processes.add_subscriber(LABELS, Subscription::Changes, |role, inbox| {
-            Box::pin(labels::follow(role, inbox))
+            Box::pin(labels::run(role, inbox))
         });
         if world.group().spec.write_lease.enabled {
-            processes.sidecars(world);
+            processes.add_sidecars(world);
         }
         if let Some(pause) = processes.plan.client_pause.clone() {
-            let role = processes.role("client");
+            let role = processes.process_context("client");
             processes.roles.push(Box::pin(write(role, pause)));
         }
         processes
     }
 
     /// Adds a sidecar and a guard for every server.
-    fn sidecars(&mut self, world: &World) {
+    fn add_sidecars(&mut self, world: &World) {
         let sites: Vec<SiteName> = world.state().servers.keys().cloned().collect();
-        world.state().post_guards();
+        world.state().start_guards();
         for site in sites {
-            let role = self.role(sidecar_of(&site));
+            let role = self.process_context(sidecar_of(&site));
             let beside =
                 move |role| -> LocalBoxFuture<'static, ()> { Box::pin(sidecar::run_sidecar(role, site.clone())) };
             let process = Process::new(role, Vec::new(), Box::new(beside));
@@ -116,7 +116,7 @@ impl Processes {
     }
 
     /// Runs all processes until `story` completes.
-    pub async fn play<T>(self, story: impl Future<Output = T>) -> T {
+    pub async fn run_until<T>(self, story: impl Future<Output = T>) -> T {
         let mut roles: FuturesUnordered<_> = self.roles.into_iter().collect();
         let all_roles = async move { while roles.next().await.is_some() {} };
         let mut all_roles = Box::pin(all_roles);
@@ -127,9 +127,9 @@ impl Processes {
         }
     }
 
-    fn role(&mut self, name: &'static str) -> ProcessContext {
+    fn process_context(&mut self, name: &'static str) -> ProcessContext {
         ProcessContext {
-            world: self.world.seen_by(name),
+            world: self.world.for_process(name),
             plan: self.plan.clone(),
             random: self.random.fork(),
             name,
@@ -142,8 +142,8 @@ impl Processes {
         hears: Subscription,
         life: impl Fn(ProcessContext, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
     ) {
-        let role = self.role(name);
-        let inbox = role.world.listen(hears);
+        let role = self.process_context(name);
+        let inbox = role.world.subscribe(hears);
         let heard = inbox.clone();
         let process = Process::new(role, vec![inbox], Box::new(move |role| life(role, heard.clone())));
         self.roles.push(Box::pin(process));
@@ -156,13 +156,13 @@ impl Processes {
         commands: Inbox,
         life: impl Fn(ProcessContext, Inbox, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
     ) {
-        let changes = role.world.listen(Subscription::Changes);
+        let changes = role.world.subscribe(Subscription::Changes);
         let inboxes = vec![commands.clone(), changes.clone()];
         let life = move |role| life(role, commands.clone(), changes.clone());
         self.roles.push(Box::pin(Process::new(role, inboxes, Box::new(life))));
     }
 
-    fn add_executor<W: Work>(&mut self, name: &'static str, work: fn(&World) -> W) {
+    fn add_executor<W: CommandHandler>(&mut self, name: &'static str, work: fn(&World) -> W) {
         self.add_subscriber(name, Subscription::Commands(W::COMMANDS), move |role, inbox| {
             let work = work(&role.world);
             Box::pin(commands::serve(role, inbox, work))
@@ -170,7 +170,7 @@ impl Processes {
     }
 }
 
-impl<F: Future> EndedAfter<F> {
+impl<F: Future> CrashAfter<F> {
     /// Wraps `future` so that it is dropped at await number `polls`, unless it completes first.
     pub fn after(polls: u64, future: F) -> Self {
         Self {
@@ -180,7 +180,7 @@ impl<F: Future> EndedAfter<F> {
     }
 }
 
-impl<F: Future> Future for EndedAfter<F> {
+impl<F: Future> Future for CrashAfter<F> {
     type Output = Option<F::Output>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -222,7 +222,7 @@ async fn write(mut role: ProcessContext, pause: RangeInclusive<Duration>) {
         let sites: Vec<_> = state
             .servers
             .values()
-            .filter(|server| server.serves_writes())
+            .filter(|server| server.accepts_writes())
             .map(|server| server.site.clone())
             .collect();
         for site in sites {

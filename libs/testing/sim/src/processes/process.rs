@@ -20,17 +20,17 @@ const LEADER_LEASE_DURATION: Duration = Duration::from_secs(8);
 const FORMER_AWAITS: u64 = 4;
 
 /// Creates the future for one incarnation of the process.
-type Make = Box<dyn Fn(ProcessContext) -> LocalBoxFuture<'static, ()>>;
+type ProcessFactory = Box<dyn Fn(ProcessContext) -> LocalBoxFuture<'static, ()>>;
 
 /// One process, across restarts.
 pub(super) struct Process {
     role: ProcessContext,
     inboxes: Vec<Inbox>,
-    make: Make,
+    make: ProcessFactory,
     life: Option<LocalBoxFuture<'static, ()>>,
     /// The delay before the next restart.
     rest: Option<Sleep>,
-    former: Option<Former>,
+    former: Option<FormerLeader>,
     /// When the process froze.
     stopped_at: Option<Duration>,
 }
@@ -42,14 +42,14 @@ fn has_leader_election(name: &str) -> bool {
 
 /// A controller pod that was frozen until another became leader. It resumes with its state intact and notices after a
 /// few awaits that it lost leadership.
-struct Former {
+struct FormerLeader {
     life: LocalBoxFuture<'static, ()>,
     until: Duration,
     awaits: u64,
 }
 
 impl Process {
-    pub(super) fn new(role: ProcessContext, inboxes: Vec<Inbox>, make: Make) -> Self {
+    pub(super) fn new(role: ProcessContext, inboxes: Vec<Inbox>, make: ProcessFactory) -> Self {
         role.world.state().processes.insert(role.name, Control::default());
         Self {
             role,
@@ -66,8 +66,8 @@ impl Process {
     fn hand_over(&mut self, until: Duration) {
         let Some(life) = self.life.take() else { return };
         let awaits = self.role.random.below(FORMER_AWAITS);
-        self.former = Some(Former { life, until, awaits });
-        self.inboxes.iter().for_each(Inbox::recover);
+        self.former = Some(FormerLeader { life, until, awaits });
+        self.inboxes.iter().for_each(Inbox::on_process_crash);
         self.rest = Some(self.role.world.time.sleep(LEADER_LEASE_DURATION));
     }
 
@@ -86,10 +86,10 @@ impl Process {
     }
 
     /// Crashes the process: drops its work in progress and redelivers its unacknowledged messages.
-    fn end(&mut self) {
+    fn crash(&mut self) {
         self.life = None;
-        self.inboxes.iter().for_each(Inbox::recover);
-        self.role.world.state().ended(self.role.name);
+        self.inboxes.iter().for_each(Inbox::on_process_crash);
+        self.role.world.state().record_crash(self.role.name);
         let pause = self.role.random.duration(&self.role.plan.restart);
         self.rest = Some(self.role.world.time.sleep(pause));
     }
@@ -99,7 +99,7 @@ impl Future for Process {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let taken_over = self.role.world.taken_over(self.role.name);
+        let taken_over = self.role.world.replaced_until(self.role.name);
         taken_over.into_iter().for_each(|until| self.hand_over(until));
         self.poll_former(context);
         loop {
@@ -111,11 +111,11 @@ impl Future for Process {
             }
             let name = self.role.name;
             if self.life.is_some() && self.role.world.is_missing(name) {
-                self.end();
+                self.crash();
                 continue;
             }
             let now = self.role.world.time.now();
-            if let Some(until) = self.role.world.stopped(name, context.waker()) {
+            if let Some(until) = self.role.world.stopped_until(name, context.waker()) {
                 self.stopped_at.get_or_insert(now);
                 self.role.world.time.wake_at(until, context.waker().clone());
                 return Poll::Pending;
@@ -126,11 +126,11 @@ impl Future for Process {
             {
                 // Leadership expired during the freeze, so the process restarts without sending anything that was
                 // pending.
-                self.end();
+                self.crash();
                 continue;
             }
             if self.life.is_none() {
-                self.inboxes.iter().for_each(Inbox::begin);
+                self.inboxes.iter().for_each(Inbox::on_process_start);
                 let role = ProcessContext {
                     random: self.role.random.fork(),
                     ..self.role.clone()
@@ -143,17 +143,17 @@ impl Future for Process {
             if life.as_mut().poll(context).is_ready() {
                 return Poll::Ready(());
             }
-            if !self.role.world.ends_here(name) {
+            if !self.role.world.should_crash_here(name) {
                 return Poll::Pending;
             }
-            self.end();
+            self.crash();
         }
     }
 }
 
 impl World {
     /// Until when the process is frozen or down, if it is.
-    fn stopped(&self, name: &'static str, waker: &Waker) -> Option<Duration> {
+    fn stopped_until(&self, name: &'static str, waker: &Waker) -> Option<Duration> {
         let mut state = self.state();
         let now = state.now();
         let control = state.control_mut(name)?;
@@ -165,7 +165,7 @@ impl World {
     }
 
     /// Until when the leader is frozen, if another pod is to take over.
-    fn taken_over(&self, name: &str) -> Option<Duration> {
+    fn replaced_until(&self, name: &str) -> Option<Duration> {
         self.state().control_mut(name)?.taken_over.take()
     }
 
@@ -177,7 +177,7 @@ impl World {
     }
 
     /// Whether the process crashes at the await that it has just reached.
-    fn ends_here(&self, name: &'static str) -> bool {
+    fn should_crash_here(&self, name: &'static str) -> bool {
         let mut state = self.state();
         let Some(control) = state.control_mut(name) else {
             return false;
@@ -198,7 +198,7 @@ impl World {
 
 impl WorldState {
     /// Crashes a process after `awaits` more awaits. It restarts after a delay.
-    pub fn end_process(&mut self, name: &str, awaits: u64) {
+    pub fn crash_process(&mut self, name: &str, awaits: u64) {
         if let Some(control) = self.control_mut(name) {
             control.ends_after = Some(awaits);
             control.waker.iter().for_each(Waker::wake_by_ref);
@@ -206,7 +206,7 @@ impl WorldState {
     }
 
     /// Freezes a process for `length`, like SIGSTOP. It resumes with its state intact.
-    pub fn stop_process(&mut self, name: &str, length: Duration) {
+    pub fn freeze_process(&mut self, name: &str, length: Duration) {
         let until = self.now() + length;
         if let Some(control) = self.control_mut(name) {
             control.stopped_until = control.stopped_until.max(until);
@@ -254,23 +254,23 @@ impl WorldState {
     }
 
     /// Whether the process is neither frozen nor down.
-    pub(crate) fn acts(&self, name: &str) -> bool {
+    pub(crate) fn is_running(&self, name: &str) -> bool {
         let now = self.now();
         self.control(name)
             .is_none_or(|control| control.stopped_until <= now && control.missing_until <= now)
     }
 
     /// Records that a process crashed.
-    fn ended(&mut self, name: &'static str) {
+    fn record_crash(&mut self, name: &'static str) {
         let now = self.now();
         if let Some(control) = self.control_mut(name) {
             control.ended_at = Some(now);
         }
-        self.note(|| Event::Crashed(name));
+        self.record_event(|| Event::Crashed(name));
     }
 
     /// Whether the process crashed, was down or was frozen at any time since `since`.
-    pub(crate) fn was_away_since(&self, name: &str, since: Duration) -> bool {
+    pub(crate) fn was_unavailable_since(&self, name: &str, since: Duration) -> bool {
         let control = self.control(name);
         let ended = control.is_some_and(|control| {
             control.missing_until >= since || control.ended_at.is_some_and(|ended| ended >= since)

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bloodraven_controllers::common::error_log::ErrorLog;
 use bloodraven_controllers::sidecar::{
-    Answering, Disk, Report, Reporter, Running, SidecarContext, SidecarLoop, WorkRunner, specs,
+    PendingReply, Report, Reporter, RunningWork, SidecarContext, SidecarLoop, StateStore, WorkRunner, poll_settings,
 };
 use bloodraven_failover::lease::sidecar::{Event, Notice, ServerProbeError, Work};
 use bloodraven_failover::lease::{Input, PeerAnswer, PromiseRecord};
-use bloodraven_ports::{Clock as _, LocalDatabase, LocalError, LocalLook, SemiSyncWaits};
+use bloodraven_ports::{Clock as _, LocalDatabase, LocalError, LocalProbe, SemiSyncWaits};
 use bloodraven_types::lease::SidecarAnswer;
 use bloodraven_types::{LeaseEpoch, MonotonicTime, SiteName};
 use futures::FutureExt;
@@ -18,7 +18,7 @@ use futures::stream::unfold;
 
 use super::role::ProcessContext;
 use crate::clock::SimClock;
-use crate::held_up::SIDECAR;
+use crate::held_up::SIDECAR_SESSION;
 use crate::mutant::Mutant;
 use crate::mysqld::{Statement, Variable};
 use crate::sidecars::{SidecarListener, SimSidecars};
@@ -75,12 +75,12 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
             world: world.clone(),
             site: site.clone(),
         },
-        shut_out_lock: Arc::default(),
+        offline_mode_lock: Arc::default(),
         clock: world.clock(),
         report: Arc::clone(&report),
         error_log: ErrorLog::default(),
     };
-    let specs = specs(world.store(), world.clock(), world.key(), site.clone(), true, drop);
+    let specs = poll_settings(world.store(), world.clock(), world.key(), site.clone(), true, drop);
     let questions = unfold(queue, |queue| async { Some((queue.next().await, queue)) });
     let clock = world.clock();
     let works = MutantWorkRunner {
@@ -89,7 +89,7 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         site: site.clone(),
     };
     SidecarLoop::new(works, clock, site, left, report, || None)
-        .live(questions, specs)
+        .run(questions, specs)
         .await;
 }
 
@@ -99,31 +99,31 @@ fn reporter(world: &World, site: &SiteName) -> Reporter {
     Arc::new(move |report| {
         let Report::Notice(notice) = report else { return };
         let what = match notice {
-            Notice::FenceBegun(_) => "fencing started",
-            Notice::ShuttingOut => "disconnecting applications",
+            Notice::FenceStarted(_) => "fencing started",
+            Notice::EnablingOfflineMode => "disconnecting applications",
             Notice::FenceProven => "fence verified",
             Notice::Killing => "killing mysqld",
             Notice::GuardFenced => "the guard fenced the server",
             Notice::GuardOutdated => "the guard is outdated",
-            Notice::EpochWentBack { .. } => "the lease's epoch went back",
+            Notice::EpochRegressed { .. } => "the lease's epoch went back",
         };
         let mut state = world.state();
-        state.record_sidecar_action(&site, world.who(), what);
+        state.record_sidecar_action(&site, world.process_name(), what);
         if *notice == Notice::FenceProven && state.has_mutant(Mutant::SidecarUnfences) {
-            state.open_as_sidecar(&site, world.who());
+            state.make_writable_as_sidecar(&site, world.process_name());
         }
     })
 }
 
 impl WorkRunner for MutantWorkRunner {
-    fn begin(&self, mut work: Work) -> Running {
+    fn begin(&self, mut work: Work) -> RunningWork {
         let sent = MonotonicTime::new(self.world.clock().monotonic());
-        if let Work::Guard(seconds) = &mut work
+        if let Work::HoldGuardLock(seconds) = &mut work
             && self.has_mutant(Mutant::GuardLentTooLong)
         {
             *seconds *= 3;
         }
-        if matches!(work, Work::ShutOut) && self.has_mutant(Mutant::ClientsToldByFence) {
+        if matches!(work, Work::EnableOfflineMode) && self.has_mutant(Mutant::ClientsToldByFence) {
             self.world.state().acknowledge_all_waiting(&self.site);
         }
         let (running, world, site) = (self.work.begin(work), self.world.clone(), self.site.clone());
@@ -135,11 +135,11 @@ impl WorkRunner for MutantWorkRunner {
         .boxed()
     }
 
-    fn answer(&self, record: PromiseRecord, answering: Answering) -> Running {
+    fn persist_and_reply(&self, record: PromiseRecord, answering: PendingReply) -> RunningWork {
         if let SidecarAnswer::Promise(promise) = &answering.0 {
-            self.world.state().promised(&self.site, *promise);
+            self.world.state().record_promise(&self.site, *promise);
         }
-        self.work.answer(record, answering)
+        self.work.persist_and_reply(record, answering)
     }
 }
 
@@ -162,9 +162,9 @@ fn apply_mutant(state: &WorldState, site: &SiteName, sent: MonotonicTime, mut ev
     {
         answers.values_mut().for_each(|answer| *answer = PeerAnswer::Promised);
     }
-    if let Event::Looked(_, looked) = &mut event {
-        if *looked == Err(ServerProbeError::Silent) && state.has_mutant(Mutant::HungTakenForGone) {
-            *looked = Err(ServerProbeError::Gone);
+    if let Event::Probed(_, looked) = &mut event {
+        if *looked == Err(ServerProbeError::Unresponsive) && state.has_mutant(Mutant::HungTakenForGone) {
+            *looked = Err(ServerProbeError::Exited);
         }
         if let Ok(look) = looked
             && state.has_mutant(Mutant::FenceTakenForRead)
@@ -175,8 +175,8 @@ fn apply_mutant(state: &WorldState, site: &SiteName, sent: MonotonicTime, mut ev
     event
 }
 
-impl Disk for SimDisk {
-    async fn keep(&self, mut record: PromiseRecord) -> io::Result<()> {
+impl StateStore for SimDisk {
+    async fn persist_promises(&self, mut record: PromiseRecord) -> io::Result<()> {
         self.world.time.sleep(DISK_LATENCY).await;
         let mut state = self.world.state();
         let consented = record.consented;
@@ -189,29 +189,29 @@ impl Disk for SimDisk {
         let left = state.disks.entry(self.site.clone()).or_default();
         left.promises.consented = left.promises.consented.max(record.consented);
         left.promises.longest = left.promises.longest.max(record.longest);
-        state.consented(&self.site, consented);
+        state.record_consent(&self.site, consented);
         Ok(())
     }
 
-    async fn note_closed(&self, closed: bool) -> io::Result<()> {
+    async fn record_offline_mode(&self, closed: bool) -> io::Result<()> {
         let mut state = self.world.state();
-        state.disks.entry(self.site.clone()).or_default().shut_out = closed;
+        state.disks.entry(self.site.clone()).or_default().enabled_offline_mode = closed;
         if !closed {
             state.semi_sync_left.remove(&self.site);
         }
         Ok(())
     }
 
-    fn test(&self) -> impl Future<Output = io::Result<()>> + Send {
+    fn check_writable(&self) -> impl Future<Output = io::Result<()>> + Send {
         std::future::ready(Ok(()))
     }
 
-    async fn note_semi_sync(&self) -> io::Result<()> {
+    async fn record_semi_sync_enabled(&self) -> io::Result<()> {
         self.world.state().semi_sync_left.insert(self.site.clone());
         Ok(())
     }
 
-    fn semi_sync_was_on(&self) -> bool {
+    fn was_semi_sync_enabled(&self) -> bool {
         self.world.state().semi_sync_left.contains(&self.site)
     }
 }
@@ -221,22 +221,24 @@ impl SimServer {
     async fn reach(&self) -> Result<(), LocalError> {
         self.world.time.sleep(STATEMENT_LATENCY).await;
         let looked = self.world.state().probe_locally(&self.site);
-        looked.map(drop).map_err(no_answer)
+        looked.map(drop).map_err(to_local_error)
     }
 
     /// Changes the server with one statement.
     async fn run(&self, what: &'static str, change: impl FnOnce(&mut crate::server::Server)) -> Result<(), LocalError> {
         self.reach().await?;
         let mut state = self.world.state();
-        state.by_sidecar(&self.site, self.world.who(), what, change);
+        state.change_as_sidecar(&self.site, self.world.process_name(), what, change);
         Ok(())
     }
 }
 
-fn no_answer(look: ServerProbeError) -> LocalError {
+fn to_local_error(look: ServerProbeError) -> LocalError {
     match look {
-        ServerProbeError::Gone => LocalError::Gone("the socket refuses connections".to_owned()),
-        ServerProbeError::Silent | ServerProbeError::Refused(_) => LocalError::Silent("no answer".to_owned()),
+        ServerProbeError::Exited => LocalError::Exited("the socket refuses connections".to_owned()),
+        ServerProbeError::Unresponsive | ServerProbeError::Refused(_) => {
+            LocalError::Unresponsive("no answer".to_owned())
+        }
     }
 }
 
@@ -249,20 +251,20 @@ impl Drop for SimServer {
 }
 
 impl LocalDatabase for SimServer {
-    async fn look(&self) -> Result<LocalLook, LocalError> {
+    async fn probe(&self) -> Result<LocalProbe, LocalError> {
         self.world.time.sleep(STATEMENT_LATENCY).await;
         let end = self.world.time.now() + PROBE_TIMEOUT;
         let mut looked = self.world.state().probe_locally(&self.site);
-        while looked == Err(ServerProbeError::Silent) && self.world.time.now() < end {
+        while looked == Err(ServerProbeError::Unresponsive) && self.world.time.now() < end {
             self.world.time.sleep(PROBE_RETRY_INTERVAL).await;
             looked = self.world.state().probe_locally(&self.site);
         }
-        let look = looked.map_err(no_answer)?;
-        Ok(LocalLook {
+        let look = looked.map_err(to_local_error)?;
+        Ok(LocalProbe {
             server_uuid: look.server_uuid,
             writable: look.writable,
             offline_mode: look.offline_mode,
-            guard_watches: look.guard.watches,
+            guard_is_running: look.guard.is_running,
             guard_has_fenced: look.guard.has_fenced,
         })
     }
@@ -275,20 +277,30 @@ impl LocalDatabase for SimServer {
         let looked = self.world.state().probe_locally(&self.site);
         if let Err(look) = looked {
             self.world.time.sleep_until(end).await;
-            return Err(no_answer(look));
+            return Err(to_local_error(look));
         }
         {
             let mut state = self.world.state();
-            state.by_sidecar(&self.site, self.world.who(), "super_read_only=ON", |_| {});
-            state.ask_locally(&self.site, SIDECAR, Statement::Set(Variable::SuperReadOnly, true));
+            state.change_as_sidecar(&self.site, self.world.process_name(), "super_read_only=ON", |_| {});
+            state.send_locally(
+                &self.site,
+                SIDECAR_SESSION,
+                Statement::Set(Variable::SuperReadOnly, true),
+            );
         }
-        while self.world.time.now() < end && self.world.state().local_answer(&self.site, SIDECAR).is_none() {
+        while self.world.time.now() < end
+            && self
+                .world
+                .state()
+                .take_local_result(&self.site, SIDECAR_SESSION)
+                .is_none()
+        {
             self.world.time.sleep(PROBE_RETRY_INTERVAL / 5).await;
         }
         Ok(())
     }
 
-    async fn shut_out(&self) -> Result<Option<SemiSyncWaits>, LocalError> {
+    async fn enable_offline_mode(&self) -> Result<Option<SemiSyncWaits>, LocalError> {
         let mut waits = None;
         self.run("offline_mode=ON", |server| {
             server.go_offline();
@@ -301,7 +313,7 @@ impl LocalDatabase for SimServer {
         Ok(waits)
     }
 
-    async fn end_sessions(&self) -> Result<(), LocalError> {
+    async fn kill_unprivileged_sessions(&self) -> Result<(), LocalError> {
         self.run("killing sessions", |server| {
             let offline = server.offline_mode;
             server.go_offline();
@@ -310,12 +322,15 @@ impl LocalDatabase for SimServer {
         .await
     }
 
-    async fn let_commits_go(&self) -> Result<(), LocalError> {
-        self.run("releasing waiting commits", crate::server::Server::let_go)
-            .await
+    async fn release_waiting_commits(&self) -> Result<(), LocalError> {
+        self.run(
+            "releasing waiting commits",
+            crate::server::Server::release_waiting_commits,
+        )
+        .await
     }
 
-    async fn let_in(&self, semi_sync: bool) -> Result<(), LocalError> {
+    async fn disable_offline_mode(&self, semi_sync: bool) -> Result<(), LocalError> {
         let leaves_shut = self.world.state().has_mutant(Mutant::OfflineModeLeftOn);
         self.run("offline_mode=OFF", |server| {
             if semi_sync {
@@ -327,7 +342,7 @@ impl LocalDatabase for SimServer {
     }
 
     /// The guard lock is held until this session has been idle for `wait_timeout_seconds`.
-    async fn guard(&self, wait_timeout_seconds: u32) -> Result<bool, LocalError> {
+    async fn hold_guard_lock(&self, wait_timeout_seconds: u32) -> Result<bool, LocalError> {
         if let Err(error) = self.reach().await {
             self.world.time.sleep(PROBE_TIMEOUT).await;
             return Err(error);
@@ -338,25 +353,25 @@ impl LocalDatabase for SimServer {
         Ok(true)
     }
 
-    async fn tell_guard(&self, left: Duration) -> Result<(), LocalError> {
+    async fn set_guard_deadline(&self, left: Duration) -> Result<(), LocalError> {
         self.reach().await?;
         let mut state = self.world.state();
         let until = state.now() + left;
-        state.change(self.site.as_str(), |server| server.told_until = until);
+        state.change(self.site.as_str(), |server| server.guard_deadline = until);
         Ok(())
     }
 
-    async fn let_guard_fence(&self) -> Result<(), LocalError> {
+    async fn trigger_guard_fence(&self) -> Result<(), LocalError> {
         self.reach().await?;
         self.world.state().change(self.site.as_str(), |server| {
             server.guarded_until = Duration::ZERO;
-            server.told_until = Duration::ZERO;
+            server.guard_deadline = Duration::ZERO;
         });
         Ok(())
     }
 
     /// Simulated servers have no wall clock, so there is nothing to restart.
-    async fn restart_events(&self) -> Result<(), LocalError> {
+    async fn restart_event_scheduler(&self) -> Result<(), LocalError> {
         self.reach().await
     }
 
@@ -364,7 +379,7 @@ impl LocalDatabase for SimServer {
         Ok(Vec::new())
     }
 
-    fn kill(&self) {
+    fn kill_process(&self) {
         self.world.state().kill_server(&self.site);
     }
 }

@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::topology_manager::can_keep_tasks;
-use bloodraven_controllers::topology_manager::group::{self, GroupContext, Presence, Task};
+use bloodraven_controllers::topology_manager::group::{self, GroupContext, PresenceResponder, Task};
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_failover::health::detection::PrimarySight;
+use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_types::RunId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::commands;
-use super::groups::{look_after, news};
+use super::groups::{manage_group, watch_events};
 use super::role::ProcessContext;
 use crate::bus::Inbox;
 use crate::journal::Event;
@@ -23,10 +23,10 @@ use crate::mutant::Mutant;
 use crate::world::World;
 
 /// A stub: the simulated bus responds to presence checks on behalf of running processes.
-struct PresenceAnswers;
+struct SimPresence;
 
-impl Presence for PresenceAnswers {
-    async fn answer(&mut self, _: bool) -> bool {
+impl PresenceResponder for SimPresence {
+    async fn reply(&mut self, _: bool) -> bool {
         std::future::pending().await
     }
 }
@@ -44,7 +44,7 @@ pub(super) async fn serve(mut role: ProcessContext, changes: Inbox, commanded: P
     };
     let work = commanded.world.topology_manager(steps.clone(), checked_against);
     let owner = format!("topology-manager-{}", role.random.next());
-    let tasks = look_after(news(&world, changes), can_keep_tasks, |feed| {
+    let tasks = manage_group(watch_events(&world, changes), can_keep_tasks, |feed| {
         begin(&mut role, &steps, &latest_probes, &owner, feed)
     });
     futures::join!(tasks, commands::serve(commanded, commands, work));
@@ -73,10 +73,10 @@ fn begin(
         report: Arc::new(|_, _| {}),
         cancel: Default::default(),
     };
-    let (seen, told) = watch::channel(PrimarySight::Undecided);
-    let presence = async { Some(PresenceAnswers) }.boxed();
-    let generation = steps.generation(&feed.latest().key);
-    let begun = group::tasks(context, || feed.subscribe(), generation, presence, seen);
+    let (seen, told) = watch::channel(PrimaryState::Undecided);
+    let presence = async { Some(SimPresence) }.boxed();
+    let generation = steps.start_generation(&feed.latest().key);
+    let begun = group::create_tasks(context, || feed.subscribe(), generation, presence, seen);
     let acts = |name: &str| {
         ["follower", "repairs", "reclones", "events"]
             .iter()
@@ -84,25 +84,25 @@ fn begin(
     };
     let wanted = |(name, _): &Task| role.plan.converges || !acts(name);
     let tasks = begun.into_iter().filter(wanted).map(|(_, task)| task);
-    tasks.chain([note(world, told).boxed()]).collect()
+    tasks.chain([record_primary_change(world, told).boxed()]).collect()
 }
 
 /// Records each change in the topology manager's view of the primary.
-async fn note(world: World, mut primary_sight: watch::Receiver<PrimarySight>) {
+async fn record_primary_change(world: World, mut primary_sight: watch::Receiver<PrimaryState>) {
     while primary_sight.changed().await.is_ok() {
         let name = match &*primary_sight.borrow_and_update() {
-            PrimarySight::Present(site) => format!("Present {site}"),
-            PrimarySight::Undecided => "Undecided".to_owned(),
-            PrimarySight::Alive { site, .. } => format!("Alive {site}"),
-            PrimarySight::Lost(lost) => format!("Lost {:?} {:?}", lost.cause, lost.lease),
-            PrimarySight::NoPrimary => "NoPrimary".to_owned(),
-            PrimarySight::TotalLoss => "TotalLoss".to_owned(),
-            PrimarySight::SplitBrain(_) => "SplitBrain".to_owned(),
-            PrimarySight::ForeignWritable(_) => "ForeignWritable".to_owned(),
+            PrimaryState::Present(site) => format!("Present {site}"),
+            PrimaryState::Undecided => "Undecided".to_owned(),
+            PrimaryState::Alive { site, .. } => format!("Alive {site}"),
+            PrimaryState::Lost(lost) => format!("Lost {:?} {:?}", lost.cause, lost.lease),
+            PrimaryState::NoPrimary => "NoPrimary".to_owned(),
+            PrimaryState::TotalLoss => "TotalLoss".to_owned(),
+            PrimaryState::SplitBrain(_) => "SplitBrain".to_owned(),
+            PrimaryState::ForeignWritable(_) => "ForeignWritable".to_owned(),
         };
         let mut state = world.state();
         if state.witness.sight.as_ref() != Some(&name) {
-            state.note(|| Event::Sighted(name.clone()));
+            state.record_event(|| Event::PrimaryObserved(name.clone()));
             state.witness.sight = Some(name);
         }
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bloodraven_controllers::common::commands::Receipt;
 use bloodraven_controllers::common::probe;
 use bloodraven_controllers::common::time::timeout;
-use bloodraven_controllers::status_writer::group::{GroupRecords, LaterReceipt, RecordInput, SITE_PROBE_TIMEOUT};
-use bloodraven_controllers::status_writer::record_writer::{Listener, RecordWriter, SiteProber};
+use bloodraven_controllers::status_writer::group::{GroupRecords, RecordInput, RetryableReceipt, SITE_PROBE_TIMEOUT};
+use bloodraven_controllers::status_writer::record_writer::{EffectListener, RecordWriter, SiteProber};
 use bloodraven_controllers::status_writer::router::Router;
 use bloodraven_failover::Effect;
 use bloodraven_types::{Group, SiteName, SiteState};
@@ -32,7 +32,7 @@ impl World {
         RecordWriter::new(self.store(), self.bus(), self.clock(), self.key(), self.listener())
     }
 
-    fn listener(&self) -> Listener {
+    fn listener(&self) -> EffectListener {
         let world = self.clone();
         let listener = move |_: &Group, effect: &Effect| {
             let event = match effect {
@@ -47,7 +47,7 @@ impl World {
                     return;
                 }
             };
-            world.state().note(|| event);
+            world.state().record_event(|| event);
         };
         Arc::new(listener)
     }
@@ -55,12 +55,17 @@ impl World {
 
 impl World {
     /// Builds a callback that asks the topology manager to probe a server.
-    fn looks(&self) -> SiteProber {
-        let (world, manager) = (self.clone(), self.seen_by(TOPOLOGY_MANAGER));
+    fn site_prober(&self) -> SiteProber {
+        let (world, manager) = (self.clone(), self.for_process(TOPOLOGY_MANAGER));
         Arc::new(move |site| {
             let (world, manager) = (world.clone(), manager.clone());
             async move {
-                let looked = timeout(&world.clock(), SITE_PROBE_TIMEOUT, manager.look_for(world.who(), &site)).await;
+                let looked = timeout(
+                    &world.clock(),
+                    SITE_PROBE_TIMEOUT,
+                    manager.probe_site(world.process_name(), &site),
+                )
+                .await;
                 looked.unwrap_or_default()
             }
             .boxed()
@@ -69,19 +74,22 @@ impl World {
 
     /// Probes the site on behalf of the process `asks`. Never completes if either process is partitioned from the bus,
     /// or if this process is not running.
-    async fn look_for(&self, asks: &'static str, site: &SiteName) -> SiteState {
+    async fn probe_site(&self, asks: &'static str, site: &SiteName) -> SiteState {
         let answers = || {
             let state = self.state();
             let reaches = |name| {
                 let (process, bus) = (Node::Process(name), Node::Bus);
-                state.network.passes(&process, &bus) && state.network.passes(&bus, &process)
+                state.network.can_reach(&process, &bus) && state.network.can_reach(&bus, &process)
             };
-            reaches(asks) && reaches(self.who()) && state.acts(self.who()) && !state.post.silent.contains(self.who())
+            reaches(asks)
+                && reaches(self.process_name())
+                && state.is_running(self.process_name())
+                && !state.post.unresponsive.contains(self.process_name())
         };
         if !answers() {
             return pending().await;
         }
-        let seen = probe::state_now(&self.step_context(), &self.group(), site).await;
+        let seen = probe::probe_site_state(&self.step_context(), &self.group(), site).await;
         if answers() { seen } else { pending().await }
     }
 }
@@ -105,14 +113,14 @@ pub(super) fn deliveries(inbox: &Inbox) -> impl Stream<Item = (Body, bool, Ackno
 }
 
 impl Receipt for Acknowledgement {
-    fn done(self) {
+    fn ack(self) {
         self.inbox.acknowledge(self.delivery);
     }
 }
 
-impl LaterReceipt for Acknowledgement {
-    fn later(self, delay: Duration) {
-        self.inbox.later(self.delivery, delay);
+impl RetryableReceipt for Acknowledgement {
+    fn redeliver_after(self, delay: Duration) {
+        self.inbox.redeliver_after(self.delivery, delay);
     }
 }
 
@@ -139,7 +147,7 @@ pub(super) async fn run(role: ProcessContext, inbox: Inbox) {
         .for_each_concurrent(None, |inputs| {
             GroupRecords::new(world.store(), world.bus(), world.clock(), inputs.key, world.listener())
                 .with_pending_facts(inputs.pending)
-                .with_site_prober(world.looks())
+                .with_site_prober(world.site_prober())
                 .run(inputs.mailbox, &|_, _| {})
         })
         .await;

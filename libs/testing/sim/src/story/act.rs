@@ -14,7 +14,7 @@ use bloodraven_types::{
 };
 use uuid::Uuid;
 
-use super::disturbance::{OnApi, OnCache, OnObject, OnProcess, OnServer, What};
+use super::disturbance::{ApiFault, CacheFault, DisturbanceKind, ObjectChange, ProcessFault, ServerFault};
 use crate::bus::Body;
 use crate::journal::Event;
 use crate::mysqld::MAX_CONNECTIONS;
@@ -33,48 +33,50 @@ const USUAL_LAG: Duration = Duration::from_millis(20);
 
 impl WorldState {
     /// Injects a disturbance.
-    pub(crate) fn disturb(&mut self, what: &What) {
-        self.note(|| Event::Happened(what.to_string()));
+    pub(crate) fn disturb(&mut self, what: &DisturbanceKind) {
+        self.record_event(|| Event::ScriptedFault(what.to_string()));
         match what {
-            What::Process(process, OnProcess::Ended(awaits)) => self.end_process(process, *awaits),
-            What::Process(process, OnProcess::Stopped(length)) => self.stop_process(process, *length),
-            What::Process(process, OnProcess::Missing(length)) => self.remove_process(process, *length),
-            What::Process(process, OnProcess::TakenOver(length)) => self.replace_process(process, *length),
-            What::Process(process, OnProcess::CertificateEnded(length)) => {
-                let until = self.now() + *length;
-                self.uncertified.insert(process, until);
+            DisturbanceKind::Process(process, ProcessFault::Crashed(awaits)) => self.crash_process(process, *awaits),
+            DisturbanceKind::Process(process, ProcessFault::Stopped(length)) => self.freeze_process(process, *length),
+            DisturbanceKind::Process(process, ProcessFault::Missing(length)) => self.remove_process(process, *length),
+            DisturbanceKind::Process(process, ProcessFault::TakenOver(length)) => {
+                self.replace_process(process, *length)
             }
-            What::Process(process, OnProcess::ClockStepped(by)) => self.step_clock(process, *by),
-            What::Cut(from, to, _) => self.network.cut(from.clone(), to.clone()),
-            What::BusWiped => self.post.wipe(),
-            What::UntrueLoss => self.report_false_loss(self.api.group().epoch()),
-            What::OldLoss => self.report_false_loss(Epoch::default()),
-            What::Api(what) => self.disturb_api(what),
-            What::Server(site, what) => self.disturb_server(site, what),
-            What::Object(what) => self.disturb_object(what),
-            What::Cache(site, what) => self.disturb_cache(site, what),
+            DisturbanceKind::Process(process, ProcessFault::CertificateExpired(length)) => {
+                let until = self.now() + *length;
+                self.certificate_rejected_until.insert(process, until);
+            }
+            DisturbanceKind::Process(process, ProcessFault::ClockStepped(by)) => self.step_clock(process, *by),
+            DisturbanceKind::Cut(from, to, _) => self.network.cut(from.clone(), to.clone()),
+            DisturbanceKind::BusWiped => self.post.wipe(),
+            DisturbanceKind::FalseLossReport => self.report_false_loss(self.api.group().epoch()),
+            DisturbanceKind::StaleLossReport => self.report_false_loss(Epoch::default()),
+            DisturbanceKind::Api(what) => self.disturb_api(what),
+            DisturbanceKind::Server(site, what) => self.disturb_server(site, what),
+            DisturbanceKind::Object(what) => self.disturb_object(what),
+            DisturbanceKind::Cache(site, what) => self.disturb_cache(site, what),
         }
     }
 
-    fn disturb_api(&mut self, what: &OnApi) {
+    fn disturb_api(&mut self, what: &ApiFault) {
         match what {
-            OnApi::Write(after, fault) => {
+            ApiFault::Write(after, fault) => {
                 let number = self.api.writes() + after;
                 self.api.faults.insert(number, *fault);
             }
-            OnApi::Silent(_) => self.api.answers = false,
-            OnApi::StatusForbidden(code, _) => self.api.forbids_status = Some(*code),
-            OnApi::AnnotationsForbidden(code, _) => self.api.forbids_annotations = Some(*code),
-            OnApi::LeaseForbidden(code, _) => self.api.forbids_lease = Some(*code),
-            OnApi::LeaseLate(late, _) => self.api.lease_late = *late,
-            OnApi::LabelsFail(_) => self.published.labels_fail = true,
-            OnApi::DnsFails(_) => self.published.dns_fails = true,
+            ApiFault::Unresponsive(_) => self.api.is_reachable = false,
+            ApiFault::StatusForbidden(code, _) => self.api.forbids_status = Some(*code),
+            ApiFault::AnnotationsForbidden(code, _) => self.api.forbids_annotations = Some(*code),
+            ApiFault::LeaseForbidden(code, _) => self.api.forbids_lease = Some(*code),
+            ApiFault::LeaseLate(late, _) => self.api.lease_late = *late,
+            ApiFault::LabelsFail(_) => self.published.labels_fail = true,
+            ApiFault::DnsFails(_) => self.published.dns_fails = true,
         }
     }
 
-    fn disturb_server(&mut self, site: &'static str, what: &OnServer) {
+    fn disturb_server(&mut self, site: &'static str, what: &ServerFault) {
         match what {
-            OnServer::Statements {
+            ServerFault::Statements {
                 kind,
                 skip,
                 times,
@@ -86,47 +88,47 @@ impl WorldState {
                 times: *times,
                 fault: fault.clone(),
             }),
-            OnServer::Hung(_) => self.change(site, |server| server.link = Link::Silent),
-            OnServer::Frozen(_) => {
+            ServerFault::Hung(_) => self.change(site, |server| server.link = Link::Unresponsive),
+            ServerFault::Frozen(_) => {
                 self.freeze(site);
             }
-            OnServer::Down(_) => {
+            ServerFault::Down(_) => {
                 self.restart_server(site);
                 self.change(site, |server| server.link = Link::Refusing);
             }
-            OnServer::Restarted => self.restart_server(site),
-            OnServer::Replaced => {
+            ServerFault::Restarted => self.restart_server(site),
+            ServerFault::Replaced => {
                 self.mark_disturbed(site);
                 self.record_rival();
-                self.change(site, |server| server.replace(another(uuid_of(site))));
+                self.change(site, |server| server.replace(different_uuid(uuid_of(site))));
             }
-            OnServer::Errant => {
+            ServerFault::Errant => {
                 self.mark_disturbed(site);
                 self.commit(site);
             }
-            OnServer::Garbled(_) => {
+            ServerFault::Garbled(_) => {
                 self.mark_disturbed(site);
-                self.change(site, |server| server.told_set = Some("mysqlsh:1".to_owned()));
+                self.change(site, |server| server.gtid_set_override = Some("mysqlsh:1".to_owned()));
             }
-            OnServer::Lag(lag, _) => self.channels(site, |channel| channel.lag = *lag),
-            OnServer::ApplierError(_) => {
-                self.channels(site, |channel| channel.sql_error = Some(APPLIER_ERROR.to_owned()));
+            ServerFault::Lag(lag, _) => self.change_channels(site, |channel| channel.lag = *lag),
+            ServerFault::ApplierError(_) => {
+                self.change_channels(site, |channel| channel.sql_error = Some(APPLIER_ERROR.to_owned()));
             }
-            OnServer::ReplicaStopped(_) => self.channels(site, Replica::stop),
-            OnServer::Busy(work, length) => drop(self.begin_work(site, *work, *length)),
-            OnServer::XaBegun => self.begin_xa(site),
-            OnServer::XaPrepared => {
+            ServerFault::ReplicaStopped(_) => self.change_channels(site, Replica::stop),
+            ServerFault::Busy(work, length) => drop(self.begin_work(site, *work, *length)),
+            ServerFault::XaBegun => self.begin_xa(site),
+            ServerFault::XaPrepared => {
                 let now = self.now();
                 self.change(site, |server| server.prepare_xa(now));
             }
-            OnServer::XaCommitted => self.commit_xa(&SiteName::new(site)),
-            OnServer::Sessions(number, killable) => {
+            ServerFault::XaCommitted => self.commit_xa(&SiteName::new(site)),
+            ServerFault::Sessions(number, killable) => {
                 self.change(site, |server| add_sessions(server, *number, *killable));
             }
-            OnServer::Full(_) => self.change(site, |server| server.mysqld.fill_up()),
-            OnServer::WithoutGtids(_) => self.change(site, |server| server.gtid_mode = GtidMode::OffPermissive),
-            OnServer::OpenedByHand => self.open_by_hand(site),
-            OnServer::FencedByHand => self.fence_by_hand(site),
+            ServerFault::Full(_) => self.change(site, |server| server.mysqld.exhaust_connections()),
+            ServerFault::WithoutGtids(_) => self.change(site, |server| server.gtid_mode = GtidMode::OffPermissive),
+            ServerFault::MadeWritableManually => self.make_writable_manually(site),
+            ServerFault::FencedManually => self.fence_manually(site),
         }
     }
 
@@ -152,21 +154,21 @@ impl WorldState {
         self.deliver(Body::Fact(about, Fact::PrimaryLost(lost)));
     }
 
-    fn disturb_object(&mut self, what: &OnObject) {
+    fn disturb_object(&mut self, what: &ObjectChange) {
         match what {
-            OnObject::Request(value) => self.annotate(Some(value)),
-            OnObject::Cancel => self.annotate(None),
-            OnObject::Demoted(site, _) => {
+            ObjectChange::Request(value) => self.annotate(Some(value)),
+            ObjectChange::Cancel => self.annotate(None),
+            ObjectChange::Demoted(site, _) => {
                 // The topology manager fences a demoted site that accepts writes.
                 self.mark_disturbed(site);
                 self.edit(|group| set_role(group, site, SiteRole::DisasterRecovery));
             }
-            OnObject::Promotable(site) => self.edit(|group| set_role(group, site, SiteRole::PrimaryCandidate)),
-            OnObject::Removed(site) => {
+            ObjectChange::Promotable(site) => self.edit(|group| set_role(group, site, SiteRole::PrimaryCandidate)),
+            ObjectChange::Removed(site) => {
                 // The CRD rejects removing a writable site, because no controller would manage it afterwards. For all
                 // other sites, simulate a CRD without that rule.
                 let server = self.servers.get(&SiteName::new(*site));
-                if server.is_some_and(Server::serves_writes) {
+                if server.is_some_and(Server::accepts_writes) {
                     return;
                 }
                 self.record_rival();
@@ -175,31 +177,34 @@ impl WorldState {
                     group.status.sites.retain(|one| one.name != *site);
                 });
             }
-            OnObject::Recreated => {
+            ObjectChange::Recreated => {
                 let uid = ObjectUid::new(format!("uid-{}", self.api.group().resource_version.as_str()));
                 self.record_rival();
                 self.delete(Some(uid));
             }
-            OnObject::Claimed(kind, _) => self.claim_as_rival(*kind),
-            OnObject::FailedOver(site) => self.fail_over_as_rival(site),
-            OnObject::Held(_) => {
+            ObjectChange::Claimed(kind, _) => self.claim_as_rival(*kind),
+            ObjectChange::FailedOver(site) => self.fail_over_as_rival(site),
+            ObjectChange::Held(_) => {
                 let hold = deployment_hold(self.api.group(), "1");
                 self.api.holds.push(hold);
             }
-            OnObject::HoldAcknowledged => self.acknowledge_hold(),
-            OnObject::LeaseTimeout(seconds) => {
+            ObjectChange::HoldAcknowledged => self.acknowledge_hold(),
+            ObjectChange::LeaseTimeout(seconds) => {
                 self.edit(|group| group.spec.sidecar = sidecar_spec(*seconds, group.spec.sidecar.failsafe));
             }
         }
     }
 
     /// Reverts a temporary disturbance.
-    pub(crate) fn revert_disturbance(&mut self, what: &What) {
-        self.note(|| Event::Happened(format!("over: {what}")));
+    pub(crate) fn revert_disturbance(&mut self, what: &DisturbanceKind) {
+        self.record_event(|| Event::ScriptedFault(format!("over: {what}")));
         match what {
-            What::Process(..) | What::BusWiped | What::UntrueLoss | What::OldLoss => {}
-            What::Cut(from, to, _) => {
-                self.network.mend(from.clone(), to.clone());
+            DisturbanceKind::Process(..)
+            | DisturbanceKind::BusWiped
+            | DisturbanceKind::FalseLossReport
+            | DisturbanceKind::StaleLossReport => {}
+            DisturbanceKind::Cut(from, to, _) => {
+                self.network.restore(from.clone(), to.clone());
                 for node in [from, to] {
                     if let Node::Site(site) = node {
                         self.mark_reachable(site);
@@ -208,73 +213,73 @@ impl WorldState {
                 self.post.wake_all();
                 self.next_arrival = Duration::ZERO;
             }
-            What::Api(what) => match what {
-                OnApi::Write(..) => {}
-                OnApi::Silent(_) => self.api.answers = true,
-                OnApi::StatusForbidden(..) => self.api.forbids_status = None,
-                OnApi::AnnotationsForbidden(..) => self.api.forbids_annotations = None,
-                OnApi::LeaseForbidden(..) => self.api.forbids_lease = None,
-                OnApi::LeaseLate(..) => self.api.lease_late = Duration::ZERO,
-                OnApi::LabelsFail(_) => self.published.labels_fail = false,
-                OnApi::DnsFails(_) => self.published.dns_fails = false,
+            DisturbanceKind::Api(what) => match what {
+                ApiFault::Write(..) => {}
+                ApiFault::Unresponsive(_) => self.api.is_reachable = true,
+                ApiFault::StatusForbidden(..) => self.api.forbids_status = None,
+                ApiFault::AnnotationsForbidden(..) => self.api.forbids_annotations = None,
+                ApiFault::LeaseForbidden(..) => self.api.forbids_lease = None,
+                ApiFault::LeaseLate(..) => self.api.lease_late = Duration::ZERO,
+                ApiFault::LabelsFail(_) => self.published.labels_fail = false,
+                ApiFault::DnsFails(_) => self.published.dns_fails = false,
             },
-            What::Server(site, what) => self.settle_server(site, what),
-            What::Cache(site, OnCache::BackAsConfigured(_)) => {
-                self.caches().come_back_as_configured(site, SOURCE, self.now())
+            DisturbanceKind::Server(site, what) => self.revert_server_fault(site, what),
+            DisturbanceKind::Cache(site, CacheFault::BackAsConfigured(_)) => {
+                self.caches().restart_as_configured(site, SOURCE, self.now())
             }
-            What::Cache(site, _) => self.settle_cache(site),
-            What::Object(what) => match what {
-                OnObject::Demoted(site, _) => self.edit(|group| set_role(group, site, SiteRole::PrimaryCandidate)),
-                OnObject::Claimed(..) => self.release_rival(),
-                OnObject::Held(_) => self.api.holds.clear(),
-                OnObject::Request(_)
-                | OnObject::Cancel
-                | OnObject::Removed(_)
-                | OnObject::Promotable(_)
-                | OnObject::Recreated
-                | OnObject::FailedOver(_)
-                | OnObject::LeaseTimeout(_)
-                | OnObject::HoldAcknowledged => {}
+            DisturbanceKind::Cache(site, _) => self.end_cache_fault(site),
+            DisturbanceKind::Object(what) => match what {
+                ObjectChange::Demoted(site, _) => self.edit(|group| set_role(group, site, SiteRole::PrimaryCandidate)),
+                ObjectChange::Claimed(..) => self.release_rival(),
+                ObjectChange::Held(_) => self.api.holds.clear(),
+                ObjectChange::Request(_)
+                | ObjectChange::Cancel
+                | ObjectChange::Removed(_)
+                | ObjectChange::Promotable(_)
+                | ObjectChange::Recreated
+                | ObjectChange::FailedOver(_)
+                | ObjectChange::LeaseTimeout(_)
+                | ObjectChange::HoldAcknowledged => {}
             },
         }
     }
 
-    fn settle_server(&mut self, site: &'static str, what: &OnServer) {
+    fn revert_server_fault(&mut self, site: &'static str, what: &ServerFault) {
         let now = self.now();
         match what {
-            OnServer::Frozen(_) => {
+            ServerFault::Frozen(_) => {
                 self.mark_reachable(&SiteName::new(site));
                 self.thaw(site);
             }
-            OnServer::Hung(_) | OnServer::Down(_) => {
+            ServerFault::Hung(_) | ServerFault::Down(_) => {
                 self.mark_reachable(&SiteName::new(site));
                 self.change(site, |server| server.link = Link::Up);
             }
-            OnServer::Garbled(_) => self.change(site, |server| server.told_set = None),
-            OnServer::Lag(..) => self.channels(site, |channel| channel.lag = USUAL_LAG),
-            OnServer::ApplierError(_) => self.channels(site, |channel| channel.sql_error = None),
-            OnServer::ReplicaStopped(_) => self.channels(site, |channel| channel.start(now)),
-            OnServer::Busy(work, _) => self.change(site, |server| server.end_work(*work)),
-            OnServer::Full(_) => self.change(site, |server| server.mysqld.max_connections = MAX_CONNECTIONS),
-            OnServer::WithoutGtids(_) => {
+            ServerFault::Garbled(_) => self.change(site, |server| server.gtid_set_override = None),
+            ServerFault::Lag(..) => self.change_channels(site, |channel| channel.lag = USUAL_LAG),
+            ServerFault::ApplierError(_) => self.change_channels(site, |channel| channel.sql_error = None),
+            ServerFault::ReplicaStopped(_) => self.change_channels(site, |channel| channel.start(now)),
+            ServerFault::Busy(work, _) => self.change(site, |server| server.kill_work(*work)),
+            ServerFault::Full(_) => self.change(site, |server| server.mysqld.max_connections = MAX_CONNECTIONS),
+            ServerFault::WithoutGtids(_) => {
                 self.change(site, |server| server.gtid_mode = GtidMode::On);
                 // The administrator who enables GTIDs is responsible for earlier rows.
                 self.witness.acknowledged.retain(|one| one.transaction.has_gtid);
             }
-            OnServer::Statements { .. }
-            | OnServer::Restarted
-            | OnServer::Replaced
-            | OnServer::Errant
-            | OnServer::Sessions(..)
-            | OnServer::XaBegun
-            | OnServer::XaPrepared
-            | OnServer::XaCommitted
-            | OnServer::OpenedByHand
-            | OnServer::FencedByHand => {}
+            ServerFault::Statements { .. }
+            | ServerFault::Restarted
+            | ServerFault::Replaced
+            | ServerFault::Errant
+            | ServerFault::Sessions(..)
+            | ServerFault::XaBegun
+            | ServerFault::XaPrepared
+            | ServerFault::XaCommitted
+            | ServerFault::MadeWritableManually
+            | ServerFault::FencedManually => {}
         }
     }
 
-    fn channels(&mut self, site: &str, change: impl FnMut(&mut Replica)) {
+    fn change_channels(&mut self, site: &str, change: impl FnMut(&mut Replica)) {
         self.change(site, |server| server.channels.iter_mut().for_each(change));
     }
 
@@ -335,14 +340,14 @@ impl WorldState {
     }
 
     /// Clears all active faults and cancels the scheduled ones.
-    pub(crate) fn heal(&mut self) {
-        self.note(|| Event::Happened("all faults are cleared".to_owned()));
+    pub(crate) fn clear_all_faults(&mut self) {
+        self.record_event(|| Event::ScriptedFault("all faults are cleared".to_owned()));
         self.cancel_disturbances();
-        self.network.mend_all();
+        self.network.restore_all();
         self.rules.clear();
-        self.uncertified.clear();
+        self.certificate_rejected_until.clear();
         self.lingering = 0;
-        self.api.answers = true;
+        self.api.is_reachable = true;
         self.api.misfortune = 0;
         self.api.faults.clear();
         self.api.forbids_status = None;
@@ -352,23 +357,23 @@ impl WorldState {
         self.published.labels_fail = false;
         self.published.dns_fails = false;
         self.post.faults.lost = 0;
-        self.post.faults.doubled = 0;
+        self.post.faults.duplicate_per_mille = 0;
         self.post.faults.delay = Duration::from_micros(200)..=Duration::from_micros(800);
         let sites: Vec<SiteName> = self.servers.keys().cloned().collect();
         for site in sites {
             self.change(site.as_str(), |server| {
                 server.link = Link::Up;
-                server.told_set = None;
-                server.end_all_work();
+                server.gtid_set_override = None;
+                server.kill_all_work();
                 server.mysqld.max_connections = MAX_CONNECTIONS;
             });
             self.thaw(site.as_str());
-            self.channels(site.as_str(), |channel| {
+            self.change_channels(site.as_str(), |channel| {
                 channel.sql_error = None;
                 channel.io_error = None;
             });
         }
-        self.heal_caches();
+        self.clear_cache_faults();
         self.release_rival();
         self.release_processes();
         self.post.wake_all();
@@ -392,7 +397,7 @@ pub fn deployment_hold(group: &Group, version: &str) -> DeploymentHold {
     }
 }
 
-fn another(uuid: ServerUuid) -> ServerUuid {
+fn different_uuid(uuid: ServerUuid) -> ServerUuid {
     ServerUuid::new(Uuid::from_u128(uuid.as_uuid().as_u128() ^ (1 << 100)))
 }
 

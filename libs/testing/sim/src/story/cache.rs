@@ -6,8 +6,8 @@ use std::time::Duration;
 use bloodraven_types::Phase;
 use bloodraven_types::enums::OnSyncTimeout;
 
-use super::disturbance::{Disturbance, OnCache, OnProcess, What, When};
-use super::script::{Plot, Script, some_length};
+use super::disturbance::{CacheFault, Disturbance, DisturbanceKind, ProcessFault, StartTime};
+use super::script::{ScenarioKind, Script, random_duration};
 use crate::cache::TakeoverFault;
 use crate::processes::{DRAGONFLY_PROMOTER, STATUS_WRITER};
 use crate::random::Random;
@@ -15,9 +15,9 @@ use crate::setting::{PEER, SOURCE, TARGET};
 
 impl Script {
     /// Generates the cache script for a seed.
-    pub fn of_cache(seed: u64) -> Self {
+    pub fn for_cache(seed: u64) -> Self {
         if seed % 20 == 13 {
-            return Self::ring_of_caches(seed);
+            return Self::cache_replication_cycle(seed);
         }
         let mut random = Random::new(seed ^ 0xcac4_ecac_4eca_c4ec);
         let policy = if random.chance(500) {
@@ -27,12 +27,12 @@ impl Script {
         };
         // Two thirds of the scripts have only cache faults. The rest add planned failover faults.
         let base = if random.chance(650) {
-            Self::quiet(seed)
+            Self::without_faults(seed)
         } else {
-            Self::of(seed)
+            Self::for_planned(seed)
         };
         let mut script = Self {
-            plot: Plot::Cache,
+            plot: ScenarioKind::Cache,
             cache: Some(policy),
             ..base
         };
@@ -40,7 +40,7 @@ impl Script {
             return script;
         }
         for _ in 0..=random.below(3) {
-            script.disturbances.push(some_trouble(&mut random));
+            script.disturbances.push(random_disturbance(&mut random));
         }
         script
     }
@@ -49,89 +49,89 @@ impl Script {
 impl Script {
     /// Creates a replication cycle: after the cache fails over, the new master restarts with its original
     /// configuration, as a replica of the old master, which now replicates from it.
-    fn ring_of_caches(seed: u64) -> Self {
+    fn cache_replication_cycle(seed: u64) -> Self {
         let mut random = Random::new(seed ^ 0x21_46);
         let mut started_again = |site, from| {
             let after = random.duration(&(Duration::from_secs(from)..=Duration::from_secs(from * 2)));
             let length = random.duration(&(Duration::from_millis(1)..=Duration::from_millis(900)));
             Disturbance {
-                when: When::In(Phase::Publishing, after),
-                what: What::Cache(site, OnCache::BackAsConfigured(length)),
+                when: StartTime::In(Phase::Publishing, after),
+                what: DisturbanceKind::Cache(site, CacheFault::BackAsConfigured(length)),
             }
         };
         Self {
-            plot: Plot::Cache,
+            plot: ScenarioKind::Cache,
             cache: Some(OnSyncTimeout::Proceed),
             // The old master exits during the takeover, and its supervisor restarts it.
             disturbances: vec![started_again(SOURCE, 1), started_again(TARGET, 10)],
-            ..Self::quiet(seed)
+            ..Self::without_faults(seed)
         }
     }
 }
 
 /// Picks a fault time, usually during the cache failover.
-fn some_moment(random: &mut Random) -> When {
+fn random_start(random: &mut Random) -> StartTime {
     let longest = Duration::from_millis(if random.chance(700) { 15 } else { 3_000 });
     let after = random.duration(&(Duration::ZERO..=longest));
     match random.below(10) {
-        0 | 1 => When::At(random.duration(&(Duration::ZERO..=Duration::from_secs(20)))),
-        2 => When::In(Phase::WaitingForLag, after),
-        3 => When::In(Phase::Promoting, after),
-        4..=6 => When::In(Phase::WaitingForDragonflySync, after),
-        _ => When::In(Phase::PromotingDragonfly, after),
+        0 | 1 => StartTime::At(random.duration(&(Duration::ZERO..=Duration::from_secs(20)))),
+        2 => StartTime::In(Phase::WaitingForLag, after),
+        3 => StartTime::In(Phase::Promoting, after),
+        4..=6 => StartTime::In(Phase::WaitingForDragonflySync, after),
+        _ => StartTime::In(Phase::PromotingDragonfly, after),
     }
 }
 
-fn some_trouble(random: &mut Random) -> Disturbance {
+fn random_disturbance(random: &mut Random) -> Disturbance {
     let site = match random.below(5) {
         0..=2 => SOURCE,
         3 => TARGET,
         _ => PEER,
     };
-    let length = some_length(random);
+    let length = random_duration(random);
     match random.below(10) {
         // The fault must be armed before the takeover is requested.
         0..=4 => Disturbance {
-            when: When::At(Duration::ZERO),
-            what: What::Cache(TARGET, OnCache::Takeover(some_fault(random))),
+            when: StartTime::At(Duration::ZERO),
+            what: DisturbanceKind::Cache(TARGET, CacheFault::Takeover(random_fault(random))),
         },
         5 => Disturbance {
-            when: some_moment(random),
-            what: What::Cache(site, OnCache::Frozen(length)),
+            when: random_start(random),
+            what: DisturbanceKind::Cache(site, CacheFault::Frozen(length)),
         },
         6 => Disturbance {
-            when: some_moment(random),
-            what: What::Cache(site, OnCache::Down(length)),
+            when: random_start(random),
+            what: DisturbanceKind::Cache(site, CacheFault::Down(length)),
         },
         _ => Disturbance {
-            when: some_moment(random),
-            what: on_process(random, length),
+            when: random_start(random),
+            what: random_process_fault(random, length),
         },
     }
 }
 
-fn on_process(random: &mut Random, length: Duration) -> What {
+fn random_process_fault(random: &mut Random, length: Duration) -> DisturbanceKind {
     let process = if random.chance(750) {
         DRAGONFLY_PROMOTER
     } else {
         STATUS_WRITER
     };
     let what = if random.chance(700) {
-        OnProcess::Ended(random.below(60))
+        ProcessFault::Crashed(random.below(60))
     } else {
-        OnProcess::Stopped(length)
+        ProcessFault::Stopped(length)
     };
-    What::Process(process, what)
+    DisturbanceKind::Process(process, what)
 }
 
-fn some_fault(random: &mut Random) -> TakeoverFault {
+fn random_fault(random: &mut Random) -> TakeoverFault {
     let time = random.duration(&(Duration::from_millis(1)..=Duration::from_secs(60)));
     match random.below(6) {
         0 => TakeoverFault::Slow(time / 2),
-        1 => TakeoverFault::Unheard,
+        1 => TakeoverFault::ResponseLost,
         2 => TakeoverFault::Late(time),
         3 => TakeoverFault::Never,
-        4 => TakeoverFault::ObeyedLate(time),
+        4 => TakeoverFault::ExecutedLate(time),
         _ => TakeoverFault::Refused,
     }
 }

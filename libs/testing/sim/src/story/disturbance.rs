@@ -17,14 +17,14 @@ use crate::work::Work;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disturbance {
     /// When the disturbance starts.
-    pub when: When,
+    pub when: StartTime,
     /// The fault or intervention.
-    pub what: What,
+    pub what: DisturbanceKind,
 }
 
 /// The start time of a disturbance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum When {
+pub enum StartTime {
     /// A delay after the start of the simulation.
     At(Duration),
     /// A delay after the first record in this phase is committed.
@@ -35,30 +35,30 @@ pub enum When {
 
 /// A fault or intervention.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum DisturbanceKind {
     /// A fault in a process.
-    Process(&'static str, OnProcess),
+    Process(&'static str, ProcessFault),
     /// A temporary one-way network partition.
     Cut(Node, Node, Duration),
     /// The bus loses all stored messages.
     BusWiped,
     /// A bus message falsely reports that the primary is lost.
-    UntrueLoss,
-    /// Like `UntrueLoss`, but with the epoch from before the claim was first taken.
-    OldLoss,
+    FalseLossReport,
+    /// Like `FalseLossReport`, but with the epoch from before the claim was first taken.
+    StaleLossReport,
     /// A fault in the API server, labels or DNS.
-    Api(OnApi),
+    Api(ApiFault),
     /// A fault in a site's server.
-    Server(&'static str, OnServer),
+    Server(&'static str, ServerFault),
     /// A change to the group object.
-    Object(OnObject),
+    Object(ObjectChange),
     /// A fault in a site's cache.
-    Cache(&'static str, OnCache),
+    Cache(&'static str, CacheFault),
 }
 
 /// A fault in a site's cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnCache {
+pub enum CacheFault {
     /// Subsequent takeovers fail, on any cache.
     Takeover(TakeoverFault),
     /// The cache freezes for this duration, then resumes serving clients.
@@ -74,9 +74,9 @@ pub enum OnCache {
 
 /// A fault in a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OnProcess {
+pub enum ProcessFault {
     /// The process crashes after this many more awaits, then restarts.
-    Ended(u64),
+    Crashed(u64),
     /// The process freezes for this duration, then resumes with its state intact.
     Stopped(Duration),
     /// The process crashes immediately and stays down for this duration.
@@ -84,18 +84,18 @@ pub enum OnProcess {
     /// The process freezes for this duration and the other controller pod takes over. Both then run briefly.
     TakenOver(Duration),
     /// A sidecar's certificate is rejected for this duration.
-    CertificateEnded(Duration),
+    CertificateExpired(Duration),
     /// The process's wall clock is stepped by this many milliseconds.
     ClockStepped(i64),
 }
 
 /// A fault in the API server, labels or DNS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OnApi {
+pub enum ApiFault {
     /// A record write fails after this many more writes.
     Write(u32, WriteFault),
     /// The API server is unresponsive for this duration.
-    Silent(Duration),
+    Unresponsive(Duration),
     /// Status writes are rejected with this HTTP status for this duration.
     StatusForbidden(u16, Duration),
     /// Annotation writes are rejected with this HTTP status for this duration.
@@ -112,7 +112,7 @@ pub enum OnApi {
 
 /// A fault or intervention on a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OnServer {
+pub enum ServerFault {
     /// After `skip` matching statements, the next `times` fail.
     Statements {
         /// The kind of statement to match; `None` matches any.
@@ -159,14 +159,14 @@ pub enum OnServer {
     /// Client transactions have no GTIDs for this duration, because `gtid_mode` is not ON.
     WithoutGtids(Duration),
     /// An administrator makes the server writable manually.
-    OpenedByHand,
+    MadeWritableManually,
     /// An administrator fences the server manually.
-    FencedByHand,
+    FencedManually,
 }
 
 /// A change to the group object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OnObject {
+pub enum ObjectChange {
     /// An annotation requests a planned failover.
     Request(String),
     /// The request annotation is removed.
@@ -191,71 +191,75 @@ pub enum OnObject {
     LeaseTimeout(u64),
 }
 
-impl What {
+impl DisturbanceKind {
     /// The duration of the disturbance, or `None` for a one-time event.
-    pub const fn lasts(&self) -> Option<Duration> {
+    pub const fn duration(&self) -> Option<Duration> {
         match self {
             Self::Cut(_, _, length) => Some(*length),
-            Self::Process(..) | Self::BusWiped | Self::UntrueLoss | Self::OldLoss => None,
+            Self::Process(..) | Self::BusWiped | Self::FalseLossReport | Self::StaleLossReport => None,
             Self::Api(api) => match api {
-                OnApi::Silent(length)
-                | OnApi::StatusForbidden(_, length)
-                | OnApi::AnnotationsForbidden(_, length)
-                | OnApi::LeaseForbidden(_, length)
-                | OnApi::LeaseLate(_, length)
-                | OnApi::LabelsFail(length)
-                | OnApi::DnsFails(length) => Some(*length),
-                OnApi::Write(..) => None,
+                ApiFault::Unresponsive(length)
+                | ApiFault::StatusForbidden(_, length)
+                | ApiFault::AnnotationsForbidden(_, length)
+                | ApiFault::LeaseForbidden(_, length)
+                | ApiFault::LeaseLate(_, length)
+                | ApiFault::LabelsFail(length)
+                | ApiFault::DnsFails(length) => Some(*length),
+                ApiFault::Write(..) => None,
             },
             Self::Server(_, server) => match server {
-                OnServer::Hung(length)
-                | OnServer::Frozen(length)
-                | OnServer::Down(length)
-                | OnServer::Garbled(length)
-                | OnServer::Lag(_, length)
-                | OnServer::ApplierError(length)
-                | OnServer::ReplicaStopped(length)
-                | OnServer::Full(length)
-                | OnServer::WithoutGtids(length)
-                | OnServer::Busy(_, length) => Some(*length),
-                OnServer::Statements { .. }
-                | OnServer::Restarted
-                | OnServer::Replaced
-                | OnServer::Errant
-                | OnServer::Sessions(..)
-                | OnServer::XaBegun
-                | OnServer::XaPrepared
-                | OnServer::XaCommitted
-                | OnServer::OpenedByHand
-                | OnServer::FencedByHand => None,
+                ServerFault::Hung(length)
+                | ServerFault::Frozen(length)
+                | ServerFault::Down(length)
+                | ServerFault::Garbled(length)
+                | ServerFault::Lag(_, length)
+                | ServerFault::ApplierError(length)
+                | ServerFault::ReplicaStopped(length)
+                | ServerFault::Full(length)
+                | ServerFault::WithoutGtids(length)
+                | ServerFault::Busy(_, length) => Some(*length),
+                ServerFault::Statements { .. }
+                | ServerFault::Restarted
+                | ServerFault::Replaced
+                | ServerFault::Errant
+                | ServerFault::Sessions(..)
+                | ServerFault::XaBegun
+                | ServerFault::XaPrepared
+                | ServerFault::XaCommitted
+                | ServerFault::MadeWritableManually
+                | ServerFault::FencedManually => None,
             },
             Self::Cache(_, cache) => match cache {
-                OnCache::Frozen(length) | OnCache::Down(length) | OnCache::BackAsConfigured(length) => Some(*length),
-                OnCache::Takeover(_) | OnCache::Ended => None,
+                CacheFault::Frozen(length) | CacheFault::Down(length) | CacheFault::BackAsConfigured(length) => {
+                    Some(*length)
+                }
+                CacheFault::Takeover(_) | CacheFault::Ended => None,
             },
             Self::Object(object) => match object {
-                OnObject::Demoted(_, length) | OnObject::Claimed(_, length) | OnObject::Held(length) => Some(*length),
-                OnObject::Request(_)
-                | OnObject::Cancel
-                | OnObject::Removed(_)
-                | OnObject::Promotable(_)
-                | OnObject::Recreated
-                | OnObject::FailedOver(_)
-                | OnObject::LeaseTimeout(_)
-                | OnObject::HoldAcknowledged => None,
+                ObjectChange::Demoted(_, length) | ObjectChange::Claimed(_, length) | ObjectChange::Held(length) => {
+                    Some(*length)
+                }
+                ObjectChange::Request(_)
+                | ObjectChange::Cancel
+                | ObjectChange::Removed(_)
+                | ObjectChange::Promotable(_)
+                | ObjectChange::Recreated
+                | ObjectChange::FailedOver(_)
+                | ObjectChange::LeaseTimeout(_)
+                | ObjectChange::HoldAcknowledged => None,
             },
         }
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for DisturbanceKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Process(name, what) => write!(f, "{name} {what:?}"),
             Self::Cut(from, to, length) => write!(f, "network partition from {from:?} to {to:?} for {length:?}"),
             Self::BusWiped => f.write_str("the bus is wiped"),
-            Self::UntrueLoss => f.write_str("a false fact reports that the primary is lost"),
-            Self::OldLoss => f.write_str("a stale message reports that the primary is lost"),
+            Self::FalseLossReport => f.write_str("a false fact reports that the primary is lost"),
+            Self::StaleLossReport => f.write_str("a stale message reports that the primary is lost"),
             Self::Api(what) => write!(f, "API server {what:?}"),
             Self::Server(site, what) => write!(f, "server of \"{site}\" {what:?}"),
             Self::Object(what) => write!(f, "object {what:?}"),
@@ -267,9 +271,9 @@ impl fmt::Display for What {
 impl fmt::Display for Disturbance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.when {
-            When::At(at) => write!(f, "at {at:?}: {}", self.what),
-            When::In(phase, after) => write!(f, "{after:?} into {phase}: {}", self.what),
-            When::During(phase, after) => write!(f, "{after:?} into emergency phase {phase:?}: {}", self.what),
+            StartTime::At(at) => write!(f, "at {at:?}: {}", self.what),
+            StartTime::In(phase, after) => write!(f, "{after:?} into {phase}: {}", self.what),
+            StartTime::During(phase, after) => write!(f, "{after:?} into emergency phase {phase:?}: {}", self.what),
         }
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bloodraven_types::SiteName;
 use bloodraven_types::enums::EmergencyPhase;
 
-use super::disturbance::{Disturbance, OnApi, OnObject, OnProcess, OnServer, What, When};
-use super::script::{Plot, Script, one_of, some_work};
+use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
+use super::script::{ScenarioKind, Script, one_of, random_work};
 use crate::network::Node;
 use crate::processes::{LAG_WATCHER, PROBER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
 use crate::random::Random;
@@ -16,11 +16,11 @@ use crate::setting::{PEER, SOURCE, TARGET};
 /// Start of the fault window.
 pub(super) const FAULT_WINDOW_START: Duration = Duration::from_secs(4);
 /// End of the fault window. Every scheduled fault has started by then.
-pub const TROUBLE_UNTIL: Duration = Duration::from_secs(50);
+pub const LEASE_FAULT_WINDOW_END: Duration = Duration::from_secs(50);
 
 /// The initial configuration of a lease scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct LeaseScenarioConfig {
     /// `spec.sidecar.leaseTimeout` in seconds.
     pub seconds: u64,
     /// `spec.sidecar.failsafe`.
@@ -46,14 +46,14 @@ const PHASES: [EmergencyPhase; 6] = [
 
 impl Script {
     /// Generates the lease script for a seed.
-    pub fn of_lease(seed: u64) -> Self {
+    pub fn for_lease(seed: u64) -> Self {
         let mut random = Random::new(seed ^ 0x1ea5_e1ea_5e1e_a5e0);
         let mut script = Self {
-            plot: Plot::Lease,
+            plot: ScenarioKind::Lease,
             lag: random.duration(&(Duration::ZERO..=Duration::from_millis(40))),
-            ..Self::quiet(seed)
+            ..Self::without_faults(seed)
         };
-        script.terms = Some(Terms {
+        script.terms = Some(LeaseScenarioConfig {
             seconds: one_of(&mut random, &[10, 10, 6, 3], 10),
             failsafe: random.chance(750),
             three: random.chance(500),
@@ -71,14 +71,14 @@ impl Script {
         }
         if random.chance(200) {
             script.lost = random.below(60);
-            script.doubled = random.below(200);
+            script.duplicate_per_mille = random.below(200);
             script.delay = random.duration(&(Duration::from_millis(1)..=Duration::from_millis(800)));
         }
         if random.chance(250) {
             script.misfortune = random.below(200);
         }
         let at = random.duration(&(FAULT_WINDOW_START..=Duration::from_secs(12)));
-        script.disturbances = loss(&mut random, at);
+        script.disturbances = random_primary_loss(&mut random, at);
         for _ in 0..random.below(5) {
             let beside = additional_fault(&mut random, at);
             script.disturbances.extend(beside);
@@ -89,10 +89,10 @@ impl Script {
 
 impl Script {
     /// Generates the lease script for a seed, with commits that wait for one or two semi-sync acknowledgements.
-    pub fn of_semi_sync(seed: u64) -> Self {
+    pub fn for_semi_sync(seed: u64) -> Self {
         let mut script = Self {
-            plot: Plot::SemiSync,
-            ..Self::of_lease(seed)
+            plot: ScenarioKind::SemiSync,
+            ..Self::for_lease(seed)
         };
         if let Some(terms) = &mut script.terms {
             terms.semi_sync = Some(if seed % 4 == 3 { 2 } else { 1 });
@@ -112,70 +112,70 @@ pub(super) fn sidecar(name: &str) -> Node {
     Node::Process(sidecar_of(&SiteName::new(name)))
 }
 
-fn some_length(random: &mut Random) -> Duration {
+fn random_duration(random: &mut Random) -> Duration {
     let longest = one_of(random, &[1, 4, 15, 30, 60], 15);
     random.duration(&(Duration::from_millis(100)..=Duration::from_secs(longest)))
 }
 
 /// Picks the fault that hits the primary at `at`.
-fn loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
-    let length = some_length(random);
-    let when = When::At(at);
+fn random_primary_loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
+    let length = random_duration(random);
+    let when = StartTime::At(at);
     let on_server = |what| {
         vec![Disturbance {
             when,
-            what: What::Server(SOURCE, what),
+            what: DisturbanceKind::Server(SOURCE, what),
         }]
     };
     match random.below(22) {
-        0 | 1 => on_server(OnServer::Down(length)),
-        2 => on_server(OnServer::Frozen(length)),
-        3 => on_server(OnServer::Restarted),
-        4..=6 => cuts(when, length, &isolation(random)),
-        7 => cuts(when, length, &from_controllers()),
+        0 | 1 => on_server(ServerFault::Down(length)),
+        2 => on_server(ServerFault::Frozen(length)),
+        3 => on_server(ServerFault::Restarted),
+        4..=6 => cuts(when, length, &random_isolation(random)),
+        7 => cuts(when, length, &links_from_controllers()),
         8 => vec![Disturbance {
             when,
-            what: What::Api(OnApi::Silent(length)),
+            what: DisturbanceKind::Api(ApiFault::Unresponsive(length)),
         }],
         9 => {
-            let what = some_end_of_sidecar(random);
+            let what = random_sidecar_fault(random);
             vec![Disturbance {
                 when,
-                what: What::Process(sidecar_of(&SiteName::new(SOURCE)), what),
+                what: DisturbanceKind::Process(sidecar_of(&SiteName::new(SOURCE)), what),
             }]
         }
         10 => {
             // An API server outage, which the primary survives on its peers' promises, followed by a partition.
             let mut all = vec![Disturbance {
                 when,
-                what: What::Api(OnApi::Silent(length)),
+                what: DisturbanceKind::Api(ApiFault::Unresponsive(length)),
             }];
-            let later = When::At(at + length.mul_f64(0.9));
-            let cut = some_length(random);
-            all.extend(cuts(later, cut, &isolation(random)));
+            let later = StartTime::At(at + length.mul_f64(0.9));
+            let cut = random_duration(random);
+            all.extend(cuts(later, cut, &random_isolation(random)));
             all
         }
         11..=13 => primary_on_promises(random, at),
         14 => clock_stepped_while_waiting(random, at),
-        15 => last_answer_is_late(random, at),
-        16 => read_and_not_written(random, at),
-        17..=20 => held_up_fence(random, at),
+        15 => late_last_renewal_response(random, at),
+        16 => read_only_lease(random, at),
+        17..=20 => blocked_fence(random, at),
         _ => Vec::new(),
     }
 }
 
-pub(super) fn cuts(when: When, length: Duration, ways: &[(Node, Node)]) -> Vec<Disturbance> {
+pub(super) fn cuts(when: StartTime, length: Duration, ways: &[(Node, Node)]) -> Vec<Disturbance> {
     let cut = |(from, to): &(Node, Node)| Disturbance {
         when,
-        what: What::Cut(from.clone(), to.clone(), length),
+        what: DisturbanceKind::Cut(from.clone(), to.clone(), length),
     };
     ways.iter().map(cut).collect()
 }
 
 /// Picks links that isolate the primary's host, fully or partly and in one or both directions. Clients can still reach
 /// it.
-fn isolation(random: &mut Random) -> Vec<(Node, Node)> {
-    let mut ways = from_controllers();
+fn random_isolation(random: &mut Random) -> Vec<(Node, Node)> {
+    let mut ways = links_from_controllers();
     let own = sidecar(SOURCE);
     let both = |from: Node, to: Node| [(from.clone(), to.clone()), (to, from)];
     if !random.chance(200) {
@@ -194,7 +194,7 @@ fn isolation(random: &mut Random) -> Vec<(Node, Node)> {
     ways
 }
 
-pub(super) fn from_controllers() -> Vec<(Node, Node)> {
+pub(super) fn links_from_controllers() -> Vec<(Node, Node)> {
     let processes = [PROBER, PROMOTER, TOPOLOGY_MANAGER, LAG_WATCHER];
     let ways = processes.into_iter().flat_map(|process| {
         let process = Node::Process(process);
@@ -203,47 +203,50 @@ pub(super) fn from_controllers() -> Vec<(Node, Node)> {
     ways.collect()
 }
 
-fn some_end(random: &mut Random) -> OnProcess {
-    let length = some_length(random);
+fn random_process_fault(random: &mut Random) -> ProcessFault {
+    let length = random_duration(random);
     match random.below(4) {
-        0 => OnProcess::Ended(random.below(30)),
-        1 => OnProcess::Missing(length),
-        2 => OnProcess::TakenOver(length),
-        _ => OnProcess::Stopped(length),
+        0 => ProcessFault::Crashed(random.below(30)),
+        1 => ProcessFault::Missing(length),
+        2 => ProcessFault::TakenOver(length),
+        _ => ProcessFault::Stopped(length),
     }
 }
 
 /// Picks a sidecar fault. A server has only one sidecar, so no standby takes over.
-fn some_end_of_sidecar(random: &mut Random) -> OnProcess {
-    let length = some_length(random);
+fn random_sidecar_fault(random: &mut Random) -> ProcessFault {
+    let length = random_duration(random);
     match random.below(3) {
-        0 => OnProcess::Ended(random.below(30)),
-        1 => OnProcess::Missing(length),
-        _ => OnProcess::Stopped(length),
+        0 => ProcessFault::Crashed(random.below(30)),
+        1 => ProcessFault::Missing(length),
+        _ => ProcessFault::Stopped(length),
     }
 }
 
 /// Picks a time near the loss of the primary, or in a phase of the resulting emergency failover.
-fn some_moment(random: &mut Random, loss: Duration) -> When {
+fn random_start(random: &mut Random, loss: Duration) -> StartTime {
     if random.chance(450) {
         let longest = one_of(random, &[20, 300, 3_000], 300);
         let after = random.duration(&(Duration::ZERO..=Duration::from_millis(longest)));
-        return When::During(one_of(random, &PHASES, EmergencyPhase::Promoting), after);
+        return StartTime::During(one_of(random, &PHASES, EmergencyPhase::Promoting), after);
     }
-    let until = (loss + Duration::from_secs(20)).min(TROUBLE_UNTIL);
-    When::At(random.duration(&(loss.saturating_sub(Duration::from_secs(3))..=until)))
+    let until = (loss + Duration::from_secs(20)).min(LEASE_FAULT_WINDOW_END);
+    StartTime::At(random.duration(&(loss.saturating_sub(Duration::from_secs(3))..=until)))
 }
 
 /// Picks an additional fault to accompany the loss of the primary.
 fn additional_fault(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
-    let when = some_moment(random, loss);
-    let length = some_length(random);
+    let when = random_start(random, loss);
+    let length = random_duration(random);
     let name = one_of(random, &SITES, TARGET);
     let what = match random.below(21) {
-        0..=2 => What::Process(sidecar_of(&SiteName::new(name)), some_end_of_sidecar(random)),
-        18 => What::Process(sidecar_of(&SiteName::new(name)), OnProcess::CertificateEnded(length)),
-        19 => What::Server(name, OnServer::Full(length)),
-        3..=5 => What::Process(one_of(random, &PROCESSES, PROBER), some_end(random)),
+        0..=2 => DisturbanceKind::Process(sidecar_of(&SiteName::new(name)), random_sidecar_fault(random)),
+        18 => DisturbanceKind::Process(
+            sidecar_of(&SiteName::new(name)),
+            ProcessFault::CertificateExpired(length),
+        ),
+        19 => DisturbanceKind::Server(name, ServerFault::Full(length)),
+        3..=5 => DisturbanceKind::Process(one_of(random, &PROCESSES, PROBER), random_process_fault(random)),
         6 | 7 => {
             let size = one_of(random, &[5_000, 60_000, 3_600_000], 60_000);
             let step = if random.chance(500) { size } else { -size };
@@ -252,36 +255,36 @@ fn additional_fault(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
             } else {
                 one_of(random, &PROCESSES, PROBER)
             };
-            What::Process(process, OnProcess::ClockStepped(step))
+            DisturbanceKind::Process(process, ProcessFault::ClockStepped(step))
         }
-        8 => What::Api(OnApi::Silent(length)),
-        9 => What::BusWiped,
-        10 => What::Cut(Node::Process(one_of(random, &PROCESSES, PROBER)), Node::Bus, length),
+        8 => DisturbanceKind::Api(ApiFault::Unresponsive(length)),
+        9 => DisturbanceKind::BusWiped,
+        10 => DisturbanceKind::Cut(Node::Process(one_of(random, &PROCESSES, PROBER)), Node::Bus, length),
         11 => {
             let other = one_of(random, &SITES, SOURCE);
-            What::Cut(site(name), site(other), length)
+            DisturbanceKind::Cut(site(name), site(other), length)
         }
         12 => {
             let other = one_of(random, &SITES, SOURCE);
-            What::Cut(sidecar(name), sidecar(other), length)
+            DisturbanceKind::Cut(sidecar(name), sidecar(other), length)
         }
-        13 => What::Cut(Node::Process(one_of(random, &PROCESSES, PROBER)), site(name), length),
-        14 => What::Server(name, some_trouble(random, length)),
-        15 => What::Server(TARGET, OnServer::Lag(some_length(random), length)),
-        16 => What::Server(SOURCE, OnServer::Busy(some_work(random), length)),
-        17 => What::Object(OnObject::LeaseTimeout(one_of(random, &[3, 6, 10, 15], 3))),
-        _ => What::Server(TARGET, some_trouble(random, length)),
+        13 => DisturbanceKind::Cut(Node::Process(one_of(random, &PROCESSES, PROBER)), site(name), length),
+        14 => DisturbanceKind::Server(name, random_server_fault(random, length)),
+        15 => DisturbanceKind::Server(TARGET, ServerFault::Lag(random_duration(random), length)),
+        16 => DisturbanceKind::Server(SOURCE, ServerFault::Busy(random_work(random), length)),
+        17 => DisturbanceKind::Object(ObjectChange::LeaseTimeout(one_of(random, &[3, 6, 10, 15], 3))),
+        _ => DisturbanceKind::Server(TARGET, random_server_fault(random, length)),
     };
     vec![Disturbance { when, what }]
 }
 
-fn some_trouble(random: &mut Random, length: Duration) -> OnServer {
+fn random_server_fault(random: &mut Random, length: Duration) -> ServerFault {
     match random.below(5) {
-        0 => OnServer::Down(length),
-        1 => OnServer::Frozen(length),
-        2 => OnServer::Restarted,
-        3 => OnServer::ReplicaStopped(length),
-        _ => OnServer::ApplierError(length),
+        0 => ServerFault::Down(length),
+        1 => ServerFault::Frozen(length),
+        2 => ServerFault::Restarted,
+        3 => ServerFault::ReplicaStopped(length),
+        _ => ServerFault::ApplierError(length),
     }
 }
 
@@ -291,42 +294,46 @@ pub(super) fn primary_on_promises(random: &mut Random, loss: Duration) -> Vec<Di
     let name = if random.chance(800) { TARGET } else { PEER };
     let long = Duration::from_secs(40);
     let from_api = [(sidecar(SOURCE), Node::Api), (Node::Api, sidecar(SOURCE))];
-    let mut all = cuts(When::At(loss.saturating_sub(Duration::from_secs(3))), long, &from_api);
-    all.extend(cuts(When::At(loss), long, &from_controllers()));
-    all.extend(cuts(When::At(loss), long, &from_replicas()));
+    let mut all = cuts(
+        StartTime::At(loss.saturating_sub(Duration::from_secs(3))),
+        long,
+        &from_api,
+    );
+    all.extend(cuts(StartTime::At(loss), long, &links_from_controllers()));
+    all.extend(cuts(StartTime::At(loss), long, &links_from_replicas()));
     let asked_after = random.duration(&(Duration::from_secs(4)..=Duration::from_secs(16)));
     if random.chance(700) {
         all.push(Disturbance {
-            when: When::At(loss),
-            what: What::Cut(Node::Process(PROBER), sidecar(name), asked_after),
+            when: StartTime::At(loss),
+            what: DisturbanceKind::Cut(Node::Process(PROBER), sidecar(name), asked_after),
         });
     }
     let before = random.duration(&(Duration::ZERO..=Duration::from_millis(900)));
     let after = random.duration(&(Duration::ZERO..=Duration::from_secs(4)));
     let when = match random.below(3) {
         0 => return all,
-        1 => When::At(loss + asked_after.saturating_sub(before)),
-        _ => When::During(EmergencyPhase::WaitingForLease, after),
+        1 => StartTime::At(loss + asked_after.saturating_sub(before)),
+        _ => StartTime::During(EmergencyPhase::WaitingForLease, after),
     };
     all.push(Disturbance {
         when,
-        what: What::Process(sidecar_of(&SiteName::new(name)), OnProcess::Ended(0)),
+        what: DisturbanceKind::Process(sidecar_of(&SiteName::new(name)), ProcessFault::Crashed(0)),
     });
     all
 }
 
 /// The response to the last accepted renewal is delayed, and later renewals get no response.
-fn last_answer_is_late(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
+fn late_last_renewal_response(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
     let late = random.duration(&(Duration::from_millis(600)..=Duration::from_millis(960)));
     let length = random.duration(&(Duration::from_secs(5)..=Duration::from_secs(30)));
     let mut all = vec![Disturbance {
-        when: When::At(loss.saturating_sub(Duration::from_secs(3))),
-        what: What::Api(OnApi::LeaseLate(late, Duration::from_secs(4))),
+        when: StartTime::At(loss.saturating_sub(Duration::from_secs(3))),
+        what: DisturbanceKind::Api(ApiFault::LeaseLate(late, Duration::from_secs(4))),
     }];
     // The next renewal request is lost while the previous response is still in flight.
-    all.extend(cuts(When::At(loss), length, &[(sidecar(SOURCE), Node::Api)]));
+    all.extend(cuts(StartTime::At(loss), length, &[(sidecar(SOURCE), Node::Api)]));
     let peers = [TARGET, PEER].map(|peer| (sidecar(SOURCE), sidecar(peer)));
-    all.extend(cuts(When::At(loss), length, &peers));
+    all.extend(cuts(StartTime::At(loss), length, &peers));
     all
 }
 
@@ -336,8 +343,8 @@ fn last_answer_is_late(random: &mut Random, loss: Duration) -> Vec<Disturbance> 
 fn only_acker_restarted(random: &mut Random) -> Vec<Disturbance> {
     let at = random.duration(&(Duration::from_secs(16)..=Duration::from_secs(24)));
     let event = |at, site, what| Disturbance {
-        when: When::At(at),
-        what: What::Server(site, what),
+        when: StartTime::At(at),
+        what: DisturbanceKind::Server(site, what),
     };
     let lag = random.duration(&(Duration::from_secs(2)..=Duration::from_secs(6)));
     let peer_returns = at + random.duration(&(Duration::from_secs(1)..=Duration::from_secs(10)));
@@ -345,40 +352,43 @@ fn only_acker_restarted(random: &mut Random) -> Vec<Disturbance> {
         event(
             FAULT_WINDOW_START,
             PEER,
-            OnServer::Down(peer_returns.saturating_sub(FAULT_WINDOW_START)),
+            ServerFault::Down(peer_returns.saturating_sub(FAULT_WINDOW_START)),
         ),
         event(
             at.saturating_sub(lag),
             TARGET,
-            OnServer::Lag(lag * 2, Duration::from_secs(20)),
+            ServerFault::Lag(lag * 2, Duration::from_secs(20)),
         ),
         event(
             at,
             SOURCE,
-            OnServer::Down(random.duration(&(Duration::from_secs(5)..=Duration::from_secs(45)))),
+            ServerFault::Down(random.duration(&(Duration::from_secs(5)..=Duration::from_secs(45)))),
         ),
-        event(at, TARGET, OnServer::Restarted),
+        event(at, TARGET, ServerFault::Restarted),
     ]
 }
 
 /// The lease is readable but not writable, and a sidecar restarts without state (report B43).
-fn read_and_not_written(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
+fn read_only_lease(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
     let length = random.duration(&(Duration::from_secs(5)..=Duration::from_secs(40)));
     let code = one_of(random, &[403, 422, 500], 403);
     let mut all = vec![Disturbance {
-        when: When::At(loss),
-        what: What::Api(OnApi::LeaseForbidden(code, length)),
+        when: StartTime::At(loss),
+        what: DisturbanceKind::Api(ApiFault::LeaseForbidden(code, length)),
     }];
     if random.chance(700) {
         let after = random.duration(&(Duration::ZERO..=Duration::from_secs(3)));
         all.push(Disturbance {
-            when: When::At(loss + after),
-            what: What::Process(sidecar_of(&SiteName::new(SOURCE)), OnProcess::Ended(random.below(4))),
+            when: StartTime::At(loss + after),
+            what: DisturbanceKind::Process(
+                sidecar_of(&SiteName::new(SOURCE)),
+                ProcessFault::Crashed(random.below(4)),
+            ),
         });
     }
     if random.chance(500) {
         let peers = [TARGET, PEER].map(|peer| (sidecar(SOURCE), sidecar(peer)));
-        all.extend(cuts(When::At(loss), length, &peers));
+        all.extend(cuts(StartTime::At(loss), length, &peers));
     }
     all
 }
@@ -386,49 +396,49 @@ fn read_and_not_written(random: &mut Random, loss: Duration) -> Vec<Disturbance>
 /// The primary is partitioned, and the topology manager's clock is stepped while it waits for the lease to expire.
 fn clock_stepped_while_waiting(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
     let length = random.duration(&(Duration::from_secs(10)..=Duration::from_secs(40)));
-    let mut all = cuts(When::At(loss), length, &isolation(random));
+    let mut all = cuts(StartTime::At(loss), length, &random_isolation(random));
     let size = one_of(random, &[5_000, 60_000, 3_600_000], 60_000);
     all.push(Disturbance {
-        when: When::During(
+        when: StartTime::During(
             EmergencyPhase::WaitingForLease,
             random.duration(&(Duration::ZERO..=Duration::from_secs(5))),
         ),
-        what: What::Process(
+        what: DisturbanceKind::Process(
             PROBER,
-            OnProcess::ClockStepped(if random.chance(700) { size } else { -size }),
+            ProcessFault::ClockStepped(if random.chance(700) { size } else { -size }),
         ),
     });
     all
 }
 
 /// An application, administrator or backup blocks the fence when the primary is partitioned or its sidecar exits.
-fn held_up_fence(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
+fn blocked_fence(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
     let before = random.duration(&(Duration::ZERO..=Duration::from_secs(3)));
     let length = random.duration(&(Duration::from_secs(5)..=Duration::from_secs(60)));
     let mut all = vec![Disturbance {
-        when: When::At(loss.saturating_sub(before)),
-        what: What::Server(SOURCE, OnServer::Busy(some_work(random), length)),
+        when: StartTime::At(loss.saturating_sub(before)),
+        what: DisturbanceKind::Server(SOURCE, ServerFault::Busy(random_work(random), length)),
     }];
     let away = random.duration(&(Duration::from_secs(10)..=Duration::from_secs(40)));
     if random.chance(500) {
         all.push(Disturbance {
-            when: When::At(loss),
-            what: What::Process(sidecar_of(&SiteName::new(SOURCE)), OnProcess::Missing(away)),
+            when: StartTime::At(loss),
+            what: DisturbanceKind::Process(sidecar_of(&SiteName::new(SOURCE)), ProcessFault::Missing(away)),
         });
     }
     if random.chance(700) {
         let ways = if random.chance(500) {
-            isolation(random)
+            random_isolation(random)
         } else {
-            [from_controllers(), from_replicas()].concat()
+            [links_from_controllers(), links_from_replicas()].concat()
         };
-        all.extend(cuts(When::At(loss), away, &ways));
+        all.extend(cuts(StartTime::At(loss), away, &ways));
     }
     all
 }
 
 /// The links to cut so that no replica can reach the primary.
-pub(super) fn from_replicas() -> Vec<(Node, Node)> {
+pub(super) fn links_from_replicas() -> Vec<(Node, Node)> {
     let ways = [TARGET, PEER].into_iter();
     ways.flat_map(|other| [(site(SOURCE), site(other)), (site(other), site(SOURCE))])
         .collect()

@@ -19,9 +19,11 @@ mod tell;
 mod trace;
 
 pub use act::deployment_hold;
-pub use disturbance::{Disturbance, OnApi, OnCache, OnObject, OnProcess, OnServer, What, When};
-pub use lease::{TROUBLE_UNTIL, Terms};
-pub use script::{FAULTS_UNTIL, Plot, REQUEST_AT, Script};
+pub use disturbance::{
+    ApiFault, CacheFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime,
+};
+pub use lease::{LEASE_FAULT_WINDOW_END, LeaseScenarioConfig};
+pub use script::{FAULT_WINDOW_END, REQUEST_AT, ScenarioKind, Script};
 pub use shrink::shrink;
-pub use tell::{EndState, Playback, Told, tell};
+pub use tell::{EndState, RunOptions, SimulationResult, run_script};
 pub use trace::Trace;

@@ -4,27 +4,27 @@ use std::time::Duration;
 
 use bloodraven_types::Phase;
 
-use super::disturbance::{Disturbance, OnProcess, OnServer, What, When};
+use super::disturbance::{Disturbance, DisturbanceKind, ProcessFault, ServerFault, StartTime};
 use crate::processes::{FENCER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER};
 use crate::random::Random;
 use crate::setting::{PEER, SOURCE, TARGET};
 use crate::statement::{Applied, Fault, Kind};
 
 /// Picks a random scenario.
-pub(super) fn some_scenario(random: &mut Random) -> Vec<Disturbance> {
+pub(super) fn random_scenario(random: &mut Random) -> Vec<Disturbance> {
     match random.below(7) {
         0 => faults_during_rollback(random),
         1 => target_lost_during_promotion(random),
         2 => frozen_before_acting(random),
-        3 => opened_beside_a_slow_promotion(random),
+        3 => second_writer_during_slow_promotion(random),
         4 => errant_while_it_lags(random),
         5 => crash_after_timeout(random),
         _ => fence_is_lost(random),
     }
 }
 
-fn into(phase: Phase, random: &mut Random, longest: u64) -> When {
-    When::In(
+fn during_phase(phase: Phase, random: &mut Random, longest: u64) -> StartTime {
+    StartTime::In(
         phase,
         random.duration(&(Duration::ZERO..=Duration::from_millis(longest))),
     )
@@ -34,8 +34,8 @@ fn seconds(random: &mut Random, from: u64, to: u64) -> Duration {
     random.duration(&(Duration::from_secs(from)..=Duration::from_secs(to)))
 }
 
-fn statement_fault(kind: Kind, skip: u32, times: u32, fault: Fault) -> OnServer {
-    OnServer::Statements {
+fn statement_fault(kind: Kind, skip: u32, times: u32, fault: Fault) -> ServerFault {
+    ServerFault::Statements {
         kind: Some(kind),
         skip,
         times,
@@ -58,20 +58,20 @@ fn random_statement_fault(random: &mut Random) -> Fault {
 fn faults_during_rollback(random: &mut Random) -> Vec<Disturbance> {
     let turn = match random.below(4) {
         0 => Disturbance {
-            when: into(Phase::WaitingForLag, random, 5),
-            what: What::Server(TARGET, OnServer::Errant),
+            when: during_phase(Phase::WaitingForLag, random, 5),
+            what: DisturbanceKind::Server(TARGET, ServerFault::Errant),
         },
         1 => Disturbance {
-            when: into(Phase::Draining, random, 10),
-            what: What::Server(PEER, OnServer::Hung(seconds(random, 3, 30))),
+            when: during_phase(Phase::Draining, random, 10),
+            what: DisturbanceKind::Server(PEER, ServerFault::Hung(seconds(random, 3, 30))),
         },
         2 => Disturbance {
-            when: into(Phase::Promoting, random, 10),
-            what: What::Server(PEER, OnServer::OpenedByHand),
+            when: during_phase(Phase::Promoting, random, 10),
+            what: DisturbanceKind::Server(PEER, ServerFault::MadeWritableManually),
         },
         _ => Disturbance {
-            when: into(Phase::Fencing, random, 5),
-            what: What::Server(TARGET, OnServer::Garbled(seconds(random, 1, 20))),
+            when: during_phase(Phase::Fencing, random, 5),
+            what: DisturbanceKind::Server(TARGET, ServerFault::Garbled(seconds(random, 1, 20))),
         },
     };
     let (site, kind) = match random.below(5) {
@@ -85,15 +85,15 @@ fn faults_during_rollback(random: &mut Random) -> Vec<Disturbance> {
     let mut all = vec![
         turn,
         Disturbance {
-            when: into(Phase::RollingBack, random, 2),
-            what: What::Server(site, statement_fault(kind, 0, times, fault)),
+            when: during_phase(Phase::RollingBack, random, 2),
+            what: DisturbanceKind::Server(site, statement_fault(kind, 0, times, fault)),
         },
     ];
     if random.chance(400) {
         let process = if random.chance(500) { FENCER } else { PROMOTER };
         all.push(Disturbance {
-            when: into(Phase::RollingBack, random, 30),
-            what: What::Process(process, OnProcess::Ended(random.below(30))),
+            when: during_phase(Phase::RollingBack, random, 30),
+            what: DisturbanceKind::Process(process, ProcessFault::Crashed(random.below(30))),
         });
     }
     all
@@ -104,12 +104,12 @@ fn target_lost_during_promotion(random: &mut Random) -> Vec<Disturbance> {
     let fault = random_statement_fault(random);
     vec![
         Disturbance {
-            when: When::In(Phase::Promoting, Duration::ZERO),
-            what: What::Server(TARGET, statement_fault(Kind::OpenForWrites, 0, 1, fault)),
+            when: StartTime::In(Phase::Promoting, Duration::ZERO),
+            what: DisturbanceKind::Server(TARGET, statement_fault(Kind::OpenForWrites, 0, 1, fault)),
         },
         Disturbance {
-            when: into(Phase::Promoting, random, 5_000),
-            what: What::Server(TARGET, OnServer::Hung(seconds(random, 8, 60))),
+            when: during_phase(Phase::Promoting, random, 5_000),
+            what: DisturbanceKind::Server(TARGET, ServerFault::Hung(seconds(random, 8, 60))),
         },
     ]
 }
@@ -123,13 +123,13 @@ fn frozen_before_acting(random: &mut Random) -> Vec<Disturbance> {
         _ => (Phase::Promoting, PROMOTER),
     };
     let mut all = vec![Disturbance {
-        when: into(phase, random, 25),
-        what: What::Process(process, OnProcess::Stopped(seconds(random, 5, 140))),
+        when: during_phase(phase, random, 25),
+        what: DisturbanceKind::Process(process, ProcessFault::Stopped(seconds(random, 5, 140))),
     }];
     if phase == Phase::RollingBack {
         all.push(Disturbance {
-            when: into(Phase::WaitingForLag, random, 5),
-            what: What::Server(TARGET, OnServer::Errant),
+            when: during_phase(Phase::WaitingForLag, random, 5),
+            what: DisturbanceKind::Server(TARGET, ServerFault::Errant),
         });
     }
     all
@@ -137,7 +137,7 @@ fn frozen_before_acting(random: &mut Random) -> Vec<Disturbance> {
 
 /// An administrator makes another site writable during a slow promotion. Writes on a writable source reach the target
 /// only until the target's channel is stopped.
-fn opened_beside_a_slow_promotion(random: &mut Random) -> Vec<Disturbance> {
+fn second_writer_during_slow_promotion(random: &mut Random) -> Vec<Disturbance> {
     let kind = if random.chance(700) {
         Kind::ResetReplicaAll
     } else {
@@ -147,20 +147,20 @@ fn opened_beside_a_slow_promotion(random: &mut Random) -> Vec<Disturbance> {
     let times = u32::try_from(10 + random.below(60)).unwrap_or(10);
     let mut all = vec![
         Disturbance {
-            when: When::In(Phase::Promoting, Duration::ZERO),
-            what: What::Server(TARGET, statement_fault(kind, 0, times, Fault::Refuse(1205))),
+            when: StartTime::In(Phase::Promoting, Duration::ZERO),
+            what: DisturbanceKind::Server(TARGET, statement_fault(kind, 0, times, Fault::Refuse(1205))),
         },
         Disturbance {
-            when: into(Phase::Promoting, random, 4_000),
-            what: What::Server(site, OnServer::OpenedByHand),
+            when: during_phase(Phase::Promoting, random, 4_000),
+            what: DisturbanceKind::Server(site, ServerFault::MadeWritableManually),
         },
     ];
     if site == PEER && random.chance(500) {
         // Freeze the topology manager, which would fence the peer within a second, so that only the gate is tested.
-        let stands_still = OnProcess::Stopped(seconds(random, 10, 20));
+        let stands_still = ProcessFault::Stopped(seconds(random, 10, 20));
         all.push(Disturbance {
-            when: When::In(Phase::Promoting, Duration::ZERO),
-            what: What::Process(TOPOLOGY_MANAGER, stands_still),
+            when: StartTime::In(Phase::Promoting, Duration::ZERO),
+            what: DisturbanceKind::Process(TOPOLOGY_MANAGER, stands_still),
         });
     }
     all
@@ -171,12 +171,12 @@ fn errant_while_it_lags(random: &mut Random) -> Vec<Disturbance> {
     let lag = seconds(random, 3, 12);
     vec![
         Disturbance {
-            when: When::In(Phase::Admitting, Duration::ZERO),
-            what: What::Server(TARGET, OnServer::Lag(lag, seconds(random, 4, 20))),
+            when: StartTime::In(Phase::Admitting, Duration::ZERO),
+            what: DisturbanceKind::Server(TARGET, ServerFault::Lag(lag, seconds(random, 4, 20))),
         },
         Disturbance {
-            when: into(Phase::Fencing, random, 3_000),
-            what: What::Server(TARGET, OnServer::Errant),
+            when: during_phase(Phase::Fencing, random, 3_000),
+            what: DisturbanceKind::Server(TARGET, ServerFault::Errant),
         },
     ]
 }
@@ -192,12 +192,12 @@ fn crash_after_timeout(random: &mut Random) -> Vec<Disturbance> {
     let given_up = random.duration(&(Duration::from_millis(5_010)..=Duration::from_millis(5_230)));
     vec![
         Disturbance {
-            when: When::In(phase, Duration::ZERO),
-            what: What::Server(site, statement_fault(kind, 0, 1, slow)),
+            when: StartTime::In(phase, Duration::ZERO),
+            what: DisturbanceKind::Server(site, statement_fault(kind, 0, 1, slow)),
         },
         Disturbance {
-            when: When::In(phase, given_up),
-            what: What::Process(process, OnProcess::Ended(0)),
+            when: StartTime::In(phase, given_up),
+            what: DisturbanceKind::Process(process, ProcessFault::Crashed(0)),
         },
     ]
 }
@@ -210,18 +210,18 @@ fn fence_is_lost(random: &mut Random) -> Vec<Disturbance> {
         _ => Phase::Promoting,
     };
     let what = match random.below(3) {
-        0 => OnServer::Restarted,
-        1 => OnServer::OpenedByHand,
-        _ => OnServer::Down(seconds(random, 1, 20)),
+        0 => ServerFault::Restarted,
+        1 => ServerFault::MadeWritableManually,
+        _ => ServerFault::Down(seconds(random, 1, 20)),
     };
     vec![
         Disturbance {
-            when: When::In(Phase::Admitting, Duration::ZERO),
-            what: What::Server(TARGET, OnServer::Lag(seconds(random, 0, 8), seconds(random, 1, 10))),
+            when: StartTime::In(Phase::Admitting, Duration::ZERO),
+            what: DisturbanceKind::Server(TARGET, ServerFault::Lag(seconds(random, 0, 8), seconds(random, 1, 10))),
         },
         Disturbance {
-            when: into(phase, random, 4_000),
-            what: What::Server(SOURCE, what),
+            when: during_phase(phase, random, 4_000),
+            what: DisturbanceKind::Server(SOURCE, what),
         },
     ]
 }

@@ -7,9 +7,9 @@ use bloodraven_types::Phase;
 use bloodraven_types::enums::OnSyncTimeout;
 use bloodraven_types::group::ClaimKind;
 
-use super::disturbance::{Disturbance, OnApi, OnObject, OnProcess, OnServer, What, When};
-use super::lease::Terms;
-use super::scenario::some_scenario;
+use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
+use super::lease::LeaseScenarioConfig;
+use super::scenario::random_scenario;
 use crate::api::WriteFault;
 use crate::mutant::Mutant;
 use crate::network::Node;
@@ -24,11 +24,11 @@ use crate::work::Work;
 /// When the planned failover is requested.
 pub const REQUEST_AT: Duration = Duration::from_millis(1_200);
 /// End of the fault window.
-pub const FAULTS_UNTIL: Duration = Duration::from_secs(150);
+pub const FAULT_WINDOW_END: Duration = Duration::from_secs(150);
 
 /// A family of scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Plot {
+pub enum ScenarioKind {
     /// A planned failover, in a group without a write lease.
     Planned,
     /// The write lease, sidecars and emergency failovers.
@@ -45,9 +45,9 @@ pub enum Plot {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
     /// The scenario family.
-    pub plot: Plot,
+    pub plot: ScenarioKind,
     /// The lease configuration, if the group has a write lease.
-    pub terms: Option<Terms>,
+    pub terms: Option<LeaseScenarioConfig>,
     /// The seed for random choices during the simulation.
     pub seed: u64,
     /// The policy for a cache that fails to sync, if the group has caches.
@@ -63,7 +63,7 @@ pub struct Script {
     /// Probability, per mille, that the bus drops a message for a subscriber.
     pub lost: u64,
     /// Probability, per mille, that the bus duplicates a message.
-    pub doubled: u64,
+    pub duplicate_per_mille: u64,
     /// Maximum message delay.
     pub delay: Duration,
     /// Probability, per mille, that a record write hits a fault.
@@ -73,7 +73,7 @@ pub struct Script {
     /// The scheduled disturbances.
     pub disturbances: Vec<Disturbance>,
     /// Faults are never cleared. A safe site always exists and must accept writes soon.
-    pub unhealed: bool,
+    pub has_permanent_faults: bool,
 }
 
 const PROCESSES: [&str; 9] = [
@@ -98,7 +98,7 @@ const PHASES: [Phase; 7] = [
     Phase::RollingBack,
 ];
 
-impl Plot {
+impl ScenarioKind {
     /// All plots.
     pub const ALL: [Self; 5] = [Self::Planned, Self::Lease, Self::SemiSync, Self::Cache, Self::Service];
 
@@ -116,7 +116,7 @@ impl Plot {
 
 impl Mutant {
     /// The plot whose scenarios detect this mutant.
-    pub fn plot(self) -> Plot {
+    pub fn scenario_kind(self) -> ScenarioKind {
         if matches!(
             self,
             Self::PreparedOverlooked
@@ -125,35 +125,35 @@ impl Mutant {
                 | Self::ClaimKeptWithoutPublisher
                 | Self::ToldLossBelieved
         ) {
-            Plot::Service
+            ScenarioKind::Service
         } else if self <= Self::SilentCacheTakenForGone {
-            Plot::Cache
+            ScenarioKind::Cache
         } else if self >= Self::FallsBackToAsync {
-            Plot::SemiSync
+            ScenarioKind::SemiSync
         } else if self >= Self::LeaseWaitSkipped {
-            Plot::Lease
+            ScenarioKind::Lease
         } else {
-            Plot::Planned
+            ScenarioKind::Planned
         }
     }
 }
 
 impl Script {
     /// Generates the script for a plot and seed.
-    pub fn about(plot: Plot, seed: u64) -> Self {
+    pub fn generate(plot: ScenarioKind, seed: u64) -> Self {
         match plot {
-            Plot::Planned => Self::of(seed),
-            Plot::Lease => Self::of_lease(seed),
-            Plot::SemiSync => Self::of_semi_sync(seed),
-            Plot::Cache => Self::of_cache(seed),
-            Plot::Service => Self::of_service(seed),
+            ScenarioKind::Planned => Self::for_planned(seed),
+            ScenarioKind::Lease => Self::for_lease(seed),
+            ScenarioKind::SemiSync => Self::for_semi_sync(seed),
+            ScenarioKind::Cache => Self::for_cache(seed),
+            ScenarioKind::Service => Self::for_availability(seed),
         }
     }
 
     /// A script without faults.
-    pub(super) fn quiet(seed: u64) -> Self {
+    pub(super) fn without_faults(seed: u64) -> Self {
         Self {
-            plot: Plot::Planned,
+            plot: ScenarioKind::Planned,
             terms: None,
             cache: None,
             seed,
@@ -162,17 +162,17 @@ impl Script {
             dns: true,
             request: TARGET.to_owned(),
             lost: 0,
-            doubled: 0,
+            duplicate_per_mille: 0,
             delay: Duration::from_millis(2),
             misfortune: 0,
             lingering: 0,
             disturbances: Vec::new(),
-            unhealed: false,
+            has_permanent_faults: false,
         }
     }
 
     /// Generates the planned failover script for a seed.
-    pub fn of(seed: u64) -> Self {
+    pub fn for_planned(seed: u64) -> Self {
         if seed % 25 == 7 {
             return Self::without_gtids(seed);
         }
@@ -181,7 +181,7 @@ impl Script {
             lag: random.duration(&(Duration::ZERO..=Duration::from_millis(40))),
             reader: random.chance(250),
             dns: random.chance(850),
-            ..Self::quiet(seed)
+            ..Self::without_faults(seed)
         };
         // One script in ten has no faults, most have a few, and some have many.
         let number = match random.below(20) {
@@ -192,7 +192,7 @@ impl Script {
             14..=16 => 5,
             _ => {
                 script.lost = random.below(120);
-                script.doubled = random.below(250);
+                script.duplicate_per_mille = random.below(250);
                 script.delay = random.duration(&(Duration::from_millis(1)..=Duration::from_secs(3)));
                 script.misfortune = random.below(150);
                 2 + random.below(8)
@@ -202,7 +202,7 @@ impl Script {
         script.lingering = 300;
         if random.chance(250) {
             script.lost = random.below(60);
-            script.doubled = random.below(200);
+            script.duplicate_per_mille = random.below(200);
             script.delay = random.duration(&(Duration::from_millis(1)..=Duration::from_millis(800)));
         }
         if random.chance(200) {
@@ -212,10 +212,10 @@ impl Script {
             script.request = format!("{TARGET}:maxLagWait={}s", 1 + random.below(30));
         }
         if random.chance(300) {
-            script.disturbances.extend(some_scenario(&mut random));
+            script.disturbances.extend(random_scenario(&mut random));
         }
         for _ in 0..number {
-            let disturbance = some_disturbance(&mut random);
+            let disturbance = random_disturbance(&mut random);
             script.disturbances.push(disturbance);
         }
         script
@@ -229,16 +229,16 @@ impl Script {
         Self {
             lag: random.duration(&(Duration::from_millis(150)..=Duration::from_millis(400))),
             disturbances: vec![Disturbance {
-                when: When::At(Duration::ZERO),
-                what: What::Server(SOURCE, OnServer::WithoutGtids(length)),
+                when: StartTime::At(Duration::ZERO),
+                what: DisturbanceKind::Server(SOURCE, ServerFault::WithoutGtids(length)),
             }],
-            ..Self::quiet(seed)
+            ..Self::without_faults(seed)
         }
     }
 
     /// Whether the script injects no faults.
     pub fn is_quiet(&self) -> bool {
-        self.disturbances.is_empty() && self.lost == 0 && self.doubled == 0 && self.misfortune == 0
+        self.disturbances.is_empty() && self.lost == 0 && self.duplicate_per_mille == 0 && self.misfortune == 0
     }
 }
 
@@ -254,7 +254,7 @@ impl fmt::Display for Script {
             self.reader,
             self.dns,
             self.lost,
-            self.doubled,
+            self.duplicate_per_mille,
             self.delay,
             self.misfortune
         )?;
@@ -282,7 +282,7 @@ pub(super) fn one_of<T: Copy>(random: &mut Random, all: &[T], fallback: T) -> T 
 }
 
 /// Picks a duration, usually short: most races take under a second, but some windows last half a minute.
-pub(super) fn some_length(random: &mut Random) -> Duration {
+pub(super) fn random_duration(random: &mut Random) -> Duration {
     let longest = match random.below(8) {
         0..=2 => Duration::from_millis(200),
         3 | 4 => Duration::from_secs(2),
@@ -293,9 +293,9 @@ pub(super) fn some_length(random: &mut Random) -> Duration {
 }
 
 /// Picks a fault time, usually within a phase of the run, where faults matter most.
-fn some_moment(random: &mut Random) -> When {
+fn random_start(random: &mut Random) -> StartTime {
     if random.chance(150) {
-        return When::At(random.duration(&(Duration::ZERO..=Duration::from_secs(4))));
+        return StartTime::At(random.duration(&(Duration::ZERO..=Duration::from_secs(4))));
     }
     let phase = one_of(random, &PHASES, Phase::Promoting);
     let longest = match random.below(5) {
@@ -303,35 +303,35 @@ fn some_moment(random: &mut Random) -> When {
         3 => Duration::from_millis(300),
         _ => Duration::from_secs(6),
     };
-    When::In(phase, random.duration(&(Duration::ZERO..=longest)))
+    StartTime::In(phase, random.duration(&(Duration::ZERO..=longest)))
 }
 
-fn some_disturbance(random: &mut Random) -> Disturbance {
-    let when = some_moment(random);
+fn random_disturbance(random: &mut Random) -> Disturbance {
+    let when = random_start(random);
     let what = match random.below(100) {
-        0..=17 => on_process(random, when),
-        18..=24 => some_cut(random),
-        25 | 26 => What::BusWiped,
-        27..=38 => What::Api(on_api(random)),
-        39..=58 => some_statements(random, when),
+        0..=17 => random_process_fault(random, when),
+        18..=24 => random_cut(random),
+        25 | 26 => DisturbanceKind::BusWiped,
+        27..=38 => DisturbanceKind::Api(random_api_fault(random)),
+        39..=58 => random_statement_disturbance(random, when),
         59..=84 => {
             let site = one_of(random, &SITES, TARGET);
-            What::Server(site, on_server(random))
+            DisturbanceKind::Server(site, random_server_fault(random))
         }
-        _ => What::Object(on_object(random)),
+        _ => DisturbanceKind::Object(random_object_change(random)),
     };
     Disturbance { when, what }
 }
 
 /// Picks a process fault, biased towards the processes that are active in the phase.
-fn on_process(random: &mut Random, when: When) -> What {
+fn random_process_fault(random: &mut Random, when: StartTime) -> DisturbanceKind {
     let busy = match when {
-        When::In(Phase::Admitting, _) => PROBER,
-        When::In(Phase::Fencing | Phase::Draining, _) => FENCER,
-        When::In(Phase::WaitingForLag, _) => LAG_WATCHER,
-        When::In(Phase::Promoting, _) => PROMOTER,
-        When::In(Phase::RollingBack, _) => one_of(random, &[FENCER, PROMOTER], FENCER),
-        When::In(..) | When::At(_) | When::During(..) => STATUS_WRITER,
+        StartTime::In(Phase::Admitting, _) => PROBER,
+        StartTime::In(Phase::Fencing | Phase::Draining, _) => FENCER,
+        StartTime::In(Phase::WaitingForLag, _) => LAG_WATCHER,
+        StartTime::In(Phase::Promoting, _) => PROMOTER,
+        StartTime::In(Phase::RollingBack, _) => one_of(random, &[FENCER, PROMOTER], FENCER),
+        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) => STATUS_WRITER,
     };
     let process = match random.below(3) {
         0 => one_of(random, &PROCESSES, STATUS_WRITER),
@@ -339,61 +339,61 @@ fn on_process(random: &mut Random, when: When) -> What {
         _ => busy,
     };
     let what = match random.below(10) {
-        0..=5 => OnProcess::Ended(random.below(40)),
-        6 | 7 => OnProcess::Stopped(some_length(random) + Duration::from_millis(50)),
-        8 => OnProcess::TakenOver(some_length(random)),
+        0..=5 => ProcessFault::Crashed(random.below(40)),
+        6 | 7 => ProcessFault::Stopped(random_duration(random) + Duration::from_millis(50)),
+        8 => ProcessFault::TakenOver(random_duration(random)),
         _ => {
             let size = i64::try_from(random.below(90_000)).unwrap_or_default();
-            OnProcess::ClockStepped(if random.chance(500) { size } else { -size })
+            ProcessFault::ClockStepped(if random.chance(500) { size } else { -size })
         }
     };
-    What::Process(process, what)
+    DisturbanceKind::Process(process, what)
 }
 
-fn some_cut(random: &mut Random) -> What {
+fn random_cut(random: &mut Random) -> DisturbanceKind {
     let process = Node::Process(one_of(random, &PROCESSES, PROMOTER));
     let place = match random.below(6) {
         0 => Node::Api,
         1 => Node::Bus,
         _ => Node::Site(bloodraven_types::SiteName::new(one_of(random, &SITES, TARGET))),
     };
-    let length = some_length(random);
+    let length = random_duration(random);
     if random.chance(250) {
         let (from, to) = (one_of(random, &SITES, SOURCE), one_of(random, &SITES, TARGET));
         let site = |name: &str| Node::Site(bloodraven_types::SiteName::new(name));
-        return What::Cut(site(from), site(to), length);
+        return DisturbanceKind::Cut(site(from), site(to), length);
     }
     if random.chance(500) {
-        What::Cut(process, place, length)
+        DisturbanceKind::Cut(process, place, length)
     } else {
-        What::Cut(place, process, length)
+        DisturbanceKind::Cut(place, process, length)
     }
 }
 
-fn on_api(random: &mut Random) -> OnApi {
+fn random_api_fault(random: &mut Random) -> ApiFault {
     let late = random.duration(&(Duration::from_millis(1)..=Duration::from_secs(3)));
     let after = u32::try_from(random.below(5)).unwrap_or_default();
     match random.below(14) {
-        0 | 1 => OnApi::Write(after, WriteFault::LostRequest),
-        2 | 3 => OnApi::Write(after, WriteFault::LostReply),
-        4 => OnApi::Write(after, WriteFault::LateReply(late)),
-        5 | 6 => OnApi::Write(after, WriteFault::LateCommit(late)),
-        7 => OnApi::Write(after, WriteFault::Refused(one_of(random, &[403, 422, 500], 500))),
-        8 => OnApi::Write(after, WriteFault::Overtaken),
-        9 | 10 => OnApi::Silent(some_length(random)),
-        11 => OnApi::StatusForbidden(one_of(random, &[403, 422], 403), some_length(random)),
-        12 => OnApi::AnnotationsForbidden(one_of(random, &[403, 422], 403), some_length(random)),
-        _ if random.chance(500) => OnApi::LabelsFail(some_length(random)),
-        _ => OnApi::DnsFails(some_length(random)),
+        0 | 1 => ApiFault::Write(after, WriteFault::LostRequest),
+        2 | 3 => ApiFault::Write(after, WriteFault::LostReply),
+        4 => ApiFault::Write(after, WriteFault::LateReply(late)),
+        5 | 6 => ApiFault::Write(after, WriteFault::LateCommit(late)),
+        7 => ApiFault::Write(after, WriteFault::Refused(one_of(random, &[403, 422, 500], 500))),
+        8 => ApiFault::Write(after, WriteFault::Overtaken),
+        9 | 10 => ApiFault::Unresponsive(random_duration(random)),
+        11 => ApiFault::StatusForbidden(one_of(random, &[403, 422], 403), random_duration(random)),
+        12 => ApiFault::AnnotationsForbidden(one_of(random, &[403, 422], 403), random_duration(random)),
+        _ if random.chance(500) => ApiFault::LabelsFail(random_duration(random)),
+        _ => ApiFault::DnsFails(random_duration(random)),
     }
 }
 
 /// Picks a statement fault, biased towards the critical statement of the phase.
-fn some_statements(random: &mut Random, when: When) -> What {
+fn random_statement_disturbance(random: &mut Random, when: StartTime) -> DisturbanceKind {
     let (site, kind) = match when {
-        When::In(Phase::Fencing, _) => (SOURCE, Kind::SetSuperReadOnly),
-        When::In(Phase::WaitingForLag, _) => (TARGET, Kind::WaitForExecuted),
-        When::In(Phase::Promoting, _) => (
+        StartTime::In(Phase::Fencing, _) => (SOURCE, Kind::SetSuperReadOnly),
+        StartTime::In(Phase::WaitingForLag, _) => (TARGET, Kind::WaitForExecuted),
+        StartTime::In(Phase::Promoting, _) => (
             TARGET,
             one_of(
                 random,
@@ -406,7 +406,7 @@ fn some_statements(random: &mut Random, when: When) -> What {
                 Kind::OpenForWrites,
             ),
         ),
-        When::In(Phase::RollingBack, _) => one_of(
+        StartTime::In(Phase::RollingBack, _) => one_of(
             random,
             &[
                 (SOURCE, Kind::OpenForWrites),
@@ -416,14 +416,14 @@ fn some_statements(random: &mut Random, when: When) -> What {
             ],
             (SOURCE, Kind::OpenForWrites),
         ),
-        When::In(..) | When::At(_) | When::During(..) => (SOURCE, Kind::TakeAuthority),
+        StartTime::In(..) | StartTime::At(_) | StartTime::During(..) => (SOURCE, Kind::AcquireRoleLock),
     };
     let (site, kind) = match random.below(4) {
         0 => (
             one_of(random, &SITES, TARGET),
             Some(one_of(
                 random,
-                &[Kind::Observe, Kind::TakeAuthority, Kind::Executed, Kind::Kill],
+                &[Kind::Observe, Kind::AcquireRoleLock, Kind::Executed, Kind::Kill],
                 kind,
             )),
         ),
@@ -443,9 +443,9 @@ fn some_statements(random: &mut Random, when: When) -> What {
     };
     // Fail a few times, or for the whole phase.
     let times = if random.chance(100) { 2_000 } else { 1 + random.below(3) };
-    What::Server(
+    DisturbanceKind::Server(
         site,
-        OnServer::Statements {
+        ServerFault::Statements {
             kind,
             skip: u32::try_from(random.below(3)).unwrap_or_default(),
             times: u32::try_from(times).unwrap_or(1),
@@ -454,41 +454,41 @@ fn some_statements(random: &mut Random, when: When) -> What {
     )
 }
 
-fn on_server(random: &mut Random) -> OnServer {
-    let length = some_length(random);
+fn random_server_fault(random: &mut Random) -> ServerFault {
+    let length = random_duration(random);
     match random.below(20) {
-        0..=2 => OnServer::Hung(length),
-        3 => OnServer::Down(length),
-        4 => OnServer::Restarted,
-        5 => OnServer::Replaced,
-        19 => OnServer::Full(length),
-        6 | 7 => OnServer::Errant,
-        8 => OnServer::Garbled(length),
-        9 | 10 => OnServer::Lag(some_length(random), length),
-        11 => OnServer::ApplierError(length),
-        12 => OnServer::ReplicaStopped(length),
-        13 => OnServer::Busy(some_work(random), length),
-        14 | 15 => OnServer::Sessions(1 + random.below(6), random.chance(700)),
-        16 | 17 => OnServer::OpenedByHand,
-        18 => OnServer::FencedByHand,
-        _ => OnServer::Hung(length),
+        0..=2 => ServerFault::Hung(length),
+        3 => ServerFault::Down(length),
+        4 => ServerFault::Restarted,
+        5 => ServerFault::Replaced,
+        19 => ServerFault::Full(length),
+        6 | 7 => ServerFault::Errant,
+        8 => ServerFault::Garbled(length),
+        9 | 10 => ServerFault::Lag(random_duration(random), length),
+        11 => ServerFault::ApplierError(length),
+        12 => ServerFault::ReplicaStopped(length),
+        13 => ServerFault::Busy(random_work(random), length),
+        14 | 15 => ServerFault::Sessions(1 + random.below(6), random.chance(700)),
+        16 | 17 => ServerFault::MadeWritableManually,
+        18 => ServerFault::FencedManually,
+        _ => ServerFault::Hung(length),
     }
 }
 
-pub(super) fn some_work(random: &mut Random) -> Work {
-    let all = [Work::Writes, Work::AdminWrites, Work::LocksTables, Work::BacksUp];
+pub(super) fn random_work(random: &mut Random) -> Work {
+    let all = [Work::Writes, Work::AdminWrites, Work::LocksTables, Work::Backup];
     one_of(random, &all, Work::Writes)
 }
 
-fn on_object(random: &mut Random) -> OnObject {
-    let length = some_length(random);
+fn random_object_change(random: &mut Random) -> ObjectChange {
+    let length = random_duration(random);
     match random.below(12) {
-        0 | 1 => OnObject::Request(one_of(random, &[TARGET, SOURCE, PEER, "nowhere"], TARGET).to_owned()),
-        2 => OnObject::Cancel,
-        3 => OnObject::Demoted(TARGET, length),
-        4 => OnObject::Removed(one_of(random, &SITES, TARGET)),
-        5 | 6 => OnObject::Recreated,
-        7 | 8 => OnObject::Claimed(
+        0 | 1 => ObjectChange::Request(one_of(random, &[TARGET, SOURCE, PEER, "nowhere"], TARGET).to_owned()),
+        2 => ObjectChange::Cancel,
+        3 => ObjectChange::Demoted(TARGET, length),
+        4 => ObjectChange::Removed(one_of(random, &SITES, TARGET)),
+        5 | 6 => ObjectChange::Recreated,
+        7 | 8 => ObjectChange::Claimed(
             one_of(
                 random,
                 &[ClaimKind::Emergency, ClaimKind::Update, ClaimKind::Restore],
@@ -496,8 +496,8 @@ fn on_object(random: &mut Random) -> OnObject {
             ),
             length,
         ),
-        9 if random.chance(500) => OnObject::Held(length),
-        9 => OnObject::HoldAcknowledged,
-        _ => OnObject::FailedOver(one_of(random, &SITES, PEER)),
+        9 if random.chance(500) => ObjectChange::Held(length),
+        9 => ObjectChange::HoldAcknowledged,
+        _ => ObjectChange::FailedOver(one_of(random, &SITES, PEER)),
     }
 }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bloodraven_types::{Phase, SiteName};
 
-use super::disturbance::{Disturbance, OnObject, OnProcess, OnServer, What, When};
-use super::lease::{FAULT_WINDOW_START, cuts, from_controllers, from_replicas, primary_on_promises, sidecar};
-use super::script::{Plot, Script};
+use super::disturbance::{Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
+use super::lease::{
+    FAULT_WINDOW_START, cuts, links_from_controllers, links_from_replicas, primary_on_promises, sidecar,
+};
+use super::script::{ScenarioKind, Script};
 use crate::network::Node;
 use crate::processes::{PUBLISHER, sidecar_of};
 use crate::random::Random;
@@ -18,7 +20,7 @@ const FOREVER: Duration = Duration::from_secs(100_000);
 
 impl Script {
     /// Generates the availability script for a seed.
-    pub fn of_service(seed: u64) -> Self {
+    pub fn for_availability(seed: u64) -> Self {
         let mut random = Random::new(seed ^ 0x5e2f_1ce5_5e2f_1ce5);
         match seed % 16 {
             5 => return Self::false_loss_reports(seed, &mut random),
@@ -26,16 +28,16 @@ impl Script {
             _ => {}
         }
         let mut script = Self {
-            plot: Plot::Service,
+            plot: ScenarioKind::Service,
             disturbances: Vec::new(),
-            ..Self::of_lease(seed)
+            ..Self::for_lease(seed)
         }
-        .calm();
+        .without_random_faults();
         let at = random.duration(&(FAULT_WINDOW_START..=Duration::from_secs(12)));
         match random.below(4) {
             0 | 1 => {
-                script.unhealed = true;
-                script.disturbances = lasting_loss(&mut random, at);
+                script.has_permanent_faults = true;
+                script.disturbances = permanent_loss(&mut random, at);
             }
             2 => script.disturbances = roles_change_during_partition(&mut random, at),
             _ => {
@@ -51,19 +53,19 @@ impl Script {
     /// The only faults are false reports that the primary is lost. In half of the scripts, the claim has been taken
     /// since the epoch of the oldest report.
     fn false_loss_reports(seed: u64, random: &mut Random) -> Self {
-        let mut script = Self::of_lease(seed).calm();
-        script.plot = Plot::Service;
-        script.unhealed = true;
+        let mut script = Self::for_lease(seed).without_random_faults();
+        script.plot = ScenarioKind::Service;
+        script.has_permanent_faults = true;
         let asked = random.duration(&(FAULT_WINDOW_START..=Duration::from_secs(8)));
         let planned = random.chance(500).then_some(asked);
         script.terms.iter_mut().for_each(|terms| terms.planned = planned);
         script.disturbances = (0..=random.below(3))
             .map(|_| Disturbance {
-                when: When::At(random.duration(&(Duration::from_secs(14)..=Duration::from_secs(40)))),
+                when: StartTime::At(random.duration(&(Duration::from_secs(14)..=Duration::from_secs(40)))),
                 what: if random.chance(500) {
-                    What::UntrueLoss
+                    DisturbanceKind::FalseLossReport
                 } else {
-                    What::OldLoss
+                    DisturbanceKind::StaleLossReport
                 },
             })
             .collect();
@@ -72,39 +74,39 @@ impl Script {
 
     /// The publisher is permanently down once a planned failover promotes its target, and the target fails later.
     fn without_publisher(seed: u64, random: &mut Random) -> Self {
-        let mut script = Self::of_lease(seed).calm();
-        script.plot = Plot::Service;
-        script.unhealed = true;
+        let mut script = Self::for_lease(seed).without_random_faults();
+        script.plot = ScenarioKind::Service;
+        script.has_permanent_faults = true;
         let asked = random.duration(&(FAULT_WINDOW_START..=Duration::from_secs(8)));
         script.terms.iter_mut().for_each(|terms| terms.planned = Some(asked));
         let promoting = |after, what| Disturbance {
-            when: When::In(Phase::Promoting, Duration::from_secs(after)),
+            when: StartTime::In(Phase::Promoting, Duration::from_secs(after)),
             what,
         };
         script.disturbances = vec![
-            promoting(0, What::Process(PUBLISHER, OnProcess::Missing(FOREVER))),
-            promoting(50, What::Server(TARGET, OnServer::Down(FOREVER))),
+            promoting(0, DisturbanceKind::Process(PUBLISHER, ProcessFault::Missing(FOREVER))),
+            promoting(50, DisturbanceKind::Server(TARGET, ServerFault::Down(FOREVER))),
         ];
         script
     }
 }
 
 /// Picks a permanent or recurring failure.
-fn lasting_loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
+fn permanent_loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
     let own = sidecar_of(&SiteName::new(SOURCE));
     let once = |at, what| Disturbance {
-        when: When::At(at),
+        when: StartTime::At(at),
         what,
     };
-    let on_sidecar = |at, what| once(at, What::Process(own, what));
+    let on_sidecar = |at, what| once(at, DisturbanceKind::Process(own, what));
     match random.below(5) {
-        0 => vec![on_sidecar(at, OnProcess::Missing(FOREVER))],
-        1 => vec![once(at, What::Server(SOURCE, OnServer::Down(FOREVER)))],
+        0 => vec![on_sidecar(at, ProcessFault::Missing(FOREVER))],
+        1 => vec![once(at, DisturbanceKind::Server(SOURCE, ServerFault::Down(FOREVER)))],
         2 => {
-            let mut all = cuts(When::At(at), FOREVER, &from_controllers());
+            let mut all = cuts(StartTime::At(at), FOREVER, &links_from_controllers());
             let both = [(sidecar(SOURCE), Node::Api), (Node::Api, sidecar(SOURCE))];
-            all.extend(cuts(When::At(at), FOREVER, &both));
-            all.extend(cuts(When::At(at), FOREVER, &from_replicas()));
+            all.extend(cuts(StartTime::At(at), FOREVER, &both));
+            all.extend(cuts(StartTime::At(at), FOREVER, &links_from_replicas()));
             all
         }
         // An update, a crash or a new memory limit: the sidecar is back within two seconds, then restarts again within
@@ -112,8 +114,8 @@ fn lasting_loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
         _ => {
             let again = at + random.duration(&(Duration::from_secs(3)..=Duration::from_secs(30)));
             vec![
-                on_sidecar(at, OnProcess::Ended(0)),
-                on_sidecar(again, OnProcess::Ended(0)),
+                on_sidecar(at, ProcessFault::Crashed(0)),
+                on_sidecar(again, ProcessFault::Crashed(0)),
             ]
         }
     }
@@ -123,14 +125,14 @@ fn lasting_loss(random: &mut Random, at: Duration) -> Vec<Disturbance> {
 fn roles_change_during_partition(random: &mut Random, loss: Duration) -> Vec<Disturbance> {
     let mut all = primary_on_promises(random, loss);
     let changed = random.duration(&(Duration::ZERO..=Duration::from_secs(3)));
-    let when = When::At(loss.saturating_sub(changed));
+    let when = StartTime::At(loss.saturating_sub(changed));
     let object = |what| Disturbance {
         when,
-        what: What::Object(what),
+        what: DisturbanceKind::Object(what),
     };
-    all.push(object(OnObject::Promotable(PEER)));
+    all.push(object(ObjectChange::Promotable(PEER)));
     if random.chance(700) {
-        all.push(object(OnObject::Demoted(TARGET, Duration::from_secs(60))));
+        all.push(object(ObjectChange::Demoted(TARGET, Duration::from_secs(60))));
     }
     all
 }
@@ -139,20 +141,20 @@ fn roles_change_during_partition(random: &mut Random, loss: Duration) -> Vec<Dis
 fn xa_across_the_fence(random: &mut Random, request: Duration) -> Vec<Disturbance> {
     let on_source = |when, what| Disturbance {
         when,
-        what: What::Server(SOURCE, what),
+        what: DisturbanceKind::Server(SOURCE, what),
     };
     let mut into = |phase, longest| {
         let after = random.duration(&(Duration::ZERO..=Duration::from_millis(longest)));
-        When::In(phase, after)
+        StartTime::In(phase, after)
     };
-    let begun = When::At(request.saturating_sub(Duration::from_millis(50)));
+    let begun = StartTime::At(request.saturating_sub(Duration::from_millis(50)));
     let (early, late) = (into(Phase::Admitting, 10), into(Phase::Fencing, 20));
     let (draining, promoting) = (into(Phase::Draining, 4_000), into(Phase::Promoting, 4_000));
     let prepared = if random.chance(500) { early } else { late };
     let committed = if random.chance(500) { draining } else { promoting };
     vec![
-        on_source(begun, OnServer::XaBegun),
-        on_source(prepared, OnServer::XaPrepared),
-        on_source(committed, OnServer::XaCommitted),
+        on_source(begun, ServerFault::XaBegun),
+        on_source(prepared, ServerFault::XaPrepared),
+        on_source(committed, ServerFault::XaCommitted),
     ]
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::script::Script;
-use super::tell::{Playback, tell};
+use super::tell::{RunOptions, run_script};
 use crate::invariant::Invariant;
 
 /// Returns the smallest script found that still violates `invariant` under the same playback options.
-pub fn shrink(script: &Script, playback: Playback, invariant: Invariant) -> Script {
+pub fn shrink(script: &Script, playback: RunOptions, invariant: Invariant) -> Script {
     let fails = |script: &Script| {
-        let told = tell(script, playback);
+        let told = run_script(script, playback);
         told.violations.iter().any(|violation| violation.invariant == invariant)
     };
     let mut smallest = script.clone();
@@ -25,7 +25,7 @@ pub fn shrink(script: &Script, playback: Playback, invariant: Invariant) -> Scri
 /// Every variant of the script with one fault removed.
 fn candidates(script: &Script) -> Vec<Script> {
     let mut candidates = Vec::new();
-    let calm = script.calm();
+    let calm = script.without_random_faults();
     if calm != *script {
         candidates.push(calm);
     }
@@ -41,10 +41,10 @@ impl Script {
     /// Returns the script without random faults: no lost, duplicated or delayed messages, and only scripted write
     /// faults.
     #[must_use]
-    pub fn calm(&self) -> Self {
+    pub fn without_random_faults(&self) -> Self {
         Self {
             lost: 0,
-            doubled: 0,
+            duplicate_per_mille: 0,
             misfortune: 0,
             lingering: 0,
             delay: Duration::from_millis(2),
@@ -54,7 +54,7 @@ impl Script {
 
     /// Returns the script with only the disturbances at these indexes.
     #[must_use]
-    pub fn only(&self, numbers: &[usize]) -> Self {
+    pub fn with_only(&self, numbers: &[usize]) -> Self {
         let kept = self.disturbances.iter().enumerate();
         let kept = kept.filter(|(number, _)| numbers.contains(number));
         Self {

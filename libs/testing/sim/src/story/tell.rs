@@ -6,14 +6,14 @@ use std::time::Duration;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_types::annotation;
 
-use super::disturbance::When;
-use super::lease::TROUBLE_UNTIL;
-use super::script::{FAULTS_UNTIL, Plot, REQUEST_AT, Script};
-use crate::invariant::{Expectation, Invariant, PATIENCE, PATIENCE_WITH_LEASE, Violation};
+use super::disturbance::StartTime;
+use super::lease::LEASE_FAULT_WINDOW_END;
+use super::script::{FAULT_WINDOW_END, REQUEST_AT, ScenarioKind, Script};
+use crate::invariant::{COMPLETION_TIMEOUT, Expectation, Invariant, LEASE_RECOVERY_TIMEOUT, Violation};
 use crate::journal::Journal;
 use crate::mutant::Mutant;
 use crate::processes::{Plan, Processes};
-use crate::setting::{Setting, sidecar_spec};
+use crate::setting::{WorldBuilder, sidecar_spec};
 use crate::world::{Trigger, World, WorldState};
 
 /// Interval between checks for whether the run has completed.
@@ -27,7 +27,7 @@ const CACHE_SETTLE_TIME: Duration = Duration::from_secs(55);
 
 /// Options for running a script.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Playback {
+pub struct RunOptions {
     /// Whether to record all events in the journal.
     pub journal: bool,
     /// The mutant to enable, if any.
@@ -40,7 +40,7 @@ pub struct EndState(pub String);
 
 /// The result of a simulation.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct SimulationResult {
     /// The invariant violations.
     pub violations: Vec<Violation>,
     /// The final state.
@@ -56,50 +56,57 @@ pub struct Told {
 }
 
 /// Runs a script and returns the result.
-pub fn tell(script: &Script, playback: Playback) -> Told {
-    let world = prepare(script, playback);
+pub fn run_script(script: &Script, playback: RunOptions) -> SimulationResult {
+    let world = build_world(script, playback);
     let processes = Processes::new(
         &world,
         Plan {
             client_pause: Some(match script.plot {
-                Plot::Planned | Plot::Cache => Duration::from_millis(5)..=Duration::from_millis(60),
-                Plot::Lease | Plot::SemiSync | Plot::Service => Duration::from_millis(20)..=Duration::from_millis(150),
+                ScenarioKind::Planned | ScenarioKind::Cache => Duration::from_millis(5)..=Duration::from_millis(60),
+                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => {
+                    Duration::from_millis(20)..=Duration::from_millis(150)
+                }
             }),
-            restless: matches!(script.plot, Plot::Lease | Plot::SemiSync | Plot::Service),
+            restless: matches!(
+                script.plot,
+                ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service
+            ),
             converges: true,
             ..Plan::default()
         },
     );
     let course = async {
         match script.plot {
-            Plot::Planned | Plot::Cache => drive_planned_scenario(&world, script).await,
-            Plot::Lease | Plot::SemiSync | Plot::Service => drive_lease_scenario(&world, script).await,
+            ScenarioKind::Planned | ScenarioKind::Cache => drive_planned_scenario(&world, script).await,
+            ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => {
+                drive_lease_scenario(&world, script).await
+            }
         }
     };
-    let over = world.run(processes.play(course));
+    let over = world.run(processes.run_until(course));
     if let Err(stalled) = over {
-        world.state().violate(Invariant::Ends, stalled);
+        world.state().record_violation(Invariant::Ends, stalled);
     }
     let expectation = if script.is_quiet() {
         Expectation::Success
     } else {
-        Expectation::AnyEnd
+        Expectation::AnyOutcome
     };
     match script.plot {
-        Plot::Planned => world.judge_story(expectation),
-        Plot::Lease | Plot::SemiSync | Plot::Service => world.judge_siege(),
-        Plot::Cache => {
-            world.judge_story(expectation);
-            world.judge_caches(script.is_quiet());
+        ScenarioKind::Planned => world.check_simulation_end(expectation),
+        ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => world.check_lease_scenario_end(),
+        ScenarioKind::Cache => {
+            world.check_simulation_end(expectation);
+            world.check_caches(script.is_quiet());
         }
     }
     let mut state = world.state();
     let outcome = match script.plot {
-        Plot::Planned => outcome_of(&state),
-        Plot::Lease | Plot::SemiSync | Plot::Service => summarize_lease_outcome(&state),
-        Plot::Cache => format!("{} {}", outcome_of(&state), sessions_of(&state)),
+        ScenarioKind::Planned => outcome_of(&state),
+        ScenarioKind::Lease | ScenarioKind::SemiSync | ScenarioKind::Service => summarize_lease_outcome(&state),
+        ScenarioKind::Cache => format!("{} {}", outcome_of(&state), sessions_of(&state)),
     };
-    Told {
+    SimulationResult {
         violations: state.violations().to_vec(),
         end: end_state(&state, &outcome),
         outcome,
@@ -109,8 +116,8 @@ pub fn tell(script: &Script, playback: Playback) -> Told {
     }
 }
 
-fn prepare(script: &Script, playback: Playback) -> World {
-    let mut setting = Setting::new(script.seed).lag(script.lag);
+fn build_world(script: &Script, playback: RunOptions) -> World {
+    let mut setting = WorldBuilder::new(script.seed).lag(script.lag);
     if script.reader {
         setting = setting.with_reader();
     }
@@ -132,22 +139,24 @@ fn prepare(script: &Script, playback: Playback) -> World {
     let world = setting.build();
     let mut state = world.state();
     if !playback.journal {
-        state.journal = Journal::closed();
+        state.journal = Journal::disabled();
     }
     state.mutant = playback.mutant;
     state.lingering = script.lingering;
     state.half_sent = script.seed.is_multiple_of(3);
     state.api.misfortune = script.misfortune;
     state.post.faults.lost = script.lost;
-    state.post.faults.doubled = script.doubled;
+    state.post.faults.duplicate_per_mille = script.duplicate_per_mille;
     state.post.faults.delay = Duration::from_micros(200)..=script.delay.max(Duration::from_micros(800));
     for disturbance in &script.disturbances {
         match disturbance.when {
-            When::At(at) => state.plan(at, disturbance.what.clone()),
-            When::In(phase, after) => state
-                .triggers
-                .push((Trigger::Planned(phase), after, disturbance.what.clone())),
-            When::During(phase, after) => {
+            StartTime::At(at) => state.schedule_disturbance(at, disturbance.what.clone()),
+            StartTime::In(phase, after) => {
+                state
+                    .triggers
+                    .push((Trigger::Planned(phase), after, disturbance.what.clone()))
+            }
+            StartTime::During(phase, after) => {
                 state
                     .triggers
                     .push((Trigger::Emergency(phase), after, disturbance.what.clone()))
@@ -163,14 +172,14 @@ fn prepare(script: &Script, playback: Playback) -> World {
 async fn drive_planned_scenario(world: &World, script: &Script) {
     world.time.sleep(REQUEST_AT).await;
     world.state().annotate(Some(&script.request));
-    while world.time.now() < FAULTS_UNTIL {
+    while world.time.now() < FAULT_WINDOW_END {
         world.time.sleep(POLL_INTERVAL).await;
         if is_over(world) {
             break;
         }
     }
-    world.state().heal();
-    let end = world.time.now() + PATIENCE;
+    world.state().clear_all_faults();
+    let end = world.time.now() + COMPLETION_TIMEOUT;
     let mut at_rest_since = None;
     while world.time.now() < end {
         world.time.sleep(POLL_INTERVAL).await;
@@ -179,7 +188,7 @@ async fn drive_planned_scenario(world: &World, script: &Script) {
             continue;
         }
         let since = *at_rest_since.get_or_insert(world.time.now());
-        let rest = if script.plot == Plot::Cache {
+        let rest = if script.plot == ScenarioKind::Cache {
             CACHE_SETTLE_TIME
         } else {
             SETTLE_TIME
@@ -198,19 +207,22 @@ async fn drive_lease_scenario(world: &World, script: &Script) {
         world.state().annotate(Some(&script.request));
     }
     let mut writer_at = world.time.now();
-    while world.time.now() < TROUBLE_UNTIL {
+    while world.time.now() < LEASE_FAULT_WINDOW_END {
         world.time.sleep(POLL_INTERVAL * 5).await;
-        if script.unhealed {
-            world.judge_service(&mut writer_at);
+        if script.has_permanent_faults {
+            world.check_availability(&mut writer_at);
         }
-        if world.time.now() > TROUBLE_UNTIL / 2 && has_one_stable_writer(&world.state()) && world.state().is_settled() {
+        if world.time.now() > LEASE_FAULT_WINDOW_END / 2
+            && has_one_stable_writer(&world.state())
+            && world.state().is_settled()
+        {
             break;
         }
     }
-    if !script.unhealed {
-        world.state().heal();
+    if !script.has_permanent_faults {
+        world.state().clear_all_faults();
     }
-    let end = world.time.now() + PATIENCE_WITH_LEASE;
+    let end = world.time.now() + LEASE_RECOVERY_TIMEOUT;
     let mut since = None;
     while world.time.now() < end {
         world.time.sleep(POLL_INTERVAL * 5).await;
@@ -228,14 +240,14 @@ async fn drive_lease_scenario(world: &World, script: &Script) {
 /// Whether exactly one site accepts writes and no run is in progress.
 fn has_one_stable_writer(state: &WorldState) -> bool {
     let group = state.api.group();
-    let writers = state.servers.values().filter(|server| server.serves_writes());
+    let writers = state.servers.values().filter(|server| server.accepts_writes());
     let resting = group.status.emergency.as_deref().is_none_or(|run| !run.is_live());
     writers.count() == 1 && resting && is_idle(state)
 }
 
 /// Summarizes the number of writable sites, the emergency failover's result and the reported state of the primary.
 fn summarize_lease_outcome(state: &WorldState) -> String {
-    let writers = state.servers.values().filter(|server| server.serves_writes()).count();
+    let writers = state.servers.values().filter(|server| server.accepts_writes()).count();
     let emergency = state.api.group().status.emergency.as_deref();
     let emergency = match emergency {
         None => "no emergency".to_owned(),

@@ -70,7 +70,7 @@ fn describe_event(event: &Event) -> (String, String) {
             (writer(*by).to_owned(), what)
         }
         Event::Conflicted { by } => (writer(*by).to_owned(), "# conflict".to_owned()),
-        Event::Told(about, fact) => (
+        Event::FactPublished(about, fact) => (
             "fact".to_owned(),
             format!(
                 "< {} (revision {}) {}",
@@ -79,7 +79,7 @@ fn describe_event(event: &Event) -> (String, String) {
                 describe_fact(fact)
             ),
         ),
-        Event::Commanded {
+        Event::CommandSent {
             about,
             attempt,
             command,
@@ -103,16 +103,16 @@ fn describe_event(event: &Event) -> (String, String) {
             let roles: Vec<String> = roles.iter().map(|(site, role)| format!("{site} {role:?}")).collect();
             ("labels".to_owned(), roles.join(", "))
         }
-        Event::Pointed(site) => ("dns".to_owned(), format!("points to {site}")),
-        Event::Leased { by, lease } => (
+        Event::DnsUpdated(site) => ("dns".to_owned(), format!("points to {site}")),
+        Event::LeaseWritten { by, lease } => (
             (*by).to_owned(),
             format!(
                 "$ lease {} by {} epoch {} for {}",
                 lease.state, lease.holder.site, lease.epoch, lease.duration
             ),
         ),
-        Event::Guarded { site, by, what } => ((*by).to_owned(), format!("! {site}: {what}")),
-        Event::Sighted(sight) => ("topology-manager".to_owned(), format!("sees {sight}")),
+        Event::SidecarAction { site, by, what } => ((*by).to_owned(), format!("! {site}: {what}")),
+        Event::PrimaryObserved(sight) => ("topology-manager".to_owned(), format!("sees {sight}")),
         Event::Emergency(about, phase, message) => (
             "record".to_owned(),
             format!("> emergency {phase:?} revision {}: {message}", about.revision),
@@ -122,7 +122,7 @@ fn describe_event(event: &Event) -> (String, String) {
             format!("{site} committed number {}", transaction.number),
         ),
         Event::Crashed(process) => ((*process).to_owned(), "X crashed; restarting".to_owned()),
-        Event::Happened(what) => ("~~~".to_owned(), what.clone()),
+        Event::ScriptedFault(what) => ("~~~".to_owned(), what.clone()),
         Event::Violated(violation) => (
             "VIOLATED".to_owned(),
             format!("{}: {}", violation.invariant, violation.detail),
@@ -206,7 +206,7 @@ fn is_shown_by_default(event: &Event) -> bool {
             kind,
             Kind::Observe
                 | Kind::Executed
-                | Kind::ReleaseAuthority
+                | Kind::ReleaseRoleLock
                 | Kind::ApplicationSessions
                 | Kind::FenceBlockers
                 | Kind::Examine
@@ -215,20 +215,20 @@ fn is_shown_by_default(event: &Event) -> bool {
         Event::Acknowledged(..) => false,
         Event::Wrote { .. }
         | Event::Conflicted { .. }
-        | Event::Told(..)
-        | Event::Commanded { .. }
+        | Event::FactPublished(..)
+        | Event::CommandSent { .. }
         | Event::Announced(..)
         | Event::Emitted(..)
         | Event::Logged(_)
         | Event::Released(_)
         | Event::Labelled(_)
-        | Event::Pointed(_)
+        | Event::DnsUpdated(_)
         | Event::Crashed(_)
-        | Event::Happened(_)
-        | Event::Guarded { .. }
-        | Event::Sighted(_)
+        | Event::ScriptedFault(_)
+        | Event::SidecarAction { .. }
+        | Event::PrimaryObserved(_)
         | Event::Emergency(..)
         | Event::Violated(_) => true,
-        Event::Leased { by, .. } => !by.starts_with("sidecar"),
+        Event::LeaseWritten { by, .. } => !by.starts_with("sidecar"),
     }
 }

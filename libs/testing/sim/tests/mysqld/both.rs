@@ -6,22 +6,22 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole};
-use bloodraven_sim::mysqld::{Answer, Mysqld, Outcome, Refusal, Statement, Variables, Waits};
+use bloodraven_sim::mysqld::{Mysqld, Outcome, Refusal, Statement, StatementResult, Variables, WaitState};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Row};
 use tokio::task::JoinHandle;
 
-use crate::scripts::{Step, Who};
+use crate::scripts::{Client, Step};
 
 const SITE: &str = "iad";
 /// A session's lock timeout: longer than the script steps that observe the wait.
-const LOCK_WAIT: Duration = Duration::from_secs(3);
+const LOCK_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Virtual time between two steps of a script.
-const MEANWHILE: Duration = Duration::from_millis(1);
+const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// Gap between the starts of two waits on the real server, so that the earlier times out first even on a busy machine.
-const APART: Duration = Duration::from_millis(500);
+const WAIT_START_GAP: Duration = Duration::from_millis(500);
 /// Timeout for the real server to reach the model's state.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The configuration of the lab's servers: read-only at boot.
 const CONFIGURED: Variables = Variables {
     read_only: true,
@@ -30,7 +30,7 @@ const CONFIGURED: Variables = Variables {
     event_scheduler: true,
 };
 /// Resets the server before each script.
-const AS_AT_FIRST: [&str; 9] = [
+const RESET_STATEMENTS: [&str; 9] = [
     "SET GLOBAL read_only = OFF, GLOBAL offline_mode = OFF, GLOBAL event_scheduler = ON, GLOBAL max_connections = 150",
     "SET GLOBAL rpl_semi_sync_source_enabled = OFF, GLOBAL rpl_semi_sync_source_wait_no_replica = ON",
     "SET GLOBAL rpl_semi_sync_source_timeout = 3600000",
@@ -57,18 +57,18 @@ struct Session {
 }
 
 /// The model and the real server.
-pub(crate) struct Both {
+pub(crate) struct ModelAndServer {
     lab: Lab,
     observer: Conn,
     model: Mysqld,
     now: Duration,
-    sessions: BTreeMap<Who, Session>,
+    sessions: BTreeMap<Client, Session>,
     script: &'static str,
     compared: Vec<String>,
     differences: Vec<String>,
 }
 
-impl Both {
+impl ModelAndServer {
     pub(crate) async fn up() -> Self {
         let options = LabOptions {
             sites: vec![SiteOptions::new(SITE, SiteRole::PrimaryCandidate)],
@@ -98,55 +98,55 @@ impl Both {
         for (.., xid) in prepared {
             self.observer.query_drop(format!("XA ROLLBACK '{xid}'")).await.unwrap();
         }
-        for statement in AS_AT_FIRST {
+        for statement in RESET_STATEMENTS {
             self.observer.query_drop(statement).await.unwrap();
         }
         self.model = Mysqld::new(Variables::default());
         self.now = Duration::ZERO;
-        self.observed_by_model();
+        self.add_observer_to_model();
     }
 
     /// Adds the observer's session to the model, where it counts too.
-    fn observed_by_model(&mut self) {
+    fn add_observer_to_model(&mut self) {
         let id = u64::from(self.observer.id());
-        self.model.connect(id, true, LOCK_WAIT).unwrap();
+        self.model.connect(id, true, LOCK_WAIT_TIMEOUT).unwrap();
     }
 
     pub(crate) fn end(self) -> (Vec<String>, Vec<String>) {
         (self.compared, self.differences)
     }
 
-    pub(crate) async fn play(&mut self, step: Step) {
+    pub(crate) async fn run_step(&mut self, step: Step) {
         // As on the real server, the session that started waiting first times out first.
-        self.now += MEANWHILE;
+        self.now += STEP_INTERVAL;
         match step {
-            Step::Does(who, statement) => {
+            Step::Sends(who, statement) => {
                 self.send(who, statement).await;
             }
             Step::Kills(who, whom) => {
                 let id = self.sessions[&whom].id;
                 self.send(who, Statement::Kill(id)).await;
             }
-            Step::IsAnswered(who) => {
+            Step::AwaitsResult(who) => {
                 while self.sessions[&who].model.is_none() {
-                    self.now = self.model.next_moment().expect("the model waits for ever");
+                    self.now = self.model.next_change_at().expect("the model waits for ever");
                     self.model.advance(self.now);
-                    self.hear_model();
+                    self.collect_model_results();
                 }
                 self.compare(who, "then").await;
             }
             Step::Connects(who) => self.connect(who).await,
-            Step::Leaves(who) => {
+            Step::Disconnects(who) => {
                 let session = self.sessions.remove(&who).unwrap();
                 self.model.close(session.id);
                 // A disconnecting client does not wait for a response.
                 session.task.iter().for_each(JoinHandle::abort);
                 let id = session.id;
                 drop(session);
-                self.until_noticed(id).await;
-                self.hear_model();
+                self.wait_for_disconnect(id).await;
+                self.collect_model_results();
             }
-            Step::HasPlaces(number) => {
+            Step::SetMaxConnections(number) => {
                 self.model.max_connections = number;
                 let statement = format!("SET GLOBAL max_connections = {number}");
                 self.observer.query_drop(statement).await.unwrap();
@@ -156,7 +156,7 @@ impl Both {
     }
 
     /// Waits until the server notices a disconnect, which it does only when it reads the next statement.
-    async fn until_noticed(&mut self, id: u64) {
+    async fn wait_for_disconnect(&mut self, id: u64) {
         let query =
             format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id} AND command = 'Sleep'");
         for _ in 0..500 {
@@ -174,12 +174,12 @@ impl Both {
         self.lab.start(&process).await.unwrap();
         self.observer = self.lab.mysql(SITE).await.unwrap();
         self.model.restart(CONFIGURED);
-        self.observed_by_model();
+        self.add_observer_to_model();
         self.sessions.clear();
     }
 
     /// Opens a session on the real server: over TCP for applications, over the Unix socket for administrators.
-    async fn open(&self, who: Who) -> mysql_async::Result<Conn> {
+    async fn open(&self, who: Client) -> mysql_async::Result<Conn> {
         if !who.is_admin() {
             return Conn::new(self.lab.mysql_opts(SITE, MysqlAccount::App).unwrap()).await;
         }
@@ -190,33 +190,33 @@ impl Both {
         Conn::new(opts.db_name(Some("app"))).await
     }
 
-    async fn connect(&mut self, who: Who) {
+    async fn connect(&mut self, who: Client) {
         // A refused session has no connection id.
         let expected = self
             .model
             .clone()
-            .connect(u64::from(u32::MAX) + 1, who.is_admin(), LOCK_WAIT);
+            .connect(u64::from(u32::MAX) + 1, who.is_admin(), LOCK_WAIT_TIMEOUT);
         let expected = expected.map_err(Refusal::number);
         let started = Instant::now();
         let mut opened = self.open(who).await;
         // The server briefly keeps counting sessions that it has refused or lost.
-        while opened.as_ref().map(drop).map_err(number) != expected && started.elapsed() < PATIENCE {
+        while opened.as_ref().map(drop).map_err(number) != expected && started.elapsed() < WAIT_TIMEOUT {
             drop(opened);
             tokio::time::sleep(Duration::from_millis(20)).await;
             opened = self.open(who).await;
         }
         let real = opened.as_ref().map(drop).map_err(number);
-        self.note(
+        self.record_comparison(
             format!("{who:?} connects"),
             format!("{expected:?}"),
             format!("{real:?}"),
         );
         if let Ok(conn) = &opened {
-            let connected = self.model.connect(conn.id().into(), who.is_admin(), LOCK_WAIT);
+            let connected = self.model.connect(conn.id().into(), who.is_admin(), LOCK_WAIT_TIMEOUT);
             connected.unwrap_or_else(|refusal| panic!("{who:?} is connected, and the model says: {refusal}"));
         }
         let Ok(mut conn) = opened else { return };
-        let timeout = LOCK_WAIT.as_secs();
+        let timeout = LOCK_WAIT_TIMEOUT.as_secs();
         conn.query_drop(format!("SET SESSION lock_wait_timeout = {timeout}"))
             .await
             .unwrap();
@@ -231,7 +231,7 @@ impl Both {
         self.sessions.insert(who, session);
     }
 
-    async fn send(&mut self, who: Who, statement: Statement) {
+    async fn send(&mut self, who: Client, statement: Statement) {
         if !self.sessions.contains_key(&who) {
             self.connect(who).await;
         }
@@ -240,23 +240,23 @@ impl Both {
         ahead.send(self.now, id, statement);
         // Skip the pause for a statement that is executing: it has no timeout, and the pause would use up its scripted
         // duration.
-        let waits = |model: &Mysqld, id| model.waits(id).is_some_and(|waits| waits != Waits::Works);
+        let waits = |model: &Mysqld, id| model.wait_state(id).is_some_and(|waits| waits != WaitState::Executing);
         if waits(&ahead, id) && self.sessions.values().any(|other| waits(&self.model, other.id)) {
-            tokio::time::sleep(APART).await;
+            tokio::time::sleep(WAIT_START_GAP).await;
         }
         let session = self.sessions.get_mut(&who).unwrap();
         session.real = Slot::default();
         session.model = None;
         session.statement.clone_from(&text);
-        let asked = ask(Arc::clone(&session.conn), text, Arc::clone(&session.real));
+        let asked = execute(Arc::clone(&session.conn), text, Arc::clone(&session.real));
         session.task = Some(tokio::spawn(asked));
         self.model.send(self.now, session.id, statement);
-        self.hear_model();
+        self.collect_model_results();
         self.compare(who, "").await;
     }
 
-    fn hear_model(&mut self) {
-        for (id, outcome) in self.model.take_answers() {
+    fn collect_model_results(&mut self) {
+        for (id, outcome) in self.model.take_results() {
             for session in self.sessions.values_mut().filter(|session| session.id == id) {
                 session.model = Some(outcome);
             }
@@ -264,19 +264,19 @@ impl Both {
     }
 
     /// Waits until every session on the real server matches the model.
-    async fn compare(&mut self, who: Who, then: &str) {
+    async fn compare(&mut self, who: Client, then: &str) {
         let started = Instant::now();
-        let model = self.sight_of_model();
-        let mut real = self.sight_of_server().await;
-        while real != model && started.elapsed() < PATIENCE {
+        let model = self.describe_model();
+        let mut real = self.describe_server().await;
+        while real != model && started.elapsed() < WAIT_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(5)).await;
-            real = self.sight_of_server().await;
+            real = self.describe_server().await;
         }
         let statement = format!("{who:?} {then} {}", self.sessions[&who].statement);
-        self.note(statement, model, real);
+        self.record_comparison(statement, model, real);
     }
 
-    fn note(&mut self, statement: String, model: String, real: String) {
+    fn record_comparison(&mut self, statement: String, model: String, real: String) {
         let line = format!("{}: {statement}: {model}", self.script);
         if model != real {
             self.differences.push(format!("{line}\n   the real server: {real}"));
@@ -286,17 +286,17 @@ impl Both {
     }
 
     /// Describes each session's result or wait state, followed by the variables.
-    fn sight_of_model(&self) -> String {
+    fn describe_model(&self) -> String {
         let mut sight = Vec::new();
         for (who, session) in &self.sessions {
-            let waits = self.model.waits(session.id);
+            let waits = self.model.wait_state(session.id);
             sight.push(match (&session.model, waits) {
-                (Some(outcome), _) => format!("{who:?} {}", words(outcome)),
+                (Some(outcome), _) => format!("{who:?} {}", describe_outcome(outcome)),
                 (None, Some(waits)) => format!("{who:?} {}", waits.state()),
                 (None, None) => format!("{who:?} idle"),
             });
         }
-        let shown = self.model.shown();
+        let shown = self.model.visible_variables();
         let Variables {
             read_only,
             super_read_only,
@@ -307,12 +307,12 @@ impl Both {
         format!("{} {shown:?}", sight.join(", "))
     }
 
-    async fn sight_of_server(&mut self) -> String {
+    async fn describe_server(&mut self) -> String {
         let mut sight = Vec::new();
         for (who, session) in &self.sessions {
             let answered = *session.real.lock().unwrap();
             if let Some(outcome) = answered {
-                sight.push(format!("{who:?} {}", words(&outcome)));
+                sight.push(format!("{who:?} {}", describe_outcome(&outcome)));
                 continue;
             }
             if session.statement.is_empty() {
@@ -333,15 +333,15 @@ impl Both {
     }
 }
 
-fn words(outcome: &Outcome) -> String {
+fn describe_outcome(outcome: &Outcome) -> String {
     match outcome {
-        Ok(Answer::Done) => "ok".to_owned(),
-        Ok(Answer::Number(number)) => number.to_string(),
+        Ok(StatementResult::Done) => "ok".to_owned(),
+        Ok(StatementResult::Number(number)) => number.to_string(),
         Err(refusal) => format!("error {}", refusal.number()),
     }
 }
 
-async fn ask(conn: Arc<tokio::sync::Mutex<Option<Conn>>>, text: String, slot: Slot) {
+async fn execute(conn: Arc<tokio::sync::Mutex<Option<Conn>>>, text: String, slot: Slot) {
     let mut held = conn.lock().await;
     let Some(mut conn) = held.take() else {
         *slot.lock().unwrap() = Some(Err(Refusal::Lost));
@@ -349,9 +349,9 @@ async fn ask(conn: Arc<tokio::sync::Mutex<Option<Conn>>>, text: String, slot: Sl
     };
     let answer = conn.query::<Row, _>(text.as_str()).await;
     let outcome = answer.as_deref().map_err(number).map(|rows| match rows.first() {
-        _ if text == "XA RECOVER" => Answer::Number(rows.len() as u64),
-        Some(row) => Answer::Number(row.get(0).unwrap()),
-        None => Answer::Done,
+        _ if text == "XA RECOVER" => StatementResult::Number(rows.len() as u64),
+        Some(row) => StatementResult::Number(row.get(0).unwrap()),
+        None => StatementResult::Done,
     });
     let outcome = outcome
         .map_err(|code| Refusal::of(code).unwrap_or_else(|| panic!("{text}: error {code} is unknown to the model")));

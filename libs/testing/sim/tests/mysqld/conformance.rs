@@ -1,17 +1,17 @@
 //! Runs every script on the model and on a real server, and lists the compared statements.
 
-use crate::both::Both;
+use crate::both::ModelAndServer;
 use crate::scripts::scripts;
 
 /// The model's results, waits and variables match the real server's in every script, so that a run which is safe in the
 /// simulation is safe on MySQL too.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_model_answers_as_the_real_server_does() {
-    let mut both = Both::up().await;
+    let mut both = ModelAndServer::up().await;
     for (name, steps) in scripts() {
         both.begin(name).await;
         for step in steps {
-            both.play(step).await;
+            both.run_step(step).await;
         }
     }
     let (compared, differences) = both.end();

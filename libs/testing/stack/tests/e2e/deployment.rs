@@ -4,7 +4,7 @@
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::{Asked, Stack, StackOptions};
+use bloodraven_stack::{FailoverRequest, Stack, StackOptions};
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{Group, Outcome, Phase, WaitReason};
@@ -12,9 +12,9 @@ use kube::Api;
 use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 
 use crate::sizes;
-use crate::support::{TestResult, event, eventually};
+use crate::support::{TestResult, eventually, wait_for_event};
 
-const HOLD: [&str; 6] = ["--operation", "deploy", "--instance", "web", "--owner", "ci"];
+const HOLD_ARGUMENTS: [&str; 6] = ["--operation", "deploy", "--instance", "web", "--owner", "ci"];
 
 /// Runs the plugin with the RBAC permissions of `identity`.
 async fn plugin_as(stack: &Stack, identity: &str, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
@@ -31,12 +31,12 @@ async fn plugin_as(stack: &Stack, identity: &str, arguments: &[&str]) -> TestRes
     ))
 }
 
-async fn claimant(stack: &Stack, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
+async fn run_as_claimant(stack: &Stack, arguments: &[&str]) -> TestResult<(Option<i32>, String)> {
     plugin_as(stack, "bloodraven-claimant", arguments).await
 }
 
-async fn deployer(stack: &Stack, verb: &str, more: &[&str]) -> TestResult<(Option<i32>, String)> {
-    let arguments = [&[verb, "orders"], &HOLD[..], more].concat();
+async fn run_as_deployer(stack: &Stack, verb: &str, more: &[&str]) -> TestResult<(Option<i32>, String)> {
+    let arguments = [&[verb, "orders"], &HOLD_ARGUMENTS[..], more].concat();
     plugin_as(stack, "bloodraven-deployer", &arguments).await
 }
 
@@ -63,23 +63,23 @@ async fn hold_when_stable(stack: &Stack) -> TestResult {
         (code == Some(0)).then_some(Some(())).ok_or(said.into())
     })
     .await?;
-    let (code, said) = deployer(stack, "hold", &["--ttl", "2m"]).await?;
+    let (code, said) = run_as_deployer(stack, "hold", &["--ttl", "2m"]).await?;
     assert_eq!(code, Some(0), "{said}");
     Ok(())
 }
 
-async fn lease_is_gone(stack: &Stack, within: Duration) -> TestResult {
+async fn wait_for_lease_deletion(stack: &Stack, within: Duration) -> TestResult {
     let gone = async || Ok(lease(stack).await?.is_empty().then_some(()));
     eventually("the end of the hold", within, gone).await
 }
 
-fn deferred_by_hold(asked: &Asked, group: &Group) -> bool {
+fn is_deferred_by_hold(asked: &FailoverRequest, group: &Group) -> bool {
     asked.run(group).is_some_and(|run| {
         run.phase == Phase::Deferred && run.admission.defer_reason == Some(DeferReason::DeploymentHold)
     })
 }
 
-async fn succeeds(stack: &Stack, asked: &Asked) -> TestResult<Group> {
+async fn expect_success(stack: &Stack, asked: &FailoverRequest) -> TestResult<Group> {
     let group = stack.wait_for_end(asked, Duration::from_secs(60)).await?;
     let run = asked.run(&group).ok_or("no run")?;
     let outcome = run.result.as_ref().map(|result| result.outcome);
@@ -99,36 +99,37 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
     let stack = Stack::up(options).await?;
     patch_status(&stack, serde_json::json!({ "activeSite": "iad" })).await?;
 
-    let (code, said) = claimant(&stack, &["claim", "orders", "--kind", "update", "--owner", "upgrader"]).await?;
+    let (code, said) = run_as_claimant(&stack, &["claim", "orders", "--kind", "update", "--owner", "upgrader"]).await?;
     assert_eq!(code, Some(0), "{said}");
-    let (code, said) = claimant(&stack, &["claim", "orders", "--kind", "restore", "--owner", "restorer"]).await?;
+    let (code, said) =
+        run_as_claimant(&stack, &["claim", "orders", "--kind", "restore", "--owner", "restorer"]).await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(
         said.contains("not claimed: upgrader holds the claim for Update since 20"),
         "{said}"
     );
-    let (code, said) = claimant(
+    let (code, said) = run_as_claimant(
         &stack,
         &["release", "orders", "--kind", "update", "--owner", "restorer"],
     )
     .await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("not released: upgrader holds the claim"), "{said}");
-    let (code, said) = deployer(&stack, "hold", &[]).await?;
+    let (code, said) = run_as_deployer(&stack, "hold", &[]).await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("not held: the group is not stable (ClaimHeld)"), "{said}");
     assert_eq!(lease(&stack).await?, "");
-    let (code, said) = claimant(
+    let (code, said) = run_as_claimant(
         &stack,
         &["release", "orders", "--kind", "update", "--owner", "upgrader"],
     )
     .await?;
     assert_eq!(code, Some(0), "{said}");
-    let claim = stack.record().await?.status.claim.ok_or("no claim")?;
+    let claim = stack.read_group().await?.status.claim.ok_or("no claim")?;
     assert_eq!((claim.epoch.get(), claim.kind, claim.holder), (1, None, None));
 
     for said_first in ["holding default/orders", "renewed the hold of default/orders"] {
-        let (code, said) = deployer(&stack, "hold", &["--ttl", "30s"]).await?;
+        let (code, said) = run_as_deployer(&stack, "hold", &["--ttl", "30s"]).await?;
         assert_eq!(code, Some(0), "{said}");
         assert!(said.starts_with(said_first), "{said}");
     }
@@ -150,7 +151,7 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("is held by ci since 20"), "{said}");
     for (kind, code) in [("update", 1), ("restore", 1), ("bootstrap", 0)] {
-        let (found, said) = claimant(&stack, &["claim", "orders", "--kind", kind, "--owner", "x"]).await?;
+        let (found, said) = run_as_claimant(&stack, &["claim", "orders", "--kind", kind, "--owner", "x"]).await?;
         assert_eq!(found, Some(code), "{kind}: {said}");
         assert!(code == 0 || said.contains("must wait for deployments"), "{said}");
     }
@@ -159,12 +160,12 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
     let told: serde_json::Value = serde_json::from_str(&said)?;
     assert_eq!(told["unstableReason"], "ClaimHeld");
     assert_eq!(told["holds"][0]["instance"], "web");
-    claimant(&stack, &["release", "orders", "--kind", "bootstrap", "--owner", "x"]).await?;
-    let (code, said) = deployer(&stack, "unhold", &[]).await?;
+    run_as_claimant(&stack, &["release", "orders", "--kind", "bootstrap", "--owner", "x"]).await?;
+    let (code, said) = run_as_deployer(&stack, "unhold", &[]).await?;
     assert_eq!(code, Some(0), "{said}");
-    let (code, said) = deployer(&stack, "unhold", &[]).await?;
+    let (code, said) = run_as_deployer(&stack, "unhold", &[]).await?;
     assert_eq!(code, Some(1), "{said}");
-    let (code, said) = claimant(&stack, &["claim", "orders", "--kind", "emergency", "--owner", "x"]).await?;
+    let (code, said) = run_as_claimant(&stack, &["claim", "orders", "--kind", "emergency", "--owner", "x"]).await?;
     assert_eq!(code, Some(64), "{said}");
     stack.down().await?;
     Ok(())
@@ -175,7 +176,7 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
 async fn requests_outlast_holds_and_floods() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("deployment")).await?;
     a_deferred_run_starts_when_the_way_is_free(&stack).await?;
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
     sizes::large_inputs_stay_within_the_memory_limit(&stack).await?;
     stack.down().await?;
     Ok(())
@@ -187,10 +188,10 @@ async fn requests_outlast_holds_and_floods() -> TestResult {
 async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult {
     // Case 1: the hold is released.
     hold_when_stable(stack).await?;
-    let asked = stack.annotate("pdx").await?;
+    let asked = stack.request_failover("pdx").await?;
     let limit = Duration::from_secs(20);
     let group = stack
-        .wait_until("the deferral", limit, |group| deferred_by_hold(&asked, group))
+        .wait_until("the deferral", limit, |group| is_deferred_by_hold(&asked, group))
         .await?;
     let run = asked.run(&group).ok_or("no run")?;
     assert!(
@@ -199,55 +200,55 @@ async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult
         run.message
     );
     assert!(run.admission.retry_time.is_some());
-    let (code, said) = deployer(stack, "hold", &["--ttl", "2m"]).await?;
+    let (code, said) = run_as_deployer(stack, "hold", &["--ttl", "2m"]).await?;
     assert_eq!(
         code,
         Some(0),
         "a deferred run owns nothing and a hold is renewed beside it: {said}"
     );
     let lifted = Instant::now();
-    let (code, said) = deployer(stack, "unhold", &[]).await?;
+    let (code, said) = run_as_deployer(stack, "unhold", &[]).await?;
     assert_eq!(code, Some(0), "{said}");
-    let group = succeeds(stack, &asked).await?;
+    let group = expect_success(stack, &asked).await?;
     println!("succeeded {:?} after the hold was lifted", lifted.elapsed());
     assert!(lifted.elapsed() < Duration::from_secs(20), "{:?}", lifted.elapsed());
     assert_eq!(group.status.topology_generation, 1);
 
     // Case 2: the hold is renewed with a short TTL and then expires.
     hold_when_stable(stack).await?;
-    let asked = stack.annotate("iad").await?;
+    let asked = stack.request_failover("iad").await?;
     stack
-        .wait_until("the deferral", limit, |group| deferred_by_hold(&asked, group))
+        .wait_until("the deferral", limit, |group| is_deferred_by_hold(&asked, group))
         .await?;
-    let (code, said) = deployer(stack, "hold", &["--ttl", "5s"]).await?;
+    let (code, said) = run_as_deployer(stack, "hold", &["--ttl", "5s"]).await?;
     assert_eq!(code, Some(0), "{said}");
-    lease_is_gone(stack, Duration::from_secs(15)).await?;
-    succeeds(stack, &asked).await?;
+    wait_for_lease_deletion(stack, Duration::from_secs(15)).await?;
+    expect_success(stack, &asked).await?;
 
     // Case 3: another claimant holds the claim.
     let claim = ["claim", "orders", "--kind", "update", "--owner", "upgrader", "--ttl"];
-    let (code, said) = claimant(stack, &[&claim[..], &["10m"]].concat()).await?;
+    let (code, said) = run_as_claimant(stack, &[&claim[..], &["10m"]].concat()).await?;
     assert_eq!(code, Some(0), "{said}");
-    let asked = stack.annotate("pdx").await?;
+    let asked = stack.request_failover("pdx").await?;
     stack
         .wait_until("the wait", limit, |group| {
             let reason = asked.run(group).and_then(|run| run.admission.wait_reason);
             reason == Some(WaitReason::UpdateInFlight)
         })
         .await?;
-    let kind = stack.record().await?.status.claim.and_then(|claim| claim.kind);
+    let kind = stack.read_group().await?.status.claim.and_then(|claim| claim.kind);
     assert_eq!(kind, Some(ClaimKind::Update));
     // Renew the claim with a short TTL and let it expire.
-    let (code, said) = claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
+    let (code, said) = run_as_claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
     assert_eq!(code, Some(0), "{said}");
-    succeeds(stack, &asked).await?;
+    expect_success(stack, &asked).await?;
 
     // Case 4: a topology change revokes the hold.
     hold_when_stable(stack).await?;
     patch_status(stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
-    lease_is_gone(stack, Duration::from_secs(15)).await?;
-    let (code, said) = deployer(stack, "unhold", &[]).await?;
+    wait_for_lease_deletion(stack, Duration::from_secs(15)).await?;
+    let (code, said) = run_as_deployer(stack, "unhold", &[]).await?;
     assert_eq!(code, Some(1), "{said}");
-    event(stack, "DeploymentLeaseRevoked", "").await?;
+    wait_for_event(stack, "DeploymentLeaseRevoked", "").await?;
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! Dry runs on real servers report blockers by session, lock and lag, without claiming or changing anything.
 
 use bloodraven_stack::lab::MysqlAccount;
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value;
 
-use crate::support::{SOON, TestResult, eventually, plugin};
+use crate::support::{TestResult, WAIT_TIMEOUT, eventually, plugin};
 
 async fn dry_run(stack: &Stack, site: &str) -> TestResult<(Option<i32>, Value)> {
     let (code, said) = plugin(stack, &["promote", "orders", site, "--dry-run", "--output", "json"]).await?;
@@ -15,7 +15,7 @@ async fn dry_run(stack: &Stack, site: &str) -> TestResult<(Option<i32>, Value)> 
 }
 
 /// The findings of a check, as JSON.
-fn found(answer: &Value, check: &str) -> Vec<Value> {
+fn findings_of(answer: &Value, check: &str) -> Vec<Value> {
     let findings = answer.get("findings").and_then(Value::as_array);
     let of_check = findings
         .into_iter()
@@ -77,10 +77,10 @@ async fn everything_in_the_way_is_named() -> TestResult {
         .await?;
     target.query_drop("START REPLICA SQL_THREAD").await?;
     root.query_drop("INSERT INTO app.open VALUES (3)").await?;
-    stack.pause(Program::Fencer)?;
+    stack.pause(Component::Fencer)?;
     // Wait until the target's unapplied transaction exceeds the lag limit. The open transaction is older, so it then
     // counts as long-running.
-    eventually("a second of lag", SOON, async || {
+    eventually("a second of lag", WAIT_TIMEOUT, async || {
         let query = "SELECT 1 FROM performance_schema.replication_connection_status \
                      WHERE last_queued_transaction_original_commit_timestamp < NOW(6) - INTERVAL 1 SECOND \
                      AND NOT GTID_SUBSET(last_queued_transaction, @@GLOBAL.gtid_executed)";
@@ -91,7 +91,7 @@ async fn everything_in_the_way_is_named() -> TestResult {
     let (code, answer) = dry_run(&stack, "pdx").await?;
     assert_eq!(code, Some(1), "{answer:#}");
     let session = |check: &str| {
-        found(&answer, check)
+        findings_of(&answer, check)
             .iter()
             .find_map(|finding| finding["session"].as_u64())
     };
@@ -103,7 +103,7 @@ async fn everything_in_the_way_is_named() -> TestResult {
         ("TargetLagging", "maxLagAtFence (1s)"),
         ("ProgramSilent", "fencer"),
     ] {
-        let named = found(&answer, check)
+        let named = findings_of(&answer, check)
             .iter()
             .any(|finding| finding.to_string().contains(part));
         assert!(named, "no {check} with {part} in {answer:#}");
@@ -111,10 +111,10 @@ async fn everything_in_the_way_is_named() -> TestResult {
     // No session was killed, no run started, and the dry-run annotation is gone.
     locking.query_drop("INSERT INTO app.held VALUES (1)").await?;
     idle.query_drop("COMMIT").await?;
-    let group = stack.record().await?;
+    let group = stack.read_group().await?;
     assert!(group.run().is_none() && group.status.claim.is_none(), "{group:#?}");
     assert_eq!(group.annotation(bloodraven_types::annotation::DRY_RUN), None);
-    stack.resume(Program::Fencer)?;
+    stack.resume(Component::Fencer)?;
     stack.down().await?;
     Ok(())
 }

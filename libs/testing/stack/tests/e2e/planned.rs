@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::{Outcome, Phase};
 
-use crate::support::{TestResult, end_of, judge};
+use crate::support::{TestResult, verify_ledger, wait_for_run};
 
 /// A failover and failback lose and duplicate no write, never have two writers, and repoint the replicas. The fencer,
 /// lag watcher and promoter abandon no statement, because killing one would prolong the write outage.
@@ -15,8 +15,8 @@ async fn there_and_back_under_load() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("there-and-back")).await?;
     let ledger = stack.start_ledger().await?;
     for (target, source) in [("pdx", "iad"), ("iad", "pdx")] {
-        let asked = stack.annotate(target).await?;
-        let run = end_of(&stack, &asked, Duration::from_secs(60)).await?;
+        let asked = stack.request_failover(target).await?;
+        let run = wait_for_run(&stack, &asked, Duration::from_secs(60)).await?;
         let result = run.result.as_ref().ok_or("no result")?;
         assert_eq!(
             (run.phase, result.outcome),
@@ -30,8 +30,8 @@ async fn there_and_back_under_load() -> TestResult {
             println!("{} {}", phase.at.to_precise_string(), phase.phase);
         }
     }
-    judge(&stack, ledger).await?;
-    let movers = [Program::Fencer, Program::LagWatcher, Program::Promoter];
+    verify_ledger(&stack, ledger).await?;
+    let movers = [Component::Fencer, Component::LagWatcher, Component::Promoter];
     let lines = movers.into_iter().flat_map(|program| stack.logs(program));
     let given_up: Vec<_> = lines
         .filter(|line| line.message.contains("given up") || line.message.contains("statement was cancelled"))

@@ -2,29 +2,31 @@
 
 use std::process::Stdio;
 
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::{Outcome, Phase, Reason};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::support::{RUN, TestResult, end, end_of, in_phase, plugin, request_is_removed};
+use crate::support::{
+    RUN_TIMEOUT, TestResult, outcome_and_reason, plugin, wait_for_phase, wait_for_request_removal, wait_for_run,
+};
 use crate::topology::{observed, pools};
 
 /// The plugin requests, follows and shows a run, and cancels a waiting one. spec: PF-CLI-01, PF-CLI-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_is_followed_or_withdrawn() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("plugin")).await?;
-    asked_for_followed_and_told(&stack).await?;
-    left_alone_or_withdrawn(&stack).await?;
+    a_run_is_requested_followed_and_reported(&stack).await?;
+    a_waiting_run_is_detached_or_cancelled(&stack).await?;
     stack.down().await?;
     Ok(())
 }
 
 /// `promote --wait` prints each phase and exits with the outcome's code, `status` and `runs` show the run afterwards,
 /// and a rejected request prints its reason. The same run also checks a connection pool and the logs and metrics.
-async fn asked_for_followed_and_told(stack: &Stack) -> TestResult {
+async fn a_run_is_requested_followed_and_reported(stack: &Stack) -> TestResult {
     observed::shows_a_fenced_primary(stack).await?;
     let pool = pools::Pool::open(stack).await?;
 
@@ -48,10 +50,10 @@ async fn asked_for_followed_and_told(stack: &Stack) -> TestResult {
 
     let urls = stack.lab().nats_urls();
     let bus = urls.first().ok_or("no bus")?;
-    let group = stack.record().await?;
+    let group = stack.read_group().await?;
     let run = group.run().ok_or("no run")?;
-    assert_eq!(end(run), Some((Outcome::Succeeded, None)), "{run:#?}");
-    observed::is_told_under_one_id(stack, run).await?;
+    assert_eq!(outcome_and_reason(run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    observed::assert_logged_under_one_id(stack, run).await?;
     let run = run.run_id;
     stack.timeline(run).await?;
     let (_, said) = plugin(stack, &["runs", "orders", "--bus", bus]).await?;
@@ -73,22 +75,22 @@ async fn asked_for_followed_and_told(stack: &Stack) -> TestResult {
     let (code, said) = plugin(stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("NotStarted:UnexpectedActiveSite"), "{said}");
-    request_is_removed(stack).await?;
+    wait_for_request_removal(stack).await?;
     Ok(())
 }
 
 /// Ctrl-C leaves a waiting run in place and says so, while `cancel` or removing the annotation cancels it. Without a
 /// kubeconfig, the plugin names both ways to provide one.
-async fn left_alone_or_withdrawn(stack: &Stack) -> TestResult {
+async fn a_waiting_run_is_detached_or_cancelled(stack: &Stack) -> TestResult {
     let withdrawn = Some((Outcome::NotStarted, Some(Reason::Canceled)));
     // No claim is granted while the fencer is down.
-    stack.stop(Program::Fencer).await?;
-    let asked = stack.about_to_ask().await?;
+    stack.stop(Component::Fencer).await?;
+    let asked = stack.prepare_request().await?;
     let mut command = stack.kubectl_command()?;
     command.args(["bloodraven", "promote", "orders", "iad", "--wait"]);
     let mut waiting = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(waiting.stdout.take().ok_or("no output")?).lines();
-    while !tokio::time::timeout(RUN, lines.next_line())
+    while !tokio::time::timeout(RUN_TIMEOUT, lines.next_line())
         .await??
         .ok_or("it has ended")?
         .contains("Admitting")
@@ -102,8 +104,11 @@ async fn left_alone_or_withdrawn(stack: &Stack) -> TestResult {
     assert!(String::from_utf8(output.stderr)?.contains("Check it with kubectl bloodraven status orders"));
     let (code, said) = plugin(stack, &["cancel", "orders"]).await?;
     assert_eq!(code, Some(0), "{said}");
-    assert_eq!(end(&end_of(stack, &asked, RUN).await?), withdrawn);
-    request_is_removed(stack).await?;
+    assert_eq!(
+        outcome_and_reason(&wait_for_run(stack, &asked, RUN_TIMEOUT).await?),
+        withdrawn
+    );
+    wait_for_request_removal(stack).await?;
 
     let (code, said) = plugin(
         stack,
@@ -111,8 +116,8 @@ async fn left_alone_or_withdrawn(stack: &Stack) -> TestResult {
     )
     .await?;
     assert_eq!(code, Some(0), "{said}");
-    let asked = stack.annotate("iad").await?;
-    in_phase(stack, &asked, Phase::Admitting).await?;
+    let asked = stack.request_failover("iad").await?;
+    wait_for_phase(stack, &asked, Phase::Admitting).await?;
     stack
         .kubectl([
             "annotate",
@@ -121,7 +126,10 @@ async fn left_alone_or_withdrawn(stack: &Stack) -> TestResult {
             &format!("{PLANNED_FAILOVER}-"),
         ])
         .await?;
-    assert_eq!(end(&end_of(stack, &asked, RUN).await?), withdrawn);
+    assert_eq!(
+        outcome_and_reason(&wait_for_run(stack, &asked, RUN_TIMEOUT).await?),
+        withdrawn
+    );
 
     let mut command = stack.kubectl_command()?;
     command
@@ -129,6 +137,6 @@ async fn left_alone_or_withdrawn(stack: &Stack) -> TestResult {
         .env_remove("KUBERNETES_SERVICE_HOST");
     let said = String::from_utf8(command.args(["bloodraven", "status"]).output().await?.stderr)?;
     assert!(said.contains("--kubeconfig or KUBECONFIG"), "{said}");
-    stack.start(Program::Fencer).await?;
+    stack.start(Component::Fencer).await?;
     Ok(())
 }

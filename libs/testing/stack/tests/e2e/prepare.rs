@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use bloodraven_stack::lab::Account;
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::Outcome;
 use mysql_async::prelude::Queryable as _;
 
-use crate::support::{TestResult, as_root, ask, catch_up, end, event, eventually, mysqld, plugin};
+use crate::support::{
+    TestResult, as_root, catch_up, eventually, mysqld, outcome_and_reason, plugin, run_failover, wait_for_event,
+};
 
 /// Timeout for the controllers to satisfy every check of `doctor`.
-const SETTLED: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn secret(stack: &Stack, name: &str, user: &str, account: &Account) -> TestResult {
+async fn create_secret(stack: &Stack, name: &str, user: &str, account: &Account) -> TestResult {
     let entries = [
         format!("--from-literal=username={user}"),
         format!("--from-literal=password={}", account.password),
@@ -33,28 +35,28 @@ async fn secret(stack: &Stack, name: &str, user: &str, account: &Account) -> Tes
 async fn servers_of_the_official_image_become_a_group() -> TestResult {
     let mut options = StackOptions::for_test("prepare").with_sidecars();
     options.lab.unprepared = true;
-    for program in Program::ALL {
+    for program in Component::ALL {
         options = options.with_setting(program, "mysql.tls.mode", "required");
     }
-    options = options.with_setting(Program::Sidecar, "sidecar.tls.mode", "required");
-    let stack = Stack::lay(options).await?;
+    options = options.with_setting(Component::Sidecar, "sidecar.tls.mode", "required");
+    let stack = Stack::provision(options).await?;
     let credentials = stack.lab().credentials().clone();
-    secret(&stack, "administrator", "root", &credentials.bloodraven).await?;
-    secret(
+    create_secret(&stack, "administrator", "root", &credentials.bloodraven).await?;
+    create_secret(
         &stack,
         "controllers",
         &credentials.bloodraven.user,
         &credentials.bloodraven,
     )
     .await?;
-    secret(
+    create_secret(
         &stack,
         "replication",
         &credentials.replication.user,
         &credentials.replication,
     )
     .await?;
-    secret(&stack, "sidecar", &credentials.fence.user, &credentials.fence).await?;
+    create_secret(&stack, "sidecar", &credentials.fence.user, &credentials.fence).await?;
     let source = stack.lab().site("iad")?;
     let follow = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = 'root', SOURCE_PASSWORD = '{}', SOURCE_SSL = 1",
@@ -96,7 +98,7 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
         );
     }
 
-    stack.begin().await?;
+    stack.start_components().await?;
     let (code, second) = plugin(&stack, &prepare).await?;
     println!("{second}");
     assert_eq!(code, Some(0), "{second}");
@@ -105,7 +107,7 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
     assert!(!third.contains("step 1") && !third.contains("wrote Secret"), "{third}");
 
     let doctor = [&["doctor", "orders"][..], &login, &accounts].concat();
-    is_sound(&stack, &doctor).await?;
+    wait_for_clean_doctor(&stack, &doctor).await?;
     as_root(
         &stack,
         "iad",
@@ -116,36 +118,36 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
         ],
     )
     .await?;
-    let run = ask(&stack, "pdx").await?;
+    let run = run_failover(&stack, "pdx").await?;
     assert_eq!(
-        end(&run).map(|(outcome, _)| outcome),
+        outcome_and_reason(&run).map(|(outcome, _)| outcome),
         Some(Outcome::Succeeded),
         "{run:#?}"
     );
-    is_sound(&stack, &doctor).await?;
-    a_dead_sidecar_is_told(&stack, &doctor).await?;
+    wait_for_clean_doctor(&stack, &doctor).await?;
+    a_dead_sidecar_is_reported(&stack, &doctor).await?;
     an_emergency_promotes(&stack).await?;
     stack.down().await?;
     Ok(())
 }
 
 /// An Event, `explain`, and `doctor` without credentials report a replica's dead sidecar until it is back.
-async fn a_dead_sidecar_is_told(stack: &Stack, doctor: &[&str]) -> TestResult {
+async fn a_dead_sidecar_is_reported(stack: &Stack, doctor: &[&str]) -> TestResult {
     const DOWN: &str = "the sidecar of \"iad\" is unreachable";
     stack.kill_sidecar("iad").await?;
-    eventually("an explanation", SETTLED, async || {
+    eventually("an explanation", SETTLE_TIMEOUT, async || {
         let (_, said) = plugin(stack, &["explain", "orders"]).await?;
         Ok((said.contains(DOWN) && said.contains("#mysqlsidecarnotready")).then_some(()))
     })
     .await?;
-    event(stack, "SidecarNotReady", DOWN).await?;
-    let metrics = stack.admin(Program::TopologyManager, "/metrics").await?;
+    wait_for_event(stack, "SidecarNotReady", DOWN).await?;
+    let metrics = stack.fetch_admin(Component::TopologyManager, "/metrics").await?;
     let is_unready = |line: &str| line.starts_with("bloodraven_site_sidecar_unready") && line.ends_with(" 1");
     assert_eq!(metrics.lines().filter(|line| is_unready(line)).count(), 1, "{metrics}");
     let (code, said) = plugin(stack, &["doctor", "orders"]).await?;
     assert!(code == Some(2) && said.contains(DOWN), "{said}");
     stack.start_sidecar("iad")?;
-    is_sound(stack, doctor).await
+    wait_for_clean_doctor(stack, doctor).await
 }
 
 /// The accounts and the guard that `prepare` created are enough to replace a killed primary.
@@ -153,7 +155,7 @@ async fn an_emergency_promotes(stack: &Stack) -> TestResult {
     as_root(stack, "pdx", &["INSERT INTO app.t VALUES (2)"]).await?;
     catch_up(stack, "iad", "pdx").await?;
     stack.lab().kill(&mysqld("pdx")).await?;
-    stack.wait_for_emergency(None, SETTLED).await?;
+    stack.wait_for_emergency(None, SETTLE_TIMEOUT).await?;
     as_root(stack, "iad", &["INSERT INTO app.t VALUES (3)"]).await?;
     catch_up(stack, "ord", "iad").await?;
     let rows: Vec<u32> = stack
@@ -166,8 +168,8 @@ async fn an_emergency_promotes(stack: &Stack) -> TestResult {
     Ok(())
 }
 
-async fn is_sound(stack: &Stack, doctor: &[&str]) -> TestResult {
-    eventually("a group on which doctor finds nothing", SETTLED, async || {
+async fn wait_for_clean_doctor(stack: &Stack, doctor: &[&str]) -> TestResult {
+    eventually("a group on which doctor finds nothing", SETTLE_TIMEOUT, async || {
         let (code, said) = plugin(stack, doctor).await?;
         if code == Some(0) {
             Ok(Some(()))

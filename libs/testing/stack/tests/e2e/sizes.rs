@@ -1,17 +1,19 @@
 //! Maximum-size objects and floods on the bus: the controllers keep working within the chart's memory limit.
 
 use bloodraven_messages::latest::{Message, encode};
-use bloodraven_stack::{Program, Stack};
+use bloodraven_stack::{Component, Stack};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::fact::Requested;
 use bloodraven_types::{Epoch, Fact, GroupKey, Outcome, Revision, RunId, RunRef};
 use serde_json::{Value, json};
 
-use crate::support::{TestResult, ask, end, event, judge, now, request_is_removed};
+use crate::support::{
+    TestResult, now, outcome_and_reason, run_failover, verify_ledger, wait_for_event, wait_for_request_removal,
+};
 
 const KIB: usize = 1024;
 /// `resources.limits.memory` of the chart, in KiB.
-const MEMORY: usize = 256 * KIB;
+const MEMORY_LIMIT_KIB: usize = 256 * KIB;
 
 /// A 255 KiB annotation is rejected with a short message, and failovers succeed after floods of facts and with a status
 /// over 1 MiB, all within the chart's memory limit. `pdx` must be the primary at the start.
@@ -20,16 +22,16 @@ pub(crate) async fn large_inputs_stay_within_the_memory_limit(stack: &Stack) -> 
 
     let annotations = json!({ PLANNED_FAILOVER: "x".repeat(255 * KIB) });
     patch(stack, &[], &json!({ "metadata": { "annotations": annotations } })).await?;
-    request_is_removed(stack).await?;
-    let refusal = event(stack, "PlannedFailoverRejected", "512").await?;
+    wait_for_request_removal(stack).await?;
+    let refusal = wait_for_event(stack, "PlannedFailoverRejected", "512").await?;
     assert!(format!("{refusal:?}").len() < 4 * KIB, "{refusal:?}");
 
     for (count, size) in [(10_000, 3), (500, 900 * KIB)] {
         flood(stack, count, size).await?;
     }
-    moves_to(stack, "iad").await?;
+    fail_over_to(stack, "iad").await?;
 
-    let mut conditions = serde_json::to_value(stack.record().await?.status.conditions)?;
+    let mut conditions = serde_json::to_value(stack.read_group().await?.status.conditions)?;
     conditions
         .as_array_mut()
         .ok_or("no list")?
@@ -45,9 +47,9 @@ pub(crate) async fn large_inputs_stay_within_the_memory_limit(stack: &Stack) -> 
         &json!({ "status": { "conditions": conditions } }),
     )
     .await?;
-    moves_to(stack, "pdx").await?;
+    fail_over_to(stack, "pdx").await?;
 
-    judge(stack, ledger).await?;
+    verify_ledger(stack, ledger).await?;
     Ok(())
 }
 
@@ -63,7 +65,7 @@ async fn patch(stack: &Stack, flags: &[&str], patch: &Value) -> TestResult {
 
 /// Publishes requests without a matching annotation: every tenth for the group, the rest for nonexistent groups.
 async fn flood(stack: &Stack, count: u64, size: usize) -> TestResult {
-    let (group, client) = (stack.record().await?, stack.bus().client());
+    let (group, client) = (stack.read_group().await?, stack.bus().client());
     for number in 0..count {
         let invented = GroupKey::new("default", format!("invented-{size}-{number}"));
         let about = RunRef {
@@ -82,17 +84,17 @@ async fn flood(stack: &Stack, count: u64, size: usize) -> TestResult {
     Ok(client.flush().await?)
 }
 
-async fn moves_to(stack: &Stack, target: &str) -> TestResult {
-    let run = ask(stack, target).await;
-    for program in Program::ALL {
+async fn fail_over_to(stack: &Stack, target: &str) -> TestResult {
+    let run = run_failover(stack, target).await;
+    for program in Component::ALL {
         let pid = stack.pids(program).pop().ok_or("it has ended")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let peak: usize = peak.ok_or("no peak")?.trim_end_matches("kB").trim().parse()?;
         println!("{program}: {} MiB at the most", peak / KIB);
-        assert!(peak < MEMORY, "{program} has needed {} MiB", peak / KIB);
+        assert!(peak < MEMORY_LIMIT_KIB, "{program} has needed {} MiB", peak / KIB);
     }
     let run = run?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     Ok(())
 }

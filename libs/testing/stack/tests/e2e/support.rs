@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bloodraven_failover::deadlines;
 use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState};
 use bloodraven_stack::ledger_report::Report;
-use bloodraven_stack::{Asked, Held, LogLine, Program, RunningLedger, Stack, Stop};
+use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, LogLine, RunningLedger, Stack};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteState, Timestamp};
 use mysql_async::prelude::Queryable;
@@ -18,13 +18,13 @@ use tokio::task::JoinHandle;
 pub(crate) type TestResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Timeout for an unobstructed run.
-pub(crate) const RUN: Duration = Duration::from_secs(30);
+pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for an automatic change to become visible.
-pub(crate) const SOON: Duration = Duration::from_secs(15);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The statement that fences.
 const FENCE: &str = "SET GLOBAL super_read_only = ON";
 /// Pause between two polls.
-const INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A Kubernetes Event.
 #[derive(Clone, Debug)]
@@ -38,14 +38,14 @@ pub(crate) struct Event {
 }
 
 /// Polls one site and records whether it was writable.
-pub(crate) struct Watch {
+pub(crate) struct WritableWatch {
     looks: JoinHandle<()>,
     seen: std::sync::Arc<std::sync::Mutex<Vec<(Instant, bool)>>>,
 }
 
 /// A server's replication source, from `SHOW REPLICA STATUS`.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Follows {
+pub(crate) struct ReplicaSource {
     /// The source's port; all servers of a lab are on one address.
     pub(crate) port: u16,
     /// The source's `server_uuid`.
@@ -54,7 +54,7 @@ pub(crate) struct Follows {
     pub(crate) running: bool,
 }
 
-impl Watch {
+impl WritableWatch {
     /// Starts polling a site with the controllers' account, whose sessions a drain does not kill.
     pub(crate) fn start(stack: &Stack, site: &str) -> TestResult<Self> {
         let opts = stack.lab().mysql_opts(site, MysqlAccount::Bloodraven)?;
@@ -84,8 +84,8 @@ impl Watch {
     }
 
     /// Waits until the latest poll finds the site writable.
-    pub(crate) async fn sees_it_writable(&self) -> TestResult {
-        eventually("a look that finds the site writable", SOON, async || {
+    pub(crate) async fn wait_until_writable(&self) -> TestResult {
+        eventually("a look that finds the site writable", WAIT_TIMEOUT, async || {
             let seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             Ok(seen.last().filter(|(_, writable)| *writable).map(drop))
         })
@@ -116,7 +116,7 @@ pub(crate) async fn eventually<T>(
         if started.elapsed() > limit {
             return Err(format!("{what} did not come about within {limit:?}: {last}").into());
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -143,9 +143,9 @@ pub(crate) async fn as_root(stack: &Stack, site: &str, statements: &[&str]) -> T
 }
 
 /// Runs statements as `root`, and retries them all if a component interferes between two of them.
-pub(crate) async fn until_done(stack: &Stack, site: &str, statements: &[&str]) -> TestResult {
+pub(crate) async fn execute_with_retries(stack: &Stack, site: &str, statements: &[&str]) -> TestResult {
     let done = async || as_root(stack, site, statements).await.map(Some);
-    eventually(&statements.join("; "), SOON, done).await
+    eventually(&statements.join("; "), WAIT_TIMEOUT, done).await
 }
 
 async fn is_writable(session: &mut Conn) -> Result<bool, mysql_async::Error> {
@@ -172,13 +172,13 @@ pub(crate) async fn writable_sites(stack: &Stack) -> TestResult<Vec<String>> {
 }
 
 /// Returns a site's replication source, or `None` if it has no channel.
-pub(crate) async fn follows(stack: &Stack, site: &str) -> TestResult<Option<Follows>> {
+pub(crate) async fn replica_source(stack: &Stack, site: &str) -> TestResult<Option<ReplicaSource>> {
     let mut root = stack.lab().mysql(site).await?;
     let row: Option<Row> = root.query_first("SHOW REPLICA STATUS").await?;
     root.disconnect().await?;
     let Some(row) = row else { return Ok(None) };
     let text = |column: &str| row.get::<String, _>(column).unwrap_or_default();
-    Ok(Some(Follows {
+    Ok(Some(ReplicaSource {
         port: row.get("Source_Port").ok_or("no Source_Port")?,
         source_uuid: text("Source_UUID"),
         running: text("Replica_IO_Running") == "Yes" && text("Replica_SQL_Running") == "Yes",
@@ -186,7 +186,7 @@ pub(crate) async fn follows(stack: &Stack, site: &str) -> TestResult<Option<Foll
 }
 
 /// Returns a site's executed GTID set.
-pub(crate) async fn executed(stack: &Stack, site: &str) -> TestResult<String> {
+pub(crate) async fn executed_gtids(stack: &Stack, site: &str) -> TestResult<String> {
     let mut root = stack.lab().mysql(site).await?;
     let set: Option<String> = root.query_first("SELECT @@GLOBAL.gtid_executed").await?;
     root.disconnect().await?;
@@ -197,14 +197,14 @@ pub(crate) async fn executed(stack: &Stack, site: &str) -> TestResult<String> {
 /// machine admission rightly waits for the API server or the target, up to its own deadline.
 pub(crate) async fn after_admission(
     stack: &Stack,
-    asked: &Asked,
+    asked: &FailoverRequest,
     mut wait: impl AsyncFnMut() -> TestResult,
 ) -> TestResult {
-    let deadline = Instant::now() + deadlines::ADMISSION;
+    let deadline = Instant::now() + deadlines::ADMISSION_TIMEOUT;
     let mut was_admitted = false;
     loop {
         let Err(error) = wait().await else { return Ok(()) };
-        let phase = asked.run(&stack.record().await?).map(|run| run.phase);
+        let phase = asked.run(&stack.read_group().await?).map(|run| run.phase);
         if was_admitted || Instant::now() > deadline || matches!(phase, None | Some(Phase::Failed | Phase::Succeeded)) {
             return Err(format!("{error}; {}", describe_run(stack).await).into());
         }
@@ -215,7 +215,7 @@ pub(crate) async fn after_admission(
 
 /// The state of the latest run in one line, for the message of a failed test.
 async fn describe_run(stack: &Stack) -> String {
-    let group = stack.record().await;
+    let group = stack.read_group().await;
     match group.as_ref().map(Group::run) {
         Ok(Some(run)) => format!("the run is in {}: {:?}, {:?}", run.phase, run.admission, run.result),
         Ok(None) => "there is no run".to_owned(),
@@ -225,11 +225,14 @@ async fn describe_run(stack: &Stack) -> String {
 
 /// Requests a failover and holds the run just before its fence until the returned `Held` is dropped. The stack needs
 /// [`StackOptions::with_gates`](bloodraven_stack::StackOptions::with_gates).
-pub(crate) async fn ask_before_fence(stack: &Stack, value: &str) -> TestResult<(Asked, Held)> {
+pub(crate) async fn request_and_hold_before_fence(
+    stack: &Stack,
+    value: &str,
+) -> TestResult<(FailoverRequest, HeldStatement)> {
     let source = stack.active_site().await?;
-    let mut fence = stack.gate(&source)?.stop_next(FENCE, Stop::Before);
-    let asked = stack.annotate(value).await?;
-    after_admission(stack, &asked, async || Ok(fence.reached().await?)).await?;
+    let mut fence = stack.gate(&source)?.hold_next(FENCE, HoldPoint::Before);
+    let asked = stack.request_failover(value).await?;
+    after_admission(stack, &asked, async || Ok(fence.wait_until_reached().await?)).await?;
     Ok((asked, fence))
 }
 
@@ -237,34 +240,34 @@ pub(crate) async fn ask_before_fence(stack: &Stack, value: &str) -> TestResult<(
 ///
 /// A delayed target would not be admitted, so the delay is set after the claim is granted, and the fence is held back
 /// until the target lags.
-pub(crate) async fn ask_held_back(stack: &Stack, value: &str) -> TestResult<Asked> {
-    let (asked, fence) = ask_before_fence(stack, value).await?;
-    let group = stack.record().await?;
+pub(crate) async fn request_with_delayed_target(stack: &Stack, value: &str) -> TestResult<FailoverRequest> {
+    let (asked, fence) = request_and_hold_before_fence(stack, value).await?;
+    let group = stack.read_group().await?;
     let run = asked.run(&group).ok_or("no run")?;
     let (source, target) = (run.source_site.clone().ok_or("no source")?, run.target_site.clone());
     set_delay(stack, target.as_str(), 3600).await?;
-    eventually("the target being behind", SOON, async || {
+    eventually("the target being behind", WAIT_TIMEOUT, async || {
         let (source, target) = (
-            executed(stack, source.as_str()).await?,
-            executed(stack, run.target_site.as_str()).await?,
+            executed_gtids(stack, source.as_str()).await?,
+            executed_gtids(stack, run.target_site.as_str()).await?,
         );
         Ok((source != target).then_some(()))
     })
     .await?;
     drop(fence);
-    in_phase(stack, &asked, Phase::WaitingForLag).await?;
+    wait_for_phase(stack, &asked, Phase::WaitingForLag).await?;
     Ok(asked)
 }
 
 /// Removes a replica's delay and waits until it has caught up with `primary`.
-pub(crate) async fn let_go(stack: &Stack, site: &str, primary: &str) -> TestResult {
+pub(crate) async fn remove_delay(stack: &Stack, site: &str, primary: &str) -> TestResult {
     set_delay(stack, site, 0).await?;
     catch_up(stack, site, primary).await
 }
 
 /// Waits until a replica has executed the current GTID set of `primary`.
 pub(crate) async fn catch_up(stack: &Stack, site: &str, primary: &str) -> TestResult {
-    let set = executed(stack, primary).await?;
+    let set = executed_gtids(stack, primary).await?;
     let mut root = stack.lab().mysql(site).await?;
     let timed_out: Option<u8> = root
         .exec_first("SELECT WAIT_FOR_EXECUTED_GTID_SET(?, 30)", (set,))
@@ -281,40 +284,46 @@ pub(crate) async fn set_delay(stack: &Stack, site: &str, seconds: u32) -> TestRe
     let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}");
     // Convergence starts a stopped replica again, and may do so between two of these statements.
     let statements = ["STOP REPLICA SQL_THREAD", &change, "START REPLICA SQL_THREAD"];
-    until_done(stack, site, &statements).await
+    execute_with_retries(stack, site, &statements).await
 }
 
 /// Waits until the requested run is in `phase`.
-pub(crate) async fn in_phase(stack: &Stack, asked: &Asked, phase: Phase) -> TestResult<Group> {
+pub(crate) async fn wait_for_phase(stack: &Stack, asked: &FailoverRequest, phase: Phase) -> TestResult<Group> {
     let there = |group: &Group| asked.run(group).is_some_and(|run| run.phase == phase);
-    Ok(stack.wait_until(phase.as_str(), RUN, there).await?)
+    Ok(stack.wait_until(phase.as_str(), RUN_TIMEOUT, there).await?)
 }
 
 /// Waits for the requested run to finish and returns it.
-pub(crate) async fn end_of(stack: &Stack, asked: &Asked, limit: Duration) -> TestResult<PlannedFailover> {
+pub(crate) async fn wait_for_run(
+    stack: &Stack,
+    asked: &FailoverRequest,
+    limit: Duration,
+) -> TestResult<PlannedFailover> {
     let group = stack.wait_for_end(asked, limit).await?;
     Ok(asked.run(&group).ok_or("the group shows no run")?.clone())
 }
 
 /// Requests a failover and waits for it to finish.
-pub(crate) async fn ask(stack: &Stack, value: &str) -> TestResult<PlannedFailover> {
-    let asked = stack.annotate(value).await?;
-    end_of(stack, &asked, RUN).await
+pub(crate) async fn run_failover(stack: &Stack, value: &str) -> TestResult<PlannedFailover> {
+    let asked = stack.request_failover(value).await?;
+    wait_for_run(stack, &asked, RUN_TIMEOUT).await
 }
 
 /// Returns a run's outcome and reason.
-pub(crate) fn end(run: &PlannedFailover) -> Option<(Outcome, Option<Reason>)> {
+pub(crate) fn outcome_and_reason(run: &PlannedFailover) -> Option<(Outcome, Option<Reason>)> {
     run.result.as_ref().map(|result| (result.outcome, result.reason))
 }
 
 /// Waits until the request's annotation is gone.
-pub(crate) async fn request_is_removed(stack: &Stack) -> TestResult<Group> {
+pub(crate) async fn wait_for_request_removal(stack: &Stack) -> TestResult<Group> {
     let gone = |group: &Group| group.annotation(PLANNED_FAILOVER).is_none();
-    Ok(stack.wait_until("the removal of the annotation", SOON, gone).await?)
+    Ok(stack
+        .wait_until("the removal of the annotation", WAIT_TIMEOUT, gone)
+        .await?)
 }
 
 /// Waits until the status shows `site` as active.
-pub(crate) async fn is_active(stack: &Stack, site: &str) -> TestResult<Group> {
+pub(crate) async fn wait_until_active(stack: &Stack, site: &str) -> TestResult<Group> {
     let active = |group: &Group| {
         group
             .status
@@ -322,11 +331,13 @@ pub(crate) async fn is_active(stack: &Stack, site: &str) -> TestResult<Group> {
             .as_ref()
             .is_some_and(|active| active.as_str() == site)
     };
-    Ok(stack.wait_until(&format!("{site} being active"), SOON, active).await?)
+    Ok(stack
+        .wait_until(&format!("{site} being active"), WAIT_TIMEOUT, active)
+        .await?)
 }
 
 /// Waits until the status shows `site` in `state`.
-pub(crate) async fn is_in_state(stack: &Stack, site: &str, state: SiteState) -> TestResult<Group> {
+pub(crate) async fn wait_for_site_state(stack: &Stack, site: &str, state: SiteState) -> TestResult<Group> {
     let holds = |group: &Group| {
         group
             .status
@@ -334,7 +345,9 @@ pub(crate) async fn is_in_state(stack: &Stack, site: &str, state: SiteState) -> 
             .iter()
             .any(|known| known.name == site && known.state == state)
     };
-    Ok(stack.wait_until(&format!("{site} being {state}"), SOON, holds).await?)
+    Ok(stack
+        .wait_until(&format!("{site} being {state}"), WAIT_TIMEOUT, holds)
+        .await?)
 }
 
 /// The Events with a reason.
@@ -354,8 +367,8 @@ pub(crate) async fn events(stack: &Stack, reason: &str) -> TestResult<Vec<Event>
 }
 
 /// Waits for an Event with `reason` whose message contains `part`.
-pub(crate) async fn event(stack: &Stack, reason: &str, part: &str) -> TestResult<Event> {
-    eventually(&format!("the Event {reason} with {part:?}"), SOON, async || {
+pub(crate) async fn wait_for_event(stack: &Stack, reason: &str, part: &str) -> TestResult<Event> {
+    eventually(&format!("the Event {reason} with {part:?}"), WAIT_TIMEOUT, async || {
         Ok(events(stack, reason)
             .await?
             .into_iter()
@@ -365,11 +378,11 @@ pub(crate) async fn event(stack: &Stack, reason: &str, part: &str) -> TestResult
 }
 
 /// Waits until the status writer has counted `count` planned failovers for a site and a result.
-pub(crate) async fn counted(stack: &Stack, site: &str, result: &str, count: u64) -> TestResult {
+pub(crate) async fn wait_for_failover_count(stack: &Stack, site: &str, result: &str, count: u64) -> TestResult {
     let labels = [("target_site", site), ("result", result)];
     Ok(stack
-        .counts(
-            Program::StatusWriter,
+        .wait_for_counter(
+            Component::StatusWriter,
             "bloodraven_planned_failovers_total",
             &labels,
             count,
@@ -407,16 +420,16 @@ pub(crate) fn mysqld(site: &str) -> ProcessName {
 }
 
 /// Waits until another ledger write is acknowledged.
-pub(crate) async fn goes_on(ledger: &RunningLedger) -> TestResult {
+pub(crate) async fn wait_for_write(ledger: &RunningLedger) -> TestResult {
     let before = ledger.running.acknowledged();
     let more = async || Ok((ledger.running.acknowledged() > before).then_some(()));
-    eventually("a write of the ledger", SOON, more).await
+    eventually("a write of the ledger", WAIT_TIMEOUT, more).await
 }
 
 /// Verifies the ledger: no acknowledged write is missing (gone), no id went to another write (stolen), and there were
 /// never two writers.
-pub(crate) async fn judge(stack: &Stack, ledger: RunningLedger) -> TestResult<Report> {
-    let report = stack.judge(ledger).await?;
+pub(crate) async fn verify_ledger(stack: &Stack, ledger: RunningLedger) -> TestResult<Report> {
+    let report = stack.verify_ledger(ledger).await?;
     println!("{report}");
     assert_eq!((report.gone, report.stolen), (0, 0), "{:?}", report.reasons);
     assert!(report.overlaps.is_empty(), "{:?}", report.overlaps);

@@ -3,20 +3,20 @@
 use std::path::Path;
 use std::process::Command;
 
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::{Outcome, WaitReason};
 use mysql_async::Row;
 use mysql_async::prelude::Queryable as _;
 use tempfile::TempDir;
 
-use crate::support::{RUN, SOON, TestResult, eventually};
+use crate::support::{RUN_TIMEOUT, TestResult, WAIT_TIMEOUT, eventually};
 
 /// The controllers that connect to MySQL.
-const PROGRAMS: [Program; 4] = [
-    Program::Fencer,
-    Program::LagWatcher,
-    Program::Promoter,
-    Program::TopologyManager,
+const MYSQL_CONTROLLERS: [Component; 4] = [
+    Component::Fencer,
+    Component::LagWatcher,
+    Component::Promoter,
+    Component::TopologyManager,
 ];
 
 /// Creates a CA and a certificate for the servers' address that also works as a client certificate.
@@ -38,7 +38,7 @@ fn make_certificates() -> TestResult<TempDir> {
 }
 
 /// Starts a stack whose controllers verify the servers' certificates and whose replicas use mutual TLS.
-async fn certified(keys: &Path, hint: &str, configured: bool) -> TestResult<Stack> {
+async fn start_tls_stack(keys: &Path, hint: &str, configured: bool) -> TestResult<Stack> {
     let file = |name: &str| keys.join(name).display().to_string();
     let (authority, certificate, key) = (file("ca.pem"), file("cert.pem"), file("key.pem"));
     let mut options = StackOptions::for_test(hint);
@@ -47,7 +47,7 @@ async fn certified(keys: &Path, hint: &str, configured: bool) -> TestResult<Stac
         format!("ssl_cert={certificate}"),
         format!("ssl_key={key}"),
     ];
-    for program in PROGRAMS {
+    for program in MYSQL_CONTROLLERS {
         for section in ["mysql.tls", "mysql.replication-tls"] {
             if section == "mysql.replication-tls" && !configured {
                 continue;
@@ -77,7 +77,7 @@ async fn certified(keys: &Path, hint: &str, configured: bool) -> TestResult<Stac
 }
 
 /// Whether the site replicates from `port`, verifies its source and presents a certificate.
-async fn replicates_certified(stack: &Stack, site: &str, port: u16) -> TestResult<bool> {
+async fn is_replicating_over_mutual_tls(stack: &Stack, site: &str, port: u16) -> TestResult<bool> {
     let mut admin = stack.lab().mysql(site).await?;
     let row: Option<Row> = admin.query_first("SHOW REPLICA STATUS").await?;
     let Some(row) = row else { return Ok(false) };
@@ -96,16 +96,16 @@ async fn replicates_certified(stack: &Stack, site: &str, port: u16) -> TestResul
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_keeps_replication_certified() -> TestResult {
     let keys = make_certificates()?;
-    let stack = certified(keys.path(), "tls", true).await?;
-    let asked = stack.annotate("pdx").await?;
-    let group = stack.wait_for_end(&asked, RUN).await?;
+    let stack = start_tls_stack(keys.path(), "tls", true).await?;
+    let asked = stack.request_failover("pdx").await?;
+    let group = stack.wait_for_end(&asked, RUN_TIMEOUT).await?;
     let run = asked.run(&group).ok_or("no run")?;
     let result = run.result.as_ref().ok_or("no result")?;
     assert_eq!(result.outcome, Outcome::Succeeded, "{run:#?}");
     let port = stack.lab().site("pdx")?.port;
     for site in ["iad", "ord"] {
-        eventually(&format!("{site} follows pdx, certified"), SOON, async || {
-            Ok(replicates_certified(&stack, site, port).await?.then_some(()))
+        eventually(&format!("{site} follows pdx, certified"), WAIT_TIMEOUT, async || {
+            Ok(is_replicating_over_mutual_tls(&stack, site, port).await?.then_some(()))
         })
         .await?;
     }
@@ -120,16 +120,16 @@ async fn a_failover_keeps_replication_certified() -> TestResult {
 async fn a_loss_is_refused_before_the_fence() -> TestResult {
     const KEY: &str = "mysql.replication-tls.cert-file";
     let keys = make_certificates()?;
-    let stack = certified(keys.path(), "tls-loss", false).await?;
-    eventually("the status names what would be lost", SOON, async || {
-        let group = stack.record().await?;
+    let stack = start_tls_stack(keys.path(), "tls-loss", false).await?;
+    eventually("the status names what would be lost", WAIT_TIMEOUT, async || {
+        let group = stack.read_group().await?;
         let told = group.status.sites.iter().filter_map(|site| site.message.as_ref());
         Ok((told.filter(|message| message.contains(KEY)).count() == 2).then_some(()))
     })
     .await?;
-    let _asked = stack.annotate("pdx").await?;
-    eventually("the request waits for the key", SOON, async || {
-        let group = stack.record().await?;
+    let _asked = stack.request_failover("pdx").await?;
+    eventually("the request waits for the key", WAIT_TIMEOUT, async || {
+        let group = stack.read_group().await?;
         let admission = group.run().map(|run| run.admission.clone()).unwrap_or_default();
         let detail = admission.wait_detail.unwrap_or_default();
         let waits = admission.wait_reason == Some(WaitReason::PreflightFailed) && detail.contains(KEY);

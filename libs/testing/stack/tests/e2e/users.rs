@@ -1,26 +1,26 @@
 //! Per-component users: the shipped NATS permissions are enough for a whole run, and passwords rotate without a
 //! restart.
 
-use bloodraven_stack::{PasswordFile, Program, Stack, StackOptions};
+use bloodraven_stack::{Component, PasswordFile, Stack, StackOptions};
 use bloodraven_types::annotation::DRY_RUN;
 use bloodraven_types::{Outcome, Phase};
 use mysql_async::prelude::Queryable as _;
 
-use crate::support::{RUN, SOON, TestResult, as_root, catch_up, eventually, follows};
+use crate::support::{RUN_TIMEOUT, TestResult, WAIT_TIMEOUT, as_root, catch_up, eventually, replica_source};
 
 /// The controllers that log in to MySQL.
-const AT_MYSQL: [Program; 5] = [
-    Program::Fencer,
-    Program::LagWatcher,
-    Program::Promoter,
-    Program::DragonflyPromoter,
-    Program::TopologyManager,
+const AT_MYSQL: [Component; 5] = [
+    Component::Fencer,
+    Component::LagWatcher,
+    Component::Promoter,
+    Component::DragonflyPromoter,
+    Component::TopologyManager,
 ];
-const NEXT: &str = "the next password";
+const NEW_PASSWORD: &str = "the next password";
 
-async fn succeed(stack: &Stack, target: &str) -> TestResult {
-    let asked = stack.annotate(target).await?;
-    let group = stack.wait_for_end(&asked, RUN).await?;
+async fn fail_over_to(stack: &Stack, target: &str) -> TestResult {
+    let asked = stack.request_failover(target).await?;
+    let group = stack.wait_for_end(&asked, RUN_TIMEOUT).await?;
     let run = asked.run(&group).ok_or("no run")?;
     let result = run.result.as_ref().ok_or("no result")?;
     let ended = (run.phase, result.outcome);
@@ -48,12 +48,12 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
         (&credentials.replication.user, PasswordFile::Replication),
     ];
     for (user, file) in accounts {
-        let change = format!("IDENTIFIED BY '{NEXT}' RETAIN CURRENT PASSWORD");
+        let change = format!("IDENTIFIED BY '{NEW_PASSWORD}' RETAIN CURRENT PASSWORD");
         alter_user(stack, primary, user, &change).await?;
-        stack.replace_password(file, NEXT)?;
+        stack.replace_password(file, NEW_PASSWORD)?;
     }
     for program in AT_MYSQL {
-        eventually(&format!("{program} with both passwords"), SOON, async || {
+        eventually(&format!("{program} with both passwords"), WAIT_TIMEOUT, async || {
             let lines = stack.logs(program);
             let replaced = lines
                 .iter()
@@ -91,23 +91,30 @@ async fn there_and_back_with_other_passwords() -> TestResult {
         .kubectl(["annotate", "mysqlfailovergroup", "orders", &dry_run])
         .await?;
     let group = stack
-        .wait_until("the answer to a dry run", RUN, |group| {
+        .wait_until("the answer to a dry run", RUN_TIMEOUT, |group| {
             group.status.planned_failover_dry_run.is_some()
         })
         .await?;
     let answer = group.status.planned_failover_dry_run.ok_or("no answer")?;
     // Every controller has responded to the permission check.
     assert!(answer.would_start(), "{answer:#?}");
-    succeed(&stack, "pdx").await?;
+    fail_over_to(&stack, "pdx").await?;
     replace_passwords(&stack, "pdx").await?;
-    succeed(&stack, "iad").await?;
+    fail_over_to(&stack, "iad").await?;
     for site in ["pdx", "ord"] {
-        eventually(&format!("{site} following with the new password"), SOON, async || {
-            Ok(follows(&stack, site).await?.filter(|follows| follows.running).map(drop))
-        })
+        eventually(
+            &format!("{site} following with the new password"),
+            WAIT_TIMEOUT,
+            async || {
+                Ok(replica_source(&stack, site)
+                    .await?
+                    .filter(|follows| follows.running)
+                    .map(drop))
+            },
+        )
         .await?;
     }
-    for program in Program::ALL {
+    for program in Component::ALL {
         let lines = stack.logs(program);
         let refused: Vec<_> = lines
             .iter()

@@ -13,7 +13,7 @@ use anyhow::{Context, bail};
 use bloodraven_server_binaries::{files, run};
 
 use super::configuration::{ADDRESS, API_PORT, SERVICES};
-use super::{Layout, PART, cgroups, programs};
+use super::{ERROR_LABEL, Layout, cgroups, programs};
 
 /// The search path in the node.
 const PATH: &str = "/usr/local/bin:/usr/sbin:/usr/bin";
@@ -99,16 +99,25 @@ fn mount_root(layout: &Layout) -> anyhow::Result<()> {
         fs::copy(&path, &own).with_context(|| format!("copying sysctl {setting}"))?;
         mount(&["--bind", &text(&own), &text(&path)])?;
     }
-    run(PART, Command::new("pivot_root").arg(&root).arg(root.join("machine")))?;
+    run(
+        ERROR_LABEL,
+        Command::new("pivot_root").arg(&root).arg(root.join("machine")),
+    )?;
     std::env::set_current_dir("/").context("entering the node's root")?;
-    run(PART, Command::new("/usr/bin/umount").args(["--lazy", "/machine"]))?;
+    run(
+        ERROR_LABEL,
+        Command::new("/usr/bin/umount").args(["--lazy", "/machine"]),
+    )?;
     // Shared propagation makes pod volume mounts visible to containers.
-    run(PART, Command::new("/usr/bin/mount").args(["--make-rshared", "/"]))?;
+    run(
+        ERROR_LABEL,
+        Command::new("/usr/bin/mount").args(["--make-rshared", "/"]),
+    )?;
     Ok(())
 }
 
 pub(super) fn mount(arguments: &[&str]) -> anyhow::Result<()> {
-    run(PART, Command::new("mount").args(arguments))?;
+    run(ERROR_LABEL, Command::new("mount").args(arguments))?;
     Ok(())
 }
 
@@ -122,7 +131,7 @@ fn configure_network() -> anyhow::Result<()> {
         &["link", "set", "node0", "up"],
         &["route", "add", SERVICES, "dev", "node0"],
     ] {
-        run(PART, Command::new("/usr/bin/ip").args(arguments))?;
+        run(ERROR_LABEL, Command::new("/usr/bin/ip").args(arguments))?;
     }
     fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("enabling IP forwarding")
 }
@@ -150,7 +159,9 @@ fn await_api() -> anyhow::Result<()> {
     loop {
         let mut ask = Command::new("/opt/kube/kubectl");
         ask.args(["--kubeconfig=/etc/kubernetes/admin.conf", "get", "--raw=/readyz"]);
-        let Err(error) = run(PART, &mut ask) else { return Ok(()) };
+        let Err(error) = run(ERROR_LABEL, &mut ask) else {
+            return Ok(());
+        };
         if started.elapsed() > API_READY_TIMEOUT {
             return Err(error).context("the API server did not become ready; see var/log/kube-apiserver.log");
         }

@@ -24,7 +24,7 @@ use anyhow::{Context, bail};
 use bloodraven_server_binaries::{cache_dir, files, run};
 
 /// The label in error messages.
-const PART: &str = "cluster";
+const ERROR_LABEL: &str = "cluster";
 /// The number of PersistentVolumes.
 const VOLUMES: usize = 16;
 /// How long to wait for the node to become ready, allowing for a busy machine.
@@ -81,12 +81,12 @@ impl Layout {
     }
 
     /// The name of the node's cgroups.
-    fn group(&self) -> String {
+    fn cgroup_name(&self) -> String {
         format!("bloodraven-cluster-{}", self.name)
     }
 
     /// Returns the PID of the node's parent process, if it is running. Killing that process stops the node.
-    fn process(&self) -> Option<u32> {
+    fn pid(&self) -> Option<u32> {
         let pid: u32 = fs::read_to_string(self.dir.join("pid")).ok()?.trim().parse().ok()?;
         // PIDs are reused, so check the command line.
         let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
@@ -103,7 +103,7 @@ impl Layout {
 /// Fails if the host does not permit these operations.
 pub(crate) fn enter(name: &str) -> anyhow::Result<()> {
     let layout = Layout::of(name)?;
-    cgroups::enter(&layout.group())?;
+    cgroups::enter(&layout.cgroup_name())?;
     let own = std::env::current_exe().context("locating the current executable")?;
     let error = Command::new("unshare")
         .args([
@@ -127,7 +127,7 @@ pub(crate) fn enter(name: &str) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Fails if a component does not start, or exits.
-pub(crate) fn inside(name: &str) -> anyhow::Result<()> {
+pub(crate) fn run_as_init(name: &str) -> anyhow::Result<()> {
     inside::supervise(&Layout::of(name)?)
 }
 
@@ -142,7 +142,7 @@ impl Node {
             bail!("a local cluster requires root: use sudo, or select an existing cluster with --kubeconfig");
         }
         let layout = Layout::of(name)?;
-        if layout.process().is_some() {
+        if layout.pid().is_some() {
             bail!("cluster {name} is already running; stop it with: cargo xtask cluster down --name {name}");
         }
         let node = Self { layout };
@@ -161,7 +161,7 @@ impl Node {
     /// Fails if no such node is running.
     pub(crate) fn attach(name: &str) -> anyhow::Result<Self> {
         let layout = Layout::of(name)?;
-        if layout.process().is_none() {
+        if layout.pid().is_none() {
             bail!("cluster {name} is not running; start it with: cargo xtask cluster up --name {name}");
         }
         Ok(Self { layout })
@@ -196,7 +196,7 @@ impl Node {
     /// # Errors
     /// Fails if processes or files remain.
     pub(crate) fn down(&self) -> anyhow::Result<()> {
-        if let Some(pid) = self.layout.process() {
+        if let Some(pid) = self.layout.pid() {
             let pid = nix::unistd::Pid::from_raw(i32::try_from(pid).context("process ID out of range")?);
             nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).context("killing the node")?;
         }
@@ -237,7 +237,7 @@ impl Node {
         let pause = fs::File::open(prepare::pause_image(layout)?).context("reading the pause image")?;
         self.load_image(pause.into())?;
         let output_contains = |node: &Self, arguments: &[&str], wanted: &str| {
-            let stdout = run(PART, node.kubectl()?.args(arguments));
+            let stdout = run(ERROR_LABEL, node.kubectl()?.args(arguments));
             Ok(stdout.is_ok_and(|stdout| stdout.contains(wanted)))
         };
         let condition = "-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}";
@@ -249,7 +249,7 @@ impl Node {
         })?;
         let volumes = layout.dir.join("volumes.yaml");
         files::write_private(&volumes, configuration::volumes(VOLUMES).as_bytes())?;
-        run(PART, self.kubectl()?.args(["apply", "-f"]).arg(volumes))?;
+        run(ERROR_LABEL, self.kubectl()?.args(["apply", "-f"]).arg(volumes))?;
         Ok(())
     }
 
@@ -262,7 +262,7 @@ impl Node {
     fn wait_for(&self, what: &str, mut holds: impl FnMut(&Self) -> anyhow::Result<bool>) -> anyhow::Result<()> {
         let started = Instant::now();
         while !holds(self).unwrap_or(false) {
-            let has_exited = self.layout.process().is_none() && started.elapsed() > Duration::from_secs(2);
+            let has_exited = self.layout.pid().is_none() && started.elapsed() > Duration::from_secs(2);
             if has_exited || started.elapsed() > READY_TIMEOUT {
                 let log = fs::read_to_string(self.layout.dir.join("node.log")).unwrap_or_default();
                 let how = if has_exited { "the node exited" } else { "timed out" };
@@ -278,7 +278,7 @@ impl Node {
 
     /// A command that runs in the node.
     fn command(&self, program: &str) -> anyhow::Result<Command> {
-        let process = self.layout.process().context("the node is not running")?;
+        let process = self.layout.pid().context("the node is not running")?;
         let first = fs::read_to_string(format!("/proc/{process}/task/{process}/children"))
             .context("finding the node's first process")?;
         let mut command = Command::new("nsenter");
@@ -301,13 +301,13 @@ impl Node {
     /// Removes the node's cgroups once they are empty, and then its files.
     fn remove(&self) -> anyhow::Result<()> {
         let started = Instant::now();
-        while cgroups::exists(&self.layout.group())? || self.layout.process().is_some() {
-            cgroups::remove(&self.layout.group())?;
+        while cgroups::exists(&self.layout.cgroup_name())? || self.layout.pid().is_some() {
+            cgroups::remove(&self.layout.cgroup_name())?;
             if started.elapsed() > SHUTDOWN_TIMEOUT {
                 bail!(
                     "processes of cluster {} are still running: see cgroup.procs of {}",
                     self.layout.name,
-                    self.layout.group()
+                    self.layout.cgroup_name()
                 );
             }
             std::thread::sleep(POLL_INTERVAL);

@@ -9,7 +9,7 @@ use anyhow::Context;
 use bloodraven_server_binaries::{KubernetesVersion, files, run};
 
 use super::configuration::{self, PAUSE_IMAGE};
-use super::{Layout, PART, VOLUMES};
+use super::{ERROR_LABEL, Layout, VOLUMES};
 
 /// The mount points in the node's root.
 const MOUNT_POINTS: [&str; 9] = ["proc", "sys", "dev", "run", "tmp", "root", "var", "opt/kube", "machine"];
@@ -41,7 +41,7 @@ pub(super) fn prepare(layout: &Layout) -> anyhow::Result<String> {
         // Containers run as several users.
         set_mode(&folder, 0o777)?;
     }
-    let token = run(PART, Command::new("openssl").args(["rand", "-hex", "16"]))?
+    let token = run(ERROR_LABEL, Command::new("openssl").args(["rand", "-hex", "16"]))?
         .trim()
         .to_owned();
     for (path, content) in configuration::files(&token, KubernetesVersion::selected()?.minor()) {
@@ -61,10 +61,10 @@ pub(super) fn pause_image(layout: &Layout) -> anyhow::Result<PathBuf> {
         let mut tar = Command::new("tar");
         tar.args(["--create", "--owner=0", "--group=0", "--file"])
             .arg(dir.join(archive));
-        run(PART, tar.arg("--directory").arg(from).args(content))
+        run(ERROR_LABEL, tar.arg("--directory").arg(from).args(content))
     };
     pack("layer.tar", &layout.tree.join("usr/bin"), &["catatonit"])?;
-    let sum = run(PART, Command::new("sha256sum").arg(dir.join("layer.tar")))?;
+    let sum = run(ERROR_LABEL, Command::new("sha256sum").arg(dir.join("layer.tar")))?;
     let sum = sum.split(' ').next().unwrap_or_default();
     let image = serde_json::json!({
         "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::repair::reclone::{self as rule, Asked, Survey};
+use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey};
 use bloodraven_ports::{Clock, Database, GroupStore, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneConsent;
@@ -10,10 +10,10 @@ use bloodraven_types::{EventReason, Group, GroupKey, Reclone, RecloneRequest};
 
 use super::survey_sites;
 use crate::common::step_context::StepContext;
-use crate::topology_manager::repair::{Blocked, take};
+use crate::topology_manager::repair::{Blocked, take_claim};
 
 /// How many write conflicts are tolerated while a reclone is being recorded.
-const ATTEMPTS: u32 = 10;
+const MAX_WRITE_ATTEMPTS: u32 = 10;
 
 /// Handles the group's reclone annotation, if there is one. The annotation is removed before any data is discarded, so
 /// a request is executed at most once.
@@ -33,51 +33,57 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
         remove_request(ctx, &group).await?;
         let message = format!("{RECLONE_SITE}={value} was rejected, and nothing was changed: {why}");
         tracing::warn!(group = %group.key, detail = message, "reclone rejected");
-        ctx.store.emit(&group, EventReason::RecloneRejected, &message).await;
+        ctx.store
+            .emit_event(&group, EventReason::RecloneRejected, &message)
+            .await;
         Ok(())
     };
     let request = match RecloneRequest::parse(value) {
         Ok(request) => request,
         Err(error) => return refuse(&error.to_string()).await,
     };
-    match rule::judge(&group, &request, owner) {
-        Asked::Begin => {}
-        Asked::UnderWay => return remove_request(ctx, &group).await.map(drop),
-        Asked::Wait(why) => return Err(Blocked::Other(why)),
-        Asked::Refuse(why) => return refuse(&why).await,
+    match rule::evaluate_request(&group, &request, owner) {
+        RequestDecision::Begin => {}
+        RequestDecision::InProgress => return remove_request(ctx, &group).await.map(drop),
+        RequestDecision::Wait(why) => return Err(Blocked::Other(why)),
+        RequestDecision::Refuse(why) => return refuse(&why).await,
     }
     let survey = match survey_sites(ctx, &group, &request.site).await {
-        Ok(survey) if survey.own.is_empty() || is_discard_confirmed(&request, &survey) => survey,
+        Ok(survey) if survey.errant.is_empty() || is_discard_confirmed(&request, &survey) => survey,
         Ok(survey) => {
             let why = format!(
                 "site \"{}\" has {} transactions that the primary lacks, and the request does not confirm discarding them: {}",
                 request.site,
-                survey.own.count(),
-                survey.own
+                survey.errant.count(),
+                survey.errant
             );
             return refuse(&why).await;
         }
         Err(error) => return refuse(&error.to_string()).await,
     };
     let mut group = remove_request(ctx, &group).await?;
-    let begun = rule::begun(&request, &survey, ctx.clock.now());
+    let begun = rule::new_reclone(&request, &survey, ctx.clock.now());
     let message = request_message(&begun);
-    if let Err(error) = put_on_record(ctx, &mut group, owner, &request, &begun).await {
+    if let Err(error) = record_reclone(ctx, &mut group, owner, &request, &begun).await {
         let message = format!(
             "the reclone of site \"{}\" did not start: {error}; request it again",
             request.site
         );
-        ctx.store.emit(&group, EventReason::RecloneRejected, &message).await;
+        ctx.store
+            .emit_event(&group, EventReason::RecloneRejected, &message)
+            .await;
         return Err(error);
     }
     tracing::warn!(group = %group.key, site = %request.site, detail = message, "reclone requested");
-    ctx.store.emit(&group, EventReason::RecloneRequested, &message).await;
+    ctx.store
+        .emit_event(&group, EventReason::RecloneRequested, &message)
+        .await;
     Ok(())
 }
 
 /// Records the reclone in the same write that takes the claim, then releases the claim. `group` is the last version
 /// read.
-async fn put_on_record<D: Database, S: GroupStore, C: Clock>(
+async fn record_reclone<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &mut Group,
     owner: &str,
@@ -86,7 +92,7 @@ async fn put_on_record<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), Blocked> {
     let mut conflicts = 0;
     loop {
-        let taken = take(ctx, group, owner, &request.site, |mut status| {
+        let taken = take_claim(ctx, group, owner, &request.site, |mut status| {
             status.reclone = Some(Box::new(begun.clone()));
             status
         });
@@ -96,12 +102,12 @@ async fn put_on_record<D: Database, S: GroupStore, C: Clock>(
                 return Ok(());
             }
             // Retry here: the status changes every few seconds, and the annotation has already been removed.
-            Err(Blocked::Store(StoreError::Conflict { .. })) if conflicts < ATTEMPTS => conflicts += 1,
+            Err(Blocked::Store(StoreError::Conflict { .. })) if conflicts < MAX_WRITE_ATTEMPTS => conflicts += 1,
             Err(error) => return Err(error),
         }
         *group = ctx.store.get(&group.key).await?;
         // This site may have been promoted in the meantime.
-        if !matches!(rule::judge(group, request, owner), Asked::Begin) {
+        if !matches!(rule::evaluate_request(group, request, owner), RequestDecision::Begin) {
             return Err(Blocked::Other(
                 "the group changed while the request was being recorded".to_owned(),
             ));
@@ -112,7 +118,7 @@ async fn put_on_record<D: Database, S: GroupStore, C: Clock>(
 /// Whether the request confirms discarding the site's errant transactions.
 fn is_discard_confirmed(request: &RecloneRequest, survey: &Survey) -> bool {
     match &request.consent {
-        RecloneConsent::GtidPrefix(prefix) => survey.own.to_string().starts_with(prefix.as_str()),
+        RecloneConsent::GtidPrefix(prefix) => survey.errant.to_string().starts_with(prefix.as_str()),
         RecloneConsent::Group(_) => false,
     }
 }

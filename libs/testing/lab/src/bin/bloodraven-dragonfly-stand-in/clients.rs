@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::Node;
-use crate::resp::{Connection, Reply, SYNTAX, parse, text, upper};
+use crate::resp::{Connection, Reply, SYNTAX_ERROR, parse, text, upper};
 use crate::{commands, master};
 
 /// An accepted connection, a replica's included.
@@ -167,7 +167,7 @@ pub(crate) async fn execute(node: &Node, client: &Client, subcommand: &str, argu
             match &*upper(key) {
                 "LIB-NAME" => client.session().library_name = text(value),
                 "LIB-VER" => client.session().library_version = text(value),
-                _ => return Reply::error(SYNTAX),
+                _ => return Reply::error(SYNTAX_ERROR),
             }
             Reply::ok()
         }
@@ -182,7 +182,7 @@ pub(crate) async fn execute(node: &Node, client: &Client, subcommand: &str, argu
             kill(node, |other| other.address.to_string() == text(address))
         }
         ("KILL", [filter, value]) => kill_by_filter(node, &upper(filter), value).await,
-        ("ID" | "SETNAME" | "SETINFO" | "LIST" | "KILL", _) => Reply::error(SYNTAX),
+        ("ID" | "SETNAME" | "SETINFO" | "LIST" | "KILL", _) => Reply::error(SYNTAX_ERROR),
         _ => Reply::unknown_subcommand("CLIENT", subcommand),
     }
 }
@@ -199,7 +199,7 @@ async fn kill_by_filter(node: &Node, filter: &str, value: &[u8]) -> Reply {
             }
             kill(node, |other| other.id == id)
         }
-        _ => Reply::error(SYNTAX),
+        _ => Reply::error(SYNTAX_ERROR),
     }
 }
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use crate::clients::{self, Client};
 use crate::node::Node;
 use crate::replica::{self, LinkPhase};
-use crate::resp::{Parts, Reply, SYNTAX, parse, text, upper};
+use crate::resp::{Parts, Reply, SYNTAX_ERROR, parse, text, upper};
 use crate::store::DATABASES;
 use crate::{info, keyspace};
 
-const LOADING: &str = "LOADING Dragonfly is loading the dataset in memory";
+const LOADING_ERROR: &str = "LOADING Dragonfly is loading the dataset in memory";
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const HELLO_WITHOUT_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
     <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time";
@@ -66,7 +66,7 @@ pub(crate) async fn execute(node: Arc<Node>, client: Arc<Client>, request: Parts
         }
         ("REPLICAOF", [host, port]) => replica::replica_of(&node, host, port).await,
         ("REPLTAKEOVER", [seconds, options @ ..]) => replica::take_over(&node, seconds, options).await?,
-        ("SAVE", []) => saved(node.save_snapshot()),
+        ("SAVE", []) => save_reply(node.save_snapshot()),
         ("SHUTDOWN", options) => shut_down(&node, options),
         _ => {
             let db = client.session().db;
@@ -101,7 +101,7 @@ fn admit(node: &Node, client: &Client, name: &str, arguments: usize) -> Result<(
     if (is_loading && !SERVED_WHILE_LOADING.contains(&name))
         || (state.taken_over && !SERVED_WHILE_TAKEN_OVER.contains(&name))
     {
-        return Err(LOADING.to_owned());
+        return Err(LOADING_ERROR.to_owned());
     }
     if !is_authenticated && !matches!(name, "AUTH" | "HELLO") {
         return Err("NOAUTH Authentication required.".to_owned());
@@ -151,7 +151,7 @@ fn hello(node: &Node, client: &Client, arguments: &[Vec<u8>]) -> Reply {
                 return refusal;
             }
         }
-        _ => return Reply::error(SYNTAX),
+        _ => return Reply::error(SYNTAX_ERROR),
     }
     if !is_authenticated(node, client) {
         return Reply::error(HELLO_WITHOUT_AUTH);
@@ -218,12 +218,12 @@ fn shut_down(node: &Node, options: &[Vec<u8>]) -> Reply {
         [] => node.save_at_exit(),
         [option] if upper(option) == "SAVE" => node.save_at_exit(),
         [option] if upper(option) == "NOSAVE" => Ok(()),
-        _ => return Reply::error(SYNTAX),
+        _ => return Reply::error(SYNTAX_ERROR),
     };
     node.exit.cancel();
-    saved(result)
+    save_reply(result)
 }
 
-fn saved(result: std::io::Result<()>) -> Reply {
+fn save_reply(result: std::io::Result<()>) -> Reply {
     result.map_or_else(|error| Reply::error(format!("ERR {error}")), |()| Reply::ok())
 }

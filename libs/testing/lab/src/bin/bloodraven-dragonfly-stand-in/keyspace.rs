@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::node::State;
-use crate::resp::{NOT_INTEGER, Reply, SYNTAX, parse, upper};
+use crate::resp::{NOT_INTEGER, Reply, SYNTAX_ERROR, parse, upper};
 use crate::store::{Change, Entry, now};
 
 const DEFAULT_SCAN_COUNT: usize = 10;
@@ -26,7 +26,7 @@ pub(crate) fn execute(state: &mut State, db: usize, name: &str, arguments: &[Vec
             state.write(Change::Flush);
             Reply::ok()
         }
-        _ => Reply::error(SYNTAX),
+        _ => Reply::error(SYNTAX_ERROR),
     }
 }
 
@@ -37,7 +37,7 @@ fn set(state: &mut State, db: usize, key: &[u8], value: &[u8], options: &[Vec<u8
             let milliseconds = match &*upper(unit) {
                 "EX" => 1000,
                 "PX" => 1,
-                _ => return Reply::error(SYNTAX),
+                _ => return Reply::error(SYNTAX_ERROR),
             };
             match parse::<i64>(amount) {
                 None => return Reply::error(NOT_INTEGER),
@@ -45,7 +45,7 @@ fn set(state: &mut State, db: usize, key: &[u8], value: &[u8], options: &[Vec<u8
                 Some(amount) => Some(now().saturating_add(amount.saturating_mul(milliseconds))),
             }
         }
-        _ => return Reply::error(SYNTAX),
+        _ => return Reply::error(SYNTAX_ERROR),
     };
     let (key, value) = (key.to_vec(), value.to_vec());
     let entry = Entry { value, expires_at };
@@ -91,7 +91,7 @@ fn scan(state: &State, db: usize, cursor: &[u8], options: &[Vec<u8>]) -> Reply {
             Some(count) => count.max(1),
             None => return Reply::error(NOT_INTEGER),
         },
-        _ => return Reply::error(SYNTAX),
+        _ => return Reply::error(SYNTAX_ERROR),
     };
     let now = now();
     let live = state.store.entries(db).filter(|(_, entry)| !entry.is_expired(now));

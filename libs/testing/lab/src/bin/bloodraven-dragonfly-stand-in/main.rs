@@ -62,7 +62,7 @@ async fn serve(settings: Settings) -> std::io::Result<()> {
     let node = Arc::new(Node::new(settings));
     match master {
         // With `--replicaof` the real server ignores its snapshot, even when the master is down.
-        Some(master) => replica::follow(&node, master, None),
+        Some(master) => replica::become_replica(&node, master, None),
         None => node.load_snapshot()?,
     }
     println!("serving on {}", listener.local_addr()?);

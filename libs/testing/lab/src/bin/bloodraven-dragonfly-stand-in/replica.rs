@@ -11,7 +11,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
-use crate::resp::{Connection, NOT_INTEGER, Parts, Reply, SYNTAX, message, parse, text, upper};
+use crate::resp::{Connection, NOT_INTEGER, Parts, Reply, SYNTAX_ERROR, message, parse, text, upper};
 use crate::settings::{Master, TakeoverReply};
 use crate::store::Change;
 
@@ -91,7 +91,7 @@ impl Drop for Link {
 pub(crate) async fn replica_of(node: &Arc<Node>, host: &[u8], port: &[u8]) -> Reply {
     if upper(host) == "NO" {
         if upper(port) != "ONE" {
-            return Reply::error(SYNTAX);
+            return Reply::error(SYNTAX_ERROR);
         }
         let _changing = node.role_change.lock().await;
         node.state().promote();
@@ -101,17 +101,17 @@ pub(crate) async fn replica_of(node: &Arc<Node>, host: &[u8], port: &[u8]) -> Re
         return Reply::error("ERR port is out of range");
     };
     let master = Master { host: text(host), port };
-    let Ok(control) = greet(node, &master).await else {
+    let Ok(control) = handshake(node, &master).await else {
         return Reply::error("ERR replication cancelled");
     };
     let _changing = node.role_change.lock().await;
-    follow(node, master, Some(control));
+    become_replica(node, master, Some(control));
     Reply::ok()
 }
 
 /// Makes the server a replica. Its clients stay connected, and so do its own replicas: they receive the flush that starts
 /// the full synchronisation and every later change, but not the synchronised data.
-pub(crate) fn follow(node: &Arc<Node>, master: Master, control: Option<Control>) {
+pub(crate) fn become_replica(node: &Arc<Node>, master: Master, control: Option<Control>) {
     let link = Link {
         master: master.clone(),
         client_id: node.next_client_id(),
@@ -150,7 +150,7 @@ async fn maintain_link(node: Arc<Node>, master: Master, mut greeted: Option<Cont
             });
         }
         sleep(RECONNECT_DELAY).await;
-        greeted = greet(&node, &master).await.ok();
+        greeted = handshake(&node, &master).await.ok();
     }
 }
 
@@ -188,7 +188,7 @@ async fn receive(connection: &mut Connection) -> std::io::Result<Parts> {
         .ok_or_else(|| Error::other("the master closed the connection"))
 }
 
-async fn greet(node: &Node, master: &Master) -> std::io::Result<Control> {
+async fn handshake(node: &Node, master: &Master) -> std::io::Result<Control> {
     let mut connection = connect(node, master).await?;
     let port = node.settings().port.to_string();
     match exchange(&mut connection, &message(["REPLCONF", "stand-in-link", &port]))
@@ -270,7 +270,7 @@ pub(crate) async fn take_over(node: &Node, seconds: &[u8], options: &[Vec<u8>]) 
     }
     node.state().promote();
     match fault {
-        TakeoverReply::Unheard => return None,
+        TakeoverReply::Lost => return None,
         TakeoverReply::Late(delay) => sleep(delay).await,
         TakeoverReply::Prompt | TakeoverReply::Never => {}
     }

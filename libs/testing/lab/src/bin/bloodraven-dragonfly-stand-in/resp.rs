@@ -7,11 +7,11 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWr
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-pub(crate) const SYNTAX: &str = "ERR syntax error";
+pub(crate) const SYNTAX_ERROR: &str = "ERR syntax error";
 pub(crate) const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// The maximum size of a request argument. The failover tests need far less.
-const LONGEST: usize = 64 * 1024 * 1024;
+const MAX_ARGUMENT_BYTES: usize = 64 * 1024 * 1024;
 
 /// A request, or a message between a master and a replica.
 pub(crate) type Parts = Vec<Vec<u8>>;
@@ -122,7 +122,7 @@ pub(crate) async fn read_request(read: &mut (impl AsyncBufRead + Unpin)) -> std:
         let length: usize = header
             .strip_prefix('$')
             .and_then(|length| length.parse().ok())
-            .filter(|length| *length <= LONGEST)
+            .filter(|length| *length <= MAX_ARGUMENT_BYTES)
             .ok_or_else(|| invalid("length of a part"))?;
         let mut part = vec![0; length + 2];
         read.read_exact(&mut part).await?;

@@ -30,7 +30,7 @@ pub(crate) enum TakeoverReply {
     #[default]
     Prompt,
     /// The takeover completes, and the connection closes without a reply.
-    Unheard,
+    Lost,
     /// The takeover completes, and the reply is delayed by this long.
     Late(Duration),
     /// The takeover never starts, and no reply is sent.
@@ -127,7 +127,7 @@ impl Settings {
                 self.takeover_reply = match value.split_once(':') {
                     Some(("late", time)) => TakeoverReply::Late(milliseconds(time)),
                     Some(_) => TakeoverReply::Prompt,
-                    None if value == "unheard" => TakeoverReply::Unheard,
+                    None if value == "unheard" => TakeoverReply::Lost,
                     None if value == "never" => TakeoverReply::Never,
                     None => TakeoverReply::Prompt,
                 };

@@ -1,15 +1,17 @@
 //! An unhealthy cache is repaired, skipped or rejected before MySQL is fenced.
 
 use bloodraven_stack::Stack;
-use bloodraven_stack::lab::{CacheProgram, ProcessName};
+use bloodraven_stack::lab::{CacheImplementation, ProcessName};
 use bloodraven_types::record::Sessions;
 use bloodraven_types::{Outcome, PlannedFailover, Reason};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use super::{SOON, address, are_written, is_ready_at, move_to, stored_sessions, up};
-use crate::support::{TestResult, end, eventually, patch_spec, plugin};
+use super::{
+    WAIT_TIMEOUT, address, fail_over_to, up, wait_for_session_writes, wait_until_ready_at, write_replicated_sessions,
+};
+use crate::support::{TestResult, eventually, outcome_and_reason, patch_spec, plugin};
 
 fn sessions(run: &PlannedFailover) -> Option<Sessions> {
     run.dragonfly.as_ref()?.sessions
@@ -20,15 +22,15 @@ fn sessions(run: &PlannedFailover) -> Option<Sessions> {
 /// spec: X-CCH-02, PF-DFY-08, PF-TOP-08
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_cache_is_not_waited_for() -> TestResult {
-    let stack = up("cache-sick", CacheProgram::any_dragonfly(), "Fail").await?;
-    let stored = stored_sessions(&stack).await?;
+    let stack = up("cache-sick", CacheImplementation::any_dragonfly(), "Fail").await?;
+    let stored = write_replicated_sessions(&stack).await?;
     stack.lab().kill(&ProcessName::valkey("pdx")).await?;
     let dry_run = async || plugin(&stack, &["promote", "orders", "pdx", "--dry-run"]).await;
     let (code, said) = dry_run().await?;
     assert!(code == Some(1) && said.contains("the request is refused"), "{said}");
-    let run = move_to(&stack, "pdx").await?;
+    let run = fail_over_to(&stack, "pdx").await?;
     assert_eq!(
-        end(&run).and_then(|(_, reason)| reason),
+        outcome_and_reason(&run).and_then(|(_, reason)| reason),
         Some(Reason::TargetUnhealthy),
         "{run:#?}"
     );
@@ -44,14 +46,16 @@ async fn a_dead_cache_is_not_waited_for() -> TestResult {
         code == Some(0) && said.contains("MySQL moves without the cache"),
         "{said}"
     );
-    let run = move_to(&stack, "pdx").await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    let run = fail_over_to(&stack, "pdx").await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
     assert_eq!((cache.sync_wait_start_time, cache.sessions), (None, None), "{run:#?}");
     let (_, said) = plugin(&stack, &["status", "orders"]).await?;
     assert!(said.contains("the cache was not moved"), "{said}");
 
-    stack.with_cache_supervisor(is_ready_at(&stack, "pdx")).await??;
+    stack
+        .with_cache_supervisor(wait_until_ready_at(&stack, "pdx"))
+        .await??;
     assert_eq!(stored.stop(&stack, "pdx").await?.lost(), 0);
     stack.down().await?;
     Ok(())
@@ -60,9 +64,9 @@ async fn a_dead_cache_is_not_waited_for() -> TestResult {
 /// A client that does not read its replies is disconnected before the fence, and the cache moves. spec: X-CCH-02
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_client_does_not_block_the_takeover() -> TestResult {
-    let stack = up("cache-stall", CacheProgram::any_dragonfly(), "Fail").await?;
+    let stack = up("cache-stall", CacheImplementation::any_dragonfly(), "Fail").await?;
     stack
-        .ask_cache::<()>("iad", &["SET", "large", &"x".repeat(1 << 20)])
+        .query_cache::<()>("iad", &["SET", "large", &"x".repeat(1 << 20)])
         .await?;
     let mut client = TcpStream::connect(address(&stack, "iad")?).await?;
     let password = &stack.lab().credentials().valkey.password;
@@ -70,14 +74,14 @@ async fn a_stalled_client_does_not_block_the_takeover() -> TestResult {
         .write_all(format!("AUTH {password}\r\n{}", "GET large\r\n".repeat(200)).as_bytes())
         .await?;
     let is_stalled = async || {
-        let list: String = stack.ask_cache("iad", &["CLIENT", "LIST"]).await?;
+        let list: String = stack.query_cache("iad", &["CLIENT", "LIST"]).await?;
         let mut waits = list
             .split_whitespace()
             .filter_map(|field| field.strip_prefix("send-wait-time="));
         Ok(waits.any(|seconds| seconds != "0").then_some(()))
     };
-    eventually("a stalled client", SOON, is_stalled).await?;
-    let run = move_to(&stack, "pdx").await?;
+    eventually("a stalled client", WAIT_TIMEOUT, is_stalled).await?;
+    let run = fail_over_to(&stack, "pdx").await?;
     assert_eq!(sessions(&run), Some(Sessions::Preserved), "{run:#?}");
     stack.down().await?;
     Ok(())
@@ -86,7 +90,7 @@ async fn a_stalled_client_does_not_block_the_takeover() -> TestResult {
 /// Twenty failovers without a pause lose no session in any of four databases on Dragonfly. spec: X-CCH-02
 #[tokio::test(flavor = "multi_thread")]
 async fn dragonfly_survives_twenty_failovers() -> TestResult {
-    let stack = up("cache-df20", CacheProgram::any_dragonfly(), "Fail").await?;
+    let stack = up("cache-df20", CacheImplementation::any_dragonfly(), "Fail").await?;
     stack.with_cache_supervisor(twenty_failovers(&stack)).await??;
     stack.down().await?;
     Ok(())
@@ -95,7 +99,7 @@ async fn dragonfly_survives_twenty_failovers() -> TestResult {
 /// Twenty failovers without a pause lose no session in any of four databases on Valkey. spec: X-CCH-02, X-VK-01
 #[tokio::test(flavor = "multi_thread")]
 async fn valkey_survives_twenty_failovers() -> TestResult {
-    let stack = up("cache-vk20", CacheProgram::Valkey, "Fail").await?;
+    let stack = up("cache-vk20", CacheImplementation::Valkey, "Fail").await?;
     twenty_failovers(&stack).await?;
     stack.down().await?;
     Ok(())
@@ -103,14 +107,14 @@ async fn valkey_survives_twenty_failovers() -> TestResult {
 
 async fn twenty_failovers(stack: &Stack) -> TestResult {
     let writer = stack.start_sessions()?;
-    are_written(&writer).await?;
+    wait_for_session_writes(&writer).await?;
     for target in ["pdx", "iad"].into_iter().cycle().take(20) {
-        let run = move_to(stack, target).await?;
-        assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+        let run = fail_over_to(stack, target).await?;
+        assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
         assert_eq!(sessions(&run), Some(Sessions::Preserved), "{run:#?}");
     }
-    is_ready_at(stack, "iad").await?;
-    are_written(&writer).await?;
+    wait_until_ready_at(stack, "iad").await?;
+    wait_for_session_writes(&writer).await?;
     let report = writer.stop(stack, "iad").await?;
     println!("{report:?}");
     assert_eq!(report.lost(), 0, "{report:?}");

@@ -8,25 +8,25 @@ mod takeovers;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bloodraven_stack::lab::CacheProgram;
+use bloodraven_stack::lab::CacheImplementation;
 use bloodraven_stack::{SessionWriter, Stack, StackOptions};
 use bloodraven_types::cache::{CachePhase, CacheSiteRole};
 use bloodraven_types::{Group, PlannedFailover};
 use serde_json::json;
 
-use crate::support::{TestResult, end_of, eventually};
+use crate::support::{TestResult, eventually, wait_for_run};
 
-const RUN: Duration = Duration::from_secs(90);
-const SOON: Duration = Duration::from_secs(30);
+const RUN_TIMEOUT: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn up(hint: &str, program: CacheProgram, policy: &str) -> TestResult<Stack> {
+async fn up(hint: &str, program: CacheImplementation, policy: &str) -> TestResult<Stack> {
     println!("cache program: {program:?}");
     let planned = json!({ "onSyncTimeout": policy });
     Ok(Stack::up(StackOptions::for_test(hint).with_cache(program, planned)).await?)
 }
 
-async fn move_to(stack: &Stack, target: &str) -> TestResult<PlannedFailover> {
-    end_of(stack, &stack.annotate(target).await?, RUN).await
+async fn fail_over_to(stack: &Stack, target: &str) -> TestResult<PlannedFailover> {
+    wait_for_run(stack, &stack.request_failover(target).await?, RUN_TIMEOUT).await
 }
 
 fn role(group: &Group, site: &str) -> Option<CacheSiteRole> {
@@ -40,37 +40,41 @@ fn address(stack: &Stack, site: &str) -> TestResult<SocketAddr> {
 }
 
 /// Waits until the cache Service routes to `site`.
-async fn service_leads_to(stack: &Stack, site: &str) -> TestResult {
+async fn wait_for_service_target(stack: &Stack, site: &str) -> TestResult {
     let address = address(stack, site)?;
     let leads = async || Ok((stack.cache_target() == Some(address)).then_some(()));
-    eventually(&format!("the caches' Service leading to {site}"), SOON, leads).await
+    eventually(&format!("the caches' Service leading to {site}"), WAIT_TIMEOUT, leads).await
 }
 
 /// Waits until the cache of `site` is the master and the others replicate from it.
-async fn is_ready_at(stack: &Stack, site: &str) -> TestResult<Group> {
+async fn wait_until_ready_at(stack: &Stack, site: &str) -> TestResult<Group> {
     let is_ready = |group: &Group| {
         let status = group.status.dragonfly.as_deref();
         status.is_some_and(|status| status.phase == CachePhase::Ready && status.sites.iter().all(|site| site.ready))
             && role(group, site) == Some(CacheSiteRole::Master)
     };
     let group = stack
-        .wait_until(&format!("ready caches with the master at {site}"), SOON, is_ready)
+        .wait_until(
+            &format!("ready caches with the master at {site}"),
+            WAIT_TIMEOUT,
+            is_ready,
+        )
         .await?;
-    service_leads_to(stack, site).await?;
+    wait_for_service_target(stack, site).await?;
     Ok(group)
 }
 
 /// Waits until a hundred more sessions are acknowledged.
-async fn are_written(sessions: &SessionWriter) -> TestResult {
+async fn wait_for_session_writes(sessions: &SessionWriter) -> TestResult {
     let wanted = sessions.acknowledged() + 100;
     let written = async || Ok((sessions.acknowledged() >= wanted).then_some(()));
-    eventually("a hundred sessions", SOON, written).await
+    eventually("a hundred sessions", WAIT_TIMEOUT, written).await
 }
 
 /// Writes a hundred sessions or more, and waits until every cache has them.
-async fn stored_sessions(stack: &Stack) -> TestResult<SessionWriter> {
+async fn write_replicated_sessions(stack: &Stack) -> TestResult<SessionWriter> {
     let sessions = stack.start_sessions()?;
-    are_written(&sessions).await?;
+    wait_for_session_writes(&sessions).await?;
     for node in stack.lab().valkey_nodes() {
         assert_eq!(sessions.stop(stack, &node.site).await?.lost(), 0, "{}", node.site);
     }

@@ -2,17 +2,20 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::lab::{CacheProgram, ProcessName, ProcessState};
-use bloodraven_stack::{Program, Stack};
+use bloodraven_stack::lab::{CacheImplementation, ProcessName, ProcessState};
+use bloodraven_stack::{Component, Stack};
 use bloodraven_types::cache::{CachePhase, CacheSiteRole};
 use bloodraven_types::record::{Sessions, TakeoverMethod};
 use bloodraven_types::{Group, Outcome, Phase, Reason, StepState};
 
-use super::{RUN, SOON, are_written, is_ready_at, move_to, role, service_leads_to, up};
-use crate::support::{TestResult, end, eventually};
+use super::{
+    RUN_TIMEOUT, WAIT_TIMEOUT, fail_over_to, role, up, wait_for_service_target, wait_for_session_writes,
+    wait_until_ready_at,
+};
+use crate::support::{TestResult, eventually, outcome_and_reason};
 
 /// Counts the `REPLTAKEOVER` commands in a stand-in's log.
-fn takeovers_asked(stack: &Stack, site: &str) -> TestResult<usize> {
+fn count_takeover_commands(stack: &Stack, site: &str) -> TestResult<usize> {
     let mut nodes = stack.lab().valkey_nodes().iter();
     let node = nodes.find(|node| node.site == site).ok_or("no such cache")?;
     let log = std::fs::read_to_string(&node.log)?;
@@ -22,7 +25,7 @@ fn takeovers_asked(stack: &Stack, site: &str) -> TestResult<usize> {
 /// Valkey loses no session in a failover, or in a restart after one.
 #[tokio::test(flavor = "multi_thread")]
 async fn valkey_keeps_every_session() -> TestResult {
-    let stack = up("cache-valkey", CacheProgram::Valkey, "Fail").await?;
+    let stack = up("cache-valkey", CacheImplementation::Valkey, "Fail").await?;
     sessions_move_with_the_database(&stack).await?;
     a_ring_of_caches_gets_a_master(&stack).await?;
     stack.down().await?;
@@ -36,8 +39,8 @@ async fn sessions_move_with_the_database(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     let sessions = stack.start_sessions()?;
     for (target, source) in [("pdx", "iad"), ("iad", "pdx")] {
-        let run = move_to(stack, target).await?;
-        assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+        let run = fail_over_to(stack, target).await?;
+        assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
         let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
         let takeover = cache.takeover.as_ref().ok_or("no takeover in the run")?;
         assert_eq!(
@@ -55,16 +58,16 @@ async fn sessions_move_with_the_database(stack: &Stack) -> TestResult {
             .ok_or("no cache phases")?;
         println!("the cache added {added:?} to the outage of the run to {target}");
         assert!(added <= Duration::from_millis(1500), "{added:?}");
-        let group = is_ready_at(stack, target).await?;
+        let group = wait_until_ready_at(stack, target).await?;
         assert_eq!(role(&group, source), Some(CacheSiteRole::Replica));
-        are_written(&sessions).await?;
+        wait_for_session_writes(&sessions).await?;
     }
     let report = sessions.stop(stack, "iad").await?;
     println!("{report:?}");
     assert_eq!(report.lost(), 0, "{report:?}");
     // Clients of the demoted cache were disconnected and found the new master (report B67).
     assert!(report.client_errors < Duration::from_secs(5), "{report:?}");
-    let report = stack.judge(ledger).await?;
+    let report = stack.verify_ledger(ledger).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
     Ok(())
 }
@@ -74,26 +77,26 @@ async fn sessions_move_with_the_database(stack: &Stack) -> TestResult {
 /// spec: PF-DFY-03, PF-TOP-08
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResult {
-    let stack = up("cache-df", CacheProgram::any_dragonfly(), "Fail").await?;
+    let stack = up("cache-df", CacheImplementation::any_dragonfly(), "Fail").await?;
     let sessions = stack.start_sessions()?;
-    are_written(&sessions).await?;
-    stack.ask_cache::<()>("iad", &["SAVE"]).await?;
-    let run = move_to(&stack, "pdx").await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    wait_for_session_writes(&sessions).await?;
+    stack.query_cache::<()>("iad", &["SAVE"]).await?;
+    let run = fail_over_to(&stack, "pdx").await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let takeover = run.dragonfly.as_ref().and_then(|cache| cache.takeover.as_ref());
     assert_eq!(
         takeover.and_then(|takeover| takeover.method),
         Some(TakeoverMethod::ReplTakeover)
     );
     // Only the stand-in logs its commands.
-    if CacheProgram::any_dragonfly() == CacheProgram::StandIn {
-        assert_eq!(takeovers_asked(&stack, "pdx")?, 1);
+    if CacheImplementation::any_dragonfly() == CacheImplementation::StandIn {
+        assert_eq!(count_takeover_commands(&stack, "pdx")?, 1);
     }
     let old = ProcessName::valkey("iad");
     let ended = async || Ok((stack.lab().process_state(&old)? == ProcessState::Stopped).then_some(()));
-    eventually("the end of the former master", SOON, ended).await?;
+    eventually("the end of the former master", WAIT_TIMEOUT, ended).await?;
     stack.lab().start(&old).await?;
-    let group = is_ready_at(&stack, "pdx").await?;
+    let group = wait_until_ready_at(&stack, "pdx").await?;
     assert_eq!(group.status.dragonfly.ok_or("no cache status")?.message, "");
     let report = sessions.stop(&stack, "iad").await?;
     println!("{report:?}");
@@ -108,13 +111,22 @@ async fn a_dragonfly_takes_over_and_its_old_site_is_attached_again() -> TestResu
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
     for (manner, leads) in [("never", "iad"), ("late:20000", "pdx"), ("unheard", "pdx")] {
-        let stack = up(&format!("cache-{}", &manner[..4]), CacheProgram::StandIn, "Proceed").await?;
+        let stack = up(
+            &format!("cache-{}", &manner[..4]),
+            CacheImplementation::StandIn,
+            "Proceed",
+        )
+        .await?;
         let ledger = stack.start_ledger().await?;
         stack
-            .ask_cache::<()>("pdx", &["CONFIG", "SET", "stand-in-takeover-reply", manner])
+            .query_cache::<()>("pdx", &["CONFIG", "SET", "stand-in-takeover-reply", manner])
             .await?;
-        let run = move_to(&stack, "pdx").await?;
-        assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{manner}: {run:#?}");
+        let run = fail_over_to(&stack, "pdx").await?;
+        assert_eq!(
+            outcome_and_reason(&run),
+            Some((Outcome::Succeeded, None)),
+            "{manner}: {run:#?}"
+        );
         let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
         assert_eq!(
             (cache.reason, cache.takeover.as_ref().map(|takeover| takeover.state)),
@@ -130,7 +142,7 @@ async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
         assert!(held < Duration::from_secs(2 + 5), "{manner}: {held:?}");
         assert_eq!(cache.sessions, None, "{manner}");
         if manner != "late:20000" {
-            service_leads_to(&stack, leads).await?;
+            wait_for_service_target(&stack, leads).await?;
         }
         // The reconciler must not repeat the takeover either, once it has seen the outcome.
         let outcome = if leads == "pdx" {
@@ -140,10 +152,10 @@ async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
         };
         let is_settled = |group: &Group| role(group, "pdx") == Some(outcome);
         stack
-            .wait_until("the outcome in the cache's status", SOON, is_settled)
+            .wait_until("the outcome in the cache's status", WAIT_TIMEOUT, is_settled)
             .await?;
-        assert_eq!(takeovers_asked(&stack, "pdx")?, 1, "{manner}");
-        let report = stack.judge(ledger).await?;
+        assert_eq!(count_takeover_commands(&stack, "pdx")?, 1, "{manner}");
+        let report = stack.verify_ledger(ledger).await?;
         assert!(report.is_clean(), "{manner}: {:?}", report.reasons);
         stack.down().await?;
     }
@@ -153,17 +165,17 @@ async fn an_unconfirmed_takeover_is_recorded_as_failed() -> TestResult {
 /// Under `Fail`, an unconfirmed takeover rolls MySQL back and leaves the active site unchanged. spec: PF-DFY-08
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_takeover_rolls_back_under_fail() -> TestResult {
-    let stack = up("cache-fail", CacheProgram::StandIn, "Fail").await?;
+    let stack = up("cache-fail", CacheImplementation::StandIn, "Fail").await?;
     stack
-        .ask_cache::<()>("pdx", &["CONFIG", "SET", "stand-in-takeover-reply", "never"])
+        .query_cache::<()>("pdx", &["CONFIG", "SET", "stand-in-takeover-reply", "never"])
         .await?;
-    let run = move_to(&stack, "pdx").await?;
+    let run = fail_over_to(&stack, "pdx").await?;
     let expected = (Outcome::RolledBack, Some(Reason::DragonflyPromotionFailed));
-    assert_eq!(end(&run), Some(expected), "{run:#?}");
+    assert_eq!(outcome_and_reason(&run), Some(expected), "{run:#?}");
     assert_eq!(stack.active_site().await?, "iad");
     assert_eq!(run.dragonfly.and_then(|cache| cache.sessions), None, "nothing was lost");
-    service_leads_to(&stack, "iad").await?;
-    assert_eq!(takeovers_asked(&stack, "pdx")?, 1);
+    wait_for_service_target(&stack, "iad").await?;
+    assert_eq!(count_takeover_commands(&stack, "pdx")?, 1);
     stack.down().await?;
     Ok(())
 }
@@ -173,23 +185,23 @@ async fn a_failed_takeover_rolls_back_under_fail() -> TestResult {
 /// spec: PF-DFY-04, PF-DFY-06. report: B64
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_promoter_does_not_ask_again() -> TestResult {
-    let stack = up("cache-restart", CacheProgram::StandIn, "Proceed").await?;
+    let stack = up("cache-restart", CacheImplementation::StandIn, "Proceed").await?;
     stack
-        .ask_cache::<()>("iad", &["CONFIG", "SET", "stand-in-takeover-delay-ms", "700"])
+        .query_cache::<()>("iad", &["CONFIG", "SET", "stand-in-takeover-delay-ms", "700"])
         .await?;
-    let asked = stack.annotate("pdx").await?;
-    let is_asked = async || Ok((takeovers_asked(&stack, "pdx")? > 0).then_some(()));
-    eventually("the takeover", SOON, is_asked).await?;
-    stack.restart(Program::DragonflyPromoter).await?;
-    let group = stack.wait_for_end(&asked, RUN).await?;
+    let asked = stack.request_failover("pdx").await?;
+    let is_asked = async || Ok((count_takeover_commands(&stack, "pdx")? > 0).then_some(()));
+    eventually("the takeover", WAIT_TIMEOUT, is_asked).await?;
+    stack.restart(Component::DragonflyPromoter).await?;
+    let group = stack.wait_for_end(&asked, RUN_TIMEOUT).await?;
     let run = asked.run(&group).ok_or("no run")?;
-    assert_eq!(end(run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    assert_eq!(outcome_and_reason(run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
     assert_eq!(cache.reason, Some(Reason::DragonflyPromotionFailed));
     // Absent or `Lost`, depending on whether the takeover is over when the new process polls.
     assert_ne!(cache.sessions, Some(Sessions::Preserved));
-    service_leads_to(&stack, "pdx").await?;
-    assert_eq!(takeovers_asked(&stack, "pdx")?, 1);
+    wait_for_service_target(&stack, "pdx").await?;
+    assert_eq!(count_takeover_commands(&stack, "pdx")?, 1);
     stack.down().await?;
     Ok(())
 }
@@ -198,35 +210,35 @@ async fn a_restarted_promoter_does_not_ask_again() -> TestResult {
 /// report: B66
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_cache_is_replaced_and_a_frozen_one_is_not() -> TestResult {
-    let stack = up("cache-dead", CacheProgram::any_dragonfly(), "Proceed").await?;
+    let stack = up("cache-dead", CacheImplementation::any_dragonfly(), "Proceed").await?;
     let old = ProcessName::valkey("iad");
     for number in 0..20 {
         let key = format!("session:{number}");
-        stack.ask_cache::<()>("iad", &["SET", &key, "1"]).await?;
+        stack.query_cache::<()>("iad", &["SET", &key, "1"]).await?;
     }
     // The cache replicates asynchronously, so any data still unsent at the freeze would be lost.
-    let all = async || Ok((stack.ask_cache::<u64>("pdx", &["DBSIZE"]).await? >= 20).then_some(()));
-    eventually("every session at the replica", SOON, all).await?;
+    let all = async || Ok((stack.query_cache::<u64>("pdx", &["DBSIZE"]).await? >= 20).then_some(()));
+    eventually("every session at the replica", WAIT_TIMEOUT, all).await?;
     stack.lab().pause(&old).await?;
     stack
-        .wait_until("a word about the frozen cache", SOON, |group| {
+        .wait_until("a word about the frozen cache", WAIT_TIMEOUT, |group| {
             let status = group.status.dragonfly.as_deref();
             status.is_some_and(|status| status.message.contains("may still be running"))
         })
         .await?;
     tokio::time::sleep(Duration::from_secs(8)).await;
-    let role: Vec<redis::Value> = stack.ask_cache("pdx", &["ROLE"]).await?;
+    let role: Vec<redis::Value> = stack.query_cache("pdx", &["ROLE"]).await?;
     assert_eq!(role.len(), 4, "still a replica");
     stack.lab().kill(&old).await?;
     stack
-        .wait_until("the replica leading", SOON, |group| {
+        .wait_until("the replica leading", WAIT_TIMEOUT, |group| {
             let status = group.status.dragonfly.as_deref();
             status.is_some_and(|status| status.active_site.as_ref().is_some_and(|site| site.as_str() == "pdx"))
         })
         .await?;
-    service_leads_to(&stack, "pdx").await?;
+    wait_for_service_target(&stack, "pdx").await?;
     assert_eq!(stack.active_site().await?, "iad", "MySQL stays");
-    let kept: u64 = stack.ask_cache("pdx", &["DBSIZE"]).await?;
+    let kept: u64 = stack.query_cache("pdx", &["DBSIZE"]).await?;
     assert_eq!(kept, 20);
     stack.down().await?;
     Ok(())
@@ -237,25 +249,27 @@ async fn a_dead_cache_is_replaced_and_a_frozen_one_is_not() -> TestResult {
 /// spec: X-CCH-01
 async fn a_ring_of_caches_gets_a_master(stack: &Stack) -> TestResult {
     let sessions = stack.start_sessions()?;
-    are_written(&sessions).await?;
-    let run = move_to(stack, "pdx").await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
-    are_written(&sessions).await?;
+    wait_for_session_writes(&sessions).await?;
+    let run = fail_over_to(stack, "pdx").await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    wait_for_session_writes(&sessions).await?;
     let leads = |group: &Group| {
         let status = group.status.dragonfly.as_deref();
         let ready = status.filter(|status| status.phase == CachePhase::Ready);
         ready.and_then(|status| status.active_site.clone())
     };
     let leads_at_pdx = |group: &Group| leads(group).is_some_and(|site| site.as_str() == "pdx");
-    stack.wait_until("the cache leading at pdx", SOON, leads_at_pdx).await?;
+    stack
+        .wait_until("the cache leading at pdx", WAIT_TIMEOUT, leads_at_pdx)
+        .await?;
     let cache = ProcessName::valkey("pdx");
     stack.lab().kill(&cache).await?;
     stack.lab().start(&cache).await?;
     let began = Instant::now();
-    are_written(&sessions).await?;
+    wait_for_session_writes(&sessions).await?;
     println!("sessions were written again after {:?}", began.elapsed());
     let group = stack
-        .wait_until("a cache that leads", SOON, |group| leads(group).is_some())
+        .wait_until("a cache that leads", WAIT_TIMEOUT, |group| leads(group).is_some())
         .await?;
     let site = leads(&group).ok_or("no cache leads")?;
     let report = sessions.stop(stack, site.as_str()).await?;

@@ -3,17 +3,19 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::lab::{CacheProgram, ProcessName};
+use bloodraven_stack::lab::{CacheImplementation, ProcessName};
 use bloodraven_stack::{Stack, StackOptions};
 use serde_json::json;
 
-use crate::emergency::scene::{COPY, FIRST, SECOND, Scene, TestResult, one_writer, outage_within, tell};
+use crate::emergency::scene::{
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_one_writer, assert_outage_within, print_summary,
+};
 use crate::support::eventually;
 
 /// Maximum MySQL write outage, regardless of the cache.
-const BOUND: Duration = Duration::from_secs(6);
+const MAX_OUTAGE: Duration = Duration::from_secs(6);
 /// How long the cache may take to follow.
-const FOLLOW: Duration = Duration::from_secs(60);
+const CACHE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// When mysqld dies and its cache survives, the database fails over without waiting for the cache, and the cache master
 /// then moves to the new primary's site.
@@ -21,19 +23,19 @@ const FOLLOW: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cache_follows_the_new_primary() -> TestResult {
     let options = StackOptions::for_test("killed-cache").with_defaults();
-    let mut scene = Scene::set(options.with_cache(CacheProgram::any_dragonfly(), json!({}))).await?;
+    let mut scene = Fixture::start(options.with_cache(CacheImplementation::any_dragonfly(), json!({}))).await?;
     assert_eq!(scene.stack.cache_target(), cache_of(&scene.stack, FIRST));
     let new = cache_of(&scene.stack, SECOND);
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    let run = scene.promoted().await?;
+    let run = scene.wait_for_promotion().await?;
     let began = Instant::now();
     let follows = async || Ok((scene.stack.cache_target() == new).then_some(()));
-    eventually("the cache at the new primary", FOLLOW, follows).await?;
+    eventually("the cache at the new primary", CACHE_FAILOVER_TIMEOUT, follows).await?;
     println!("the cache followed {:?} after the emergency's end", began.elapsed());
-    let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
-    tell("mysqld SIGKILL beside a cache", &run, &report);
-    one_writer(&report);
-    outage_within(&report, BOUND);
+    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    print_summary("mysqld SIGKILL beside a cache", &run, &report);
+    assert_one_writer(&report);
+    assert_outage_within(&report, MAX_OUTAGE);
     stack.down().await?;
     Ok(())
 }

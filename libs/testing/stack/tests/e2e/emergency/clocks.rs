@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{Part, SilentProgress, WallClock, install};
-use bloodraven_stack::{CONTROLLERS, FIRST_SIDECAR, Line, Program, Stack, StackOptions};
+use bloodraven_stack::{CONTROLLERS, Component, FIRST_SIDECAR, SiteLink, Stack, StackOptions};
 use bloodraven_types::Group;
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyPhase;
@@ -13,23 +13,24 @@ use kube::Api;
 use kube::api::ListParams;
 
 use crate::emergency::scene::{
-    COPY, FIRST, SECOND, Scene, TestResult, is_writable, lost_no_more_than_diverged, one_writer, outage_within, tell,
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
+    assert_outage_within, is_writable, print_summary,
 };
 use crate::support::{eventually, now};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// An hour forward, then back. A clock behind real time would reject the lab's certificates as not yet valid.
-const STEPS: [Duration; 2] = [HOUR, Duration::ZERO];
+const CLOCK_STEPS: [Duration; 2] = [HOUR, Duration::ZERO];
 /// Timeout for the controllers to renew their Leases with the stepped clock.
-const SEEN: Duration = Duration::from_secs(20);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longer than a lease, so a component that measured time by the wall clock would have acted by then.
-const LOOK_ON: Duration = Duration::from_secs(13);
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(13);
 /// The default lease plus five seconds.
-const BOUND: Duration = Duration::from_secs(15);
+const MAX_OUTAGE: Duration = Duration::from_secs(15);
 /// The longest gap between writes that an application does not notice as an outage.
-const UNNOTICED: Duration = Duration::from_secs(3);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
 /// Timeout for the guard to fence after its sidecar dies: the rest of the lease, plus slack for a busy machine.
-const GUARD: Duration = Duration::from_secs(12);
+const GUARD_FENCE_TIMEOUT: Duration = Duration::from_secs(12);
 
 fn options(hint: &str) -> TestResult<StackOptions> {
     install(&[Part::Faketime], &SilentProgress)?;
@@ -41,11 +42,11 @@ fn options(hint: &str) -> TestResult<StackOptions> {
 /// spec: X-LEASE-01, X-LEASE-03, SB-01. report: B42
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_with_a_stepped_clock_goes_on() -> TestResult {
-    let scene = Scene::set(options("clock-primary")?).await?;
-    for step in STEPS {
+    let scene = Fixture::start(options("clock-primary")?).await?;
+    for step in CLOCK_STEPS {
         scene.stack.lab().wall_clock(FIRST_SIDECAR)?.set_ahead(step)?;
-        tokio::time::sleep(LOOK_ON).await;
-        assert_eq!(scene.stack.record().await?.status.emergency, None, "{step:?}");
+        tokio::time::sleep(OBSERVATION_PERIOD).await;
+        assert_eq!(scene.stack.read_group().await?.status.emergency, None, "{step:?}");
         assert!(is_writable(&scene.stack, FIRST).await?, "{step:?}");
     }
     let reckoned = scene
@@ -57,10 +58,10 @@ async fn a_sidecar_with_a_stepped_clock_goes_on() -> TestResult {
     let dead = Instant::now();
     scene.stack.kill_sidecar(FIRST).await?;
     while is_writable(&scene.stack, FIRST).await? {
-        assert!(dead.elapsed() < GUARD, "the guard does not fence");
+        assert!(dead.elapsed() < GUARD_FENCE_TIMEOUT, "the guard does not fence");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let (stack, report) = scene.judged(FIRST, &[SECOND, COPY]).await?;
+    let (stack, report) = scene.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
     let longest = report
         .outages
@@ -68,7 +69,7 @@ async fn a_sidecar_with_a_stepped_clock_goes_on() -> TestResult {
         .filter(|outage| outage.ended)
         .map(|outage| outage.ms);
     let longest = Duration::from_secs_f64(longest.fold(0.0, f64::max) / 1000.0);
-    assert!(longest < UNNOTICED, "{longest:?}");
+    assert!(longest < MAX_WRITE_GAP, "{longest:?}");
     stack.down().await?;
     Ok(())
 }
@@ -78,25 +79,25 @@ async fn a_sidecar_with_a_stepped_clock_goes_on() -> TestResult {
 /// spec: X-LEASE-01, SB-01. report: B42
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_is_not_shortened_by_a_step_ahead() -> TestResult {
-    let [ahead, _] = STEPS;
-    waits_in_full(Scene::set(options("clock-ahead")?.with_lines()).await?, ahead).await
+    let [ahead, _] = CLOCK_STEPS;
+    assert_full_lease_wait(Fixture::start(options("clock-ahead")?.with_lines()).await?, ahead).await
 }
 
 /// Stepping the controllers' clock an hour back does not prolong the wait for a partitioned primary's lease.
 /// spec: X-LEASE-01, SB-01. report: B42
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_is_not_prolonged_by_a_step_back() -> TestResult {
-    let [ahead, back] = STEPS;
-    let scene = Scene::set(options("clock-behind")?.with_lines()).await?;
+    let [ahead, back] = CLOCK_STEPS;
+    let scene = Fixture::start(options("clock-behind")?.with_lines()).await?;
     scene.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(ahead)?;
-    sees_the_step(&scene.stack).await?;
-    waits_in_full(scene, back).await
+    wait_for_clock_step(&scene.stack).await?;
+    assert_full_lease_wait(scene, back).await
 }
 
 /// Waits until every controller has renewed its Lease with the advanced clock.
-async fn sees_the_step(stack: &Stack) -> TestResult {
+async fn wait_for_clock_step(stack: &Stack) -> TestResult {
     let api: Api<Lease> = Api::namespaced(stack.lab().kube_client("admin").await?, "bloodraven-system");
-    eventually("the Leases of a later time", SEEN, async || {
+    eventually("the Leases of a later time", RENEWAL_TIMEOUT, async || {
         let ahead = now().after(HOUR / 2).inner();
         let leases = api.list(&ListParams::default()).await?.items;
         let renewed = |lease: &Lease| {
@@ -114,26 +115,29 @@ async fn sees_the_step(stack: &Stack) -> TestResult {
     .await
 }
 
-async fn waits_in_full(mut scene: Scene, step: Duration) -> TestResult {
-    scene.stack.lines()?.cut(&Line::ALL);
+async fn assert_full_lease_wait(mut scene: Fixture, step: Duration) -> TestResult {
+    scene.stack.site_links()?.cut(&SiteLink::ALL);
     let waits = |group: &Group| {
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| run.phase == EmergencyPhase::WaitingForLease)
     };
-    scene.stack.wait_until("the wait for the lease", BOUND, waits).await?;
+    scene
+        .stack
+        .wait_until("the wait for the lease", MAX_OUTAGE, waits)
+        .await?;
     let revoked = Instant::now();
     scene.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(step)?;
-    let run = scene.promoted().await?;
+    let run = scene.wait_for_promotion().await?;
     println!("promoted {:?} after the revocation was recorded", revoked.elapsed());
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
     assert!(matches!(proof, Some(StopProof::LeaseEnded { .. })), "{run:#?}");
-    let (stack, report) = scene.judged(SECOND, &[]).await?;
-    tell("cut, and the waiting host's clock stepped", &run, &report);
-    one_writer(&report);
-    outage_within(&report, BOUND);
-    lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
+    let (stack, report) = scene.verify_ledger(SECOND, &[]).await?;
+    print_summary("cut, and the waiting host's clock stepped", &run, &report);
+    assert_one_writer(&report);
+    assert_outage_within(&report, MAX_OUTAGE);
+    assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     let kept = stack
-        .pids(Program::StatusWriter)
+        .pids(Component::StatusWriter)
         .into_iter()
         .flat_map(WallClock::shared_memory);
     let kept: Vec<PathBuf> = kept.collect();

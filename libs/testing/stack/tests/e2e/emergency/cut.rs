@@ -3,39 +3,39 @@
 use std::time::Duration;
 
 use bloodraven_stack::lab::Direction;
-use bloodraven_stack::{Line, StackOptions};
+use bloodraven_stack::{SiteLink, StackOptions};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyCause;
 
 use crate::emergency::scene::{
-    COPY, FIRST, SECOND, Scene, TestResult, is_writable, lost_no_more_than_diverged, one_writer, outage_within,
-    same_history, tell,
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
+    assert_outage_within, is_writable, print_summary, sites_with_same_history,
 };
 
 /// The default lease plus five seconds.
-const BOUND: Duration = Duration::from_secs(15);
+const MAX_OUTAGE: Duration = Duration::from_secs(15);
 
 /// A primary that only its clients can reach fences itself before its recorded lease expires and the other candidate
 /// becomes writable, so there are never two writers and the outage is at most the lease plus five seconds.
 /// spec: PF-TOP-01, X-LEASE-01, X-LEASE-02, SB-01, SB-02. report: B36, B40, B43, B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_cut_from_all_but_its_clients_fences_itself() -> TestResult {
-    let mut scene = Scene::set(StackOptions::for_test("cut").with_defaults().with_lines()).await?;
-    scene.stack.lines()?.cut(&Line::ALL);
-    let run = scene.promoted().await?;
+    let mut scene = Fixture::start(StackOptions::for_test("cut").with_defaults().with_lines()).await?;
+    scene.stack.site_links()?.cut(&SiteLink::ALL);
+    let run = scene.wait_for_promotion().await?;
     assert_eq!(run.cause, EmergencyCause::PrimaryUnreachable, "{run:#?}");
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
     assert!(matches!(proof, Some(StopProof::LeaseEnded { .. })), "{run:#?}");
     assert!(!is_writable(&scene.stack, FIRST).await?, "it has fenced itself");
-    scene.stack.lines()?.heal();
-    let others = same_history(&scene.stack, SECOND, &[COPY]).await?;
-    let (stack, report) = scene.judged(SECOND, &others).await?;
-    tell("cut from everything but its clients", &run, &report);
-    one_writer(&report);
-    outage_within(&report, BOUND);
+    scene.stack.site_links()?.heal();
+    let others = sites_with_same_history(&scene.stack, SECOND, &[DR_SITE]).await?;
+    let (stack, report) = scene.verify_ledger(SECOND, &others).await?;
+    print_summary("cut from everything but its clients", &run, &report);
+    assert_one_writer(&report);
+    assert_outage_within(&report, MAX_OUTAGE);
     assert!(!is_writable(&stack, FIRST).await?, "and stays fenced");
-    lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
+    assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     stack.down().await?;
     Ok(())
 }
@@ -45,7 +45,7 @@ async fn a_primary_cut_from_all_but_its_clients_fences_itself() -> TestResult {
 /// spec: X-LEASE-01, X-LEASE-02, SB-01, SB-02. report: B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_nothing_reaches_is_replaced() -> TestResult {
-    Box::pin(one_way("cut-requests", Direction::ToServer)).await
+    Box::pin(run_one_way_partition("cut-requests", Direction::ToServer)).await
 }
 
 /// A primary is replaced safely when a one-way partition drops replies: renewals and peer promises succeed, but the
@@ -53,21 +53,21 @@ async fn a_primary_that_nothing_reaches_is_replaced() -> TestResult {
 /// spec: X-LEASE-01, X-LEASE-02, SB-01, SB-02. report: B43, B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_hears_nothing_is_replaced() -> TestResult {
-    Box::pin(one_way("cut-answers", Direction::ToClient)).await
+    Box::pin(run_one_way_partition("cut-answers", Direction::ToClient)).await
 }
 
-async fn one_way(hint: &str, direction: Direction) -> TestResult {
-    let mut scene = Scene::set(StackOptions::for_test(hint).with_defaults().with_lines()).await?;
-    scene.stack.lines()?.cut_one_way(&Line::ALL, direction);
-    let run = scene.promoted().await?;
+async fn run_one_way_partition(hint: &str, direction: Direction) -> TestResult {
+    let mut scene = Fixture::start(StackOptions::for_test(hint).with_defaults().with_lines()).await?;
+    scene.stack.site_links()?.cut_one_way(&SiteLink::ALL, direction);
+    let run = scene.wait_for_promotion().await?;
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
     assert!(!is_writable(&scene.stack, FIRST).await?, "it has fenced itself");
-    let others = same_history(&scene.stack, SECOND, &[COPY]).await?;
-    let (stack, report) = scene.judged(SECOND, &others).await?;
-    tell(hint, &run, &report);
-    one_writer(&report);
-    outage_within(&report, BOUND);
-    lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
+    let others = sites_with_same_history(&scene.stack, SECOND, &[DR_SITE]).await?;
+    let (stack, report) = scene.verify_ledger(SECOND, &others).await?;
+    print_summary(hint, &run, &report);
+    assert_one_writer(&report);
+    assert_outage_within(&report, MAX_OUTAGE);
+    assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     stack.down().await?;
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_stack::lab::ProcessName;
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, EmergencyCause};
 use bloodraven_types::{Group, SiteState};
@@ -11,17 +11,17 @@ use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
 
 use crate::emergency::scene::{
-    COPY, FIRST, SECOND, Scene, TestResult, executed, is_writable, lost_no_more_than_diverged, one_writer,
-    outage_within, tell,
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
+    assert_outage_within, executed_gtids, is_writable, print_summary,
 };
-use crate::support::event;
+use crate::support::wait_for_event;
 
 /// Maximum write outage.
-const BOUND: Duration = Duration::from_secs(6);
+const MAX_OUTAGE: Duration = Duration::from_secs(6);
 /// Minimum number of writes that the candidate misses.
-const MISSED: u64 = 100;
+const MIN_MISSED_WRITES: u64 = 100;
 /// Timeout for the replicas and the publisher to converge on the new primary.
-const FOLLOW: Duration = Duration::from_secs(30);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// When mysqld dies under load, its sidecar releases the lease and the other candidate takes over within six seconds.
 /// The status, metrics, Events, labels, DNS record and replica all reflect the new primary, and the old primary comes
@@ -29,29 +29,29 @@ const FOLLOW: Duration = Duration::from_secs(30);
 /// spec: PF-TOP-01, PF-OBS-03, X-LEASE-01, SB-01. report: B40, B68, B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_primary_is_replaced() -> TestResult {
-    let mut scene = Scene::set(StackOptions::for_test("killed").with_defaults()).await?;
+    let mut scene = Fixture::start(StackOptions::for_test("killed").with_defaults()).await?;
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    let run = scene.promoted().await?;
+    let run = scene.wait_for_promotion().await?;
     assert_eq!(run.cause, EmergencyCause::PrimaryGone, "{run:#?}");
     assert_eq!(run.source_site.as_ref().map(|site| site.as_str()), Some(FIRST));
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
     assert_eq!(proof, Some(StopProof::LeaseReleased), "{run:#?}");
-    recorded(&scene.stack).await?;
-    follows(&scene.stack, COPY).await?;
+    assert_promotion_recorded(&scene.stack).await?;
+    wait_until_replicating(&scene.stack, DR_SITE).await?;
 
     scene.stack.lab().start(&ProcessName::mysql(FIRST)).await?;
     let seen = |group: &Group| state(group, FIRST) == Some(SiteState::ReadOnly);
     scene
         .stack
-        .wait_until("the old primary read-only", FOLLOW, seen)
+        .wait_until("the old primary read-only", CONVERGENCE_TIMEOUT, seen)
         .await?;
     assert!(!is_writable(&scene.stack, FIRST).await?);
-    let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
-    tell("mysqld SIGKILL", &run, &report);
-    one_writer(&report);
-    outage_within(&report, BOUND);
-    lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
+    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    print_summary("mysqld SIGKILL", &run, &report);
+    assert_one_writer(&report);
+    assert_outage_within(&report, MAX_OUTAGE);
+    assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     stack.down().await?;
     Ok(())
 }
@@ -60,32 +60,38 @@ async fn a_killed_primary_is_replaced() -> TestResult {
 /// spec: PF-TOP-01. report: B40
 #[tokio::test(flavor = "multi_thread")]
 async fn what_only_a_copy_has_survives() -> TestResult {
-    let mut scene = Scene::set(StackOptions::for_test("killed-behind").with_defaults()).await?;
+    let mut scene = Fixture::start(StackOptions::for_test("killed-behind").with_defaults()).await?;
     // The topology manager would restart the receiver thread.
-    let manager = scene.stack.leader(Program::TopologyManager).await?;
+    let manager = scene.stack.wait_for_leader(Component::TopologyManager).await?;
     scene.stack.pause_replica(manager)?;
     let mut session = scene.stack.lab().mysql(SECOND).await?;
     session.query_drop("STOP REPLICA IO_THREAD").await?;
-    let behind = executed(&scene.stack, SECOND).await?;
-    scene.stack.wait_for_writes(&scene.ledger, MISSED, FOLLOW).await?;
-    scene.stack.await_followers(FIRST, &[COPY], FOLLOW).await?;
+    let behind = executed_gtids(&scene.stack, SECOND).await?;
+    scene
+        .stack
+        .wait_for_writes(&scene.ledger, MIN_MISSED_WRITES, CONVERGENCE_TIMEOUT)
+        .await?;
+    scene
+        .stack
+        .await_replicas(FIRST, &[DR_SITE], CONVERGENCE_TIMEOUT)
+        .await?;
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    let kept = executed(&scene.stack, COPY).await?;
+    let kept = executed_gtids(&scene.stack, DR_SITE).await?;
     assert!(
-        kept.subtract(&behind).count() >= u128::from(MISSED / 2),
+        kept.subtract(&behind).count() >= u128::from(MIN_MISSED_WRITES / 2),
         "{kept} {behind}"
     );
     scene.stack.resume_replica(manager)?;
 
-    let run = scene.promoted().await?;
+    let run = scene.wait_for_promotion().await?;
     let from = run.relay.as_ref().and_then(|relay| relay.from_site.clone());
-    assert_eq!(from.as_ref().map(|site| site.as_str()), Some(COPY), "{run:#?}");
+    assert_eq!(from.as_ref().map(|site| site.as_str()), Some(DR_SITE), "{run:#?}");
     assert_eq!(run.left_behind, None);
-    assert!(executed(&scene.stack, SECOND).await?.contains(&kept));
-    let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
-    tell("mysqld SIGKILL beside a candidate that is behind", &run, &report);
-    one_writer(&report);
-    outage_within(&report, BOUND);
+    assert!(executed_gtids(&scene.stack, SECOND).await?.contains(&kept));
+    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    print_summary("mysqld SIGKILL beside a candidate that is behind", &run, &report);
+    assert_one_writer(&report);
+    assert_outage_within(&report, MAX_OUTAGE);
     stack.down().await?;
     Ok(())
 }
@@ -96,7 +102,7 @@ fn state(group: &Group, site: &str) -> Option<SiteState> {
 }
 
 /// Checks that the status, metrics, Events, DNS record and Service all reflect the new primary.
-async fn recorded(stack: &Stack) -> TestResult {
+async fn assert_promotion_recorded(stack: &Stack) -> TestResult {
     let named = |group: &Group| {
         group
             .status
@@ -104,7 +110,9 @@ async fn recorded(stack: &Stack) -> TestResult {
             .as_ref()
             .is_some_and(|site| site.as_str() == SECOND)
     };
-    let group = stack.wait_until("the new active site", FOLLOW, named).await?;
+    let group = stack
+        .wait_until("the new active site", CONVERGENCE_TIMEOUT, named)
+        .await?;
     let last = group.status.last_failover.clone().ok_or("no lastFailover")?;
     assert_eq!(last.target.as_str(), SECOND);
     let watermark = last.promotion_gtid_executed.ok_or("no promotionGtidExecuted")?;
@@ -123,10 +131,12 @@ async fn recorded(stack: &Stack) -> TestResult {
             &[target, ("result", "promoted")],
         ),
     ] {
-        stack.counts(Program::StatusWriter, metric, labels, 1).await?;
+        stack
+            .wait_for_counter(Component::StatusWriter, metric, labels, 1)
+            .await?;
     }
     for reason in ["EmergencyFailoverStarted", "FailoverExecuted"] {
-        event(stack, reason, "").await?;
+        wait_for_event(stack, reason, "").await?;
     }
     let records = stack
         .kubectl([
@@ -152,7 +162,7 @@ async fn recorded(stack: &Stack) -> TestResult {
 }
 
 /// Waits until `site` replicates from the new primary.
-async fn follows(stack: &Stack, site: &str) -> TestResult {
+async fn wait_until_replicating(stack: &Stack, site: &str) -> TestResult {
     let at_new = format!(":{}", stack.lab().site(SECOND)?.port);
     let converged = |group: &Group| {
         let known = group.status.sites.iter().find(|known| known.name == site);
@@ -163,7 +173,7 @@ async fn follows(stack: &Stack, site: &str) -> TestResult {
         })
     };
     stack
-        .wait_until("the follower at the new primary", FOLLOW, converged)
+        .wait_until("the follower at the new primary", CONVERGENCE_TIMEOUT, converged)
         .await?;
     Ok(())
 }

@@ -6,34 +6,35 @@ use bloodraven_stack::StackOptions;
 use bloodraven_stack::lab::ProcessName;
 
 use crate::emergency::scene::{
-    COPY, FIRST, SECOND, Scene, TestResult, is_writable, lost_no_more_than_diverged, one_writer, outage_within, tell,
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
+    assert_outage_within, is_writable, print_summary,
 };
 use crate::emergency::sidecars;
 use crate::support::{events, eventually, is_a_cut_login};
 
 /// Duration of the outage.
-const AWAY: Duration = Duration::from_secs(60);
+const OUTAGE_DURATION: Duration = Duration::from_secs(60);
 /// The NATS server numbers.
-const BUS: [u8; 3] = [1, 2, 3];
+const NATS_SERVERS: [u8; 3] = [1, 2, 3];
 /// The longest gap between writes that an application does not notice as an outage.
-const UNNOTICED: Duration = Duration::from_secs(3);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
 
 /// During a one-minute API server outage, the failsafe of the other candidate's sidecar keeps the primary writable and
 /// no site is promoted. The test then reuses the stack to kill the primary's sidecar.
 /// spec: X-LEASE-02, SB-01. report: B43, B45
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_go_on_without_the_api_server() -> TestResult {
-    let scene = Scene::set(StackOptions::for_test("no-api-server").with_defaults()).await?;
+    let scene = Fixture::start(StackOptions::for_test("no-api-server").with_defaults()).await?;
     scene.stack.lab().kill(&ProcessName::KubeApiserver).await?;
-    tokio::time::sleep(AWAY).await;
+    tokio::time::sleep(OUTAGE_DURATION).await;
     scene.stack.lab().start(&ProcessName::KubeApiserver).await?;
-    scene.stack.settled().await?;
-    let group = scene.stack.record().await?;
+    scene.stack.wait_until_settled().await?;
+    let group = scene.stack.read_group().await?;
     assert_eq!(group.status.emergency, None, "no site was promoted");
     assert!(is_writable(&scene.stack, FIRST).await?);
-    let (stack, report) = scene.judged(FIRST, &[SECOND, COPY]).await?;
+    let (stack, report) = scene.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
-    outage_within(&report, UNNOTICED);
+    assert_outage_within(&report, MAX_WRITE_GAP);
     sidecars::a_killed_sidecar_loses_no_write(stack).await?.down().await?;
     Ok(())
 }
@@ -43,26 +44,26 @@ async fn writes_go_on_without_the_api_server() -> TestResult {
 /// spec: PF-TOP-01, SB-01. report: B53, B54
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emergency_without_the_bus_says_what_it_waits_for() -> TestResult {
-    let mut scene = Scene::set(StackOptions::for_test("no-bus").with_defaults()).await?;
+    let mut scene = Fixture::start(StackOptions::for_test("no-bus").with_defaults()).await?;
     let stopped = Instant::now();
-    for number in BUS {
+    for number in NATS_SERVERS {
         scene.stack.lab().kill(&ProcessName::Nats(number)).await?;
     }
     let quiet = scene.ledger.running.acknowledged();
-    tokio::time::sleep(AWAY / 2).await;
+    tokio::time::sleep(OUTAGE_DURATION / 2).await;
     assert!(scene.ledger.running.acknowledged() > quiet + 1_000, "writes go on");
     let died = scene.ledger.running.now();
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    waits_for_the_bus(&scene).await?;
-    tokio::time::sleep(AWAY.saturating_sub(stopped.elapsed())).await;
-    assert_eq!(scene.stack.record().await?.status.emergency, None);
-    for number in BUS {
+    wait_for_bus_wait_event(&scene).await?;
+    tokio::time::sleep(OUTAGE_DURATION.saturating_sub(stopped.elapsed())).await;
+    assert_eq!(scene.stack.read_group().await?.status.emergency, None);
+    for number in NATS_SERVERS {
         scene.stack.lab().start(&ProcessName::Nats(number)).await?;
     }
-    let run = scene.promoted().await?;
-    let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
-    tell("mysqld SIGKILL without the bus", &run, &report);
-    one_writer(&report);
+    let run = scene.wait_for_promotion().await?;
+    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    print_summary("mysqld SIGKILL without the bus", &run, &report);
+    assert_one_writer(&report);
     let longest = report
         .outages
         .iter()
@@ -70,17 +71,17 @@ async fn an_emergency_without_the_bus_says_what_it_waits_for() -> TestResult {
         .map(|outage| outage.ms);
     let longest = longest.fold(0.0, f64::max);
     assert!(
-        longest < UNNOTICED.as_secs_f64() * 1000.0,
+        longest < MAX_WRITE_GAP.as_secs_f64() * 1000.0,
         "{longest} ms without a write before the primary died"
     );
     stack.lab().start(&ProcessName::mysql(FIRST)).await?;
-    lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
-    stack.down_where(is_a_cut_login).await?;
+    assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
+    stack.down_ignoring(is_a_cut_login).await?;
     Ok(())
 }
 
 /// Waits for the Event which reports that the emergency failover is waiting for the bus.
-async fn waits_for_the_bus(scene: &Scene) -> TestResult {
+async fn wait_for_bus_wait_event(scene: &Fixture) -> TestResult {
     eventually("the Event about the bus", Duration::from_secs(20), async || {
         let waits = events(&scene.stack, "EmergencyFailoverWaiting").await?;
         Ok(waits.iter().any(|event| event.message.contains("bus")).then_some(()))

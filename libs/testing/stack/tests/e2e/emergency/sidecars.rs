@@ -8,13 +8,14 @@ use bloodraven_types::Group;
 use bloodraven_types::enums::EmergencyWaitReason;
 
 use crate::emergency::scene::{
-    COPY, FIRST, SECOND, Scene, TestResult, is_writable, lost_no_more_than_diverged, one_writer, tell,
+    DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer, is_writable,
+    print_summary,
 };
 
 /// Timeout for the wait to appear in the status.
-const RECORDED: Duration = Duration::from_secs(20);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the primary to become writable again: longer than a lease plus the sidecar's self-test.
-const AGAIN: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An absent sidecar, on the primary or on the candidate, never results in a second writer.
 #[tokio::test(flavor = "multi_thread")]
@@ -29,14 +30,14 @@ async fn an_absent_sidecar_makes_no_second_writer() -> TestResult {
 /// and promotes the candidate only once the sidecar is back.
 /// spec: PF-TOP-01, X-LEASE-02, X-LEASE-03
 async fn a_candidate_without_its_sidecar_is_waited_for(stack: Stack) -> TestResult<Stack> {
-    let mut scene = Scene::on(stack).await?;
+    let mut scene = Fixture::start_on(stack).await?;
     scene.stack.kill_sidecar(SECOND).await?;
     scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
     let waits = |group: &Group| {
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::ConsentMissing))
     };
-    let group = scene.stack.wait_until("the wait", RECORDED, waits).await?;
+    let group = scene.stack.wait_until("the wait", STATUS_TIMEOUT, waits).await?;
     let detail = group.status.emergency.as_ref().and_then(|run| run.wait_detail.clone());
     assert!(
         detail.is_some_and(|detail| detail.contains("sidecar")),
@@ -44,12 +45,12 @@ async fn a_candidate_without_its_sidecar_is_waited_for(stack: Stack) -> TestResu
         group.status.emergency
     );
     scene.stack.start_sidecar(SECOND)?;
-    let run = scene.promoted().await?;
-    let (stack, report) = scene.judged(SECOND, &[COPY]).await?;
-    tell("mysqld SIGKILL, the candidate's sidecar away", &run, &report);
-    one_writer(&report);
+    let run = scene.wait_for_promotion().await?;
+    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    print_summary("mysqld SIGKILL, the candidate's sidecar away", &run, &report);
+    assert_one_writer(&report);
     stack.lab().start(&ProcessName::mysql(FIRST)).await?;
-    lost_no_more_than_diverged(&stack, &report, FIRST, SECOND).await?;
+    assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
     Ok(stack)
 }
 
@@ -57,44 +58,47 @@ async fn a_candidate_without_its_sidecar_is_waited_for(stack: Stack) -> TestResu
 /// no lost write and no second writer.
 /// spec: X-LEASE-03, SB-01. report: B70
 pub(super) async fn a_killed_sidecar_loses_no_write(stack: Stack) -> TestResult<Stack> {
-    let scene = Scene::on(stack).await?;
+    let scene = Fixture::start_on(stack).await?;
     scene.stack.kill_sidecar(FIRST).await?;
-    no_site_writes(&scene.stack).await?;
+    wait_for_no_active_site(&scene.stack).await?;
     scene.stack.start_sidecar(FIRST)?;
-    writes_again(&scene).await?;
-    clean(scene).await
+    wait_for_writes(&scene).await?;
+    assert_no_loss(scene).await
 }
 
 /// When the primary's sidecar resumes after mysqld has fenced itself, the primary becomes writable again, with no lost
 /// write and no second writer. The sidecar only releases its lease; the topology manager removes the fence.
 /// spec: X-LEASE-03, SB-01. report: B42
 async fn a_paused_sidecar_loses_no_write(stack: Stack) -> TestResult<Stack> {
-    let scene = Scene::on(stack).await?;
+    let scene = Fixture::start_on(stack).await?;
     scene.stack.pause_sidecar(FIRST)?;
-    no_site_writes(&scene.stack).await?;
+    wait_for_no_active_site(&scene.stack).await?;
     scene.stack.resume_sidecar(FIRST)?;
-    writes_again(&scene).await?;
-    clean(scene).await
+    wait_for_writes(&scene).await?;
+    assert_no_loss(scene).await
 }
 
 /// Waits until the status shows no active site.
-async fn no_site_writes(stack: &Stack) -> TestResult {
+async fn wait_for_no_active_site(stack: &Stack) -> TestResult {
     let none_active = |group: &Group| group.status.active_site.is_none();
-    stack.wait_until("no active site", RECORDED, none_active).await?;
+    stack.wait_until("no active site", STATUS_TIMEOUT, none_active).await?;
     assert!(!is_writable(stack, FIRST).await?);
     Ok(())
 }
 
 /// Waits until the primary accepts writes again.
-async fn writes_again(scene: &Scene) -> TestResult {
-    scene.stack.wait_for_writes(&scene.ledger, 300, AGAIN).await?;
+async fn wait_for_writes(scene: &Fixture) -> TestResult {
+    scene
+        .stack
+        .wait_for_writes(&scene.ledger, 300, RECOVERY_TIMEOUT)
+        .await?;
     assert!(is_writable(&scene.stack, FIRST).await?);
     Ok(())
 }
 
 /// Asserts that every server has every acknowledged write.
-async fn clean(scene: Scene) -> TestResult<Stack> {
-    let (stack, report) = scene.judged(FIRST, &[SECOND, COPY]).await?;
+async fn assert_no_loss(scene: Fixture) -> TestResult<Stack> {
+    let (stack, report) = scene.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
     Ok(stack)
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_messages::latest::Payload;
 use bloodraven_stack::lab::MysqlAccount;
-use bloodraven_stack::{Asked, Stack, StackOptions};
+use bloodraven_stack::{FailoverRequest, Stack, StackOptions};
 use bloodraven_types::{Fact, Group, Outcome, Timestamp, WaitReason};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
@@ -12,7 +12,8 @@ use serde_json::json;
 
 use crate::ends::writer::Writer;
 use crate::support::{
-    SOON, TestResult, Watch, as_root, end, end_of, event, eventually, goes_on, is_active, judge, writable_sites,
+    TestResult, WAIT_TIMEOUT, WritableWatch, as_root, eventually, outcome_and_reason, verify_ledger, wait_for_event,
+    wait_for_run, wait_for_write, wait_until_active, writable_sites,
 };
 
 /// An idle session's table lock and a long update each delay the request and are named in the status; the source stays
@@ -36,9 +37,9 @@ async fn what_would_hold_a_fence_up_is_waited_for_in_admission() -> TestResult {
 
     let mut locking = Conn::new(stack.lab().mysql_opts("iad", MysqlAccount::App)?).await?;
     locking.query_drop("LOCK TABLES app.held WRITE").await?;
-    let watch = Watch::start(&stack, "iad")?;
-    let asked = stack.annotate("pdx").await?;
-    waits_for(
+    let watch = WritableWatch::start(&stack, "iad")?;
+    let asked = stack.request_failover("pdx").await?;
+    wait_until_blocked_by(
         &stack,
         &asked,
         &format!("session {} of app: LOCK TABLES app.held WRITE", locking.id()),
@@ -46,15 +47,15 @@ async fn what_would_hold_a_fence_up_is_waited_for_in_admission() -> TestResult {
     .await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_unfenced(&stack, &asked, watch).await?;
-    goes_on(&ledger).await?;
+    wait_for_write(&ledger).await?;
     // The session was not killed: it still responds and still holds its lock.
     locking.query_drop("UPDATE app.held SET slept = 1").await?;
     locking.query_drop("UNLOCK TABLES").await?;
     locking.disconnect().await?;
-    let run = end_of(&stack, &asked, Duration::from_secs(20)).await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    let run = wait_for_run(&stack, &asked, Duration::from_secs(20)).await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     assert_eq!(writable_sites(&stack).await?, ["pdx"]);
-    is_active(&stack, "pdx").await?;
+    wait_until_active(&stack, "pdx").await?;
 
     let mut updating = Conn::new(stack.lab().mysql_opts("pdx", MysqlAccount::App)?).await?;
     let id = updating.id();
@@ -64,27 +65,27 @@ async fn what_would_hold_a_fence_up_is_waited_for_in_admission() -> TestResult {
     let statement = "UPDATE app.held SET slept = 2 + GET_LOCK('update', 120)";
     let update = tokio::spawn(async move { updating.query_drop(statement).await });
     // A statement counts as long after a second.
-    eventually("the update being a long one", SOON, async || {
+    eventually("the update being a long one", WAIT_TIMEOUT, async || {
         let query =
             format!("SELECT 1 FROM performance_schema.processlist WHERE id = {id} AND command = 'Query' AND time >= 2");
         Ok(root.query_first::<u8, _>(query).await?)
     })
     .await?;
-    let watch = Watch::start(&stack, "pdx")?;
-    let asked = stack.annotate("iad").await?;
-    waits_for(&stack, &asked, &format!("session {id} of app: UPDATE")).await?;
+    let watch = WritableWatch::start(&stack, "pdx")?;
+    let asked = stack.request_failover("iad").await?;
+    wait_until_blocked_by(&stack, &asked, &format!("session {id} of app: UPDATE")).await?;
     assert_unfenced(&stack, &asked, watch).await?;
     root.disconnect().await?;
     update.await??;
-    let run = end_of(&stack, &asked, Duration::from_secs(20)).await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    let run = wait_for_run(&stack, &asked, Duration::from_secs(20)).await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     assert_eq!(writable_sites(&stack).await?, ["iad"]);
-    judge(&stack, ledger).await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
 
-async fn waits_for(stack: &Stack, asked: &Asked, session: &str) -> TestResult {
+async fn wait_until_blocked_by(stack: &Stack, asked: &FailoverRequest, session: &str) -> TestResult {
     let waits = |group: &Group| {
         asked.run(group).is_some_and(|run| {
             run.admission.wait_reason == Some(WaitReason::FenceWouldBlock)
@@ -96,14 +97,14 @@ async fn waits_for(stack: &Stack, asked: &Asked, session: &str) -> TestResult {
         })
     };
     stack.wait_until(session, Duration::from_secs(10), waits).await?;
-    let delayed = event(stack, "PlannedFailoverAdmissionDelayed", session).await?;
+    let delayed = wait_for_event(stack, "PlannedFailoverAdmissionDelayed", session).await?;
     assert!(delayed.message.contains("FenceWouldBlock"), "{delayed:?}");
     Ok(())
 }
 
 /// Asserts that the run is still waiting, has recorded no fence, and that every probe found the source writable.
-async fn assert_unfenced(stack: &Stack, asked: &Asked, watch: Watch) -> TestResult {
-    let group = stack.record().await?;
+async fn assert_unfenced(stack: &Stack, asked: &FailoverRequest, watch: WritableWatch) -> TestResult {
+    let group = stack.read_group().await?;
     let run = asked.run(&group).ok_or("no run")?;
     assert!(run.fence.is_none() && run.result.is_none(), "{run:#?}");
     let looks = watch.stop();
@@ -123,24 +124,24 @@ async fn a_privileged_client_gets_no_row_past_the_fence() -> TestResult {
     let socket = stack.lab().site("iad")?.socket.display().to_string();
     let root = OptsBuilder::default().user(Some("root")).socket(Some(socket));
     let client = Writer::start(root.into(), "privileged", "");
-    client.goes_on().await?;
+    client.wait_for_write().await?;
 
-    let asked = stack.annotate("pdx").await?;
-    let run = end_of(&stack, &asked, Duration::from_secs(30)).await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    let asked = stack.request_failover("pdx").await?;
+    let run = wait_for_run(&stack, &asked, Duration::from_secs(30)).await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let drain = run.drain.as_ref().ok_or("no drain")?;
     assert_eq!(drain.remaining_connections, Some(1), "{drain:?}");
     assert_eq!(writable_sites(&stack).await?, ["pdx"]);
-    let refused = client.so_far().refused.len();
-    eventually("the client still writing in vain", SOON, async || {
-        Ok((client.so_far().refused.len() > refused).then_some(()))
+    let refused = client.snapshot().refused.len();
+    eventually("the client still writing in vain", WAIT_TIMEOUT, async || {
+        Ok((client.snapshot().refused.len() > refused).then_some(()))
     })
     .await?;
     let written = client.stop().await?;
     let (_, error) = written.refused.last().ok_or("nothing was refused")?;
     assert!(error.contains("super-read-only"), "{error}");
 
-    let fenced = fence_read_back(&stack, run.run_id).await?;
+    let fenced = fence_verified_at(&stack, run.run_id).await?;
     let (_, last) = *written.acknowledged.last().ok_or("nothing was acknowledged")?;
     println!(
         "{} rows, the last at {}, fenced at {}",
@@ -154,15 +155,15 @@ async fn a_privileged_client_gets_no_row_past_the_fence() -> TestResult {
         "a row sent at {last:?} was acknowledged, fenced at {fenced:?}"
     );
     let mut target = stack.lab().mysql("pdx").await?;
-    written.is_kept_by(&mut target, "privileged").await?;
+    written.assert_stored_on(&mut target, "privileged").await?;
     target.disconnect().await?;
-    judge(&stack, ledger).await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
 
 /// Returns the time at which the fencer reported the verified fence.
-async fn fence_read_back(stack: &Stack, run: bloodraven_types::RunId) -> TestResult<Timestamp> {
+async fn fence_verified_at(stack: &Stack, run: bloodraven_types::RunId) -> TestResult<Timestamp> {
     let timeline = stack.timeline(run).await?;
     let told = timeline.messages.iter().find_map(|message| {
         let fenced = matches!(&message.payload, Payload::Fact(Fact::Fenced(_)));

@@ -6,9 +6,10 @@ use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::{Outcome, PlannedFailover, Reason};
 use serde_json::{Value, json};
 
-use crate::ends::rolled_back::{WRITABLE_AGAIN, held};
+use crate::ends::rolled_back::{MAX_ROLLBACK_OUTAGE, run_with_delayed_target};
 use crate::support::{
-    TestResult, as_root, catch_up, end, goes_on, is_active, judge, let_go, mysqld, patch_spec, writable_sites,
+    TestResult, as_root, catch_up, mysqld, outcome_and_reason, patch_spec, remove_delay, verify_ledger, wait_for_write,
+    wait_until_active, writable_sites,
 };
 use crate::topology::writers;
 
@@ -17,7 +18,7 @@ use crate::topology::writers;
 async fn faults_beside_a_waiting_run() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("capped").with_gates()).await?;
     writes_are_back_soon_after_a_failure(&stack).await?;
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
     writers::a_writable_disaster_recovery_site_is_fenced(&stack).await?;
     stack.down().await?;
     Ok(())
@@ -29,14 +30,14 @@ async fn faults_beside_a_waiting_run() -> TestResult {
 /// spec: PF-PRO-04, PF-PRO-05, PF-RBK-01, PF-RBK-03. report: B27
 async fn writes_are_back_soon_after_a_failure(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    let (run, again) = held(stack, "pdx", async |stack| {
+    let (run, again) = run_with_delayed_target(stack, "pdx", async |stack| {
         stack.lab().pause(&mysqld("ord")).await?;
-        let_go(stack, "pdx", "iad").await
+        remove_delay(stack, "pdx", "iad").await
     })
     .await?;
     stack.lab().resume(&mysqld("ord")).await?;
-    capped(stack, &run, again, Reason::PeerUnreadable).await?;
-    goes_on(&ledger).await?;
+    assert_outage_capped(stack, &run, again, Reason::PeerUnreadable).await?;
+    wait_for_write(&ledger).await?;
 
     let roles = [
         ("iad", "PrimaryCandidate"),
@@ -48,36 +49,40 @@ async fn writes_are_back_soon_after_a_failure(stack: &Stack) -> TestResult {
         ("pdx", "DisasterRecovery"),
         ("ord", "PrimaryCandidate"),
     ];
-    let (run, again) = held(stack, "pdx", async |stack| {
+    let (run, again) = run_with_delayed_target(stack, "pdx", async |stack| {
         set_roles(stack, &demoted).await?;
-        let_go(stack, "pdx", "iad").await
+        remove_delay(stack, "pdx", "iad").await
     })
     .await?;
     set_roles(stack, &roles).await?;
-    capped(stack, &run, again, Reason::TargetNotPromotable).await?;
-    goes_on(&ledger).await?;
+    assert_outage_capped(stack, &run, again, Reason::TargetNotPromotable).await?;
+    wait_for_write(&ledger).await?;
 
-    let (run, again) = held(stack, "pdx", async |stack| {
+    let (run, again) = run_with_delayed_target(stack, "pdx", async |stack| {
         as_root(
             stack,
             "iad",
             &["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"],
         )
         .await?;
-        let_go(stack, "pdx", "iad").await
+        remove_delay(stack, "pdx", "iad").await
     })
     .await?;
-    capped(stack, &run, again, Reason::SourceUnfenced).await?;
-    goes_on(&ledger).await?;
-    judge(stack, ledger).await?;
+    assert_outage_capped(stack, &run, again, Reason::SourceUnfenced).await?;
+    wait_for_write(&ledger).await?;
+    verify_ledger(stack, ledger).await?;
     Ok(())
 }
 
-async fn capped(stack: &Stack, run: &PlannedFailover, again: Duration, reason: Reason) -> TestResult {
-    assert_eq!(end(run), Some((Outcome::RolledBack, Some(reason))), "{run:#?}");
-    assert!(again < WRITABLE_AGAIN, "{reason}: writable again after {again:?}");
+async fn assert_outage_capped(stack: &Stack, run: &PlannedFailover, again: Duration, reason: Reason) -> TestResult {
+    assert_eq!(
+        outcome_and_reason(run),
+        Some((Outcome::RolledBack, Some(reason))),
+        "{run:#?}"
+    );
+    assert!(again < MAX_ROLLBACK_OUTAGE, "{reason}: writable again after {again:?}");
     assert_eq!(writable_sites(stack).await?, ["iad"]);
-    is_active(stack, "iad").await?;
+    wait_until_active(stack, "iad").await?;
     catch_up(stack, "pdx", "iad").await?;
     catch_up(stack, "ord", "iad").await
 }

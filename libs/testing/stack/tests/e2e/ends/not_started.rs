@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::{Outcome, PlannedFailover, Reason};
 
-use crate::support::{TestResult, ask, counted, end, event, is_active, judge, request_is_removed, writable_sites};
+use crate::support::{
+    TestResult, outcome_and_reason, run_failover, verify_ledger, wait_for_event, wait_for_failover_count,
+    wait_for_request_removal, wait_until_active, writable_sites,
+};
 
 fn not_started(reason: Reason) -> Option<(Outcome, Option<Reason>)> {
     Some((Outcome::NotStarted, Some(reason)))
@@ -30,15 +33,15 @@ async fn requests_that_cannot_begin() -> TestResult {
         ("sjc", Reason::UnknownSite, "\"sjc\" is not in spec.sites"),
         ("ord", Reason::TargetNotPromotable, "\"ord\" is not a PrimaryCandidate"),
     ] {
-        let run = ask(&stack, target).await?;
-        assert_eq!(end(&run), not_started(reason), "{run:#?}");
+        let run = run_failover(&stack, target).await?;
+        assert_eq!(outcome_and_reason(&run), not_started(reason), "{run:#?}");
         assert_untouched(&run);
-        request_is_removed(&stack).await?;
-        let rejected = event(&stack, "PlannedFailoverRejected", detail).await?;
+        wait_for_request_removal(&stack).await?;
+        let rejected = wait_for_event(&stack, "PlannedFailoverRejected", detail).await?;
         assert_eq!(rejected.kind, "Warning");
-        counted(&stack, target, "not-started", 1).await?;
+        wait_for_failover_count(&stack, target, "not-started", 1).await?;
     }
-    let before = stack.record().await?.run().cloned();
+    let before = stack.read_group().await?.run().cloned();
     let mut counts = BTreeMap::new();
     for (value, site) in [
         ("pdx:maxLagWait=2h", "pdx"),
@@ -48,22 +51,26 @@ async fn requests_that_cannot_begin() -> TestResult {
         ("pdx:maxLagWait=2 s", "pdx"),
         (":maxLagWait=5s", "invalid"),
     ] {
-        stack.annotate(value).await?;
-        let group = request_is_removed(&stack).await?;
+        stack.request_failover(value).await?;
+        let group = wait_for_request_removal(&stack).await?;
         assert_eq!(group.run(), before.as_ref(), "{value} changed the block");
-        event(&stack, "PlannedFailoverRejected", value).await?;
+        wait_for_event(&stack, "PlannedFailoverRejected", value).await?;
         let count = counts.entry(site).and_modify(|count| *count += 1).or_insert(1_u64);
-        counted(&stack, site, "not-started", *count).await?;
+        wait_for_failover_count(&stack, site, "not-started", *count).await?;
     }
-    skip(&stack, "iad").await?;
+    assert_request_skipped(&stack, "iad").await?;
     assert_eq!(writable_sites(&stack).await?, ["iad"]);
 
-    let moved = ask(&stack, "pdx").await?;
-    assert_eq!(end(&moved), Some((Outcome::Succeeded, None)), "{moved:#?}");
-    is_active(&stack, "pdx").await?;
-    skip(&stack, "pdx").await?;
+    let moved = run_failover(&stack, "pdx").await?;
+    assert_eq!(
+        outcome_and_reason(&moved),
+        Some((Outcome::Succeeded, None)),
+        "{moved:#?}"
+    );
+    wait_until_active(&stack, "pdx").await?;
+    assert_request_skipped(&stack, "pdx").await?;
     assert_eq!(writable_sites(&stack).await?, ["pdx"]);
-    let report = judge(&stack, ledger).await?;
+    let report = verify_ledger(&stack, ledger).await?;
     assert_eq!(
         report.period_count, 2,
         "the primary was not touched by what was refused"
@@ -73,11 +80,11 @@ async fn requests_that_cannot_begin() -> TestResult {
 }
 
 /// Requests a failover to the active site and checks that the only effect is an Event.
-async fn skip(stack: &Stack, site: &str) -> TestResult {
-    let before = stack.record().await?;
-    stack.annotate(site).await?;
-    let after = request_is_removed(stack).await?;
-    let skipped = event(stack, "PlannedFailoverSkipped", &format!("\"{site}\"")).await?;
+async fn assert_request_skipped(stack: &Stack, site: &str) -> TestResult {
+    let before = stack.read_group().await?;
+    stack.request_failover(site).await?;
+    let after = wait_for_request_removal(stack).await?;
+    let skipped = wait_for_event(stack, "PlannedFailoverSkipped", &format!("\"{site}\"")).await?;
     assert_eq!(skipped.kind, "Normal");
     assert_eq!(after.run(), before.run(), "the block is kept");
     Ok(())

@@ -8,11 +8,14 @@ use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::{Outcome, StepState, Warning};
 use serde_json::{Value, json};
 
-use crate::ends::succeeded::dns_flips_are;
-use crate::support::{RUN, TestResult, ask, end, event, eventually, goes_on, judge, patch_spec};
+use crate::ends::succeeded::wait_for_dns_flips;
+use crate::support::{
+    RUN_TIMEOUT, TestResult, eventually, outcome_and_reason, patch_spec, run_failover, verify_ledger, wait_for_event,
+    wait_for_write,
+};
 
 /// Timeout for a repair, or for the cleanup after a group is deleted.
-const REPAIR: Duration = Duration::from_secs(60);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// The taint of the group.
 const TAINT: &str = "shipstream.io/db-readonly-orders";
 
@@ -26,43 +29,52 @@ async fn the_name_server_and_the_nodes_follow_there_and_back() -> TestResult {
     options.lab = options.lab.with_knot();
     let stack = Stack::up(options).await?;
     publish_everywhere(&stack).await?;
-    eventually("the first record", REPAIR, async || named(&stack, "192.0.2.10")).await?;
-    tainted(&stack, &["pdx-node"]).await?;
+    eventually("the first record", REPAIR_TIMEOUT, async || {
+        check_dns_address(&stack, "192.0.2.10")
+    })
+    .await?;
+    wait_for_taints(&stack, &["pdx-node"]).await?;
     let ledger = stack.start_ledger().await?;
-    goes_on(&ledger).await?;
+    wait_for_write(&ledger).await?;
 
-    let run = ask(&stack, "pdx").await?;
-    assert!(named(&stack, "2001:db8::20")?.is_some(), "a published record answers");
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    let run = run_failover(&stack, "pdx").await?;
+    assert!(
+        check_dns_address(&stack, "2001:db8::20")?.is_some(),
+        "a published record answers"
+    );
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     assert_eq!(
         run.dns.as_ref().map(|dns| dns.state),
         Some(StepState::Applied),
         "{run:#?}"
     );
-    tainted(&stack, &["iad-node"]).await?;
-    goes_on(&ledger).await?;
+    wait_for_taints(&stack, &["iad-node"]).await?;
+    wait_for_write(&ledger).await?;
 
     stack.lab().kill(&ProcessName::Knot).await?;
-    let run = ask(&stack, "iad").await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    let run = run_failover(&stack, "iad").await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let warnings = run.result.as_ref().map(|result| result.warnings.clone());
     assert_eq!(warnings, Some(vec![Warning::DNSUpdateFailed]));
     let dns = run.dns.as_ref().ok_or("no dns")?;
     assert_eq!(dns.state, StepState::Failed);
     let told = dns.last_error.clone().unwrap_or_default();
     assert!(told.contains("cannot be reached"), "{told}");
-    event(&stack, "PlannedFailoverDNSUpdateFailed", "\"iad\" is promoted").await?;
-    goes_on(&ledger).await?;
-    tainted(&stack, &["pdx-node"]).await?;
+    wait_for_event(&stack, "PlannedFailoverDNSUpdateFailed", "\"iad\" is promoted").await?;
+    wait_for_write(&ledger).await?;
+    wait_for_taints(&stack, &["pdx-node"]).await?;
     stack.lab().start(&ProcessName::Knot).await?;
-    eventually("the repaired record", REPAIR, async || named(&stack, "192.0.2.10")).await?;
+    eventually("the repaired record", REPAIR_TIMEOUT, async || {
+        check_dns_address(&stack, "192.0.2.10")
+    })
+    .await?;
     // The first change went through the DNSEndpoint, the later ones through the name server.
-    dns_flips_are(&stack, 3, 1).await?;
+    wait_for_dns_flips(&stack, 3, 1).await?;
 
-    let report = judge(&stack, ledger).await?;
+    let report = verify_ledger(&stack, ledger).await?;
     assert_eq!(report.period_count, 3, "there and back, and no other writer in between");
     stack.kubectl(["delete", "mfg", "orders"]).await?;
-    tainted(&stack, &[]).await?;
+    wait_for_taints(&stack, &[]).await?;
     stack.down().await?;
     Ok(())
 }
@@ -112,7 +124,7 @@ async fn publish_everywhere(stack: &Stack) -> TestResult {
 }
 
 /// Whether the name server has this address for the group, and no other.
-fn named(stack: &Stack, address: &str) -> TestResult<Option<()>> {
+fn check_dns_address(stack: &Stack, address: &str) -> TestResult<Option<()>> {
     let zone = stack.lab().knotc(&["zone-read", "example.com"])?;
     let records: Vec<&str> = zone
         .lines()
@@ -123,19 +135,23 @@ fn named(stack: &Stack, address: &str) -> TestResult<Option<()>> {
 }
 
 /// Waits until these nodes and no other have the group's taint.
-async fn tainted(stack: &Stack, wanted: &[&str]) -> TestResult {
-    eventually(&format!("the taint on {wanted:?}"), REPAIR.max(RUN), async || {
-        let nodes = stack.kubectl(["get", "nodes", "--output", "json"]).await?;
-        let nodes: Value = serde_json::from_slice(&nodes.stdout)?;
-        let items = nodes.get("items").and_then(Value::as_array).into_iter().flatten();
-        let tainted = items.filter(|node| {
-            node.pointer("/spec/taints")
-                .is_some_and(|taints| taints.to_string().contains(TAINT))
-        });
-        let names: Vec<&str> = tainted
-            .filter_map(|node| node.pointer("/metadata/name").and_then(Value::as_str))
-            .collect();
-        Ok((names == wanted).then_some(()))
-    })
+async fn wait_for_taints(stack: &Stack, wanted: &[&str]) -> TestResult {
+    eventually(
+        &format!("the taint on {wanted:?}"),
+        REPAIR_TIMEOUT.max(RUN_TIMEOUT),
+        async || {
+            let nodes = stack.kubectl(["get", "nodes", "--output", "json"]).await?;
+            let nodes: Value = serde_json::from_slice(&nodes.stdout)?;
+            let items = nodes.get("items").and_then(Value::as_array).into_iter().flatten();
+            let tainted = items.filter(|node| {
+                node.pointer("/spec/taints")
+                    .is_some_and(|taints| taints.to_string().contains(TAINT))
+            });
+            let names: Vec<&str> = tainted
+                .filter_map(|node| node.pointer("/metadata/name").and_then(Value::as_str))
+                .collect();
+            Ok((names == wanted).then_some(()))
+        },
+    )
     .await
 }

@@ -8,12 +8,13 @@ use bloodraven_types::enums::ConvergenceReason;
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason};
 
 use crate::support::{
-    TestResult, Watch, as_root, ask, ask_held_back, counted, end, end_of, event, goes_on, is_active, judge, let_go,
-    mysqld, request_is_removed, writable_sites,
+    TestResult, WritableWatch, as_root, mysqld, outcome_and_reason, remove_delay, request_with_delayed_target,
+    run_failover, verify_ledger, wait_for_event, wait_for_failover_count, wait_for_request_removal, wait_for_run,
+    wait_for_write, wait_until_active, writable_sites,
 };
 
 /// How soon after the failing condition applications can write again.
-pub(crate) const WRITABLE_AGAIN: Duration = Duration::from_secs(15);
+pub(crate) const MAX_ROLLBACK_OUTAGE: Duration = Duration::from_secs(15);
 
 /// A target that lags, becomes unreachable or has an errant transaction causes a prompt rollback without a promotion.
 /// The divergence is reported and blocks further runs until the primary has the transaction too.
@@ -22,19 +23,19 @@ pub(crate) const WRITABLE_AGAIN: Duration = Duration::from_secs(15);
 async fn the_source_takes_writes_again() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("rolled-back").with_gates()).await?;
     let ledger = stack.start_ledger().await?;
-    let (run, again) = held(&stack, "pdx:maxLagWait=2s", async |_| Ok(())).await?;
+    let (run, again) = run_with_delayed_target(&stack, "pdx:maxLagWait=2s", async |_| Ok(())).await?;
     assert_eq!(run.settings.max_lag_wait.to_string(), "2s");
     assert_rolled_back(&stack, &run, Reason::LagTimeout).await?;
     // `maxLagWait` expires up to two seconds after the test sees the wait begin.
     assert!(
-        again < WRITABLE_AGAIN + Duration::from_secs(2),
+        again < MAX_ROLLBACK_OUTAGE + Duration::from_secs(2),
         "writable again after {again:?}"
     );
-    goes_on(&ledger).await?;
-    is_active(&stack, "iad").await?;
-    let_go(&stack, "pdx", "iad").await?;
+    wait_for_write(&ledger).await?;
+    wait_until_active(&stack, "iad").await?;
+    remove_delay(&stack, "pdx", "iad").await?;
 
-    let (run, again) = held(&stack, "pdx", async |stack| {
+    let (run, again) = run_with_delayed_target(&stack, "pdx", async |stack| {
         Ok(stack.lab().pause(&mysqld("pdx")).await?)
     })
     .await?;
@@ -47,28 +48,28 @@ async fn the_source_takes_writes_again() -> TestResult {
         "the loss window was not waited for: {again:?}"
     );
     assert!(
-        again < WRITABLE_AGAIN + Duration::from_secs(10),
+        again < MAX_ROLLBACK_OUTAGE + Duration::from_secs(10),
         "writable again after {again:?}"
     );
-    goes_on(&ledger).await?;
-    is_active(&stack, "iad").await?;
-    let_go(&stack, "pdx", "iad").await?;
+    wait_for_write(&ledger).await?;
+    wait_until_active(&stack, "iad").await?;
+    remove_delay(&stack, "pdx", "iad").await?;
 
-    let (run, again) = held(&stack, "pdx", errant_transaction).await?;
+    let (run, again) = run_with_delayed_target(&stack, "pdx", commit_errant_transaction).await?;
     assert_rolled_back(&stack, &run, Reason::DivergentTarget).await?;
-    assert!(again < WRITABLE_AGAIN, "writable again after {again:?}");
-    goes_on(&ledger).await?;
-    is_active(&stack, "iad").await?;
-    divergent_target(&stack).await?;
+    assert!(again < MAX_ROLLBACK_OUTAGE, "writable again after {again:?}");
+    wait_for_write(&ledger).await?;
+    wait_until_active(&stack, "iad").await?;
+    check_divergent_target(&stack).await?;
 
-    counted(&stack, "pdx", "rolled-back", 3).await?;
-    judge(&stack, ledger).await?;
+    wait_for_failover_count(&stack, "pdx", "rolled-back", 3).await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
 
 /// Creates an errant transaction on the target, as an administrator might by mistake.
-async fn errant_transaction(stack: &Stack) -> TestResult {
+async fn commit_errant_transaction(stack: &Stack) -> TestResult {
     let slip = [
         "SET GLOBAL super_read_only = OFF",
         "CREATE DATABASE slip",
@@ -79,14 +80,14 @@ async fn errant_transaction(stack: &Stack) -> TestResult {
 
 /// Requests a failover, delays the target and runs `happen` during the wait. Returns the finished run and the time from
 /// the end of `happen` until the source accepted writes again.
-pub(crate) async fn held(
+pub(crate) async fn run_with_delayed_target(
     stack: &Stack,
     value: &str,
     happen: impl AsyncFnOnce(&Stack) -> TestResult,
 ) -> TestResult<(PlannedFailover, Duration)> {
-    let watch = Watch::start(stack, "iad")?;
-    let asked = ask_held_back(stack, value).await?;
-    let group = stack.record().await?;
+    let watch = WritableWatch::start(stack, "iad")?;
+    let asked = request_with_delayed_target(stack, value).await?;
+    let group = stack.read_group().await?;
     let fenced = asked
         .run(&group)
         .and_then(|run| run.fence.as_ref())
@@ -94,8 +95,8 @@ pub(crate) async fn held(
     assert!(fenced, "the fenced set is on the record before anything waits for it");
     happen(stack).await?;
     let happened = Instant::now();
-    let run = end_of(stack, &asked, Duration::from_secs(60)).await?;
-    watch.sees_it_writable().await?;
+    let run = wait_for_run(stack, &asked, Duration::from_secs(60)).await?;
+    watch.wait_until_writable().await?;
     let looks = watch.stop();
     let last_fenced = looks
         .iter()
@@ -103,12 +104,19 @@ pub(crate) async fn held(
         .ok_or("the source was never fenced")?;
     let (again, _) = looks.get(last_fenced + 1).ok_or("the source is not writable")?;
     let again = again.saturating_duration_since(happened);
-    println!("{:?}: writable again {again:?} after what happened", end(&run));
+    println!(
+        "{:?}: writable again {again:?} after what happened",
+        outcome_and_reason(&run)
+    );
     Ok((run, again))
 }
 
 async fn assert_rolled_back(stack: &Stack, run: &PlannedFailover, reason: Reason) -> TestResult {
-    assert_eq!(end(run), Some((Outcome::RolledBack, Some(reason))), "{run:#?}");
+    assert_eq!(
+        outcome_and_reason(run),
+        Some((Outcome::RolledBack, Some(reason))),
+        "{run:#?}"
+    );
     assert!(
         run.promotion.is_none(),
         "nothing was announced to be done to the target: {run:#?}"
@@ -126,16 +134,16 @@ async fn assert_rolled_back(stack: &Stack, run: &PlannedFailover, reason: Reason
         [Phase::Failed, Phase::RollingBack, Phase::WaitingForLag],
         "the way back is announced first"
     );
-    event(stack, "PlannedFailoverRollbackStarted", reason.as_str()).await?;
-    event(stack, "PlannedFailoverFailed", &format!("RolledBack ({reason})")).await?;
-    let last = stack.record().await?.status.last_failover;
+    wait_for_event(stack, "PlannedFailoverRollbackStarted", reason.as_str()).await?;
+    wait_for_event(stack, "PlannedFailoverFailed", &format!("RolledBack ({reason})")).await?;
+    let last = stack.read_group().await?.status.last_failover;
     assert!(last.is_none(), "a run that was rolled back is no failover: {last:?}");
     Ok(())
 }
 
 /// Checks that the divergence appears in the status, blocks the next request, and clears once the primary has the
 /// transaction too.
-async fn divergent_target(stack: &Stack) -> TestResult {
+async fn check_divergent_target(stack: &Stack) -> TestResult {
     let blocked = |group: &Group| {
         let pdx = group.status.sites.iter().find(|site| site.name == "pdx");
         pdx.is_some_and(|pdx| pdx.source_convergence_reason == Some(ConvergenceReason::GTIDDiverged))
@@ -151,14 +159,14 @@ async fn divergent_target(stack: &Stack) -> TestResult {
         .ok_or("no pdx")?;
     let errant = pdx.divergent_gtid.clone().ok_or("no divergent set")?;
     assert_eq!(pdx.divergent_transaction_count, Some(1), "{errant}");
-    let refused = ask(stack, "pdx").await?;
+    let refused = run_failover(stack, "pdx").await?;
     assert_eq!(
-        end(&refused),
+        outcome_and_reason(&refused),
         Some((Outcome::NotStarted, Some(Reason::DivergentTarget))),
         "{refused:#?}"
     );
     assert!(refused.message.contains(&errant), "{}", refused.message);
-    request_is_removed(stack).await?;
+    wait_for_request_removal(stack).await?;
 
     let take_it = format!("SET gtid_next = '{errant}'");
     as_root(
@@ -171,9 +179,9 @@ async fn divergent_target(stack: &Stack) -> TestResult {
     stack
         .wait_until("the end of the divergence", Duration::from_secs(15), healed)
         .await?;
-    let_go(stack, "pdx", "iad").await?;
-    let run = ask(stack, "pdx").await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    remove_delay(stack, "pdx", "iad").await?;
+    let run = run_failover(stack, "pdx").await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     assert_eq!(writable_sites(stack).await?, ["pdx"]);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Group, Outcome, StepState, Warning};
 use mysql_async::OptsBuilder;
@@ -10,26 +10,26 @@ use serde_json::{Value, json};
 
 use crate::ends::writer::Writer;
 use crate::support::{
-    Follows, SOON, TestResult, as_root, ask, end, event, eventually, executed, follows, goes_on, is_active, judge,
-    writable_sites,
+    ReplicaSource, TestResult, WAIT_TIMEOUT, as_root, eventually, executed_gtids, outcome_and_reason, replica_source,
+    run_failover, verify_ledger, wait_for_event, wait_for_write, wait_until_active, writable_sites,
 };
 
 /// The name of the group's DNSEndpoint.
-const RECORD: &str = "bloodraven-orders";
+const DNS_ENDPOINT_NAME: &str = "bloodraven-orders";
 
 /// A failover under a load of tagged transactions loses nothing, and the replicas and the DNS record follow the new
 /// primary. If the publisher may not write the record, the run succeeds with a warning, clients find the primary by its
 /// label, and the record is updated once the permission is back.
 /// report: B04. spec: PF-PUB-01, PF-PUB-02, PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_dns_and_tagged_transactions_follow() -> TestResult {
+async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("succeeded")).await?;
     let ledger = stack.start_ledger().await?;
     let tagged = tagged_client(&stack).await?;
-    tagged.goes_on().await?;
+    tagged.wait_for_write().await?;
 
-    let run = ask(&stack, "pdx").await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    let run = run_failover(&stack, "pdx").await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     assert!(
         run.result.as_ref().is_some_and(|result| result.warnings.is_empty()),
         "{run:#?}"
@@ -42,22 +42,22 @@ async fn followers_dns_and_tagged_transactions_follow() -> TestResult {
         .and_then(|fence| fence.gtid_set.clone())
         .ok_or("no fenced set")?;
     assert!(fenced.contains(":sometag:"), "{fenced}");
-    goes_on(&ledger).await?;
-    tagged.goes_on().await?;
-    all_follow(&stack, "pdx", ["iad", "ord"]).await?;
-    record_names(&stack, "192.0.2.20").await?;
+    wait_for_write(&ledger).await?;
+    tagged.wait_for_write().await?;
+    wait_for_replicas(&stack, "pdx", ["iad", "ord"]).await?;
+    wait_for_dns_address(&stack, "192.0.2.20").await?;
     // The record was created for the first site and then moved once.
-    dns_flips_are(&stack, 1, 1).await?;
+    wait_for_dns_flips(&stack, 1, 1).await?;
     let written = tagged.stop().await?;
     let mut target = stack.lab().mysql("pdx").await?;
-    written.is_kept_by(&mut target, "tagged").await?;
+    written.assert_stored_on(&mut target, "tagged").await?;
     target.disconnect().await?;
-    assert!(executed(&stack, "pdx").await?.contains(":sometag:"));
+    assert!(executed_gtids(&stack, "pdx").await?.contains(":sometag:"));
 
     without_dns(&stack).await?;
-    goes_on(&ledger).await?;
-    all_follow(&stack, "iad", ["pdx", "ord"]).await?;
-    let report = judge(&stack, ledger).await?;
+    wait_for_write(&ledger).await?;
+    wait_for_replicas(&stack, "iad", ["pdx", "ord"]).await?;
+    let report = verify_ledger(&stack, ledger).await?;
     assert_eq!(report.period_count, 3, "there and back, and no other writer in between");
     stack.down().await?;
     Ok(())
@@ -87,16 +87,16 @@ async fn tagged_client(stack: &Stack) -> TestResult<Writer> {
 }
 
 /// Waits until both the servers and the status report that `followers` replicate directly from `primary`.
-async fn all_follow(stack: &Stack, primary: &str, followers: [&str; 2]) -> TestResult {
+async fn wait_for_replicas(stack: &Stack, primary: &str, followers: [&str; 2]) -> TestResult {
     let node = stack.lab().site(primary)?.clone();
-    let wanted = Follows {
+    let wanted = ReplicaSource {
         port: node.port,
         source_uuid: node.server_uuid.clone(),
         running: true,
     };
     for follower in followers {
-        eventually(&format!("{follower} following {primary}"), SOON, async || {
-            let found = follows(stack, follower).await?;
+        eventually(&format!("{follower} following {primary}"), WAIT_TIMEOUT, async || {
+            let found = replica_source(stack, follower).await?;
             if found.as_ref() == Some(&wanted) {
                 return Ok(Some(()));
             }
@@ -104,7 +104,11 @@ async fn all_follow(stack: &Stack, primary: &str, followers: [&str; 2]) -> TestR
         })
         .await?;
     }
-    assert_eq!(follows(stack, primary).await?, None, "the primary follows no site");
+    assert_eq!(
+        replica_source(stack, primary).await?,
+        None,
+        "the primary follows no site"
+    );
     let converged = |group: &Group| {
         followers.iter().all(|follower| {
             let site = group.status.sites.iter().find(|site| site.name == *follower);
@@ -115,7 +119,9 @@ async fn all_follow(stack: &Stack, primary: &str, followers: [&str; 2]) -> TestR
             })
         })
     };
-    stack.wait_until("all sites being converged", SOON, converged).await?;
+    stack
+        .wait_until("all sites being converged", WAIT_TIMEOUT, converged)
+        .await?;
     Ok(())
 }
 
@@ -132,11 +138,11 @@ async fn without_dns(stack: &Stack) -> TestResult {
         .collect();
     assert_eq!(fewer.len() + 1, rules.len());
     set_rules(stack, &json!(fewer)).await?;
-    may_write_records(stack, "no").await?;
+    wait_for_dns_permission(stack, "no").await?;
 
-    is_active(stack, "pdx").await?;
-    let run = ask(stack, "iad").await?;
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    wait_until_active(stack, "pdx").await?;
+    let run = run_failover(stack, "iad").await?;
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let result = run.result.as_ref().ok_or("no result")?;
     assert_eq!(result.warnings, [Warning::DNSUpdateFailed]);
     let dns = run.dns.as_ref().ok_or("no dns")?;
@@ -145,24 +151,24 @@ async fn without_dns(stack: &Stack) -> TestResult {
         dns.last_error.as_ref().is_some_and(|error| error.contains("forbidden")),
         "{dns:?}"
     );
-    let failed = event(stack, "PlannedFailoverDNSUpdateFailed", "\"iad\" is promoted").await?;
+    let failed = wait_for_event(stack, "PlannedFailoverDNSUpdateFailed", "\"iad\" is promoted").await?;
     assert_eq!(failed.kind, "Warning");
-    event(stack, "PlannedFailoverSucceeded", "DNSUpdateFailed").await?;
+    wait_for_event(stack, "PlannedFailoverSucceeded", "DNSUpdateFailed").await?;
     assert_eq!(writable_sites(stack).await?, ["iad"]);
-    record_names(stack, "192.0.2.20").await?;
+    wait_for_dns_address(stack, "192.0.2.20").await?;
 
     set_rules(stack, &json!(rules)).await?;
-    may_write_records(stack, "yes").await?;
-    record_names(stack, "192.0.2.10").await?;
-    dns_flips_are(stack, 2, 1).await
+    wait_for_dns_permission(stack, "yes").await?;
+    wait_for_dns_address(stack, "192.0.2.10").await?;
+    wait_for_dns_flips(stack, 2, 1).await
 }
 
 /// Waits until the publisher has counted exactly these DNS changes. A change is visible before it is counted.
-pub(crate) async fn dns_flips_are(stack: &Stack, iad: u64, pdx: u64) -> TestResult {
+pub(crate) async fn wait_for_dns_flips(stack: &Stack, iad: u64, pdx: u64) -> TestResult {
     const FLIPS: &str = "bloodraven_dns_flips_total{";
     let wanted = [("iad", iad), ("pdx", pdx)].map(|(site, count)| format!("{FLIPS}site=\"{site}\"}} {count}"));
-    eventually(&format!("{wanted:?}"), SOON, async || {
-        let metrics = stack.admin(Program::Publisher, "/metrics").await?;
+    eventually(&format!("{wanted:?}"), WAIT_TIMEOUT, async || {
+        let metrics = stack.fetch_admin(Component::Publisher, "/metrics").await?;
         let mut flips: Vec<&str> = metrics.lines().filter(|line| line.starts_with(FLIPS)).collect();
         flips.sort_unstable();
         (flips == wanted).then_some(Some(())).ok_or(flips.join(", ").into())
@@ -187,9 +193,9 @@ async fn set_rules(stack: &Stack, rules: &Value) -> TestResult {
 }
 
 /// Waits until `kubectl auth can-i` prints `answer` for the publisher.
-async fn may_write_records(stack: &Stack, answer: &str) -> TestResult {
+async fn wait_for_dns_permission(stack: &Stack, answer: &str) -> TestResult {
     let publisher = "system:serviceaccount:bloodraven-system:bloodraven-publisher";
-    eventually(&format!("the publisher's right: {answer}"), SOON, async || {
+    eventually(&format!("the publisher's right: {answer}"), WAIT_TIMEOUT, async || {
         let mut command = stack.kubectl_command()?;
         let asked = command.args([
             "auth",
@@ -206,13 +212,13 @@ async fn may_write_records(stack: &Stack, answer: &str) -> TestResult {
 }
 
 /// Waits until the group's record has this address, and no other.
-async fn record_names(stack: &Stack, address: &str) -> TestResult {
+async fn wait_for_dns_address(stack: &Stack, address: &str) -> TestResult {
     eventually(
         &format!("the record naming {address}"),
         Duration::from_secs(20),
         async || {
             let found = stack
-                .kubectl(["get", "dnsendpoint", RECORD, "--output", "json"])
+                .kubectl(["get", "dnsendpoint", DNS_ENDPOINT_NAME, "--output", "json"])
                 .await?;
             let found: Value = serde_json::from_slice(&found.stdout)?;
             let endpoints = found.pointer("/spec/endpoints").cloned().unwrap_or_default();

@@ -10,14 +10,14 @@ use mysql_async::{Conn, Opts};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::support::{SOON, TestResult, eventually, now};
+use crate::support::{TestResult, WAIT_TIMEOUT, eventually, now};
 
 /// Pause between two rows, and before reconnecting.
-const TICK: Duration = Duration::from_millis(5);
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The acknowledged and the rejected writes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Written {
+pub(crate) struct WriteLog {
     /// The acknowledged rows with the time at which they were sent; the acknowledgement may be read much later.
     pub(crate) acknowledged: Vec<(u64, Timestamp)>,
     /// The errors of the rejected rows.
@@ -26,7 +26,7 @@ pub(crate) struct Written {
 
 /// A client that writes until it is stopped.
 pub(crate) struct Writer {
-    written: Arc<Mutex<Written>>,
+    written: Arc<Mutex<WriteLog>>,
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
@@ -34,28 +34,28 @@ pub(crate) struct Writer {
 impl Writer {
     /// Starts writing to the existing table `app.<table>`. The statement `first` runs on every new connection.
     pub(crate) fn start(opts: Opts, table: &'static str, first: &'static str) -> Self {
-        let written = Arc::new(Mutex::new(Written::default()));
+        let written = Arc::new(Mutex::new(WriteLog::default()));
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(write(opts, table, first, Arc::clone(&written), stopped));
         Self { written, stop, task }
     }
 
     /// Waits until another row is acknowledged.
-    pub(crate) async fn goes_on(&self) -> TestResult {
-        let before = self.so_far().acknowledged.len();
-        eventually("a write that is acknowledged", SOON, async || {
-            Ok((self.so_far().acknowledged.len() > before).then_some(()))
+    pub(crate) async fn wait_for_write(&self) -> TestResult {
+        let before = self.snapshot().acknowledged.len();
+        eventually("a write that is acknowledged", WAIT_TIMEOUT, async || {
+            Ok((self.snapshot().acknowledged.len() > before).then_some(()))
         })
         .await
     }
 
     /// Returns the writes acknowledged and rejected so far.
-    pub(crate) fn so_far(&self) -> Written {
+    pub(crate) fn snapshot(&self) -> WriteLog {
         self.written.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Stops the client.
-    pub(crate) async fn stop(self) -> TestResult<Written> {
+    pub(crate) async fn stop(self) -> TestResult<WriteLog> {
         // The send fails only if the client has already stopped.
         let _ = self.stop.send(());
         self.task.await?;
@@ -64,9 +64,9 @@ impl Writer {
     }
 }
 
-impl Written {
+impl WriteLog {
     /// Checks that every acknowledged row is in the table of a server.
-    pub(crate) async fn is_kept_by(&self, server: &mut Conn, table: &str) -> TestResult {
+    pub(crate) async fn assert_stored_on(&self, server: &mut Conn, table: &str) -> TestResult {
         let there: BTreeSet<u64> = server
             .query(format!("SELECT id FROM app.{table}"))
             .await?
@@ -90,7 +90,7 @@ async fn write(
     opts: Opts,
     table: &'static str,
     first: &'static str,
-    written: Arc<Mutex<Written>>,
+    written: Arc<Mutex<WriteLog>>,
     mut stopped: oneshot::Receiver<()>,
 ) {
     let mut session: Option<Conn> = None;
@@ -107,7 +107,7 @@ async fn write(
                 Err(error) => written.refused.push((now(), error.to_string())),
             }
         }
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(WRITE_INTERVAL).await;
     }
 }
 

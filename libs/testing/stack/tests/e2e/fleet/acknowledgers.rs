@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
@@ -12,9 +12,9 @@ use crate::fleet::scene::*;
 use crate::support::{set_delay, writable_sites};
 
 /// Long enough for several surveys.
-const SEVERAL_SURVEYS: Duration = Duration::from_secs(3);
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(3);
 
-fn semi_sync(hint: &str) -> StackOptions {
+fn semi_sync_options(hint: &str) -> StackOptions {
     options(hint).with_semi_sync().with_network()
 }
 
@@ -28,17 +28,17 @@ async fn lose_primary_with_target_behind(stack: &Stack) -> TestResult {
     Ok(())
 }
 
-async fn delay_the_copy(stack: &Stack) -> TestResult {
+async fn delay_dr_site(stack: &Stack) -> TestResult {
     set_delay(stack, ORD, 3_600).await?;
-    site_is(stack, ORD, "delayed", |status| status.source_delay_seconds == 3_600).await
+    wait_for_site(stack, ORD, "delayed", |status| status.source_delay_seconds == 3_600).await
 }
 
 /// A delayed site stands by while another one acknowledges. After the primary's loss it acknowledges for the new
 /// primary, and has applied nothing early.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_site_keeps_its_delay() -> TestResult {
-    let stack = start(semi_sync("delayed")).await?;
-    delay_the_copy(&stack).await?;
+    let stack = start(semi_sync_options("delayed")).await?;
+    delay_dr_site(&stack).await?;
     let stands_by = |group: &Group| {
         group
             .status
@@ -47,12 +47,12 @@ async fn a_delayed_site_keeps_its_delay() -> TestResult {
             .is_some_and(|status| status.excluded == [ORD.into()])
     };
     stack
-        .wait_until("the delayed site standing by", PATIENCE, stands_by)
+        .wait_until("the delayed site standing by", SCENARIO_TIMEOUT, stands_by)
         .await?;
     insert(&stack, IAD, 20).await?;
 
     // The delayed site receives one more transaction than the target, which no client sees commit.
-    stack.stop(Program::TopologyManager).await?;
+    stack.stop(Component::TopologyManager).await?;
     let behind = stack.network()?.delay_replica(PDX, FOREVER);
     let unacknowledged = insert_in_background(&stack, IAD).await?;
     let has_it = async || {
@@ -61,15 +61,18 @@ async fn a_delayed_site_keeps_its_delay() -> TestResult {
             .ends_with("-22")
             .then_some(()))
     };
-    eventually("the last transaction in the relay log", SOON, has_it).await?;
+    eventually("the last transaction in the relay log", WAIT_TIMEOUT, has_it).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     as_root(&stack, PDX, &["STOP REPLICA IO_THREAD"]).await?;
     drop(behind);
-    stack.start(Program::TopologyManager).await?;
+    stack.start(Component::TopologyManager).await?;
 
-    is_promoted(&stack, PDX).await?;
+    wait_for_promotion(&stack, PDX).await?;
     assert!(unacknowledged.await?.is_err());
-    assert_eq!((rows(&stack, PDX).await?, rows(&stack, ORD).await?), (20, 0));
+    assert_eq!(
+        (count_rows(&stack, PDX).await?, count_rows(&stack, ORD).await?),
+        (20, 0)
+    );
     assert_eq!(replica_status(&stack, ORD, "SQL_Delay").await?, "3600");
     Ok(())
 }
@@ -77,12 +80,12 @@ async fn a_delayed_site_keeps_its_delay() -> TestResult {
 /// When only the delayed site has acknowledged some writes, it applies them for the target and gets its delay back.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_that_only_a_delayed_site_has_are_not_lost() -> TestResult {
-    let stack = start(semi_sync("delayed-acker")).await?;
+    let stack = start(semi_sync_options("delayed-acker")).await?;
     set_delay(&stack, ORD, 3_600).await?;
     lose_primary_with_target_behind(&stack).await?;
 
-    is_promoted(&stack, PDX).await?;
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    wait_for_promotion(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     assert_eq!(replica_status(&stack, ORD, "SQL_Delay").await?, "3600");
     Ok(())
 }
@@ -90,26 +93,26 @@ async fn writes_that_only_a_delayed_site_has_are_not_lost() -> TestResult {
 /// A dump on the only other site does not stop that site from acknowledging for the new primary, and is not killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_on_the_acknowledger_costs_no_writer() -> TestResult {
-    let stack = start(semi_sync("acker-dump")).await?;
+    let stack = start(semi_sync_options("acker-dump")).await?;
     let mut dump = stack.lab().mysql(ORD).await?;
     dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
     insert(&stack, IAD, 20).await?;
     catch_up(&stack, PDX, IAD).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
 
-    is_promoted(&stack, PDX).await?;
+    wait_for_promotion(&stack, PDX).await?;
     dump.query_drop("UNLOCK TABLES").await?;
     catch_up(&stack, ORD, PDX).await?;
-    assert_eq!(rows(&stack, ORD).await?, 20);
+    assert_eq!(count_rows(&stack, ORD).await?, 20);
     Ok(())
 }
 
 /// With no site left to acknowledge, the target is not promoted. The primary gets its role back when it returns.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_site_is_promoted_that_could_not_commit() -> TestResult {
-    let stack = start(semi_sync("no-acker")).await?;
+    let stack = start(semi_sync_options("no-acker")).await?;
     stack.lab().kill(&mysqld(ORD)).await?;
-    site_is(&stack, ORD, "unreachable", |status| {
+    wait_for_site(&stack, ORD, "unreachable", |status| {
         status.state == SiteState::Unreachable
     })
     .await?;
@@ -117,23 +120,23 @@ async fn no_site_is_promoted_that_could_not_commit() -> TestResult {
     let cut = stack.network()?.isolate(IAD);
     let _unacknowledged = insert_in_background(&stack, IAD).await?;
 
-    emergency_waits(
+    wait_for_emergency_wait_reason(
         &stack,
         EmergencyWaitReason::AckersSilent,
         "no commit could succeed on \"pdx\"",
     )
     .await?;
     drop(cut);
-    is_promoted(&stack, IAD).await?;
+    wait_for_promotion(&stack, IAD).await?;
     catch_up(&stack, PDX, IAD).await?;
-    assert!(rows(&stack, PDX).await? >= 20);
+    assert!(count_rows(&stack, PDX).await? >= 20);
     Ok(())
 }
 
 /// A group that was deleted and applied again has no record of its acknowledgers, so every eligible site counts as one.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_record_every_site_may_have_acknowledged() -> TestResult {
-    let stack = start(semi_sync("reapplied")).await?;
+    let stack = start(semi_sync_options("reapplied")).await?;
     let stored = stack
         .kubectl(["get", "mysqlfailovergroup", "orders", "--output", "json"])
         .await?;
@@ -146,8 +149,8 @@ async fn without_a_record_every_site_may_have_acknowledged() -> TestResult {
     lose_primary_with_target_behind(&stack).await?;
     stack.kubectl(["apply", "--filename", &file.to_string_lossy()]).await?;
 
-    is_promoted(&stack, PDX).await?;
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    wait_for_promotion(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     Ok(())
 }
 
@@ -155,27 +158,27 @@ async fn without_a_record_every_site_may_have_acknowledged() -> TestResult {
 /// waits for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_site_may_have_acknowledged() -> TestResult {
-    let stack = start(semi_sync("unseen-acker")).await?;
+    let stack = start(semi_sync_options("unseen-acker")).await?;
     stack.lab().kill(&mysqld(ORD)).await?;
-    site_is(&stack, ORD, "unreachable", |status| {
+    wait_for_site(&stack, ORD, "unreachable", |status| {
         status.state == SiteState::Unreachable
     })
     .await?;
-    stays("writes go on", SEVERAL_SURVEYS, async || {
-        commits(&stack, IAD).await.map(|()| true)
+    assert_holds_for("writes go on", OBSERVATION_PERIOD, async || {
+        wait_for_commit(&stack, IAD).await.map(|()| true)
     })
     .await?;
-    stack.stop(Program::TopologyManager).await?;
+    stack.stop(Component::TopologyManager).await?;
     stack.lab().start(&mysqld(ORD)).await?;
     reconfigure(&stack, ORD, "SET GLOBAL rpl_semi_sync_replica_enabled = ON").await?;
     lose_primary_with_target_behind(&stack).await?;
     stack.lab().pause(&mysqld(ORD)).await?;
-    stack.start(Program::TopologyManager).await?;
+    stack.start(Component::TopologyManager).await?;
 
-    emergency_waits(&stack, EmergencyWaitReason::AckersSilent, ORD).await?;
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::AckersSilent, ORD).await?;
     stack.lab().resume(&mysqld(ORD)).await?;
-    is_promoted(&stack, PDX).await?;
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    wait_for_promotion(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     assert_eq!(writable_sites(&stack).await?, [PDX]);
     Ok(())
 }
@@ -189,8 +192,8 @@ async fn a_locked_replication_account_prevents_the_promotion() -> TestResult {
     catch_up(&stack, PDX, IAD).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
 
-    emergency_waits(&stack, EmergencyWaitReason::AckersSilent, "3118").await?;
-    condition_is(&stack, "Degraded", "True", "Degraded").await
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::AckersSilent, "3118").await?;
+    wait_for_condition(&stack, "Degraded", "True", "Degraded").await
 }
 
 /// A candidate that has purged transactions which its only acknowledger lacks is not promoted.
@@ -204,5 +207,5 @@ async fn purged_logs_on_the_candidate_prevent_the_promotion() -> TestResult {
     as_root(&stack, PDX, &["FLUSH LOCAL BINARY LOGS", purge]).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
 
-    emergency_waits(&stack, EmergencyWaitReason::AckersSilent, "has purged").await
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::AckersSilent, "has purged").await
 }

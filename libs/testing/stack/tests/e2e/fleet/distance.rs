@@ -8,13 +8,13 @@ use bloodraven_types::{Group, Outcome};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::scene::*;
-use crate::support::{ask, ask_before_fence, end, end_of};
+use crate::support::{outcome_and_reason, request_and_hold_before_fence, run_failover, wait_for_run};
 
 /// Half of a round trip of 70 ms.
-const ONE_WAY: Duration = Duration::from_millis(35);
+const ONE_WAY_LATENCY: Duration = Duration::from_millis(35);
 const IDLE_SESSIONS: u32 = 100;
 /// How long a failover may take when every request takes seconds.
-const SLOW_RUN: Duration = Duration::from_secs(420);
+const SLOW_RUN_TIMEOUT: Duration = Duration::from_secs(420);
 
 /// The session that holds the sidecar's lock on the first site.
 async fn sidecar_session(stack: &Stack) -> TestResult<u64> {
@@ -34,19 +34,23 @@ async fn the_drain_does_not_depend_on_the_sessions() -> TestResult {
         idle.push(application(&stack, IAD).await?);
     }
     let sidecar = sidecar_session(&stack).await?;
-    let _far = stack.network()?.delay_sites(ONE_WAY);
+    let _far = stack.network()?.delay_sites(ONE_WAY_LATENCY);
     let reconnects = async {
         loop {
             if let Ok(mut session) = application(&stack, IAD).await {
                 while is_open(&mut session).await {
-                    tokio::time::sleep(ONE_WAY).await;
+                    tokio::time::sleep(ONE_WAY_LATENCY).await;
                 }
             }
         }
     };
-    let ended = tokio::select! { ended = ask(&stack, PDX) => ended?, () = reconnects => unreachable!() };
+    let ended = tokio::select! { ended = run_failover(&stack, PDX) => ended?, () = reconnects => unreachable!() };
 
-    assert_eq!(end(&ended), Some((Outcome::Succeeded, None)), "{ended:#?}");
+    assert_eq!(
+        outcome_and_reason(&ended),
+        Some((Outcome::Succeeded, None)),
+        "{ended:#?}"
+    );
     let drain = ended.drain.ok_or("no drain")?;
     assert_eq!(
         drain.remaining_connections,
@@ -65,9 +69,9 @@ async fn the_drain_does_not_depend_on_the_sessions() -> TestResult {
 async fn a_protected_session_does_not_delay_the_next_failover() -> TestResult {
     let stack = start(options("idle-root").with_spec("connectionDrainTimeout", "10m".into())).await?;
     let mut root = stack.lab().mysql(IAD).await?;
-    moves_to(&stack, PDX).await?;
-    site_is(&stack, IAD, "replicating", |status| status.replicating).await?;
-    moves_to(&stack, IAD).await?;
+    fail_over_to(&stack, PDX).await?;
+    wait_for_site(&stack, IAD, "replicating", |status| status.replicating).await?;
+    fail_over_to(&stack, IAD).await?;
     assert!(is_open(&mut root).await);
     Ok(())
 }
@@ -80,20 +84,20 @@ fn slow_down(stack: &Stack, methods: &[&str], latency: Duration) -> TestResult<V
         .collect())
 }
 
-const WRITES: [&str; 3] = ["PUT", "PATCH", "POST"];
+const WRITE_METHODS: [&str; 3] = ["PUT", "PATCH", "POST"];
 
 /// A planned failover succeeds when writes take 0.6 s, is refused before the fence when they take 2 s, and still ends
 /// with a writer when they become that slow after admission.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_failover_copes_with_a_slow_api_server() -> TestResult {
     let stack = start(options("slow-api").with_api_faults().with_gates()).await?;
-    let slow = slow_down(&stack, &WRITES, Duration::from_millis(600))?;
-    moves_to(&stack, PDX).await?;
+    let slow = slow_down(&stack, &WRITE_METHODS, Duration::from_millis(600))?;
+    fail_over_to(&stack, PDX).await?;
     drop(slow);
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
 
-    let slow = slow_down(&stack, &WRITES, Duration::from_secs(2))?;
-    let asked = stack.annotate(IAD).await?;
+    let slow = slow_down(&stack, &WRITE_METHODS, Duration::from_secs(2))?;
+    let asked = stack.request_failover(IAD).await?;
     let is_named = |group: &Group| {
         asked.run(group).is_some_and(|run| {
             run.admission
@@ -103,24 +107,24 @@ async fn a_planned_failover_copes_with_a_slow_api_server() -> TestResult {
         })
     };
     stack
-        .wait_until("the wait for the API server", PATIENCE, is_named)
+        .wait_until("the wait for the API server", SCENARIO_TIMEOUT, is_named)
         .await?;
     drop(slow);
     assert_eq!(
-        end(&end_of(&stack, &asked, PATIENCE).await?),
+        outcome_and_reason(&wait_for_run(&stack, &asked, SCENARIO_TIMEOUT).await?),
         Some((Outcome::Succeeded, None))
     );
-    crate::support::is_active(&stack, IAD).await?;
-    stack.settled().await?;
+    crate::support::wait_until_active(&stack, IAD).await?;
+    stack.wait_until_settled().await?;
 
-    let (asked, fence) = ask_before_fence(&stack, PDX).await?;
-    let _slow = slow_down(&stack, &WRITES, Duration::from_millis(1_500))?;
+    let (asked, fence) = request_and_hold_before_fence(&stack, PDX).await?;
+    let _slow = slow_down(&stack, &WRITE_METHODS, Duration::from_millis(1_500))?;
     drop(fence);
     assert_eq!(
-        end(&end_of(&stack, &asked, SLOW_RUN).await?),
+        outcome_and_reason(&wait_for_run(&stack, &asked, SLOW_RUN_TIMEOUT).await?),
         Some((Outcome::Succeeded, None))
     );
-    commits(&stack, PDX).await
+    wait_for_commit(&stack, PDX).await
 }
 
 /// An emergency failover ends when every request to the API server takes 3 s.
@@ -135,6 +139,6 @@ async fn an_emergency_copes_with_a_slow_api_server() -> TestResult {
     let _slow = slow_down(&stack, &["GET", "PUT", "PATCH", "POST"], Duration::from_secs(3))?;
     stack.lab().kill(&mysqld(IAD)).await?;
 
-    stack.wait_for_emergency(None, SLOW_RUN).await?;
-    commits(&stack, PDX).await
+    stack.wait_for_emergency(None, SLOW_RUN_TIMEOUT).await?;
+    wait_for_commit(&stack, PDX).await
 }

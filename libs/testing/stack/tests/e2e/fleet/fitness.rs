@@ -1,6 +1,6 @@
 //! Sites with equal GTID sets but different data, and settings that would break a failover.
 
-use bloodraven_stack::{PasswordFile, Program, Stack};
+use bloodraven_stack::{Component, PasswordFile, Stack};
 use bloodraven_types::enums::EmergencyWaitReason;
 use mysql_async::prelude::Queryable as _;
 
@@ -19,8 +19,10 @@ async fn reclone(stack: &Stack, site: &str) -> TestResult {
             .as_ref()
             .is_some_and(|reclone| reclone.site.as_str() == site && reclone.phase.is_terminal())
     };
-    stack.wait_until("the end of the reclone", PATIENCE, is_done).await?;
-    has_no_problem(stack, site).await
+    stack
+        .wait_until("the end of the reclone", SCENARIO_TIMEOUT, is_done)
+        .await?;
+    wait_for_no_problem(stack, site).await
 }
 
 /// A target with a replication filter is refused, with the filter named, until it is recloned, even after the filter is
@@ -32,19 +34,19 @@ async fn a_filtered_target_is_refused_until_it_is_recloned() -> TestResult {
     insert(&stack, IAD, 50).await?;
     catch_up(&stack, PDX, IAD).await?;
 
-    is_refused(&stack, PDX, "REPLICATE_WILD_IGNORE_TABLE=(app.ord%)").await?;
-    condition_is(&stack, "Degraded", "True", "SiteUnfit").await?;
+    assert_refused(&stack, PDX, "REPLICATE_WILD_IGNORE_TABLE=(app.ord%)").await?;
+    wait_for_condition(&stack, "Degraded", "True", "SiteUnfit").await?;
     let (code, report) = plugin(&stack, &["doctor", "orders"]).await?;
     assert!(code == Some(2) && report.contains("app.ord%"), "{report}");
 
     reconfigure(&stack, PDX, NO_FILTER).await?;
-    has_problem(&stack, PDX, "DataMayDiffer").await?;
-    stack.restart(Program::TopologyManager).await?;
-    is_refused(&stack, PDX, "DataMayDiffer").await?;
+    wait_for_problem(&stack, PDX, "DataMayDiffer").await?;
+    stack.restart(Component::TopologyManager).await?;
+    assert_refused(&stack, PDX, "DataMayDiffer").await?;
 
     reclone(&stack, PDX).await?;
-    moves_to(&stack, PDX).await?;
-    assert_eq!(rows(&stack, PDX).await?, 50);
+    fail_over_to(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 50);
     Ok(())
 }
 
@@ -56,11 +58,11 @@ async fn an_emergency_does_not_promote_a_filtered_site_automatically() -> TestRe
     insert(&stack, IAD, 10).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
 
-    emergency_waits(&stack, EmergencyWaitReason::IncomparableCandidates, "app.ord%").await?;
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::IncomparableCandidates, "app.ord%").await?;
     assert_eq!(writable_sites(&stack).await?, [""; 0]);
     run(&stack, "choose orders pdx --accept-loss").await?;
-    is_promoted(&stack, PDX).await?;
-    event(&stack, "DataLossDetected", "despite ReplicationFilter")
+    wait_for_promotion(&stack, PDX).await?;
+    wait_for_event(&stack, "DataLossDetected", "despite ReplicationFilter")
         .await
         .map(drop)
 }
@@ -111,13 +113,13 @@ async fn settings_that_lose_changes_are_refused_by_name() -> TestResult {
             }
         };
         apply(change).await?;
-        stack.settled().await?;
-        is_refused(&stack, PDX, evidence).await?;
+        stack.wait_until_settled().await?;
+        assert_refused(&stack, PDX, evidence).await?;
         apply(undo).await?;
-        site_is(&stack, site, "without problems", |status| status.problems.is_empty()).await?;
+        wait_for_site(&stack, site, "without problems", |status| status.problems.is_empty()).await?;
     }
     prepare(&stack).await?;
-    moves_to(&stack, PDX).await
+    fail_over_to(&stack, PDX).await
 }
 
 /// A filtered ReadOnly site does not stop a failover.
@@ -138,10 +140,10 @@ async fn a_filtered_reader_stays_legal() -> TestResult {
         .await?;
     reconfigure(&stack, ORD, FILTER).await?;
     insert(&stack, IAD, 10).await?;
-    has_problem(&stack, ORD, "ReplicationFilter").await?;
+    wait_for_problem(&stack, ORD, "ReplicationFilter").await?;
 
-    moves_to(&stack, PDX).await?;
-    condition_is(&stack, "Degraded", "False", "Healthy").await
+    fail_over_to(&stack, PDX).await?;
+    wait_for_condition(&stack, "Degraded", "False", "Healthy").await
 }
 
 /// After the primary's GTIDs are reset, no planned failover starts until every replica is recloned, even once the
@@ -151,20 +153,23 @@ async fn a_reset_primary_is_remembered_until_its_replicas_are_recloned() -> Test
     let stack = start(options("reset")).await?;
     insert(&stack, IAD, 30).await?;
     catch_up(&stack, PDX, IAD).await?;
-    site_is(&stack, IAD, "with its rows", |status| {
+    wait_for_site(&stack, IAD, "with its rows", |status| {
         status.gtid_executed.as_ref().is_some_and(|set| set.ends_with("-31"))
     })
     .await?;
     as_root(&stack, IAD, &["RESET BINARY LOGS AND GTIDS"]).await?;
     insert(&stack, IAD, 50).await?;
 
-    has_problem(&stack, IAD, "HistoryShrank").await?;
-    is_refused(&stack, PDX, "SourceHistoryShrank").await?;
+    wait_for_problem(&stack, IAD, "HistoryShrank").await?;
+    assert_refused(&stack, PDX, "SourceHistoryShrank").await?;
     reclone(&stack, PDX).await?;
-    is_refused(&stack, PDX, "SourceHistoryShrank").await?;
+    assert_refused(&stack, PDX, "SourceHistoryShrank").await?;
     reclone(&stack, ORD).await?;
-    moves_to(&stack, PDX).await?;
-    assert_eq!((rows(&stack, PDX).await?, rows(&stack, ORD).await?), (80, 80));
+    fail_over_to(&stack, PDX).await?;
+    assert_eq!(
+        (count_rows(&stack, PDX).await?, count_rows(&stack, ORD).await?),
+        (80, 80)
+    );
     Ok(())
 }
 
@@ -175,11 +180,11 @@ async fn a_promoted_site_has_a_running_guard() -> TestResult {
     let stack = start(options("guard")).await?;
     as_root(&stack, PDX, &["SET GLOBAL event_scheduler = OFF"]).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
-    is_promoted(&stack, PDX).await?;
+    wait_for_promotion(&stack, PDX).await?;
 
-    stack.kill(Program::TopologyManager).await?;
+    stack.kill(Component::TopologyManager).await?;
     stack.kill_sidecar(PDX).await?;
-    eventually("the guard's fence", SOON, async || {
+    eventually("the guard's fence", WAIT_TIMEOUT, async || {
         Ok(writable_sites(&stack).await?.is_empty().then_some(()))
     })
     .await
@@ -198,8 +203,8 @@ async fn a_primary_without_a_guard_is_degraded() -> TestResult {
         ],
     )
     .await?;
-    condition_is(&stack, "Degraded", "True", "SiteUnfit").await?;
-    has_problem(&stack, IAD, "GuardNotRunning").await
+    wait_for_condition(&stack, "Degraded", "True", "SiteUnfit").await?;
+    wait_for_problem(&stack, IAD, "GuardNotRunning").await
 }
 
 /// A replication password that works for a login but is too long for CHANGE REPLICATION SOURCE TO is found before the
@@ -219,13 +224,16 @@ async fn a_replication_password_that_replicas_cannot_use_is_refused() -> TestRes
     stack.replace_password(PasswordFile::Replication, &password)?;
     let has_read_it = || {
         stack
-            .logs(Program::TopologyManager)
+            .logs(Component::TopologyManager)
             .iter()
             .any(|line| line.message.starts_with("a password was replaced"))
     };
-    eventually("the new password", SOON, async || Ok(has_read_it().then_some(()))).await?;
+    eventually("the new password", WAIT_TIMEOUT, async || {
+        Ok(has_read_it().then_some(()))
+    })
+    .await?;
 
-    is_refused(&stack, PDX, "3056").await
+    assert_refused(&stack, PDX, "3056").await
 }
 
 /// An inbound channel on the primary and a named channel on a replica are refused by name. Channel options that the
@@ -237,7 +245,7 @@ async fn channels_that_a_failover_cannot_move_are_named() -> TestResult {
         let add =
             format!("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = 1 FOR CHANNEL '{name}'");
         as_root(&stack, site, &[&add]).await?;
-        is_refused(&stack, PDX, &format!("\"{name}\"")).await?;
+        assert_refused(&stack, PDX, &format!("\"{name}\"")).await?;
         as_root(&stack, site, &[&format!("RESET REPLICA ALL FOR CHANNEL '{name}'")]).await?;
     }
 
@@ -247,8 +255,8 @@ async fn channels_that_a_failover_cannot_move_are_named() -> TestResult {
         "CHANGE REPLICATION SOURCE TO REQUIRE_ROW_FORMAT = 1, SOURCE_COMPRESSION_ALGORITHMS = 'zstd'",
     )
     .await?;
-    stack.settled().await?;
-    let output = eventually("a dry run that passes", SOON, async || {
+    stack.wait_until_settled().await?;
+    let output = eventually("a dry run that passes", WAIT_TIMEOUT, async || {
         let (code, output) = plugin(&stack, &["promote", "orders", PDX, "--dry-run"]).await?;
         Ok((code == Some(0)).then_some(output))
     })
@@ -257,7 +265,7 @@ async fn channels_that_a_failover_cannot_move_are_named() -> TestResult {
         output.contains("REQUIRE_ROW_FORMAT = 1, SOURCE_COMPRESSION_ALGORITHMS = 'zstd'"),
         "{output}"
     );
-    moves_to(&stack, PDX).await
+    fail_over_to(&stack, PDX).await
 }
 
 /// A target with an errant transaction that changes data is refused before the fence.
@@ -267,16 +275,16 @@ async fn a_target_with_errant_data_is_refused_before_the_fence() -> TestResult {
     let mut root = stack.lab().mysql(PDX).await?;
     let write =
         "SET GLOBAL super_read_only = OFF; INSERT INTO app.orders (id) VALUES (1000); SET GLOBAL super_read_only = ON";
-    eventually("the errant insert", SOON, async || {
+    eventually("the errant insert", WAIT_TIMEOUT, async || {
         Ok(Some(root.query_drop(write).await?))
     })
     .await?;
-    site_is(&stack, PDX, "diverged", |status| {
+    wait_for_site(&stack, PDX, "diverged", |status| {
         status.divergent_transaction_count == Some(1)
     })
     .await?;
 
-    is_refused(&stack, PDX, "errant").await
+    assert_refused(&stack, PDX, "errant").await
 }
 
 /// `transaction_read_only` on the primary makes the group not ready, and a harmless `RESET REPLICA ALL` there changes
@@ -290,10 +298,10 @@ async fn only_harmful_statements_on_the_primary_are_reported() -> TestResult {
         &["RESET REPLICA ALL", "SET GLOBAL transaction_read_only = ON"],
     )
     .await?;
-    condition_is(&stack, "Ready", "False", "CommitsBlocked").await?;
+    wait_for_condition(&stack, "Ready", "False", "CommitsBlocked").await?;
     as_root(&stack, IAD, &["SET GLOBAL transaction_read_only = OFF"]).await?;
-    condition_is(&stack, "Degraded", "False", "Healthy").await?;
-    moves_to(&stack, PDX).await
+    wait_for_condition(&stack, "Degraded", "False", "Healthy").await?;
+    fail_over_to(&stack, PDX).await
 }
 
 /// A replica configured to skip the primary's next transactions stays unfit after the primary has passed them.
@@ -304,7 +312,7 @@ async fn a_replica_that_skips_future_transactions_is_refused() -> TestResult {
     let uuid: String = root.query_first("SELECT @@server_uuid").await?.ok_or("no row")?;
     let skip = format!("SET GLOBAL gtid_purged = '+{uuid}:10-19'");
     as_root(&stack, PDX, &[&skip]).await?;
-    has_problem(&stack, PDX, "DataMayDiffer").await?;
+    wait_for_problem(&stack, PDX, "DataMayDiffer").await?;
     insert(&stack, IAD, 30).await?;
-    is_refused(&stack, PDX, "before the primary assigned them").await
+    assert_refused(&stack, PDX, "before the primary assigned them").await
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use bloodraven_stack::{Program, Stack};
+use bloodraven_stack::{Component, Stack};
 use bloodraven_types::enums::EmergencyWaitReason;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
@@ -43,7 +43,7 @@ async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
         println!("skipped: mounting a small file system needs root");
         return Ok(());
     };
-    let stack = Box::pin(Stack::lay(options("disk-full"))).await?;
+    let stack = Box::pin(Stack::provision(options("disk-full"))).await?;
     let configuration = &stack.lab().site(IAD)?.config_file;
     stack.lab().stop(&mysqld(IAD)).await?;
     std::fs::write(
@@ -55,7 +55,7 @@ async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
         ),
     )?;
     stack.lab().start(&mysqld(IAD)).await?;
-    stack.begin().await?;
+    stack.start_components().await?;
     prepare(&stack).await?;
     insert(&stack, IAD, 20).await?;
 
@@ -63,12 +63,12 @@ async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
     let mut session = application(&stack, IAD).await?;
     let large = "INSERT INTO app.orders (n) WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 900) SELECT n FROM s";
     let hanging = tokio::spawn(async move { session.query_drop(large).await });
-    condition_is(&stack, "Ready", "False", "CommitsBlocked").await?;
-    event(&stack, "NoPrimaryDetected", "disk is full").await?;
+    wait_for_condition(&stack, "Ready", "False", "CommitsBlocked").await?;
+    wait_for_event(&stack, "NoPrimaryDetected", "disk is full").await?;
 
-    assert!(is_promoted(&stack, PDX).await?.commits_blocked);
+    assert!(wait_for_promotion(&stack, PDX).await?.commits_blocked);
     assert!(hanging.await?.is_err());
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     Ok(())
 }
 
@@ -81,10 +81,10 @@ async fn a_primary_without_acknowledgements_is_failed_over() -> TestResult {
     let _cut = stack.network()?.cut_replicas_of(IAD);
     let hanging = insert_in_background(&stack, IAD).await?;
 
-    condition_is(&stack, "Ready", "False", "CommitsBlocked").await?;
-    is_promoted(&stack, PDX).await?;
+    wait_for_condition(&stack, "Ready", "False", "CommitsBlocked").await?;
+    wait_for_promotion(&stack, PDX).await?;
     assert!(hanging.await?.is_err());
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     assert_eq!(writable_sites(&stack).await?, [PDX]);
     Ok(())
 }
@@ -94,22 +94,22 @@ async fn a_primary_without_acknowledgements_is_failed_over() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_the_replicas_have_is_released() -> TestResult {
     let stack = start(options("missed-ack").with_semi_sync()).await?;
-    stack.stop(Program::TopologyManager).await?;
+    stack.stop(Component::TopologyManager).await?;
     for site in [PDX, ORD] {
         reconfigure(&stack, site, "SET GLOBAL rpl_semi_sync_replica_enabled = OFF").await?;
     }
     let waiting = insert_in_background(&stack, IAD).await?;
     for site in [PDX, ORD] {
-        eventually("the row on the replica", SOON, async || {
-            Ok((rows(&stack, site).await? == 1).then_some(()))
+        eventually("the row on the replica", WAIT_TIMEOUT, async || {
+            Ok((count_rows(&stack, site).await? == 1).then_some(()))
         })
         .await?;
     }
     assert!(!waiting.is_finished());
 
-    stack.start(Program::TopologyManager).await?;
-    tokio::time::timeout(SOON, waiting).await???;
-    assert_eq!(stack.record().await?.status.emergency, None);
+    stack.start(Component::TopologyManager).await?;
+    tokio::time::timeout(WAIT_TIMEOUT, waiting).await???;
+    assert_eq!(stack.read_group().await?.status.emergency, None);
     Ok(())
 }
 
@@ -127,10 +127,10 @@ async fn lose_unreplicated_rows(stack: &Stack) -> TestResult {
     )
     .await?;
     for site in [PDX, ORD] {
-        until_done(stack, site, &["STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"]).await?;
+        execute_with_retries(stack, site, &["STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"]).await?;
     }
     insert(stack, IAD, 100).await?;
-    site_is(stack, PDX, "lagging", |status| status.seconds_behind_source >= Some(3)).await?;
+    wait_for_site(stack, PDX, "lagging", |status| status.seconds_behind_source >= Some(3)).await?;
     Ok(stack.lab().kill(&mysqld(IAD)).await?)
 }
 
@@ -140,13 +140,13 @@ async fn an_emergency_reports_what_is_known_to_be_lost() -> TestResult {
     let stack = start(options("known-loss")).await?;
     lose_unreplicated_rows(&stack).await?;
 
-    let emergency = is_promoted(&stack, PDX).await?;
+    let emergency = wait_for_promotion(&stack, PDX).await?;
     let lost = format!("{}:2-101", stack.lab().site(IAD)?.server_uuid);
     assert_eq!(
         (emergency.lost_transaction_count, emergency.lost_gtid.as_ref()),
         (Some(100), Some(&lost))
     );
-    event(&stack, "DataLossDetected", &format!("100 transactions ({lost})"))
+    wait_for_event(&stack, "DataLossDetected", &format!("100 transactions ({lost})"))
         .await
         .map(drop)
 }
@@ -157,10 +157,10 @@ async fn an_emergency_waits_when_the_loss_exceeds_the_limit() -> TestResult {
     let stack = start(options("loss-limit").with_spec("replication", json!({ "maxDataLossSeconds": 1 }))).await?;
     lose_unreplicated_rows(&stack).await?;
 
-    emergency_waits(&stack, EmergencyWaitReason::IncomparableCandidates, "100 transactions").await?;
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::IncomparableCandidates, "100 transactions").await?;
     let (_, question) = plugin(&stack, &["choose", "orders", PDX]).await?;
     assert!(question.contains("100 transactions"), "{question}");
     run(&stack, "choose orders pdx --accept-loss").await?;
-    assert_eq!(is_promoted(&stack, PDX).await?.lost_transaction_count, Some(100));
+    assert_eq!(wait_for_promotion(&stack, PDX).await?.lost_transaction_count, Some(100));
     Ok(())
 }

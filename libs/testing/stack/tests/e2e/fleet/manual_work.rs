@@ -9,7 +9,7 @@ use crate::fleet::scene::*;
 use crate::support::set_delay;
 
 /// Long enough for the topology manager to restart a stopped replica several times.
-const SEVERAL_PASSES: Duration = Duration::from_secs(4);
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(4);
 
 /// A delayed replica is healthy. Rolled forward to just before a `DROP TABLE`, it stays there, also through a planned
 /// failover.
@@ -27,14 +27,14 @@ async fn a_replica_stopped_by_until_keeps_the_dropped_table() -> TestResult {
         ],
     )
     .await?;
-    site_is(&stack, ORD, "behind", |status| status.seconds_behind_source > Some(1)).await?;
-    condition_is(&stack, "Degraded", "False", "Healthy").await?;
+    wait_for_site(&stack, ORD, "behind", |status| status.seconds_behind_source > Some(1)).await?;
+    wait_for_condition(&stack, "Degraded", "False", "Healthy").await?;
 
     let until = format!(
         "START REPLICA SQL_THREAD UNTIL SQL_BEFORE_GTIDS = '{}:22'",
         stack.lab().site(IAD)?.server_uuid
     );
-    until_done(
+    execute_with_retries(
         &stack,
         ORD,
         &[&format!(
@@ -42,15 +42,15 @@ async fn a_replica_stopped_by_until_keeps_the_dropped_table() -> TestResult {
         )],
     )
     .await?;
-    let has_the_table = async || Ok(rows(&stack, ORD).await? == 20);
-    eventually("the rows before the DROP", SOON, async || {
+    let has_the_table = async || Ok(count_rows(&stack, ORD).await? == 20);
+    eventually("the rows before the DROP", WAIT_TIMEOUT, async || {
         Ok(has_the_table().await?.then_some(()))
     })
     .await?;
-    stays("the table exists", SEVERAL_PASSES, has_the_table).await?;
-    has_problem(&stack, ORD, "UntilCondition").await?;
-    moves_to(&stack, PDX).await?;
-    stays("the table exists", SEVERAL_PASSES, has_the_table).await?;
+    assert_holds_for("the table exists", OBSERVATION_PERIOD, has_the_table).await?;
+    wait_for_problem(&stack, ORD, "UntilCondition").await?;
+    fail_over_to(&stack, PDX).await?;
+    assert_holds_for("the table exists", OBSERVATION_PERIOD, has_the_table).await?;
 
     as_root(&stack, ORD, &["START REPLICA"]).await?;
     catch_up(&stack, ORD, PDX).await
@@ -72,7 +72,7 @@ async fn a_paused_site_is_left_alone() -> TestResult {
         Some(1),
         "no site would acknowledge"
     );
-    site_is(&stack, PDX, "not serving reads", |status| !status.serves_reads).await?;
+    wait_for_site(&stack, PDX, "not serving reads", |status| !status.serves_reads).await?;
     let is_excluded = |group: &bloodraven_types::Group| {
         group
             .status
@@ -81,27 +81,27 @@ async fn a_paused_site_is_left_alone() -> TestResult {
             .is_some_and(|status| status.excluded == [PDX.into()])
     };
     stack
-        .wait_until("the paused site not acknowledging", PATIENCE, is_excluded)
+        .wait_until("the paused site not acknowledging", SCENARIO_TIMEOUT, is_excluded)
         .await?;
-    eventually("the receiver", SOON, async || {
+    eventually("the receiver", WAIT_TIMEOUT, async || {
         Ok((replica_status(&stack, PDX, "Replica_IO_Running").await? == "Yes").then_some(()))
     })
     .await?;
-    is_refused(&stack, PDX, "Paused").await?;
+    assert_refused(&stack, PDX, "Paused").await?;
 
     as_root(&stack, PDX, &["STOP REPLICA", "SET GLOBAL read_only = OFF"]).await?;
     let is_alone = async || Ok((crate::support::writable_sites(&stack).await? == [IAD]).then_some(()));
-    eventually("the fence", SOON, is_alone).await?;
+    eventually("the fence", WAIT_TIMEOUT, is_alone).await?;
     insert(&stack, IAD, 5).await?;
-    stays("replication is stopped", SEVERAL_PASSES, async || {
-        Ok(rows(&stack, PDX).await? == 0)
+    assert_holds_for("replication is stopped", OBSERVATION_PERIOD, async || {
+        Ok(count_rows(&stack, PDX).await? == 0)
     })
     .await?;
 
     run(&stack, "resume orders pdx").await?;
-    has_no_problem(&stack, PDX).await?;
-    moves_to(&stack, PDX).await?;
-    assert_eq!(rows(&stack, PDX).await?, 5);
+    wait_for_no_problem(&stack, PDX).await?;
+    fail_over_to(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 5);
     Ok(())
 }
 
@@ -111,17 +111,17 @@ async fn a_paused_site_is_left_alone() -> TestResult {
 async fn pausing_a_dead_site_lets_the_group_fail_over() -> TestResult {
     let stack = start(options("dead-site")).await?;
     stack.lab().kill(&mysqld(ORD)).await?;
-    site_is(&stack, ORD, "unreachable", |status| {
+    wait_for_site(&stack, ORD, "unreachable", |status| {
         status.state == SiteState::Unreachable
     })
     .await?;
-    is_refused(&stack, PDX, "kubectl bloodraven pause orders ord").await?;
+    assert_refused(&stack, PDX, "kubectl bloodraven pause orders ord").await?;
 
     run(&stack, "pause orders ord").await?;
-    moves_to(&stack, PDX).await?;
-    condition_is(&stack, "Degraded", "False", "Healthy").await?;
+    fail_over_to(&stack, PDX).await?;
+    wait_for_condition(&stack, "Degraded", "False", "Healthy").await?;
     stack.lab().kill(&mysqld(PDX)).await?;
-    is_promoted(&stack, IAD).await.map(drop)
+    wait_for_promotion(&stack, IAD).await.map(drop)
 }
 
 /// `accept-data` clears a remembered problem without a reclone.
@@ -129,7 +129,7 @@ async fn pausing_a_dead_site_lets_the_group_fail_over() -> TestResult {
 async fn accepted_data_needs_no_reclone() -> TestResult {
     let stack = start(options("accept")).await?;
     reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (scratch)").await?;
-    has_problem(&stack, PDX, "ReplicationFilter").await?;
+    wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
     assert_eq!(
         plugin(&stack, &["accept-data", "orders", PDX]).await?.0,
         Some(1),
@@ -138,8 +138,8 @@ async fn accepted_data_needs_no_reclone() -> TestResult {
     insert(&stack, IAD, 5).await?;
     catch_up(&stack, PDX, IAD).await?;
     reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = ()").await?;
-    has_problem(&stack, PDX, "DataMayDiffer").await?;
+    wait_for_problem(&stack, PDX, "DataMayDiffer").await?;
 
     run(&stack, "accept-data orders pdx").await?;
-    moves_to(&stack, PDX).await
+    fail_over_to(&stack, PDX).await
 }

@@ -9,11 +9,12 @@ use bloodraven_types::{EmergencyFailover, Group, Outcome};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 
-pub(crate) use crate::one_writer::scene::{COPY as ORD, FIRST as IAD, PATIENCE, SECOND as PDX};
+pub(crate) use crate::one_writer::scene::{DR_SITE as ORD, FIRST as IAD, SCENARIO_TIMEOUT, SECOND as PDX};
 pub(crate) use crate::support::{
-    SOON, TestResult, application, as_root, catch_up, event, eventually, mysqld, plugin, until_done,
+    TestResult, WAIT_TIMEOUT, application, as_root, catch_up, eventually, execute_with_retries, mysqld, plugin,
+    wait_for_event,
 };
-use crate::support::{ask, end, end_of, writable_sites};
+use crate::support::{outcome_and_reason, run_failover, wait_for_run, writable_sites};
 
 /// A link delay longer than any test.
 pub(crate) const FOREVER: Duration = Duration::from_secs(3_600);
@@ -34,7 +35,7 @@ pub(crate) async fn start(options: StackOptions) -> TestResult<Stack> {
 }
 
 pub(crate) async fn prepare(stack: &Stack) -> TestResult {
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
     as_root(
         stack,
         IAD,
@@ -49,7 +50,7 @@ pub(crate) async fn prepare(stack: &Stack) -> TestResult {
 pub(crate) async fn insert(stack: &Stack, site: &str, count: u64) -> TestResult {
     let mut session = application(stack, site).await?;
     for _ in 0..count {
-        tokio::time::timeout(SOON, session.query_drop(INSERT)).await??;
+        tokio::time::timeout(WAIT_TIMEOUT, session.query_drop(INSERT)).await??;
     }
     Ok(session.disconnect().await?)
 }
@@ -64,8 +65,8 @@ pub(crate) async fn insert_in_background(
 }
 
 /// Waits until a commit succeeds on the site. It adds no row.
-pub(crate) async fn commits(stack: &Stack, site: &str) -> TestResult {
-    eventually(&format!("a commit on {site}"), PATIENCE, async || {
+pub(crate) async fn wait_for_commit(stack: &Stack, site: &str) -> TestResult {
+    eventually(&format!("a commit on {site}"), SCENARIO_TIMEOUT, async || {
         let mut session = application(stack, site).await?;
         let change = session
             .query_drop("BEGIN; INSERT INTO app.orders (n) VALUES (-1); DELETE FROM app.orders WHERE n = -1; COMMIT");
@@ -75,7 +76,7 @@ pub(crate) async fn commits(stack: &Stack, site: &str) -> TestResult {
     .await
 }
 
-pub(crate) async fn rows(stack: &Stack, site: &str) -> TestResult<u64> {
+pub(crate) async fn count_rows(stack: &Stack, site: &str) -> TestResult<u64> {
     let mut root = stack.lab().mysql(site).await?;
     let count = root.query_first("SELECT COUNT(*) FROM app.orders").await?;
     root.disconnect().await?;
@@ -98,38 +99,43 @@ pub(crate) fn status<'a>(group: &'a Group, site: &str) -> Option<&'a SiteStatus>
     group.status.sites.iter().find(|status| status.name == site)
 }
 
-pub(crate) async fn site_is(stack: &Stack, site: &str, what: &str, holds: impl Fn(&SiteStatus) -> bool) -> TestResult {
+pub(crate) async fn wait_for_site(
+    stack: &Stack,
+    site: &str,
+    what: &str,
+    holds: impl Fn(&SiteStatus) -> bool,
+) -> TestResult {
     stack
-        .wait_until(&format!("{site} {what}"), PATIENCE, |group| {
+        .wait_until(&format!("{site} {what}"), SCENARIO_TIMEOUT, |group| {
             status(group, site).is_some_and(&holds)
         })
         .await?;
     Ok(())
 }
 
-pub(crate) async fn has_problem(stack: &Stack, site: &str, code: &str) -> TestResult {
-    site_is(stack, site, code, |status| {
+pub(crate) async fn wait_for_problem(stack: &Stack, site: &str, code: &str) -> TestResult {
+    wait_for_site(stack, site, code, |status| {
         status.problems.iter().any(|problem| problem.code == code)
     })
     .await
 }
 
-pub(crate) async fn has_no_problem(stack: &Stack, site: &str) -> TestResult {
-    site_is(stack, site, "without problems", |status| {
+pub(crate) async fn wait_for_no_problem(stack: &Stack, site: &str) -> TestResult {
+    wait_for_site(stack, site, "without problems", |status| {
         status.problems.is_empty() && status.replicating
     })
     .await
 }
 
 /// Waits for a condition with this status and reason.
-pub(crate) async fn condition_is(stack: &Stack, kind: &str, status: &str, reason: &str) -> TestResult {
+pub(crate) async fn wait_for_condition(stack: &Stack, kind: &str, status: &str, reason: &str) -> TestResult {
     let holds = |group: &Group| {
         group
             .condition(kind)
             .is_some_and(|condition| condition.status == status && condition.reason == reason)
     };
     stack
-        .wait_until(&format!("{kind}={status} ({reason})"), PATIENCE, holds)
+        .wait_until(&format!("{kind}={status} ({reason})"), SCENARIO_TIMEOUT, holds)
         .await?;
     Ok(())
 }
@@ -143,7 +149,7 @@ pub(crate) async fn run(stack: &Stack, command: &str) -> TestResult<String> {
 
 /// Requires that the dry run fails with this text, and that a real request waits for the same reason without fencing
 /// the source.
-pub(crate) async fn is_refused(stack: &Stack, target: &str, evidence: &str) -> TestResult {
+pub(crate) async fn assert_refused(stack: &Stack, target: &str, evidence: &str) -> TestResult {
     let source = stack.active_site().await?;
     let (code, output) = plugin(stack, &["promote", "orders", target, "--dry-run"]).await?;
     assert!(
@@ -151,7 +157,7 @@ pub(crate) async fn is_refused(stack: &Stack, target: &str, evidence: &str) -> T
         "no {evidence:?} in: {output}"
     );
 
-    let asked = stack.annotate(target).await?;
+    let asked = stack.request_failover(target).await?;
     let names_it = |group: &Group| {
         asked.run(group).is_some_and(|run| {
             run.result.is_some()
@@ -162,36 +168,44 @@ pub(crate) async fn is_refused(stack: &Stack, target: &str, evidence: &str) -> T
                     .is_some_and(|detail| detail.contains(evidence))
         })
     };
-    stack.wait_until("the refusal", PATIENCE, names_it).await?;
+    stack.wait_until("the refusal", SCENARIO_TIMEOUT, names_it).await?;
     // Admission may have rejected the request by now, and then there is nothing to cancel.
     plugin(stack, &["cancel", "orders"]).await?;
-    let ended = end_of(stack, &asked, PATIENCE).await?;
+    let ended = wait_for_run(stack, &asked, SCENARIO_TIMEOUT).await?;
     assert!(ended.fence.is_none(), "{ended:#?}");
     assert_eq!(writable_sites(stack).await?, [source]);
     Ok(())
 }
 
 /// Requires a planned failover to succeed.
-pub(crate) async fn moves_to(stack: &Stack, target: &str) -> TestResult {
-    let ended = ask(stack, target).await?;
-    assert_eq!(end(&ended), Some((Outcome::Succeeded, None)), "{ended:#?}");
-    commits(stack, target).await
+pub(crate) async fn fail_over_to(stack: &Stack, target: &str) -> TestResult {
+    let ended = run_failover(stack, target).await?;
+    assert_eq!(
+        outcome_and_reason(&ended),
+        Some((Outcome::Succeeded, None)),
+        "{ended:#?}"
+    );
+    wait_for_commit(stack, target).await
 }
 
 /// Waits until the first emergency failover has promoted the site and a commit succeeds there.
-pub(crate) async fn is_promoted(stack: &Stack, site: &str) -> TestResult<EmergencyFailover> {
-    let run = stack.wait_for_emergency(None, PATIENCE).await?;
+pub(crate) async fn wait_for_promotion(stack: &Stack, site: &str) -> TestResult<EmergencyFailover> {
+    let run = stack.wait_for_emergency(None, SCENARIO_TIMEOUT).await?;
     assert_eq!(
         run.target_site.as_ref().map(|target| target.as_str()),
         Some(site),
         "{run:#?}"
     );
-    commits(stack, site).await?;
+    wait_for_commit(stack, site).await?;
     Ok(run)
 }
 
 /// Waits until the emergency failover waits for this reason, with this evidence.
-pub(crate) async fn emergency_waits(stack: &Stack, reason: EmergencyWaitReason, evidence: &str) -> TestResult {
+pub(crate) async fn wait_for_emergency_wait_reason(
+    stack: &Stack,
+    reason: EmergencyWaitReason,
+    evidence: &str,
+) -> TestResult {
     let waits = |group: &Group| {
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| {
@@ -199,18 +213,22 @@ pub(crate) async fn emergency_waits(stack: &Stack, reason: EmergencyWaitReason, 
         })
     };
     stack
-        .wait_until(&format!("a wait for {reason} with {evidence:?}"), PATIENCE, waits)
+        .wait_until(
+            &format!("a wait for {reason} with {evidence:?}"),
+            SCENARIO_TIMEOUT,
+            waits,
+        )
         .await?;
     Ok(())
 }
 
 /// Changes a replica's configuration while its threads are stopped.
 pub(crate) async fn reconfigure(stack: &Stack, site: &str, statement: &str) -> TestResult {
-    until_done(stack, site, &["STOP REPLICA", statement, "START REPLICA"]).await
+    execute_with_retries(stack, site, &["STOP REPLICA", statement, "START REPLICA"]).await
 }
 
 /// Requires that the condition holds at every check for this long.
-pub(crate) async fn stays(
+pub(crate) async fn assert_holds_for(
     what: &str,
     duration: Duration,
     mut holds: impl AsyncFnMut() -> TestResult<bool>,

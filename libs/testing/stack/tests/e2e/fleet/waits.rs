@@ -1,6 +1,6 @@
 //! A waiting emergency failover names the obstacle, removes it if that loses nothing, or suggests a command that works.
 
-use bloodraven_stack::{Line, Program, Stop};
+use bloodraven_stack::{Component, HoldPoint, SiteLink};
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
@@ -19,9 +19,9 @@ async fn a_dump_that_blocks_the_target_is_killed() -> TestResult {
     catch_up(&stack, ORD, IAD).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
 
-    is_promoted(&stack, PDX).await?;
-    event(&stack, "EmergencyFailoverWaiting", &format!("session {}", dump.id())).await?;
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    wait_for_promotion(&stack, PDX).await?;
+    wait_for_event(&stack, "EmergencyFailoverWaiting", &format!("session {}", dump.id())).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     assert_eq!((is_open(&mut dump).await, is_open(&mut reader).await), (false, true));
     Ok(())
 }
@@ -40,8 +40,8 @@ async fn a_dump_that_blocks_the_new_primary_is_killed() -> TestResult {
         dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
         stack.lab().kill(&mysqld(IAD)).await?;
 
-        is_promoted(&stack, PDX).await?;
-        tokio::time::timeout(PATIENCE, insert(&stack, PDX, 1)).await??;
+        wait_for_promotion(&stack, PDX).await?;
+        tokio::time::timeout(SCENARIO_TIMEOUT, insert(&stack, PDX, 1)).await??;
         assert!(!is_open(&mut dump).await);
     }
     Ok(())
@@ -56,24 +56,26 @@ async fn an_application_of_the_new_primary_is_not_killed() -> TestResult {
     dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
     let mut opening = stack
         .gate(PDX)?
-        .stop_next("SET GLOBAL super_read_only = OFF", Stop::After);
+        .hold_next("SET GLOBAL super_read_only = OFF", HoldPoint::After);
     stack.lab().kill(&mysqld(IAD)).await?;
     let is_promoting = |group: &Group| {
         let run = group.status.emergency.as_ref();
         run.is_some_and(|run| run.phase == EmergencyPhase::Promoting)
     };
-    stack.wait_until("the promotion", PATIENCE, is_promoting).await?;
-    opening.reached().await?;
+    stack
+        .wait_until("the promotion", SCENARIO_TIMEOUT, is_promoting)
+        .await?;
+    opening.wait_until_reached().await?;
     let mut later = application(&stack, PDX).await?;
     later.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
     drop(opening);
 
     let unlocked = async {
         let is_killed = async || Ok((!is_open(&mut dump).await).then_some(()));
-        crate::support::eventually("the end of the dump", PATIENCE, is_killed).await?;
+        crate::support::eventually("the end of the dump", SCENARIO_TIMEOUT, is_killed).await?;
         Ok(later.query_drop("UNLOCK TABLES").await?)
     };
-    tokio::try_join!(is_promoted(&stack, PDX), unlocked)?;
+    tokio::try_join!(wait_for_promotion(&stack, PDX), unlocked)?;
     Ok(())
 }
 
@@ -88,10 +90,10 @@ async fn a_protected_dump_is_named() -> TestResult {
     stack.lab().kill(&mysqld(IAD)).await?;
 
     let kill = format!("KILL {}", dump.id());
-    emergency_waits(&stack, EmergencyWaitReason::RelayNotApplied, &kill).await?;
+    wait_for_emergency_wait_reason(&stack, EmergencyWaitReason::RelayNotApplied, &kill).await?;
     as_root(&stack, PDX, &[&kill]).await?;
-    is_promoted(&stack, PDX).await?;
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    wait_for_promotion(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     Ok(())
 }
 
@@ -111,11 +113,11 @@ async fn a_primary_that_returns_is_preferred_to_a_slow_target() -> TestResult {
             .is_some_and(|run| run.phase == EmergencyPhase::DrainingRelay)
     };
     stack
-        .wait_until("the target applying its relay log", PATIENCE, is_draining)
+        .wait_until("the target applying its relay log", SCENARIO_TIMEOUT, is_draining)
         .await?;
 
     stack.lab().start(&mysqld(IAD)).await?;
-    assert_eq!(is_promoted(&stack, IAD).await?.lost_transaction_count, None);
+    assert_eq!(wait_for_promotion(&stack, IAD).await?.lost_transaction_count, None);
     Ok(())
 }
 
@@ -123,21 +125,21 @@ async fn a_primary_that_returns_is_preferred_to_a_slow_target() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn errant_transactions_without_data_are_reconciled() -> TestResult {
     let stack = start(options("flush").with_semi_sync()).await?;
-    stack.stop(Program::TopologyManager).await?;
+    stack.stop(Component::TopologyManager).await?;
     for site in [IAD, PDX, ORD] {
         as_root(&stack, site, &["FLUSH SLOW LOGS", "USE app", "FLUSH STATUS"]).await?;
     }
     insert(&stack, IAD, 10).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
-    stack.start(Program::TopologyManager).await?;
+    stack.start(Component::TopologyManager).await?;
 
-    is_promoted(&stack, PDX).await?;
+    wait_for_promotion(&stack, PDX).await?;
     catch_up(&stack, PDX, ORD).await?;
     stack.lab().start(&mysqld(IAD)).await?;
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
     as_root(&stack, IAD, &["FLUSH ERROR LOGS"]).await?;
-    moves_to(&stack, IAD).await?;
-    assert_eq!(rows(&stack, IAD).await?, 10);
+    fail_over_to(&stack, IAD).await?;
+    assert_eq!(count_rows(&stack, IAD).await?, 10);
     Ok(())
 }
 
@@ -149,7 +151,7 @@ async fn a_deleted_lease_leaves_a_way_out() -> TestResult {
     stack.kubectl(["delete", "lease", "mysql-orders-writer"]).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
 
-    emergency_waits(
+    wait_for_emergency_wait_reason(
         &stack,
         EmergencyWaitReason::LeaseUnreachable,
         "choose orders pdx --accept-loss",
@@ -158,7 +160,7 @@ async fn a_deleted_lease_leaves_a_way_out() -> TestResult {
     let (_, advice) = plugin(&stack, &["explain", "orders"]).await?;
     assert!(advice.contains("choose orders pdx --accept-loss"), "{advice}");
     run(&stack, "choose orders pdx --accept-loss").await?;
-    is_promoted(&stack, PDX).await.map(drop)
+    wait_for_promotion(&stack, PDX).await.map(drop)
 }
 
 /// `choose` also recovers a group that has no Lease, a read-only primary and an unreachable reader.
@@ -178,22 +180,22 @@ async fn a_group_without_a_lease_and_with_a_dead_reader_leaves_a_way_out() -> Te
         ])
         .await?;
     stack.lab().kill(&mysqld(ORD)).await?;
-    site_is(&stack, ORD, "unreachable", |status| {
+    wait_for_site(&stack, ORD, "unreachable", |status| {
         status.state == SiteState::Unreachable
     })
     .await?;
     as_root(&stack, IAD, &["SET GLOBAL super_read_only = ON"]).await?;
-    site_is(&stack, IAD, "read-only", |status| status.state == SiteState::ReadOnly).await?;
+    wait_for_site(&stack, IAD, "read-only", |status| status.state == SiteState::ReadOnly).await?;
     stack.kubectl(["delete", "lease", "mysql-orders-writer"]).await?;
 
-    emergency_waits(
+    wait_for_emergency_wait_reason(
         &stack,
         EmergencyWaitReason::LeaseUnreachable,
         "choose orders iad --accept-loss",
     )
     .await?;
     run(&stack, "choose orders iad --accept-loss").await?;
-    is_promoted(&stack, IAD).await.map(drop)
+    wait_for_promotion(&stack, IAD).await.map(drop)
 }
 
 /// A topology manager that starts after the primary's death still fetches the transactions that only the
@@ -201,18 +203,18 @@ async fn a_group_without_a_lease_and_with_a_dead_reader_leaves_a_way_out() -> Te
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_topology_manager_knows_the_dead_primary() -> TestResult {
     let stack = start(options("new-manager").with_network()).await?;
-    stack.stop(Program::TopologyManager).await?;
+    stack.stop(Component::TopologyManager).await?;
     let behind = stack.network()?.delay_replica(PDX, FOREVER);
     insert(&stack, IAD, 20).await?;
     catch_up(&stack, ORD, IAD).await?;
     stack.lab().kill(&mysqld(IAD)).await?;
     as_root(&stack, PDX, &["STOP REPLICA IO_THREAD"]).await?;
     drop(behind);
-    assert_eq!(rows(&stack, PDX).await?, 0);
+    assert_eq!(count_rows(&stack, PDX).await?, 0);
 
-    stack.start(Program::TopologyManager).await?;
-    is_promoted(&stack, PDX).await?;
-    assert_eq!(rows(&stack, PDX).await?, 20);
+    stack.start(Component::TopologyManager).await?;
+    wait_for_promotion(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 20);
     Ok(())
 }
 
@@ -221,13 +223,15 @@ async fn a_new_topology_manager_knows_the_dead_primary() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_that_cannot_keep_the_lease_is_not_reopened_forever() -> TestResult {
     let stack = start(options("no-lease-news").with_lines()).await?;
-    stack.stop(Program::TopologyManager).await?;
+    stack.stop(Component::TopologyManager).await?;
     for site in [PDX, ORD] {
         as_root(&stack, site, &["STOP REPLICA IO_THREAD"]).await?;
     }
     insert(&stack, IAD, 5).await?;
-    stack.lines()?.cut(&[Line::Replication, Line::ApiServer, Line::Peers]);
-    stack.start(Program::TopologyManager).await?;
+    stack
+        .site_links()?
+        .cut(&[SiteLink::Replication, SiteLink::ApiServer, SiteLink::Peers]);
+    stack.start(Component::TopologyManager).await?;
 
     let has_moved = |group: &Group| {
         let run = group
@@ -242,6 +246,8 @@ async fn a_primary_that_cannot_keep_the_lease_is_not_reopened_forever() -> TestR
                 .as_ref()
                 .is_some_and(|site| site.as_str() == PDX)
     };
-    stack.wait_until("the failover to pdx", 2 * PATIENCE, has_moved).await?;
-    commits(&stack, PDX).await
+    stack
+        .wait_until("the failover to pdx", 2 * SCENARIO_TIMEOUT, has_moved)
+        .await?;
+    wait_for_commit(&stack, PDX).await
 }

@@ -3,24 +3,24 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::ledger_report::{MonotonicTime as Instance, Report, Running};
-use bloodraven_stack::{Program, Stack};
+use bloodraven_stack::ledger_report::{LedgerRun, MonotonicTime as Instance, Report};
+use bloodraven_stack::{Component, Stack};
 use bloodraven_types::{Outcome, Phase, RunId};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::kill::moment::KillPoint;
-use crate::kill::scene::{Failure, Scene, failure, lose_quorum, regain_quorum};
+use crate::kill::scene::{Failure, Fixture, failure, lose_quorum, regain_quorum};
 use crate::support::eventually;
 
 /// How long a run may take once its binary is back.
-const END_BUDGET: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for writes to resume after the run.
-const WRITES_BUDGET: Duration = Duration::from_secs(20);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the binaries to recreate a deleted stream.
-const STREAM_BUDGET: Duration = Duration::from_secs(20);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for one request to the bus.
-const ANSWER_BUDGET: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The JetStream error for a stream that does not exist.
 const NO_SUCH_STREAM: &str = "\"err_code\":10059";
 /// The JetStream API subject that deletes the stream.
@@ -33,7 +33,7 @@ const SHOWN_LINES: usize = 150;
 /// A binary, a kill point and a downtime.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cell {
-    program: Option<Program>,
+    program: Option<Component>,
     moment: KillPoint,
     pause: Duration,
     /// Whether two of the three NATS servers are down during the run. The stream then stores nothing, and every message
@@ -56,7 +56,7 @@ enum Fault {
 
 /// The result of a cell.
 #[derive(Clone, Debug)]
-pub(crate) struct Played {
+pub(crate) struct CellResult {
     cell: Cell,
     /// The id of the run.
     pub(crate) run_id: RunId,
@@ -73,7 +73,7 @@ pub(crate) struct Played {
 
 impl Cell {
     /// Creates a cell that kills `program` for `pause`. Without a program, the run is undisturbed.
-    pub(crate) const fn new(program: Option<Program>, moment: KillPoint, pause: Duration) -> Self {
+    pub(crate) const fn new(program: Option<Component>, moment: KillPoint, pause: Duration) -> Self {
         Self {
             program,
             moment,
@@ -113,7 +113,7 @@ impl Cell {
     }
 
     /// Runs the cell and checks its outcome.
-    pub(crate) async fn play(self, scene: &Scene<'_>, ledger: &Running) -> Result<Played, Failure> {
+    pub(crate) async fn run(self, scene: &Fixture<'_>, ledger: &LedgerRun) -> Result<CellResult, Failure> {
         let stack = scene.stack;
         if self.without_quorum {
             lose_quorum(stack).await?;
@@ -127,34 +127,34 @@ impl Cell {
         let mut phase = None;
         if self.harm == Fault::DeleteStream {
             delete_stream(stack).await?;
-            phase = stack.record().await?.run().map(|run| run.phase);
+            phase = stack.read_group().await?.run().map(|run| run.phase);
         }
         if let Some(program) = self.program {
             match self.harm {
                 Fault::Freeze => stack.pause(program)?,
                 Fault::Kill | Fault::DeleteStream => kill_at_once(stack, program).await?,
             }
-            phase = stack.record().await?.run().map(|run| run.phase);
+            phase = stack.read_group().await?.run().map(|run| run.phase);
             self.check_phase(phase)?;
         }
         hold.release(stack).await?;
         if self.moment == KillPoint::Asking {
-            self.moment.ask(scene).await?;
+            self.moment.request_failover(scene).await?;
         }
-        let (start, end) = tokio::join!(self.start(stack), stack.wait_for_end(&asked, self.pause + END_BUDGET));
+        let (start, end) = tokio::join!(self.start(stack), stack.wait_for_end(&asked, self.pause + RUN_TIMEOUT));
         let (start, group, to_end) = (start?, end?, dead.elapsed());
         let run = asked.run(&group).ok_or("there is no run")?;
         if self.harm == Fault::Freeze {
-            scene.check_legal_end(run).await?;
+            scene.check_allowed_outcome(run).await?;
         } else {
-            scene.check_end(run, self.moment.outcome()).await?;
+            scene.check_outcome(run, self.moment.outcome()).await?;
         }
         let outcome = run.result.as_ref().map(|result| result.outcome).ok_or("no result")?;
         await_writes(ledger).await?;
         if self.without_quorum {
             regain_quorum(stack).await?;
         }
-        Ok(Played {
+        Ok(CellResult {
             cell: self,
             run_id: run.run_id,
             outcome,
@@ -193,16 +193,16 @@ impl Cell {
     }
 }
 
-impl Played {
+impl CellResult {
     /// Whether the kill hit its kill point. Only the status writer must be caught in `Publishing`; for the other
     /// binaries the neighbouring points are equivalent.
-    pub(crate) fn hit(&self) -> bool {
+    pub(crate) fn has_hit_kill_point(&self) -> bool {
         let caught = self.phase == self.cell.moment.phase();
-        caught || self.cell.moment != KillPoint::Publishing || self.cell.program != Some(Program::StatusWriter)
+        caught || self.cell.moment != KillPoint::Publishing || self.cell.program != Some(Component::StatusWriter)
     }
 
     /// Whether the stream was deleted during the run.
-    pub(crate) fn lost_its_story(&self) -> bool {
+    pub(crate) fn has_lost_stream(&self) -> bool {
         self.cell.harm == Fault::DeleteStream
     }
 
@@ -214,7 +214,7 @@ impl Played {
 
 impl fmt::Display for Cell {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let program = self.program.map_or("no program", Program::name);
+        let program = self.program.map_or("no program", Component::name);
         let program = program.trim_start_matches("bloodraven-");
         write!(formatter, "{program:<18} {:<14}", self.moment.to_string())?;
         if self.pause.is_zero() {
@@ -232,7 +232,7 @@ impl fmt::Display for Cell {
     }
 }
 
-impl fmt::Display for Played {
+impl fmt::Display for CellResult {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let phase = self.phase.map_or_else(|| "-".to_owned(), |phase| phase.to_string());
         write!(
@@ -247,7 +247,7 @@ impl fmt::Display for Played {
 }
 
 /// Sends `SIGKILL` before the slower cleanup, so that the kill hits its kill point.
-async fn kill_at_once(stack: &Stack, program: Program) -> Result<(), Failure> {
+async fn kill_at_once(stack: &Stack, program: Component) -> Result<(), Failure> {
     for pid in stack.pids(program) {
         kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL)?;
     }
@@ -256,8 +256,8 @@ async fn kill_at_once(stack: &Stack, program: Program) -> Result<(), Failure> {
 
 /// Waits until the stream exists. The previous cell may have deleted it.
 async fn await_stream(stack: &Stack) -> Result<(), Failure> {
-    eventually("a stream", STREAM_BUDGET, async || {
-        let answer = ask_bus(stack, STREAM_INFO).await?.ok_or("no answer")?;
+    eventually("a stream", STREAM_TIMEOUT, async || {
+        let answer = request_on_bus(stack, STREAM_INFO).await?.ok_or("no answer")?;
         (!answer.contains("\"error\":"))
             .then_some(Some(()))
             .ok_or(answer.into())
@@ -270,7 +270,7 @@ async fn delete_stream(stack: &Stack) -> Result<(), Failure> {
     let started = Instant::now();
     let mut unheard = false;
     loop {
-        let answer = ask_bus(stack, DELETE_STREAM).await?;
+        let answer = request_on_bus(stack, DELETE_STREAM).await?;
         match &answer {
             Some(answer) if answer.contains("\"success\":true") => return Ok(()),
             // The previous request succeeded, but its reply was lost.
@@ -278,30 +278,30 @@ async fn delete_stream(stack: &Stack) -> Result<(), Failure> {
             Some(_) => return Err(failure(format!("the stream was not deleted: {answer:?}"))),
             None => unheard = true,
         }
-        if started.elapsed() > STREAM_BUDGET {
+        if started.elapsed() > STREAM_TIMEOUT {
             return Err(failure("no NATS server answered that the stream was deleted"));
         }
     }
 }
 
 /// Sends one request to the bus. Returns `None` on a timeout, as during a stream leader election; the caller retries.
-async fn ask_bus(stack: &Stack, subject: &'static str) -> Result<Option<String>, Failure> {
+async fn request_on_bus(stack: &Stack, subject: &'static str) -> Result<Option<String>, Failure> {
     let question = stack.bus().client().request(subject, Vec::new().into());
-    match tokio::time::timeout(ANSWER_BUDGET, question).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, question).await {
         Ok(answer) => Ok(Some(String::from_utf8_lossy(&answer?.payload).into_owned())),
         Err(_) => Ok(None),
     }
 }
 
 /// Waits until another write is acknowledged.
-async fn await_writes(ledger: &Running) -> Result<(), Failure> {
+async fn await_writes(ledger: &LedgerRun) -> Result<(), Failure> {
     let before = ledger.acknowledged();
     let more = async || Ok((ledger.acknowledged() > before).then_some(()));
-    eventually("a write after the run", WRITES_BUDGET, more).await
+    eventually("a write after the run", WRITE_TIMEOUT, more).await
 }
 
 /// Prints the duration and write outage of each cell.
-pub(crate) fn print_table(played: &[Played], report: &Report) {
+pub(crate) fn print_table(played: &[CellResult], report: &Report) {
     println!(
         "\n    binary             moment        back    bus       phase          outcome      start ms  end ms  outage ms"
     );
@@ -323,7 +323,7 @@ pub(crate) fn print_table(played: &[Played], report: &Report) {
 
 /// Prints the latest log lines of all binaries in chronological order.
 pub(crate) fn print_logs(stack: &Stack) {
-    let mut lines: Vec<_> = Program::ALL.iter().flat_map(|program| stack.logs(*program)).collect();
+    let mut lines: Vec<_> = Component::ALL.iter().flat_map(|program| stack.logs(*program)).collect();
     lines.sort_by(|one, other| one.time.cmp(&other.time));
     let first = lines.len().saturating_sub(SHOWN_LINES);
     for line in lines.iter().skip(first) {

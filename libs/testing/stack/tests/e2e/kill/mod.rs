@@ -16,12 +16,12 @@ mod scene;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use serde_json::json;
 
-use crate::kill::cell::{Cell, Played};
+use crate::kill::cell::{Cell, CellResult};
 use crate::kill::moment::KillPoint;
-use crate::kill::scene::{Failure, Scene, check_story};
+use crate::kill::scene::{Failure, Fixture, check_stream};
 
 /// The kill points for every binary: one for each phase.
 const EVERY_PHASE: [KillPoint; 7] = [
@@ -34,35 +34,35 @@ const EVERY_PHASE: [KillPoint; 7] = [
     KillPoint::RollingBack,
 ];
 /// Kill points that matter to one binary only.
-const EXACT: [(Program, KillPoint); 10] = [
-    (Program::Admission, KillPoint::Asking),
-    (Program::StatusWriter, KillPoint::Asking),
-    (Program::Fencer, KillPoint::Fenced),
-    (Program::Promoter, KillPoint::Opened),
-    (Program::Publisher, KillPoint::Recorded),
-    (Program::StatusWriter, KillPoint::Recorded),
-    (Program::StatusWriter, KillPoint::Ended),
-    (Program::Fencer, KillPoint::Unfenced),
-    (Program::Promoter, KillPoint::Restoring),
-    (Program::StatusWriter, KillPoint::Restoring),
+const SPECIFIC_KILL_POINTS: [(Component, KillPoint); 10] = [
+    (Component::Admission, KillPoint::Asking),
+    (Component::StatusWriter, KillPoint::Asking),
+    (Component::Fencer, KillPoint::Fenced),
+    (Component::Promoter, KillPoint::Opened),
+    (Component::Publisher, KillPoint::Recorded),
+    (Component::StatusWriter, KillPoint::Recorded),
+    (Component::StatusWriter, KillPoint::Ended),
+    (Component::Fencer, KillPoint::Unfenced),
+    (Component::Promoter, KillPoint::Restoring),
+    (Component::StatusWriter, KillPoint::Restoring),
 ];
 /// Kill points that also run without a bus quorum, where the restarted process receives duplicates of messages that its
 /// predecessor has already handled.
-const WITHOUT_QUORUM: [(Program, KillPoint); 3] = [
-    (Program::Fencer, KillPoint::Fenced),
-    (Program::Promoter, KillPoint::Opened),
-    (Program::StatusWriter, KillPoint::WaitingForLag),
+const WITHOUT_QUORUM: [(Component, KillPoint); 3] = [
+    (Component::Fencer, KillPoint::Fenced),
+    (Component::Promoter, KillPoint::Opened),
+    (Component::StatusWriter, KillPoint::WaitingForLag),
 ];
 /// Maximum attempts for a cell whose run cannot be held, so that the kill may come too late.
-const TRIES: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;
 /// Downtime of a binary that is not restarted immediately.
-const PAUSE: Duration = Duration::from_secs(3);
+const DOWNTIME: Duration = Duration::from_secs(3);
 /// Duration of a freeze: longer than the loss window (10 s) and the fence and rollback deadlines (30 s).
-const FREEZE: Duration = Duration::from_secs(40);
+const FREEZE_DURATION: Duration = Duration::from_secs(40);
 /// Selects the cells to run: `3/10` is the third tenth and `all` is every cell. The default is the first tenth.
-const PART: &str = "BLOODRAVEN_PART";
+const PART_VARIABLE: &str = "BLOODRAVEN_PART";
 /// Selects the cells whose name contains this value. They run after the undisturbed ones.
-const ONLY: &str = "BLOODRAVEN_KILL_ONLY";
+const ONLY_VARIABLE: &str = "BLOODRAVEN_KILL_ONLY";
 
 /// Killing any binary in any phase, or between a statement and the fact that reports it, and restarting it after zero
 /// or three seconds does not change the run's outcome.
@@ -73,7 +73,7 @@ const ONLY: &str = "BLOODRAVEN_KILL_ONLY";
 /// spec: PF-DUR-12, PF-FEN-01, PF-FEN-04, PF-PRO-06, PF-CLM-06, PF-RBK-01. report: B53
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_binary_changes_no_outcome() -> Result<(), Failure> {
-    play(cells()?).await
+    run_cells(cells()?).await
 }
 
 /// Freezing any binary for 40 s in any phase, past the run's deadlines, leads to an outcome that those deadlines allow.
@@ -85,9 +85,9 @@ async fn a_killed_binary_changes_no_outcome() -> Result<(), Failure> {
 async fn a_frozen_binary_wakes_up_to_a_legal_end() -> Result<(), Failure> {
     let every = EVERY_PHASE
         .into_iter()
-        .flat_map(|moment| Program::ALL.map(|program| (program, moment)));
-    let frozen = every.map(|(program, moment)| Cell::new(Some(program), moment, FREEZE).frozen());
-    play(chosen(frozen)?).await
+        .flat_map(|moment| Component::ALL.map(|program| (program, moment)));
+    let frozen = every.map(|(program, moment)| Cell::new(Some(program), moment, FREEZE_DURATION).frozen());
+    run_cells(selected_cells(frozen)?).await
 }
 
 /// Deleting the stream in any phase, or between a statement and its fact, still yields one run with the expected
@@ -101,10 +101,10 @@ async fn a_deleted_stream_loses_no_run() -> Result<(), Failure> {
         KillPoint::Restoring,
         KillPoint::Recorded,
     ]);
-    play(chosen(moments.map(Cell::deleted_stream))?).await
+    run_cells(selected_cells(moments.map(Cell::deleted_stream))?).await
 }
 
-async fn play(cells: Vec<Cell>) -> Result<(), Failure> {
+async fn run_cells(cells: Vec<Cell>) -> Result<(), Failure> {
     let options = StackOptions::for_test("kill")
         .with_gates()
         .with_spec("pollInterval", json!("500ms"))
@@ -120,16 +120,16 @@ async fn play(cells: Vec<Cell>) -> Result<(), Failure> {
         ledger_options.slot = Duration::from_millis(40);
     }
     let ledger = stack.start_ledger_with(&ledger_options).await?;
-    let mut played: Vec<Played> = Vec::new();
+    let mut played: Vec<CellResult> = Vec::new();
     for cell in cells {
         let mut tries = 0;
-        while !played.last().is_some_and(|last| tries > 0 && last.hit()) {
+        while !played.last().is_some_and(|last| tries > 0 && last.has_hit_kill_point()) {
             tries += 1;
-            if tries > TRIES {
-                return Err(format!("{cell}: the record had moved on {TRIES} times").into());
+            if tries > MAX_ATTEMPTS {
+                return Err(format!("{cell}: the record had moved on {MAX_ATTEMPTS} times").into());
             }
-            let scene = Scene::set(&stack).await?;
-            let done = cell.play(&scene, &ledger.running).await;
+            let scene = Fixture::prepare(&stack).await?;
+            let done = cell.run(&scene, &ledger.running).await;
             let done = done.map_err(|error| {
                 cell::print_logs(&stack);
                 format!("{cell}: {error}")
@@ -145,13 +145,13 @@ async fn play(cells: Vec<Cell>) -> Result<(), Failure> {
         .map(|cell| cell.run_id)
         .collect();
     // A deleted stream has no history to check. Each run's record was already checked when it ended.
-    if !played.iter().any(Played::lost_its_story) {
-        check_story(&stack, &runs, &loose).await?;
+    if !played.iter().any(CellResult::has_lost_stream) {
+        check_stream(&stack, &runs, &loose).await?;
     }
-    let report = stack.judge(ledger).await?;
+    let report = stack.verify_ledger(ledger).await?;
     cell::print_table(&played, &report);
     assert!(report.is_clean(), "{:?}", report.reasons);
-    stack.down_where(crate::support::is_a_cut_login).await?;
+    stack.down_ignoring(crate::support::is_a_cut_login).await?;
     Ok(())
 }
 
@@ -161,28 +161,28 @@ fn cells() -> Result<Vec<Cell>, Failure> {
     let undisturbed = [KillPoint::Publishing, KillPoint::RollingBack].map(|moment| Cell::new(None, moment, at_once));
     let matrix = EVERY_PHASE
         .into_iter()
-        .flat_map(|moment| Program::ALL.map(|program| (program, moment)));
+        .flat_map(|moment| Component::ALL.map(|program| (program, moment)));
     let disturbed = matrix
-        .chain(EXACT)
-        .flat_map(|(program, moment)| [at_once, PAUSE].map(|away| Cell::new(Some(program), moment, away)));
+        .chain(SPECIFIC_KILL_POINTS)
+        .flat_map(|(program, moment)| [at_once, DOWNTIME].map(|away| Cell::new(Some(program), moment, away)));
     let without_quorum =
         WITHOUT_QUORUM.map(|(program, moment)| Cell::new(Some(program), moment, at_once).without_quorum());
-    let chosen = chosen(disturbed.chain(without_quorum))?;
+    let chosen = selected_cells(disturbed.chain(without_quorum))?;
     Ok(undisturbed.into_iter().chain(chosen).collect())
 }
 
-/// Returns the cells selected by name (`ONLY`) or by part (`PART`).
-fn chosen(cells: impl Iterator<Item = Cell>) -> Result<Vec<Cell>, Failure> {
-    if let Ok(only) = std::env::var(ONLY) {
+/// Returns the cells selected by name (`ONLY_VARIABLE`) or by part (`PART_VARIABLE`).
+fn selected_cells(cells: impl Iterator<Item = Cell>) -> Result<Vec<Cell>, Failure> {
+    if let Ok(only) = std::env::var(ONLY_VARIABLE) {
         return Ok(cells.filter(|cell| cell.to_string().contains(&only)).collect());
     }
-    let part = std::env::var(PART).unwrap_or_else(|_| "1/10".to_owned());
+    let part = std::env::var(PART_VARIABLE).unwrap_or_else(|_| "1/10".to_owned());
     if part == "all" {
         return Ok(cells.collect());
     }
     let (number, of) = part.split_once('/').unwrap_or_default();
     match (number.parse::<usize>(), of.parse::<usize>()) {
         (Ok(number), Ok(of)) if (1..=of).contains(&number) => Ok(cells.skip(number - 1).step_by(of).collect()),
-        _ => Err(format!("{PART} is {part:?}, which is no part like 3/10, and not all").into()),
+        _ => Err(format!("{PART_VARIABLE} is {part:?}, which is no part like 3/10, and not all").into()),
     }
 }

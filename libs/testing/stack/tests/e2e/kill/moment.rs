@@ -4,22 +4,22 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use bloodraven_messages::latest::{Payload, SubjectFilter, decode};
-use bloodraven_stack::{Asked, Held, Program, Stack, Stop};
+use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, Stack};
 use bloodraven_types::annotation::LAST_FAILOVER_TARGET;
 use bloodraven_types::{Group, Outcome, Phase};
 use futures::StreamExt;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use crate::kill::scene::{Failure, Scene, failure};
+use crate::kill::scene::{Failure, Fixture, failure};
 use crate::support::after_admission;
 
 /// How long a record may take to be announced.
-const RECORD_BUDGET: Duration = Duration::from_secs(20);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(20);
 /// A fragment of the query that only the claim's probes send.
-const LOOK_FOR_BLOCKERS: &str = "LEFT(info, 4096)";
+const BLOCKERS_QUERY_FRAGMENT: &str = "LEFT(info, 4096)";
 const FENCE: &str = "SET GLOBAL super_read_only = ON";
-const OPEN: &str = "SET GLOBAL super_read_only = OFF";
+const UNFENCE: &str = "SET GLOBAL super_read_only = OFF";
 
 /// A point in a run at which a fault is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(crate) enum KillPoint {
 /// that too.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
-    statement: Option<Held>,
+    statement: Option<HeldStatement>,
     session: Option<Conn>,
     publisher: bool,
 }
@@ -104,49 +104,49 @@ impl KillPoint {
     }
 
     /// Requests a failover and returns once the run is held at this point.
-    pub(crate) async fn reach(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
+    pub(crate) async fn reach(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
         match self {
-            Self::Asking => Ok((scene.stack.about_to_ask().await?, Hold::default())),
+            Self::Asking => Ok((scene.stack.prepare_request().await?, Hold::default())),
             Self::Recorded => self.reach_recorded(scene).await,
             Self::Publishing | Self::Ended => self.reach_record(scene).await,
             Self::Restoring => self.reach_restoring(scene).await,
             Self::Admitting | Self::Fencing | Self::Fenced | Self::Draining | Self::Promoting | Self::Opened => {
                 self.reach_statement(scene).await
             }
-            Self::WaitingForLag | Self::RollingBack | Self::Unfenced => self.reach_behind(scene).await,
+            Self::WaitingForLag | Self::RollingBack | Self::Unfenced => self.reach_with_lagging_target(scene).await,
         }
     }
 
-    async fn reach_statement(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
+    async fn reach_statement(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
         let mut hold = Hold::default();
         if self == Self::Draining {
             // The fencer cannot kill a `root` session, so it always has one to try.
             hold.session = Some(scene.stack.lab().mysql(&scene.source).await?);
         }
         let mut statement = self.stop_statement(scene)?;
-        let asked = self.ask_until(scene, &mut statement).await?;
+        let asked = self.request_until_statement(scene, &mut statement).await?;
         hold.statement = Some(statement);
         Ok((asked, hold))
     }
 
     /// A lagging target is not admitted, so this makes the target fall behind between the claim's probes and the fence.
-    async fn reach_behind(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
-        let mut fence = scene.gate(&scene.source)?.stop_next(FENCE, Stop::Before);
-        let asked = self.ask_until(scene, &mut fence).await?;
+    async fn reach_with_lagging_target(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+        let mut fence = scene.gate(&scene.source)?.hold_next(FENCE, HoldPoint::Before);
+        let asked = self.request_until_statement(scene, &mut fence).await?;
         let session = stop_applier(scene).await?;
         let mut statement = if self == Self::WaitingForLag {
             drop(fence);
             // The target is also checked during the drain. In `WaitingForLag`, the lag watcher polls it once a second.
             let waits = |group: &Group| group.run().map(|run| run.phase) == self.phase();
             let what = "the wait for the target";
-            scene.stack.wait_until(what, RECORD_BUDGET, waits).await?;
+            scene.stack.wait_until(what, RECORD_TIMEOUT, waits).await?;
             self.stop_statement(scene)?
         } else {
             let statement = self.stop_statement(scene)?;
             drop(fence);
             statement
         };
-        statement.reached().await?;
+        statement.wait_until_reached().await?;
         let hold = Hold {
             statement: Some(statement),
             session: Some(session),
@@ -155,40 +155,40 @@ impl KillPoint {
         Ok((asked, hold))
     }
 
-    fn stop_statement(self, scene: &Scene<'_>) -> Result<Held, Failure> {
+    fn stop_statement(self, scene: &Fixture<'_>) -> Result<HeldStatement, Failure> {
         let statement = self.statement(scene);
         let (site, text, stop) = statement.ok_or("no statement is waited for at this moment")?;
-        Ok(scene.gate(site)?.stop_next(text, stop))
+        Ok(scene.gate(site)?.hold_next(text, stop))
     }
 
     /// Returns the site, the statement to intercept, and where to stop it.
-    fn statement<'a>(self, scene: &'a Scene<'_>) -> Option<(&'a str, &'static str, Stop)> {
+    fn statement<'a>(self, scene: &'a Fixture<'_>) -> Option<(&'a str, &'static str, HoldPoint)> {
         let (source, target) = (scene.source.as_str(), scene.target.as_str());
         match self {
-            Self::Admitting => Some((source, LOOK_FOR_BLOCKERS, Stop::Before)),
-            Self::Fencing => Some((source, FENCE, Stop::Before)),
-            Self::Fenced => Some((source, FENCE, Stop::After)),
-            Self::Draining => Some((source, "KILL CONNECTION", Stop::Before)),
-            Self::WaitingForLag => Some((target, "WAIT_FOR_EXECUTED_GTID_SET", Stop::Nowhere)),
-            Self::Promoting => Some((target, OPEN, Stop::Before)),
-            Self::Opened => Some((target, OPEN, Stop::After)),
-            Self::RollingBack => Some((source, OPEN, Stop::Before)),
-            Self::Unfenced => Some((source, OPEN, Stop::After)),
-            Self::Restoring => Some((target, "START REPLICA", Stop::Before)),
+            Self::Admitting => Some((source, BLOCKERS_QUERY_FRAGMENT, HoldPoint::Before)),
+            Self::Fencing => Some((source, FENCE, HoldPoint::Before)),
+            Self::Fenced => Some((source, FENCE, HoldPoint::After)),
+            Self::Draining => Some((source, "KILL CONNECTION", HoldPoint::Before)),
+            Self::WaitingForLag => Some((target, "WAIT_FOR_EXECUTED_GTID_SET", HoldPoint::Nowhere)),
+            Self::Promoting => Some((target, UNFENCE, HoldPoint::Before)),
+            Self::Opened => Some((target, UNFENCE, HoldPoint::After)),
+            Self::RollingBack => Some((source, UNFENCE, HoldPoint::Before)),
+            Self::Unfenced => Some((source, UNFENCE, HoldPoint::After)),
+            Self::Restoring => Some((target, "START REPLICA", HoldPoint::Before)),
             Self::Asking | Self::Recorded | Self::Publishing | Self::Ended => None,
         }
     }
 
     /// Holds the run between recording and publishing the promotion by freezing the publisher. The freeze comes after
     /// the run has stopped waiting for the publisher's heartbeat.
-    async fn reach_recorded(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
-        let mut opening = scene.gate(&scene.target)?.stop_next(OPEN, Stop::Before);
-        let asked = self.ask_until(scene, &mut opening).await?;
-        scene.stack.pause(Program::Publisher)?;
+    async fn reach_recorded(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+        let mut opening = scene.gate(&scene.target)?.hold_next(UNFENCE, HoldPoint::Before);
+        let asked = self.request_until_statement(scene, &mut opening).await?;
+        scene.stack.pause(Component::Publisher)?;
         drop(opening);
         let recorded = |group: &Group| group.annotation(LAST_FAILOVER_TARGET) == Some(&scene.target);
         let what = "the record of the promotion";
-        scene.stack.wait_until(what, RECORD_BUDGET, recorded).await?;
+        scene.stack.wait_until(what, RECORD_TIMEOUT, recorded).await?;
         let hold = Hold {
             publisher: true,
             ..Hold::default()
@@ -197,11 +197,11 @@ impl KillPoint {
     }
 
     /// Watches the bus for the record. A run cannot be held near its end, where writes are milliseconds apart.
-    async fn reach_record(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
+    async fn reach_record(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
         let client = scene.stack.bus().client();
         let mut messages = client.subscribe(SubjectFilter::RECORDS.subject()).await?;
         client.flush().await?;
-        let asked = self.ask(scene).await?;
+        let asked = self.request_failover(scene).await?;
         let mut catch_record = async || {
             while let Some(stored) = messages.next().await {
                 if let Payload::Record(record) = decode(Some(&stored.subject), &stored.payload)?.payload
@@ -212,16 +212,16 @@ impl KillPoint {
             }
             Err(failure("the subscription ended"))
         };
-        let wait = async || tokio::time::timeout(RECORD_BUDGET, catch_record()).await?;
+        let wait = async || tokio::time::timeout(RECORD_TIMEOUT, catch_record()).await?;
         after_admission(scene.stack, &asked, wait).await?;
         Ok((asked, Hold::default()))
     }
 
     /// Unfences the source after the target was detached, so that the gate refuses the promotion.
-    async fn reach_restoring(self, scene: &Scene<'_>) -> Result<(Asked, Hold), Failure> {
+    async fn reach_restoring(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
         let gate = scene.gate(&scene.target)?;
-        let mut detached = gate.stop_next("RESET REPLICA ALL", Stop::After);
-        let asked = self.ask_until(scene, &mut detached).await?;
+        let mut detached = gate.hold_next("RESET REPLICA ALL", HoldPoint::After);
+        let asked = self.request_until_statement(scene, &mut detached).await?;
         // `read_only` stays on, so no application can write.
         let mut root = scene.stack.lab().mysql(&scene.source).await?;
         root.query_drop("SET GLOBAL super_read_only = OFF").await?;
@@ -229,9 +229,9 @@ impl KillPoint {
         let (_, text, stop) = self
             .statement(scene)
             .ok_or("no statement is waited for at this moment")?;
-        let mut statement = gate.stop_next(text, stop);
+        let mut statement = gate.hold_next(text, stop);
         drop(detached);
-        statement.reached().await?;
+        statement.wait_until_reached().await?;
         let hold = Hold {
             statement: Some(statement),
             ..Hold::default()
@@ -240,16 +240,20 @@ impl KillPoint {
     }
 
     /// Requests a failover and waits until it has sent the statement.
-    async fn ask_until(self, scene: &Scene<'_>, statement: &mut Held) -> Result<Asked, Failure> {
-        let asked = self.ask(scene).await?;
-        after_admission(scene.stack, &asked, async || Ok(statement.reached().await?)).await?;
+    async fn request_until_statement(
+        self,
+        scene: &Fixture<'_>,
+        statement: &mut HeldStatement,
+    ) -> Result<FailoverRequest, Failure> {
+        let asked = self.request_failover(scene).await?;
+        after_admission(scene.stack, &asked, async || Ok(statement.wait_until_reached().await?)).await?;
         Ok(asked)
     }
 
     /// Requests a failover with kubectl, as an administrator does.
-    pub(crate) async fn ask(self, scene: &Scene<'_>) -> Result<Asked, Failure> {
+    pub(crate) async fn request_failover(self, scene: &Fixture<'_>) -> Result<FailoverRequest, Failure> {
         let value = format!("{}{}", scene.target, self.parameters());
-        Ok(scene.stack.annotate(&value).await?)
+        Ok(scene.stack.request_failover(&value).await?)
     }
 }
 
@@ -266,15 +270,15 @@ impl Hold {
         if let Some(session) = self.session {
             session.disconnect().await?;
         }
-        if self.publisher && !stack.pids(Program::Publisher).is_empty() {
-            stack.resume(Program::Publisher)?;
+        if self.publisher && !stack.pids(Component::Publisher).is_empty() {
+            stack.resume(Component::Publisher)?;
         }
         Ok(())
     }
 }
 
 /// Blocks the target's applier on the ledger table, with both replication threads running, and waits until it lags.
-async fn stop_applier(scene: &Scene<'_>) -> Result<Conn, Failure> {
+async fn stop_applier(scene: &Fixture<'_>) -> Result<Conn, Failure> {
     let mut source = scene.stack.lab().mysql(&scene.source).await?;
     let mut target = scene.stack.lab().mysql(&scene.target).await?;
     target.query_drop("LOCK TABLES app.ledger READ").await?;
@@ -287,7 +291,7 @@ async fn stop_applier(scene: &Scene<'_>) -> Result<Conn, Failure> {
         if holds == Some(false) {
             break;
         }
-        if started.elapsed() > RECORD_BUDGET {
+        if started.elapsed() > RECORD_TIMEOUT {
             return Err(failure("the target does not fall behind"));
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

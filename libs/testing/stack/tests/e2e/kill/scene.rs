@@ -7,28 +7,28 @@ use bloodraven_bus::read_run;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_messages::latest::{Message, Payload};
 use bloodraven_stack::lab::ProcessName;
-use bloodraven_stack::{Gate, Program, Stack};
+use bloodraven_stack::{Component, Gate, Stack};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable;
 
 use crate::support::eventually;
 
 /// How long the group may take until the next run can begin.
-const SETTLE_BUDGET: Duration = Duration::from_secs(40);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Timeout for the replicas to catch up. It is generous because these tests do not measure applier throughput.
-const CATCH_UP_BUDGET: Duration = Duration::from_secs(120);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for the removal of a finished run's annotations.
-const TIDY_BUDGET: Duration = Duration::from_secs(10);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the binaries to reconnect to the remaining NATS server.
-const RECONNECT_BUDGET: Duration = Duration::from_secs(20);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the stream to store all published messages.
-const STORY_BUDGET: Duration = Duration::from_secs(30);
+const STREAM_STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The sites that can be primary.
 const CANDIDATES: [&str; 2] = ["iad", "pdx"];
 /// The NATS servers that are killed to break the quorum.
 const MAJORITY: [u8; 2] = [2, 3];
 /// The prefix of a planned failover's annotations.
-const OF_A_RUN: &str = "bloodraven.shipstream.io/planned-failover";
+const RUN_ANNOTATION_PREFIX: &str = "bloodraven.shipstream.io/planned-failover";
 
 /// Why a test failed.
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -40,7 +40,7 @@ pub(crate) fn failure(text: impl Into<String>) -> Failure {
 
 /// The stack, source and target of a run.
 #[derive(Debug)]
-pub(crate) struct Scene<'a> {
+pub(crate) struct Fixture<'a> {
     /// The stack.
     pub(crate) stack: &'a Stack,
     /// The site that accepts writes.
@@ -49,20 +49,20 @@ pub(crate) struct Scene<'a> {
     pub(crate) target: String,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Fixture<'a> {
     /// Waits until the group has settled, and picks the source and target of the next run.
-    pub(crate) async fn set(stack: &'a Stack) -> Result<Self, Failure> {
+    pub(crate) async fn prepare(stack: &'a Stack) -> Result<Self, Failure> {
         let source = stack.active_site().await?;
         let what = format!("{source} being active and every other site replicating from it");
         stack
-            .wait_until(&what, SETTLE_BUDGET, |group| {
+            .wait_until(&what, SETTLE_TIMEOUT, |group| {
                 bloodraven_stack::is_followed(group, &source)
             })
             .await?;
         // A replica that a frozen topology manager left behind for 40 s is not admitted until it has caught up.
         let sites = stack.lab().sites().iter().map(|node| node.site.as_str());
         let followers: Vec<&str> = sites.filter(|site| *site != source).collect();
-        stack.await_followers(&source, &followers, CATCH_UP_BUDGET).await?;
+        stack.await_replicas(&source, &followers, CATCH_UP_TIMEOUT).await?;
         let target = CANDIDATES.into_iter().find(|site| *site != source);
         let target = target.ok_or("there is no other candidate")?.to_owned();
         Ok(Self { stack, source, target })
@@ -74,7 +74,7 @@ impl<'a> Scene<'a> {
     }
 
     /// The site that must accept writes after a run with this outcome.
-    fn winner(&self, outcome: Outcome) -> &str {
+    fn expected_primary(&self, outcome: Outcome) -> &str {
         if outcome == Outcome::Succeeded {
             &self.target
         } else {
@@ -84,7 +84,7 @@ impl<'a> Scene<'a> {
 
     /// Checks that the run has the expected outcome, left no claim or annotation, and only the expected site is
     /// writable.
-    pub(crate) async fn check_end(&self, run: &PlannedFailover, outcome: Outcome) -> Result<(), Failure> {
+    pub(crate) async fn check_outcome(&self, run: &PlannedFailover, outcome: Outcome) -> Result<(), Failure> {
         let result = run
             .result
             .as_ref()
@@ -98,26 +98,26 @@ impl<'a> Scene<'a> {
             return Err(failure(format!("{outcome:?} without warnings was expected: {run:#?}")));
         }
         let tidy = |group: &Group| {
-            let of_a_run = |key: &String| key.starts_with(OF_A_RUN);
+            let of_a_run = |key: &String| key.starts_with(RUN_ANNOTATION_PREFIX);
             !group.annotations.keys().any(of_a_run) && claim::holder(group) == Claim::Free
         };
         let what = "a free claim and no annotation of the run";
-        let group = self.stack.wait_until(what, TIDY_BUDGET, tidy).await?;
+        let group = self.stack.wait_until(what, CLEANUP_TIMEOUT, tidy).await?;
         if group.run().map(|run| run.run_id) != Some(run.run_id) {
             return Err(failure(format!("another run began: {:?}", group.run())));
         }
-        self.check_writable(self.winner(outcome)).await
+        self.check_writable(self.expected_primary(outcome)).await
     }
 
     /// Checks that the run released its claim and has an outcome that a missed deadline allows. If the source was left
     /// fenced, this method unfences it as an administrator would.
-    pub(crate) async fn check_legal_end(&self, run: &PlannedFailover) -> Result<(), Failure> {
+    pub(crate) async fn check_allowed_outcome(&self, run: &PlannedFailover) -> Result<(), Failure> {
         let outcome = run.result.as_ref().map(|result| result.outcome);
         let free = |group: &Group| claim::holder(group) == Claim::Free;
-        self.stack.wait_until("a free claim", TIDY_BUDGET, free).await?;
+        self.stack.wait_until("a free claim", CLEANUP_TIMEOUT, free).await?;
         match outcome {
             Some(outcome @ (Outcome::Succeeded | Outcome::NotStarted | Outcome::RolledBack)) => {
-                self.check_writable(self.winner(outcome)).await
+                self.check_writable(self.expected_primary(outcome)).await
             }
             Some(Outcome::SourceLeftFenced) => {
                 let mut root = self.stack.lab().mysql(&self.source).await?;
@@ -159,9 +159,9 @@ pub(crate) async fn lose_quorum(stack: &Stack) -> Result<(), Failure> {
         stack.lab().kill(&ProcessName::Nats(number)).await?;
     }
     let started = Instant::now();
-    for program in Program::ALL {
-        let left = RECONNECT_BUDGET.saturating_sub(started.elapsed());
-        let is_ready = async || Ok(stack.admin(program, "/readyz").await?.find("\"ready\":true"));
+    for program in Component::ALL {
+        let left = RECONNECT_TIMEOUT.saturating_sub(started.elapsed());
+        let is_ready = async || Ok(stack.fetch_admin(program, "/readyz").await?.find("\"ready\":true"));
         eventually(&format!("{program} at the last server"), left, is_ready).await?;
     }
     Ok(())
@@ -177,14 +177,14 @@ pub(crate) async fn regain_quorum(stack: &Stack) -> Result<(), Failure> {
 
 /// Checks that the stream holds exactly the requested runs and that no run's record went backwards. The `loose` runs
 /// had no quorum, so their messages may arrive late or out of order, or be lost with their sender.
-pub(crate) async fn check_story(stack: &Stack, runs: &BTreeSet<RunId>, loose: &[RunId]) -> Result<(), Failure> {
+pub(crate) async fn check_stream(stack: &Stack, runs: &BTreeSet<RunId>, loose: &[RunId]) -> Result<(), Failure> {
     let started = Instant::now();
     loop {
         let told = match read_run(stack.bus(), stack.key(), None).await {
             Ok(messages) => check_records(&messages, runs, loose),
             Err(error) => Err(error.into()),
         };
-        if told.is_ok() || started.elapsed() > STORY_BUDGET {
+        if told.is_ok() || started.elapsed() > STREAM_STORE_TIMEOUT {
             return told;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -20,13 +20,13 @@ use k8s_openapi::api::coordination::v1::Lease;
 use mysql_async::prelude::Queryable as _;
 
 use crate::lease::writer::Writer;
-use crate::support::{SOON, end, end_of, eventually};
+use crate::support::{WAIT_TIMEOUT, eventually, outcome_and_reason, wait_for_run};
 
 const FIRST: &str = "iad";
 /// The guard's maximum `wait_timeout` with a 10 s lease, plus one second for the event.
-const GUARD: Duration = Duration::from_secs(9);
+const GUARD_FENCE_TIMEOUT: Duration = Duration::from_secs(9);
 /// The default lease.
-const LEASE: Duration = Duration::from_secs(10);
+const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// Slack for a busy machine.
 const SLACK: Duration = Duration::from_millis(700);
 
@@ -51,7 +51,7 @@ async fn lease(stack: &Stack) -> (Option<String>, String) {
     (lease.spec.unwrap().holder_identity, state)
 }
 
-async fn is_fenced(stack: &Stack, site: &str) -> (bool, bool) {
+async fn fence_flags(stack: &Stack, site: &str) -> (bool, bool) {
     let mut connection = stack.lab().mysql(site).await.unwrap();
     let row: Option<(bool, bool)> = connection
         .query_first("SELECT @@GLOBAL.super_read_only, @@GLOBAL.offline_mode")
@@ -61,11 +61,11 @@ async fn is_fenced(stack: &Stack, site: &str) -> (bool, bool) {
 }
 
 /// Asserts repeatedly, for `time`, that the site's `super_read_only` and `offline_mode` have the given values.
-async fn stays(stack: &Stack, site: &str, super_read_only: bool, offline_mode: bool, time: Duration) {
+async fn assert_fence_stays(stack: &Stack, site: &str, super_read_only: bool, offline_mode: bool, time: Duration) {
     let began = Instant::now();
     while began.elapsed() < time {
         assert_eq!(
-            is_fenced(stack, site).await,
+            fence_flags(stack, site).await,
             (super_read_only, offline_mode),
             "{site} after {:?}",
             began.elapsed()
@@ -76,7 +76,7 @@ async fn stays(stack: &Stack, site: &str, super_read_only: bool, offline_mode: b
 
 /// Reads a metric of the first site's sidecar. Returns NaN while the sidecar does not respond.
 async fn metric(stack: &Stack, name: &str) -> f64 {
-    let answer = stack.sidecar_admin(FIRST, "/metrics").await;
+    let answer = stack.fetch_sidecar_admin(FIRST, "/metrics").await;
     let metrics = answer.map(|(_, metrics)| metrics).unwrap_or_default();
     let line = metrics
         .lines()
@@ -85,7 +85,7 @@ async fn metric(stack: &Stack, name: &str) -> f64 {
 }
 
 /// Waits until the first site's sidecar holds the lease for its server.
-async fn holds(stack: &Stack) {
+async fn wait_for_lease_holder(stack: &Stack) {
     let api: kube::Api<Lease> = kube::Api::namespaced(stack.lab().kube_client("admin").await.unwrap(), "default");
     let held = eventually("a lease that is held", Duration::from_secs(20), async || {
         // A sidecar that has just started does not respond yet.
@@ -96,9 +96,9 @@ async fn holds(stack: &Stack) {
 }
 
 /// Waits until the lease is released and has no holder.
-async fn is_released(stack: &Stack) {
+async fn wait_for_lease_release(stack: &Stack) {
     let released = async || Ok(Some(lease(stack).await).filter(|(_, state)| state == "Released"));
-    let (holder, _) = eventually("the release", SOON, released).await.unwrap();
+    let (holder, _) = eventually("the release", WAIT_TIMEOUT, released).await.unwrap();
     assert_eq!(holder, None);
 }
 
@@ -108,20 +108,22 @@ async fn is_released(stack: &Stack) {
 async fn a_killed_sidecar_fences_its_server() {
     let stack = up("sidecar-killed").await;
     let writer = Writer::start(&stack, FIRST).await;
-    holds(&stack).await;
+    wait_for_lease_holder(&stack).await;
     // By then the guard's event has been reported twice.
-    stays(&stack, FIRST, false, false, Duration::from_secs(3)).await;
+    assert_fence_stays(&stack, FIRST, false, false, Duration::from_secs(3)).await;
     let killed = Instant::now();
     stack.kill_sidecar(FIRST).await.unwrap();
-    let last = writer.stopped_within(Duration::from_secs(20)).await;
+    let last = writer.wait_until_writes_stop(Duration::from_secs(20)).await;
     let took = last.saturating_duration_since(killed);
     println!("sidecar SIGKILL: last acknowledgement {took:?} after it");
-    assert!(took > Duration::from_secs(6) && took < LEASE, "{took:?}");
-    assert_eq!(is_fenced(&stack, FIRST).await, (true, false));
+    assert!(took > Duration::from_secs(6) && took < LEASE_DURATION, "{took:?}");
+    assert_eq!(fence_flags(&stack, FIRST).await, (true, false));
     stack.start_sidecar(FIRST).unwrap();
     let fences = "bloodraven_sidecar_fences_total{cause=\"guard\"}";
     let counted = async || Ok((metric(&stack, fences).await == 1.0).then_some(()));
-    eventually("the count of the fence", LEASE, counted).await.unwrap();
+    eventually("the count of the fence", LEASE_DURATION, counted)
+        .await
+        .unwrap();
     stack.down().await.unwrap();
 }
 
@@ -131,17 +133,17 @@ async fn a_killed_sidecar_fences_its_server() {
 async fn a_paused_sidecar_fences_its_server() {
     let stack = up("sidecar-paused").await;
     let writer = Writer::start(&stack, FIRST).await;
-    holds(&stack).await;
+    wait_for_lease_holder(&stack).await;
     let paused = Instant::now();
     stack.pause_sidecar(FIRST).unwrap();
-    let last = writer.stopped_within(Duration::from_secs(30)).await;
+    let last = writer.wait_until_writes_stop(Duration::from_secs(30)).await;
     let took = last.saturating_duration_since(paused);
     println!("sidecar SIGSTOP: last acknowledgement {took:?} after it");
-    assert!(took <= GUARD + SLACK, "{took:?}");
-    assert!(took < LEASE, "{took:?}");
+    assert!(took <= GUARD_FENCE_TIMEOUT + SLACK, "{took:?}");
+    assert!(took < LEASE_DURATION, "{took:?}");
     stack.resume_sidecar(FIRST).unwrap();
-    is_released(&stack).await;
-    assert_eq!(is_fenced(&stack, FIRST).await, (true, false));
+    wait_for_lease_release(&stack).await;
+    assert_eq!(fence_flags(&stack, FIRST).await, (true, false));
     stack.down().await.unwrap();
 }
 
@@ -150,13 +152,13 @@ async fn a_paused_sidecar_fences_its_server() {
 async fn a_killed_server_gives_its_lease_back() {
     let stack = up("server-killed").await;
     let writer = Writer::start(&stack, FIRST).await;
-    holds(&stack).await;
+    wait_for_lease_holder(&stack).await;
     let (holder, state) = lease(&stack).await;
     assert_eq!(state, "Held");
     assert!(holder.is_some_and(|holder| holder.starts_with("iad/")));
     let killed = Instant::now();
     stack.lab().kill(&ProcessName::mysql(FIRST)).await.unwrap();
-    is_released(&stack).await;
+    wait_for_lease_release(&stack).await;
     println!("mysqld SIGKILL: the lease was given back after {:?}", killed.elapsed());
     assert!(
         killed.elapsed() < Duration::from_secs(2) + SLACK,
@@ -166,7 +168,7 @@ async fn a_killed_server_gives_its_lease_back() {
     drop(writer);
     // mysqld starts read-only, and the sidecar does not change that.
     stack.lab().start(&ProcessName::mysql(FIRST)).await.unwrap();
-    stays(&stack, FIRST, true, false, Duration::from_secs(3)).await;
+    assert_fence_stays(&stack, FIRST, true, false, Duration::from_secs(3)).await;
     stack.down().await.unwrap();
 }
 
@@ -176,14 +178,14 @@ async fn a_killed_server_gives_its_lease_back() {
 async fn the_failsafe_needs_every_candidate() {
     let stack = up("failsafe").await;
     let writer = Writer::start(&stack, FIRST).await;
-    holds(&stack).await;
+    wait_for_lease_holder(&stack).await;
     // Sidecars without a record of earlier promises make none for the length of a lease.
-    stays(&stack, FIRST, false, false, LEASE + Duration::from_secs(1)).await;
+    assert_fence_stays(&stack, FIRST, false, false, LEASE_DURATION + Duration::from_secs(1)).await;
     let stopped = Instant::now();
     stack.lab().pause(&ProcessName::KubeApiserver).await.unwrap();
     while stopped.elapsed() < Duration::from_secs(60) {
         assert!(
-            writer.last().elapsed() < Duration::from_secs(3),
+            writer.last_acknowledged_at().elapsed() < Duration::from_secs(3),
             "no write for 3 s after {:?}",
             stopped.elapsed()
         );
@@ -195,12 +197,12 @@ async fn the_failsafe_needs_every_candidate() {
     );
     let cut = Instant::now();
     stack.kill_sidecar("pdx").await.unwrap();
-    let last = writer.stopped_within(Duration::from_secs(30)).await;
+    let last = writer.wait_until_writes_stop(Duration::from_secs(30)).await;
     let took = last.saturating_duration_since(cut);
     println!("API server stopped and a candidate's sidecar gone: last acknowledgement {took:?} after it");
-    assert!(took > Duration::from_secs(5) && took <= LEASE, "{took:?}");
+    assert!(took > Duration::from_secs(5) && took <= LEASE_DURATION, "{took:?}");
     stack.lab().resume(&ProcessName::KubeApiserver).await.unwrap();
-    assert_eq!(is_fenced(&stack, FIRST).await, (true, false));
+    assert_eq!(fence_flags(&stack, FIRST).await, (true, false));
     stack.down().await.unwrap();
 }
 
@@ -219,18 +221,18 @@ async fn planned_runs_move_the_lease() {
 async fn the_lease_goes_with_the_role(stack: &Stack) {
     let ledger = stack.start_ledger().await.unwrap();
     for target in ["pdx", "iad"] {
-        let asked = stack.annotate(target).await.unwrap();
-        let run = end_of(stack, &asked, Duration::from_secs(60)).await.unwrap();
-        assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+        let asked = stack.request_failover(target).await.unwrap();
+        let run = wait_for_run(stack, &asked, Duration::from_secs(60)).await.unwrap();
+        assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
         let moved = eventually("the lease at the target", Duration::from_secs(5), async || {
             let (holder, state) = lease(stack).await;
             Ok(holder.filter(|holder| state == "Held" && holder.starts_with(&format!("{target}/"))))
         });
         moved.await.unwrap();
         // Long enough for an unrenewed deadline to pass and for the guard to act.
-        stays(stack, target, false, false, LEASE + Duration::from_secs(2)).await;
+        assert_fence_stays(stack, target, false, false, LEASE_DURATION + Duration::from_secs(2)).await;
     }
-    let report = stack.judge(ledger).await.unwrap();
+    let report = stack.verify_ledger(ledger).await.unwrap();
     println!("{report}");
     assert!(report.is_clean(), "{:?}", report.reasons);
 }
@@ -238,7 +240,7 @@ async fn the_lease_goes_with_the_role(stack: &Stack) {
 /// X-LEASE-03: a request for a target whose sidecar is dead waits, reports why, and continues once the sidecar is back.
 async fn a_target_without_its_sidecar_is_not_ready(stack: &Stack) {
     stack.kill_sidecar("pdx").await.unwrap();
-    let asked = stack.annotate("pdx").await.unwrap();
+    let asked = stack.request_failover("pdx").await.unwrap();
     let waiting = stack
         .wait_until("the wait", Duration::from_secs(20), |group| {
             let admission = asked.run(group).map(|run| &run.admission);

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use crate::support::eventually;
 
 /// Interval between writes, and therefore the resolution of the measured end of writes.
-const EVERY: Duration = Duration::from_millis(10);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Writes until it is dropped, ignoring errors.
 pub(crate) struct Writer {
@@ -44,16 +44,16 @@ impl Writer {
                     noted.lock().unwrap().push(Instant::now());
                     connection = Some(open);
                 }
-                tokio::time::sleep(EVERY).await;
+                tokio::time::sleep(WRITE_INTERVAL).await;
             }
         });
         let writer = Self { acknowledged, task };
-        writer.writes_again(Duration::from_secs(5)).await;
+        writer.wait_for_write(Duration::from_secs(5)).await;
         writer
     }
 
     /// When the last write was acknowledged.
-    pub(crate) fn last(&self) -> Instant {
+    pub(crate) fn last_acknowledged_at(&self) -> Instant {
         *self.acknowledged.lock().unwrap().last().unwrap()
     }
 
@@ -69,17 +69,17 @@ impl Writer {
     }
 
     /// Waits until no write has been acknowledged for 1.5 s, and returns the time of the last acknowledgement.
-    pub(crate) async fn stopped_within(&self, limit: Duration) -> Instant {
+    pub(crate) async fn wait_until_writes_stop(&self, limit: Duration) -> Instant {
         let began = Instant::now();
-        while self.last().elapsed() < Duration::from_millis(1_500) {
+        while self.last_acknowledged_at().elapsed() < Duration::from_millis(1_500) {
             assert!(began.elapsed() < limit, "writes are acknowledged after {limit:?}");
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(WRITE_INTERVAL).await;
         }
-        self.last()
+        self.last_acknowledged_at()
     }
 
     /// Waits until a write is acknowledged.
-    pub(crate) async fn writes_again(&self, limit: Duration) {
+    pub(crate) async fn wait_for_write(&self, limit: Duration) {
         let began = Instant::now();
         let is_newer = async || {
             Ok(self

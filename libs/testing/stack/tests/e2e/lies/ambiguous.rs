@@ -5,29 +5,29 @@ use std::time::Duration;
 use bloodraven_stack::Stack;
 use bloodraven_stack::lab::HttpFault;
 
-use crate::lies::scene::{WRITES, Written, played, settlements};
-use crate::support::{TestResult, judge};
+use crate::lies::scene::{RunWrite, WRITES, count_ambiguous_writes, run_with_fault};
+use crate::support::{TestResult, verify_ledger};
 
 /// Timeout for a run in which one write is settled by a read and a token.
-const QUICK: Duration = Duration::from_secs(20);
+const RUN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for a run in which one write times out.
-const SLOW: Duration = Duration::from_secs(40);
+const SLOW_RUN_TIMEOUT: Duration = Duration::from_secs(40);
 /// Faults that cut the connection immediately: the request is lost, the reply is lost, or the write commits late.
-const CUTS: [HttpFault; 4] = [
+const DISCONNECT_FAULTS: [HttpFault; 4] = [
     HttpFault::CutRequest,
     HttpFault::CutReply,
     HttpFault::LateCommit(Duration::from_millis(8)),
     HttpFault::LateCommit(Duration::from_millis(400)),
 ];
 /// Missing or late replies before the fence, after it and at the end. The client times out after ten seconds.
-const SILENCES: [(Written, HttpFault); 4] = [
-    (Written::Phase("Fencing"), HttpFault::DropReply),
-    (Written::Phase("Draining"), HttpFault::DropRequest),
+const TIMEOUT_FAULTS: [(RunWrite, HttpFault); 4] = [
+    (RunWrite::Phase("Fencing"), HttpFault::DropReply),
+    (RunWrite::Phase("Draining"), HttpFault::DropRequest),
     (
-        Written::Phase("Promoting"),
+        RunWrite::Phase("Promoting"),
         HttpFault::LateReply(Duration::from_secs(3)),
     ),
-    (Written::Phase("Succeeded"), HttpFault::DropReply),
+    (RunWrite::Phase("Succeeded"), HttpFault::DropReply),
 ];
 
 /// A lost request, a lost reply or a late commit of any write does not change the run's outcome or repeat a step,
@@ -35,20 +35,22 @@ const SILENCES: [(Written, HttpFault); 4] = [
 /// spec: PF-DUR-02, PF-CLM-06, PF-PUB-01
 pub(super) async fn a_write_of_unknown_fate_changes_no_outcome(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    let cuts = WRITES.iter().flat_map(|write| CUTS.map(|fault| (*write, fault, QUICK)));
-    let silences = SILENCES.map(|(write, fault)| (write, fault, SLOW));
+    let cuts = WRITES
+        .iter()
+        .flat_map(|write| DISCONNECT_FAULTS.map(|fault| (*write, fault, RUN_TIMEOUT)));
+    let silences = TIMEOUT_FAULTS.map(|(write, fault)| (write, fault, SLOW_RUN_TIMEOUT));
     for (write, fault, limit) in cuts.chain(silences) {
-        let before = settlements(stack);
-        let done = played(stack, write.rule(fault).times(1), limit).await;
+        let before = count_ambiguous_writes(stack);
+        let done = run_with_fault(stack, write.rule(fault).times(1), limit).await;
         let (rule, took) = done.map_err(|error| format!("{write:?} with {fault:?}: {error}"))?;
         println!("{write:?} {fault:?}: ended after {took:?}");
         assert_eq!(rule.hits(), 1, "{write:?} with {fault:?} was not met");
         let late = matches!(fault, HttpFault::LateReply(_));
         assert!(
-            late || settlements(stack) > before,
+            late || count_ambiguous_writes(stack) > before,
             "{write:?} with {fault:?} was not settled"
         );
     }
-    judge(stack, ledger).await?;
+    verify_ledger(stack, ledger).await?;
     Ok(())
 }

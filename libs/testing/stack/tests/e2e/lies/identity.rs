@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Asked, Program, Stack, StackOptions};
+use bloodraven_stack::{Component, FailoverRequest, Stack, StackOptions};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason};
 use serde_json::{Value, json};
 
-use crate::lies::scene::{moved, settled};
+use crate::lies::scene::{assert_failed_over, wait_until_settled};
 use crate::support::{
-    TestResult, as_root, ask, ask_held_back, end, end_of, eventually, goes_on, in_phase, is_active, judge, let_go,
-    patch_spec, writable_sites,
+    TestResult, as_root, eventually, outcome_and_reason, patch_spec, remove_delay, request_with_delayed_target,
+    run_failover, verify_ledger, wait_for_phase, wait_for_run, wait_for_write, wait_until_active, writable_sites,
 };
 
 const GROUP: &str = "mysqlfailovergroup";
-const DEFINITION: &str = "mysqlfailovergroups.shipstream.io";
+const CRD_NAME: &str = "mysqlfailovergroups.shipstream.io";
 /// Part of the message of the validation rule that forbids removing a site.
 const NEVER_REMOVED: &str = "can never be removed";
 /// Timeout for the end of a run that may no longer touch any server.
-const AT_ONCE: Duration = Duration::from_secs(10);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for an automatic change to become visible.
-const SOON: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const UNFENCE: [&str; 2] = ["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"];
 
 /// A group that is deleted and recreated during a run inherits no run and no claim. No controller acts for the old
@@ -27,14 +27,14 @@ const UNFENCE: [&str; 2] = ["SET GLOBAL super_read_only = OFF", "SET GLOBAL read
 /// request.
 /// spec: PF-CLM-08
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_made_anew_inherits_nothing() -> TestResult {
+async fn a_recreated_group_inherits_nothing() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("made-anew").with_gates()).await?;
     let ledger = stack.start_ledger().await?;
-    settled(&stack).await?;
-    let asked = ask_held_back(&stack, "pdx").await?;
-    let old = stack.record().await?;
+    wait_until_settled(&stack).await?;
+    let asked = request_with_delayed_target(&stack, "pdx").await?;
+    let old = stack.read_group().await?;
     let name = stack.key().name.clone();
-    let shown = shown(&stack, GROUP, &name).await?;
+    let shown = get_json(&stack, GROUP, &name).await?;
     stack.kubectl(["delete", GROUP, &name]).await?;
     let object = json!({
         "apiVersion": shown.get("apiVersion"),
@@ -48,15 +48,15 @@ async fn a_group_made_anew_inherits_nothing() -> TestResult {
         .kubectl(["create".as_ref(), "--filename".as_ref(), file.as_os_str()])
         .await?;
     // The target catches up, which is what the old run's lag watcher was waiting for.
-    let_go(&stack, "pdx", "iad").await?;
+    remove_delay(&stack, "pdx", "iad").await?;
     let observed = |group: &Group| group.uid != old.uid && group.status.sites.len() == group.spec.sites.len();
     let group = stack
-        .wait_until("a look at the sites of the new object", SOON, observed)
+        .wait_until("a look at the sites of the new object", WAIT_TIMEOUT, observed)
         .await?;
     assert_ne!(group.uid, old.uid);
     // Longer than the lag watcher needs to report, and longer than the command retry interval.
     for _ in 0..50 {
-        let group = stack.record().await?;
+        let group = stack.read_group().await?;
         assert!(group.run().is_none(), "{:#?}", group.run());
         assert!(asked.run(&group).is_none());
         assert_eq!(
@@ -67,12 +67,12 @@ async fn a_group_made_anew_inherits_nothing() -> TestResult {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     as_root(&stack, "iad", &UNFENCE).await?;
-    is_active(&stack, "iad").await?;
-    goes_on(&ledger).await?;
-    settled(&stack).await?;
-    let run = ask(&stack, "pdx").await?;
-    moved(&stack, &run).await?;
-    judge(&stack, ledger).await?;
+    wait_until_active(&stack, "iad").await?;
+    wait_for_write(&ledger).await?;
+    wait_until_settled(&stack).await?;
+    let run = run_failover(&stack, "pdx").await?;
+    assert_failed_over(&stack, &run).await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
@@ -84,54 +84,54 @@ async fn a_group_made_anew_inherits_nothing() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_taken_out_of_the_spec_ends_the_run() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("taken-out").with_gates()).await?;
-    sites_may_go(&stack).await?;
+    allow_site_removal(&stack).await?;
     let ledger = stack.start_ledger().await?;
     for gone in ["pdx", "iad"] {
-        settled(&stack).await?;
-        let asked = ask_held_back(&stack, "pdx").await?;
-        let run = taken_out(&stack, &asked, gone).await?;
+        wait_until_settled(&stack).await?;
+        let asked = request_with_delayed_target(&stack, "pdx").await?;
+        let run = remove_site(&stack, &asked, gone).await?;
         assert_eq!(
-            end(&run),
+            outcome_and_reason(&run),
             Some((Outcome::SourceLeftFenced, Some(Reason::UnknownSite))),
             "{run:#?}"
         );
         assert!(run.promotion.is_none(), "{run:#?}");
-        healed_by_hand(&stack).await?;
-        goes_on(&ledger).await?;
+        recover_manually(&stack).await?;
+        wait_for_write(&ledger).await?;
     }
-    settled(&stack).await?;
-    let asked = ask_held_back(&stack, "pdx").await?;
-    stack.pause(Program::Promoter)?;
-    let_go(&stack, "pdx", "iad").await?;
-    in_phase(&stack, &asked, Phase::Promoting).await?;
-    let run = taken_out(&stack, &asked, "pdx").await?;
+    wait_until_settled(&stack).await?;
+    let asked = request_with_delayed_target(&stack, "pdx").await?;
+    stack.pause(Component::Promoter)?;
+    remove_delay(&stack, "pdx", "iad").await?;
+    wait_for_phase(&stack, &asked, Phase::Promoting).await?;
+    let run = remove_site(&stack, &asked, "pdx").await?;
     assert_eq!(
-        end(&run),
+        outcome_and_reason(&run),
         Some((Outcome::PromotedUnconfirmed, Some(Reason::UnknownSite))),
         "{run:#?}"
     );
-    stack.resume(Program::Promoter)?;
-    eventually("the promoter being ready again", SOON, async || {
+    stack.resume(Component::Promoter)?;
+    eventually("the promoter being ready again", WAIT_TIMEOUT, async || {
         Ok(stack
-            .admin(Program::Promoter, "/readyz")
+            .fetch_admin(Component::Promoter, "/readyz")
             .await?
             .contains("\"ready\":true")
             .then_some(()))
     })
     .await?;
-    healed_by_hand(&stack).await?;
-    goes_on(&ledger).await?;
-    settled(&stack).await?;
-    let run = ask(&stack, "pdx").await?;
-    moved(&stack, &run).await?;
-    judge(&stack, ledger).await?;
+    recover_manually(&stack).await?;
+    wait_for_write(&ledger).await?;
+    wait_until_settled(&stack).await?;
+    let run = run_failover(&stack, "pdx").await?;
+    assert_failed_over(&stack, &run).await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
 
 /// Removes a site from the spec, checks that no site is writable, and returns the finished run.
-async fn taken_out(stack: &Stack, asked: &Asked, gone: &str) -> TestResult<PlannedFailover> {
-    let shown = shown(stack, GROUP, &stack.key().name).await?;
+async fn remove_site(stack: &Stack, asked: &FailoverRequest, gone: &str) -> TestResult<PlannedFailover> {
+    let shown = get_json(stack, GROUP, &stack.key().name).await?;
     let sites = shown
         .pointer("/spec/sites")
         .and_then(Value::as_array)
@@ -151,24 +151,24 @@ async fn taken_out(stack: &Stack, asked: &Asked, gone: &str) -> TestResult<Plann
         }
     }
     patch_spec(stack, &json!({ "sites": left })).await?;
-    let run = end_of(stack, asked, AT_ONCE).await?;
+    let run = wait_for_run(stack, asked, ABORT_TIMEOUT).await?;
     assert_eq!(writable_sites(stack).await?, [""; 0], "no server is touched");
     Ok(run)
 }
 
 /// Restores the sites and unfences the source, as an administrator would have to.
-async fn healed_by_hand(stack: &Stack) -> TestResult {
+async fn recover_manually(stack: &Stack) -> TestResult {
     let sites: Value = serde_json::from_slice(&std::fs::read(stack.dir().join("sites.json"))?)?;
     patch_spec(stack, &json!({ "sites": sites })).await?;
     assert_eq!(writable_sites(stack).await?, [""; 0]);
     as_root(stack, "iad", &UNFENCE).await?;
-    is_active(stack, "iad").await?;
-    let_go(stack, "pdx", "iad").await
+    wait_until_active(stack, "iad").await?;
+    remove_delay(stack, "pdx", "iad").await
 }
 
 /// Drops the CRD rule that forbids removing a site. Such a spec can be stored whenever the rule is not enforced.
-async fn sites_may_go(stack: &Stack) -> TestResult {
-    let mut definition = shown(stack, "customresourcedefinition", DEFINITION).await?;
+async fn allow_site_removal(stack: &Stack) -> TestResult {
+    let mut definition = get_json(stack, "customresourcedefinition", CRD_NAME).await?;
     drop_rule(&mut definition);
     let file = stack.dir().join("definition.json");
     std::fs::write(&file, definition.to_string())?;
@@ -191,7 +191,7 @@ fn drop_rule(value: &mut Value) {
     }
 }
 
-async fn shown(stack: &Stack, kind: &str, name: &str) -> TestResult<Value> {
+async fn get_json(stack: &Stack, kind: &str, name: &str) -> TestResult<Value> {
     let output = stack.kubectl(["get", kind, name, "--output", "json"]).await?;
     Ok(serde_json::from_slice(&output.stdout)?)
 }

@@ -4,43 +4,43 @@ use std::time::{Duration, Instant};
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
-use bloodraven_stack::{Program, Stack, is_followed};
+use bloodraven_stack::{Component, Stack, is_followed};
 use bloodraven_types::{Group, Outcome, PlannedFailover};
 
-use crate::support::{TestResult, end, end_of, writable_sites};
+use crate::support::{TestResult, outcome_and_reason, wait_for_run, writable_sites};
 
 /// The message that the status writer logs before it settles an ambiguous write.
-pub(crate) const SETTLING: &str = "planned failover: status write ambiguous; settling";
+pub(crate) const AMBIGUOUS_WRITE_MESSAGE: &str = "planned failover: status write ambiguous; settling";
 /// How long the group may take until the next run can begin.
-const SETTLE: Duration = Duration::from_secs(40);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Timeout for the removal of the run's annotations.
-const TIDY: Duration = Duration::from_secs(15);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The writes of a run without a cache: one for each phase, plus the confirmation that releases the claim.
-pub(crate) const WRITES: [Written; 8] = [
-    Written::Phase("Admitting"),
-    Written::Phase("Fencing"),
-    Written::Phase("Draining"),
-    Written::Phase("WaitingForLag"),
-    Written::Phase("Promoting"),
-    Written::Confirmed,
-    Written::Phase("Publishing"),
-    Written::Phase("Succeeded"),
+pub(crate) const WRITES: [RunWrite; 8] = [
+    RunWrite::Phase("Admitting"),
+    RunWrite::Phase("Fencing"),
+    RunWrite::Phase("Draining"),
+    RunWrite::Phase("WaitingForLag"),
+    RunWrite::Phase("Promoting"),
+    RunWrite::Confirmed,
+    RunWrite::Phase("Publishing"),
+    RunWrite::Phase("Succeeded"),
 ];
 
 /// One write of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Written {
+pub(crate) enum RunWrite {
     /// The status with this phase.
     Phase(&'static str),
     /// The annotation that confirms the promotion.
     Confirmed,
 }
 
-impl Written {
+impl RunWrite {
     /// A rule for this write alone.
     pub(crate) fn rule(self, fault: HttpFault) -> HttpRule {
-        let rule = HttpRule::new(fault).from(Program::StatusWriter.name());
+        let rule = HttpRule::new(fault).from(Component::StatusWriter.name());
         match self {
             Self::Phase(phase) => rule
                 .method("PUT")
@@ -52,7 +52,7 @@ impl Written {
 }
 
 /// Waits until all other sites replicate from the primary, and returns the primary and the other candidate.
-pub(crate) async fn settled(stack: &Stack) -> TestResult<(String, &'static str)> {
+pub(crate) async fn wait_until_settled(stack: &Stack) -> TestResult<(String, &'static str)> {
     let source = stack.active_site().await?;
     let holds = |group: &Group| {
         // Wait for the conditions too, so that their write is not mistaken for one of the next run.
@@ -63,26 +63,30 @@ pub(crate) async fn settled(stack: &Stack) -> TestResult<(String, &'static str)>
         is_followed(group, &source) && says("Ready", "True") && says("Degraded", "False")
     };
     let what = format!("{source} being active and every other site following it");
-    stack.wait_until(&what, SETTLE, holds).await?;
+    stack.wait_until(&what, SETTLE_TIMEOUT, holds).await?;
     let target = if source == "iad" { "pdx" } else { "iad" };
     Ok((source, target))
 }
 
 /// Runs one failover with a fault rule for one write, and checks that it succeeds regardless.
-pub(crate) async fn played(stack: &Stack, rule: HttpRule, limit: Duration) -> TestResult<(RuleHandle, Duration)> {
-    let (_, target) = settled(stack).await?;
+pub(crate) async fn run_with_fault(
+    stack: &Stack,
+    rule: HttpRule,
+    limit: Duration,
+) -> TestResult<(RuleHandle, Duration)> {
+    let (_, target) = wait_until_settled(stack).await?;
     let rule = stack.api_faults()?.rule(rule);
-    let asked = stack.annotate(target).await?;
+    let asked = stack.request_failover(target).await?;
     let started = Instant::now();
-    let run = end_of(stack, &asked, limit).await?;
+    let run = wait_for_run(stack, &asked, limit).await?;
     let took = started.elapsed();
-    moved(stack, &run).await?;
+    assert_failed_over(stack, &run).await?;
     Ok((rule, took))
 }
 
 /// Checks that the run succeeded without warnings, left no claim or annotation, and only its target is writable.
-pub(crate) async fn moved(stack: &Stack, run: &PlannedFailover) -> TestResult {
-    if end(run) != Some((Outcome::Succeeded, None)) {
+pub(crate) async fn assert_failed_over(stack: &Stack, run: &PlannedFailover) -> TestResult {
+    if outcome_and_reason(run) != Some((Outcome::Succeeded, None)) {
         return Err(format!("{run:#?}").into());
     }
     let warnings = run.result.as_ref().map(|result| result.warnings.clone());
@@ -93,7 +97,7 @@ pub(crate) async fn moved(stack: &Stack, run: &PlannedFailover) -> TestResult {
             && !keys.any(|key| key.contains("/planned-failover") && !key.ends_with("-status-fence"))
     };
     let group = stack
-        .wait_until("a free claim and no annotation of the run", TIDY, tidy)
+        .wait_until("a free claim and no annotation of the run", CLEANUP_TIMEOUT, tidy)
         .await?;
     assert_eq!(
         group.run().map(|run| run.run_id),
@@ -105,7 +109,10 @@ pub(crate) async fn moved(stack: &Stack, run: &PlannedFailover) -> TestResult {
 }
 
 /// Counts the ambiguous writes that the status writer has had to settle.
-pub(crate) fn settlements(stack: &Stack) -> usize {
-    let lines = stack.logs(Program::StatusWriter);
-    lines.iter().filter(|line| line.message == SETTLING).count()
+pub(crate) fn count_ambiguous_writes(stack: &Stack) -> usize {
+    let lines = stack.logs(Component::StatusWriter);
+    lines
+        .iter()
+        .filter(|line| line.message == AMBIGUOUS_WRITE_MESSAGE)
+        .count()
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Line, Stack};
+use bloodraven_stack::{SiteLink, Stack};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
-use crate::one_writer::scene::{FIRST, SECOND, TestResult, emergency, options, play};
+use crate::one_writer::scene::{FIRST, SECOND, TestResult, emergency_guarantees, options, run_scenario};
 
 /// Longer than the period of any event that guards the server, so that one of them waits for the lock.
-const CAUGHT: Duration = Duration::from_secs(2);
+const LOCK_WAIT_PERIOD: Duration = Duration::from_secs(2);
 
 /// A primary that is partitioned during a backup is still fenced by its sidecar before another site accepts writes.
 /// `emergency::cut` covers the case without a backup.
@@ -17,15 +17,20 @@ const CAUGHT: Duration = Duration::from_secs(2);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_during_a_backup() -> TestResult {
     let options = options("backup-cut").with_lines();
-    let stack = play("a cut during a backup", options, emergency(), async |scene| {
-        let backup = backup(&scene.stack).await?;
-        scene.begins();
-        scene.stack.lines()?.cut(&Line::ALL);
-        scene.promoted().await?;
-        drop(backup);
-        scene.writes_go_on().await?;
-        Ok(SECOND.to_owned())
-    })
+    let stack = run_scenario(
+        "a cut during a backup",
+        options,
+        emergency_guarantees(),
+        async |scene| {
+            let backup = hold_backup_lock(&scene.stack).await?;
+            scene.start_measuring();
+            scene.stack.site_links()?.cut(&SiteLink::ALL);
+            scene.wait_for_promotion().await?;
+            drop(backup);
+            scene.wait_for_writes().await?;
+            Ok(SECOND.to_owned())
+        },
+    )
     .await?;
     stack.down().await?;
     Ok(())
@@ -38,14 +43,14 @@ async fn a_cut_during_a_backup() -> TestResult {
 async fn a_cut_during_a_backup_without_a_sidecar() -> TestResult {
     let name = "a cut during a backup, the sidecar dead";
     let options = options("backup-guard").with_lines();
-    let stack = play(name, options, emergency(), async |scene| {
-        let backup = backup(&scene.stack).await?;
-        scene.begins();
+    let stack = run_scenario(name, options, emergency_guarantees(), async |scene| {
+        let backup = hold_backup_lock(&scene.stack).await?;
+        scene.start_measuring();
         scene.stack.kill_sidecar(FIRST).await?;
-        scene.stack.lines()?.cut(&Line::ALL);
-        scene.promoted().await?;
+        scene.stack.site_links()?.cut(&SiteLink::ALL);
+        scene.wait_for_promotion().await?;
         drop(backup);
-        scene.writes_go_on().await?;
+        scene.wait_for_writes().await?;
         Ok(SECOND.to_owned())
     })
     .await?;
@@ -54,9 +59,9 @@ async fn a_cut_during_a_backup_without_a_sidecar() -> TestResult {
 }
 
 /// Opens a session that holds the backup lock on the primary.
-async fn backup(stack: &Stack) -> TestResult<Conn> {
+async fn hold_backup_lock(stack: &Stack) -> TestResult<Conn> {
     let mut session = stack.lab().mysql(FIRST).await?;
     session.query_drop("LOCK INSTANCE FOR BACKUP").await?;
-    tokio::time::sleep(CAUGHT).await;
+    tokio::time::sleep(LOCK_WAIT_PERIOD).await;
     Ok(session)
 }

@@ -1,8 +1,10 @@
 //! The primary is partitioned while one of its clients runs a long write.
 
-use bloodraven_stack::Line;
+use bloodraven_stack::SiteLink;
 
-use crate::one_writer::scene::{FIRST, SECOND, TestResult, application, at_work, emergency, options, play};
+use crate::one_writer::scene::{
+    FIRST, SECOND, TestResult, application, emergency_guarantees, options, run_scenario, start_statement,
+};
 use mysql_async::prelude::Queryable as _;
 
 /// A primary that is partitioned from the controllers and replicas, but not from the API server, stops accepting writes
@@ -12,18 +14,26 @@ use mysql_async::prelude::Queryable as _;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_write_beside_a_cut() -> TestResult {
     let options = options("long-write").with_lines();
-    let stack = play("a write of 15 s beside a cut", options, emergency(), async |scene| {
-        let table = "CREATE TABLE app.slow (id BIGINT AUTO_INCREMENT PRIMARY KEY, n INT)";
-        application(&scene.stack, FIRST).await?.query_drop(table).await?;
-        let write = at_work(&scene.stack, FIRST, "INSERT INTO app.slow (n) SELECT SLEEP(15)").await?;
-        scene.begins();
-        scene.stack.lines()?.cut(&[Line::Replication, Line::Administration]);
-        scene.promoted().await?;
-        println!("the long write: {:?}", write.await?);
-        // Statements that were queued behind the long write run now.
-        scene.writes_go_on().await?;
-        Ok(SECOND.to_owned())
-    })
+    let stack = run_scenario(
+        "a write of 15 s beside a cut",
+        options,
+        emergency_guarantees(),
+        async |scene| {
+            let table = "CREATE TABLE app.slow (id BIGINT AUTO_INCREMENT PRIMARY KEY, n INT)";
+            application(&scene.stack, FIRST).await?.query_drop(table).await?;
+            let write = start_statement(&scene.stack, FIRST, "INSERT INTO app.slow (n) SELECT SLEEP(15)").await?;
+            scene.start_measuring();
+            scene
+                .stack
+                .site_links()?
+                .cut(&[SiteLink::Replication, SiteLink::Administration]);
+            scene.wait_for_promotion().await?;
+            println!("the long write: {:?}", write.await?);
+            // Statements that were queued behind the long write run now.
+            scene.wait_for_writes().await?;
+            Ok(SECOND.to_owned())
+        },
+    )
     .await?;
     stack.down().await?;
     Ok(())

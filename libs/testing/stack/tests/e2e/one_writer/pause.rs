@@ -8,14 +8,15 @@ use bloodraven_types::Group;
 use bloodraven_types::enums::ConvergenceState;
 
 use crate::one_writer::scene::{
-    FIRST, PATIENCE, SECOND, TestResult, UNNOTICED, as_root, lossless_within, mysqld, play, play_on,
+    FIRST, MAX_WRITE_GAP, SCENARIO_TIMEOUT, SECOND, TestResult, as_root, lossless_within, mysqld, run_scenario,
+    run_scenario_on,
 };
-use crate::support::until_done;
+use crate::support::execute_with_retries;
 
 /// Duration of each pause.
-const PAUSE: Duration = Duration::from_secs(2);
+const PAUSE_DURATION: Duration = Duration::from_secs(2);
 /// How long the replication error is observed: long enough for several restarts of the replica's threads.
-const VISIBLE: Duration = Duration::from_secs(20);
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
 
 /// Pauses of the primary that are shorter than its lease cause no fence and no promotion. A replication error stays in
 /// the status across thread restarts, blocks no writes, and clears once the conflicting table is dropped.
@@ -24,20 +25,20 @@ const VISIBLE: Duration = Duration::from_secs(20);
 async fn a_pause_within_the_lease_costs_no_more_than_itself() -> TestResult {
     let name = "the primary paused for 2 s, three times";
     let options = StackOptions::for_test("pauses").with_defaults();
-    let promise = lossless_within(PAUSE.saturating_add(UNNOTICED));
-    let stack = play(name, options, promise, async |scene| {
+    let promise = lossless_within(PAUSE_DURATION.saturating_add(MAX_WRITE_GAP));
+    let stack = run_scenario(name, options, promise, async |scene| {
         for _ in 0..3 {
             scene.stack.lab().pause(&mysqld(FIRST)).await?;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PAUSE_DURATION).await;
             scene.stack.lab().resume(&mysqld(FIRST)).await?;
-            scene.writes_go_on().await?;
+            scene.wait_for_writes().await?;
         }
-        scene.stack.settled().await?;
-        let status = scene.stack.record().await?.status;
+        scene.stack.wait_until_settled().await?;
+        let status = scene.stack.read_group().await?.status;
         if status.last_failover.is_some() || status.reassert.is_some() {
             return Err(format!("{:?} {:?}", status.emergency, status.reassert).into());
         }
-        let (_, metrics) = scene.stack.sidecar_admin(FIRST, "/metrics").await?;
+        let (_, metrics) = scene.stack.fetch_sidecar_admin(FIRST, "/metrics").await?;
         if !metrics
             .lines()
             .any(|line| line == "bloodraven_sidecar_self_fences_total 0")
@@ -48,20 +49,20 @@ async fn a_pause_within_the_lease_costs_no_more_than_itself() -> TestResult {
     })
     .await?;
     let name = "a follower's replication stops with error 1050";
-    let stack = play_on(name, stack, lossless_within(UNNOTICED), async |scene| {
+    let stack = run_scenario_on(name, stack, lossless_within(MAX_WRITE_GAP), async |scene| {
         let unlogged = "SET SESSION sql_log_bin = 0";
         let create = "CREATE TABLE IF NOT EXISTS app.own (id BIGINT PRIMARY KEY)";
         let (open, shut) = ("SET GLOBAL super_read_only = OFF", "SET GLOBAL super_read_only = ON");
         // Retry, because the sidecar fences a replica that it finds writable.
-        until_done(&scene.stack, SECOND, &[unlogged, open, create, shut]).await?;
+        execute_with_retries(&scene.stack, SECOND, &[unlogged, open, create, shut]).await?;
         as_root(&scene.stack, FIRST, &["CREATE TABLE app.own (id BIGINT PRIMARY KEY)"]).await?;
         scene
             .stack
-            .wait_until("the error told", PATIENCE, tells_the_error)
+            .wait_until("the error told", SCENARIO_TIMEOUT, has_replication_error)
             .await?;
-        error_stays(&scene.stack).await?;
+        assert_error_persists(&scene.stack).await?;
         let remove = "DROP TABLE IF EXISTS app.own";
-        until_done(&scene.stack, SECOND, &[unlogged, open, remove, shut]).await?;
+        execute_with_retries(&scene.stack, SECOND, &[unlogged, open, remove, shut]).await?;
         let follows = |group: &Group| {
             let known = group.status.sites.iter().find(|known| known.name == SECOND);
             known.is_some_and(|known| known.source_convergence_state == Some(ConvergenceState::Converged))
@@ -69,9 +70,9 @@ async fn a_pause_within_the_lease_costs_no_more_than_itself() -> TestResult {
         // The restart backoff has grown by now.
         scene
             .stack
-            .wait_until("the follower at work", PATIENCE * 2, follows)
+            .wait_until("the follower at work", SCENARIO_TIMEOUT * 2, follows)
             .await?;
-        scene.writes_go_on().await?;
+        scene.wait_for_writes().await?;
         Ok(FIRST.to_owned())
     })
     .await?;
@@ -79,18 +80,18 @@ async fn a_pause_within_the_lease_costs_no_more_than_itself() -> TestResult {
     Ok(())
 }
 
-fn tells_the_error(group: &Group) -> bool {
+fn has_replication_error(group: &Group) -> bool {
     let known = group.status.sites.iter().find(|known| known.name == SECOND);
     let told = known.and_then(|known| known.message.as_deref());
     told.is_some_and(|told| told.contains("1050"))
 }
 
 /// Checks that the status shows the error on every poll.
-async fn error_stays(stack: &Stack) -> TestResult {
-    let end = Instant::now() + VISIBLE;
+async fn assert_error_persists(stack: &Stack) -> TestResult {
+    let end = Instant::now() + OBSERVATION_PERIOD;
     while Instant::now() < end {
-        let group = stack.record().await?;
-        if !tells_the_error(&group) {
+        let group = stack.read_group().await?;
+        if !has_replication_error(&group) {
             return Err(format!("the error is hidden: {:?}", group.status.sites).into());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -9,22 +9,22 @@ use mysql_async::prelude::Queryable as _;
 use tokio::task::JoinSet;
 
 use crate::one_writer::scene::{
-    FIRST, PATIENCE, SECOND, Scene, TestResult, application, as_root, at_work, eventually, lossless_within,
-    make_big_table, play_on,
+    FIRST, Fixture, SCENARIO_TIMEOUT, SECOND, TestResult, application, as_root, eventually, lossless_within,
+    make_big_table, run_scenario_on, start_statement,
 };
-use crate::support::{ask, end, end_of};
+use crate::support::{outcome_and_reason, run_failover, wait_for_run};
 
 /// Maximum write outage for an idle primary on a busy machine.
-const QUIET: Duration = Duration::from_secs(2);
-/// The fence's grace period for running statements, plus `QUIET`.
-const BUSY: Duration = Duration::from_secs(5);
+const MAX_IDLE_OUTAGE: Duration = Duration::from_secs(2);
+/// The fence's grace period for running statements, plus `MAX_IDLE_OUTAGE`.
+const MAX_BUSY_OUTAGE: Duration = Duration::from_secs(5);
 /// Timeout for a run under continuous load.
-const HELD: Duration = Duration::from_secs(60);
+const LOADED_RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Workers, and how many rows each can delete.
 const WORKERS: u64 = 5;
 const ROWS: u64 = 100;
 /// How long each DELETE takes.
-const DELETE: Duration = Duration::from_secs(2);
+const DELETE_DURATION: Duration = Duration::from_secs(2);
 
 /// A planned failover loses no write, whatever the primary's workload and settings.
 #[tokio::test(flavor = "multi_thread")]
@@ -32,9 +32,9 @@ async fn a_busy_primary_loses_nothing() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("busy").with_sidecars()).await?;
     let stack = an_alter_table_before_a_failover(stack).await?;
     let stack = a_primary_that_is_never_idle(stack).await?;
-    let back = ask(&stack, FIRST).await?;
-    assert_eq!(end(&back), Some((Outcome::Succeeded, None)), "{back:#?}");
-    stack.settled().await?;
+    let back = run_failover(&stack, FIRST).await?;
+    assert_eq!(outcome_and_reason(&back), Some((Outcome::Succeeded, None)), "{back:#?}");
+    stack.wait_until_settled().await?;
     Ok(a_site_that_may_write_without_gtids(stack).await?.down().await?)
 }
 
@@ -43,14 +43,14 @@ async fn a_busy_primary_loses_nothing() -> TestResult {
 /// spec: X-DDL-01
 async fn an_alter_table_before_a_failover(stack: Stack) -> TestResult<Stack> {
     let name = "planned: ALTER TABLE of 262,144 rows";
-    play_on(name, stack, lossless_within(QUIET), async |scene| {
+    run_scenario_on(name, stack, lossless_within(MAX_IDLE_OUTAGE), async |scene| {
         make_big_table(&scene.stack).await?;
-        scene.stack.settled().await?;
-        scene.begins();
-        let alter = at_work(&scene.stack, FIRST, "ALTER TABLE app.big ADD INDEX (text)").await?;
-        moves(scene, SECOND, PATIENCE * 2).await?;
+        scene.stack.wait_until_settled().await?;
+        scene.start_measuring();
+        let alter = start_statement(&scene.stack, FIRST, "ALTER TABLE app.big ADD INDEX (text)").await?;
+        fail_over(scene, SECOND, SCENARIO_TIMEOUT * 2).await?;
         alter.await??;
-        moves(scene, FIRST, PATIENCE).await?;
+        fail_over(scene, FIRST, SCENARIO_TIMEOUT).await?;
         Ok(FIRST.to_owned())
     })
     .await
@@ -61,15 +61,15 @@ async fn an_alter_table_before_a_failover(stack: Stack) -> TestResult<Stack> {
 /// spec: X-BUSY-01
 async fn a_primary_that_is_never_idle(stack: Stack) -> TestResult<Stack> {
     let name = "planned: five workers with DELETEs of 2 s";
-    play_on(name, stack, lossless_within(BUSY), async |scene| {
-        let workers = delete(&scene.stack).await?;
-        scene.begins();
-        moves(scene, SECOND, HELD).await?;
+    run_scenario_on(name, stack, lossless_within(MAX_BUSY_OUTAGE), async |scene| {
+        let workers = start_delete_workers(&scene.stack).await?;
+        scene.start_measuring();
+        fail_over(scene, SECOND, LOADED_RUN_TIMEOUT).await?;
         drop(workers);
         // The former primary's remaining sessions are killed before it starts to replicate.
         scene
             .stack
-            .wait_until("the former primary following", PATIENCE, |group| {
+            .wait_until("the former primary following", SCENARIO_TIMEOUT, |group| {
                 let known = group.status.sites.iter().find(|known| known.name == FIRST);
                 known.is_some_and(|known| known.source_convergence_state == Some(ConvergenceState::Converged))
             })
@@ -80,17 +80,17 @@ async fn a_primary_that_is_never_idle(stack: Stack) -> TestResult<Stack> {
 }
 
 /// Requests a failover and waits until it has succeeded and writes have resumed.
-pub(crate) async fn moves(scene: &Scene, target: &str, limit: Duration) -> TestResult {
-    let asked = scene.stack.annotate(target).await?;
-    let run = end_of(&scene.stack, &asked, limit).await?;
-    if end(&run) != Some((Outcome::Succeeded, None)) {
+pub(crate) async fn fail_over(scene: &Fixture, target: &str, limit: Duration) -> TestResult {
+    let asked = scene.stack.request_failover(target).await?;
+    let run = wait_for_run(&scene.stack, &asked, limit).await?;
+    if outcome_and_reason(&run) != Some((Outcome::Succeeded, None)) {
         return Err(format!("{run:#?}").into());
     }
-    scene.writes_go_on().await
+    scene.wait_for_writes().await
 }
 
 /// Starts the workers, which delete until they are dropped or refused.
-async fn delete(stack: &Stack) -> TestResult<JoinSet<()>> {
+async fn start_delete_workers(stack: &Stack) -> TestResult<JoinSet<()>> {
     let fill = format!(
         "INSERT INTO app.jobs WITH RECURSIVE numbers (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM numbers WHERE n + 1 < {}) \
          SELECT n FROM numbers",
@@ -104,7 +104,7 @@ async fn delete(stack: &Stack) -> TestResult<JoinSet<()>> {
             for row in worker * ROWS..(worker + 1) * ROWS {
                 let statement = format!(
                     "DELETE FROM app.jobs WHERE id = {row} AND SLEEP({}) = 0",
-                    DELETE.as_secs()
+                    DELETE_DURATION.as_secs()
                 );
                 if session.query_drop(statement).await.is_err() {
                     return;
@@ -112,7 +112,7 @@ async fn delete(stack: &Stack) -> TestResult<JoinSet<()>> {
             }
         });
         let stagger = u32::try_from(WORKERS)?;
-        tokio::time::sleep(DELETE / stagger).await;
+        tokio::time::sleep(DELETE_DURATION / stagger).await;
     }
     Ok(workers)
 }
@@ -122,12 +122,12 @@ async fn delete(stack: &Stack) -> TestResult<JoinSet<()>> {
 /// spec: X-GTID-01
 async fn a_site_that_may_write_without_gtids(stack: Stack) -> TestResult<Stack> {
     let name = "planned: gtid_mode=ON_PERMISSIVE at a site";
-    play_on(name, stack, lossless_within(QUIET), async |scene| {
+    run_scenario_on(name, stack, lossless_within(MAX_IDLE_OUTAGE), async |scene| {
         as_root(&scene.stack, FIRST, &["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
-        scene.begins();
-        let asked = scene.stack.annotate(SECOND).await?;
-        let told = eventually("the refusal by name", PATIENCE, async || {
-            let group = scene.stack.record().await?;
+        scene.start_measuring();
+        let asked = scene.stack.request_failover(SECOND).await?;
+        let told = eventually("the refusal by name", SCENARIO_TIMEOUT, async || {
+            let group = scene.stack.read_group().await?;
             let run = asked.run(&group).ok_or("no run")?;
             if run.fence.is_some() {
                 return Err("the primary was fenced".into());
@@ -137,7 +137,7 @@ async fn a_site_that_may_write_without_gtids(stack: Stack) -> TestResult<Stack> 
         })
         .await?;
         println!("{told}");
-        scene.writes_go_on().await?;
+        scene.wait_for_writes().await?;
         Ok(FIRST.to_owned())
     })
     .await

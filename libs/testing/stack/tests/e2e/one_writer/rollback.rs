@@ -6,15 +6,16 @@ use bloodraven_stack::Stack;
 use mysql_async::prelude::Queryable as _;
 
 use crate::one_writer::scene::{
-    FIRST, PATIENCE, TestResult, at_work, emergency, eventually, make_big_table, options, play,
+    FIRST, SCENARIO_TIMEOUT, TestResult, emergency_guarantees, eventually, make_big_table, options, run_scenario,
+    start_statement,
 };
 
 /// Enough changed rows for the rollback to outlast the guard's wait.
-const CHANGED: u64 = 180_000;
+const CHANGED_ROWS: u64 = 180_000;
 /// `innodb_trx` keeps returning cached values while it is queried more often than every 100 ms.
-const REFRESHED: Duration = Duration::from_millis(200);
+const TRX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for the former primary to rejoin the group: a rollback plus a few polls.
-const AGAIN: Duration = Duration::from_secs(60);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// When the rollback of a large `UPDATE` delays the guard's fence and the sidecar restarts later, writes resume and no
 /// site that the status shows as serving is left in `offline_mode`.
@@ -22,24 +23,24 @@ const AGAIN: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_that_outlasts_the_guard() -> TestResult {
     let name = "the sidecar dead beside a big UPDATE";
-    let stack = play(name, options("rollback"), emergency(), async |scene| {
+    let stack = run_scenario(name, options("rollback"), emergency_guarantees(), async |scene| {
         let stack = &scene.stack;
         make_big_table(stack).await?;
-        // The update sleeps at a row past `CHANGED`, so it is still running when the guard acts.
+        // The update sleeps at a row past `CHANGED_ROWS`, so it is still running when the guard acts.
         let statement = "UPDATE app.big SET n = n + 1 + IF(n = 200000, SLEEP(60), 0), text = REVERSE(text)";
-        let write = at_work(stack, FIRST, statement).await?;
+        let write = start_statement(stack, FIRST, statement).await?;
         let mut root = stack.lab().mysql(FIRST).await?;
-        eventually("the changed rows", PATIENCE, async || {
-            tokio::time::sleep(REFRESHED).await;
+        eventually("the changed rows", SCENARIO_TIMEOUT, async || {
+            tokio::time::sleep(TRX_POLL_INTERVAL).await;
             let changed = "SELECT MAX(trx_rows_modified) FROM information_schema.innodb_trx";
             let changed: Option<Option<u64>> = root.query_first(changed).await?;
-            Ok(changed.flatten().filter(|changed| *changed >= CHANGED).map(drop))
+            Ok(changed.flatten().filter(|changed| *changed >= CHANGED_ROWS).map(drop))
         })
         .await?;
-        scene.begins();
+        scene.start_measuring();
         let stack = &scene.stack;
         stack.kill_sidecar(FIRST).await?;
-        eventually("the guard's fence", PATIENCE, async || {
+        eventually("the guard's fence", SCENARIO_TIMEOUT, async || {
             let flags = "SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only";
             // Reconnect each time: the guard kills every session when its fence is blocked.
             let fenced: Option<bool> = stack.lab().mysql(FIRST).await?.query_first(flags).await?;
@@ -48,13 +49,13 @@ async fn a_rollback_that_outlasts_the_guard() -> TestResult {
         .await?;
         println!("the big write: {:?}", write.await?);
         stack.start_sidecar(FIRST)?;
-        scene.writes_go_on().await?;
-        eventually("every serving site open for applications", AGAIN, async || {
-            let group = scene.stack.record().await?;
+        scene.wait_for_writes().await?;
+        eventually("every serving site open for applications", REJOIN_TIMEOUT, async || {
+            let group = scene.stack.read_group().await?;
             let active = group.status.active_site.as_ref().ok_or("no active site")?;
             for site in &group.status.sites {
                 let serves = site.serves_reads || site.name == active.as_str();
-                if !serves || shuts_out(&scene.stack, &site.name).await? {
+                if !serves || is_offline(&scene.stack, &site.name).await? {
                     return Err(format!("{} serves: {serves}", site.name).into());
                 }
             }
@@ -69,7 +70,7 @@ async fn a_rollback_that_outlasts_the_guard() -> TestResult {
 }
 
 /// Whether a site is in `offline_mode`, which rejects all application connections.
-async fn shuts_out(stack: &Stack, site: &str) -> TestResult<bool> {
+async fn is_offline(stack: &Stack, site: &str) -> TestResult<bool> {
     let mut root = stack.lab().mysql(site).await?;
     let offline: Option<bool> = root.query_first("SELECT @@GLOBAL.offline_mode").await?;
     root.disconnect().await?;

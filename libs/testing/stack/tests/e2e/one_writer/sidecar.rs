@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Program, Promise, Stack, StackOptions};
+use bloodraven_stack::{Component, Guarantees, Stack, StackOptions};
 
 use crate::one_writer::scene::{
-    FIRST, SECOND, TestResult, UNNOTICED, emergency, lossless_emergency, lossless_within, mysqld, options, play,
-    play_on,
+    FIRST, MAX_WRITE_GAP, SECOND, TestResult, emergency_guarantees, lossless_emergency_guarantees, lossless_within,
+    mysqld, options, run_scenario, run_scenario_on,
 };
 
 /// Downtime of a restarting sidecar.
-const RESTART: Duration = Duration::from_millis(1_500);
+const RESTART_DOWNTIME: Duration = Duration::from_millis(1_500);
 
 /// Lifetime of the short-lived certificates: long enough for a freshly started component to read them.
-const SHORT: Duration = Duration::from_secs(20);
+const SHORT_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(20);
 /// The default `spec.sidecar.leaseTimeout`, which is longer than the lease in the other scenarios.
 const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 
@@ -25,28 +25,28 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 async fn a_restarted_sidecar_costs_no_write() -> TestResult {
     let name = "the primary's sidecar restarted twice";
     let options = StackOptions::for_test("restarts").with_defaults();
-    let stack = play(name, options, lossless_within(UNNOTICED), async |scene| {
+    let stack = run_scenario(name, options, lossless_within(MAX_WRITE_GAP), async |scene| {
         for _ in 0..2 {
             scene.stack.kill_sidecar(FIRST).await?;
-            tokio::time::sleep(RESTART).await;
+            tokio::time::sleep(RESTART_DOWNTIME).await;
             scene.stack.start_sidecar(FIRST)?;
-            scene.writes_go_on().await?;
-            is_first_still(&scene.stack).await?;
+            scene.wait_for_writes().await?;
+            assert_first_is_still_primary(&scene.stack).await?;
         }
-        scene.writes_go_on().await?;
+        scene.wait_for_writes().await?;
         Ok(FIRST.to_owned())
     })
     .await?;
-    begin_with_certificates_that_end(&stack).await?;
+    start_with_expiring_certificates(&stack).await?;
     let name = "the primary killed after the first certificates ended";
-    let promise = Promise {
-        without_writer: emergency().without_writer + DEFAULT_LEASE,
-        ..emergency()
+    let promise = Guarantees {
+        without_writer: emergency_guarantees().without_writer + DEFAULT_LEASE,
+        ..emergency_guarantees()
     };
-    let stack = play_on(name, stack, promise, async |scene| {
-        scene.begins();
+    let stack = run_scenario_on(name, stack, promise, async |scene| {
+        scene.start_measuring();
         scene.stack.lab().kill(&mysqld(FIRST)).await?;
-        scene.promoted().await?;
+        scene.wait_for_promotion().await?;
         Ok(SECOND.to_owned())
     })
     .await?;
@@ -56,13 +56,13 @@ async fn a_restarted_sidecar_costs_no_write() -> TestResult {
 
 /// Restarts the other candidate's sidecar and the topology manager with short-lived certificates, rotates the
 /// certificates, and waits until the old ones have expired.
-async fn begin_with_certificates_that_end(stack: &Stack) -> TestResult {
-    stack.replace_certificates(Some(SHORT))?;
-    let end = tokio::time::Instant::now() + SHORT;
+async fn start_with_expiring_certificates(stack: &Stack) -> TestResult {
+    stack.replace_certificates(Some(SHORT_CERTIFICATE_LIFETIME))?;
+    let end = tokio::time::Instant::now() + SHORT_CERTIFICATE_LIFETIME;
     stack.kill_sidecar(SECOND).await?;
     stack.start_sidecar(SECOND)?;
-    stack.kill(Program::TopologyManager).await?;
-    stack.start(Program::TopologyManager).await?;
+    stack.kill(Component::TopologyManager).await?;
+    stack.start(Component::TopologyManager).await?;
     stack.replace_certificates(None)?;
     tokio::time::sleep_until(end + Duration::from_secs(1)).await;
     Ok(())
@@ -74,20 +74,25 @@ async fn begin_with_certificates_that_end(stack: &Stack) -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_that_stays_away_is_no_reason_to_have_no_writer() -> TestResult {
     let name = "the primary's sidecar dead for good";
-    let stack = play(name, options("no-sidecar"), lossless_emergency(), async |scene| {
-        scene.stack.kill_sidecar(FIRST).await?;
-        scene.promoted().await?;
-        Ok(SECOND.to_owned())
-    })
+    let stack = run_scenario(
+        name,
+        options("no-sidecar"),
+        lossless_emergency_guarantees(),
+        async |scene| {
+            scene.stack.kill_sidecar(FIRST).await?;
+            scene.wait_for_promotion().await?;
+            Ok(SECOND.to_owned())
+        },
+    )
     .await?;
     stack.down().await?;
     Ok(())
 }
 
 /// Checks that the first site is still the primary of a settled group and that no emergency failover has started.
-async fn is_first_still(stack: &Stack) -> TestResult {
-    let active = stack.settled().await?;
-    if active == FIRST && stack.record().await?.status.emergency.is_none() {
+async fn assert_first_is_still_primary(stack: &Stack) -> TestResult {
+    let active = stack.wait_until_settled().await?;
+    if active == FIRST && stack.read_group().await?.status.emergency.is_none() {
         return Ok(());
     }
     Err(format!("{active} is primary").into())

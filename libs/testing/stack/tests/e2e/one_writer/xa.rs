@@ -6,11 +6,13 @@ use bloodraven_stack::StackOptions;
 use bloodraven_types::Outcome;
 use mysql_async::prelude::Queryable as _;
 
-use crate::one_writer::scene::{FIRST, PATIENCE, SECOND, TestResult, application, as_root, lossless_within, play};
-use crate::support::{ask_before_fence, end_of};
+use crate::one_writer::scene::{
+    FIRST, SCENARIO_TIMEOUT, SECOND, TestResult, application, as_root, lossless_within, run_scenario,
+};
+use crate::support::{request_and_hold_before_fence, wait_for_run};
 
 /// Maximum write outage of a failover that is rolled back.
-const TAKEN_BACK: Duration = Duration::from_secs(5);
+const MAX_ROLLBACK_OUTAGE: Duration = Duration::from_secs(5);
 
 /// An XA transaction prepared between the run's last check and its fence stops the failover and is named in the status;
 /// it can then be committed and replicates to the target.
@@ -19,10 +21,10 @@ const TAKEN_BACK: Duration = Duration::from_secs(5);
 async fn a_transaction_prepared_right_before_the_fence() -> TestResult {
     let name = "planned: an XA transaction prepared beside the fence";
     let options = StackOptions::for_test("xa").with_sidecars().with_gates();
-    let stack = play(name, options, lossless_within(TAKEN_BACK), async |scene| {
+    let stack = run_scenario(name, options, lossless_within(MAX_ROLLBACK_OUTAGE), async |scene| {
         as_root(&scene.stack, FIRST, &["CREATE TABLE app.bills (id BIGINT PRIMARY KEY)"]).await?;
-        scene.begins();
-        let (asked, fence) = ask_before_fence(&scene.stack, SECOND).await?;
+        scene.start_measuring();
+        let (asked, fence) = request_and_hold_before_fence(&scene.stack, SECOND).await?;
         let mut session = application(&scene.stack, FIRST).await?;
         for statement in [
             "XA START 'bill-7'",
@@ -33,18 +35,18 @@ async fn a_transaction_prepared_right_before_the_fence() -> TestResult {
             session.query_drop(statement).await?;
         }
         drop((session, fence));
-        let run = end_of(&scene.stack, &asked, PATIENCE).await?;
+        let run = wait_for_run(&scene.stack, &asked, SCENARIO_TIMEOUT).await?;
         let outcome = run.result.as_ref().map(|result| result.outcome);
         let told = format!("{run:#?}");
         if outcome == Some(Outcome::Succeeded) || !told.contains("bill-7") {
             return Err(told.into());
         }
-        scene.writes_go_on().await?;
+        scene.wait_for_writes().await?;
         as_root(&scene.stack, FIRST, &["XA COMMIT 'bill-7'"]).await?;
         Ok(FIRST.to_owned())
     })
     .await?;
-    stack.await_followers(FIRST, &[SECOND], PATIENCE).await?;
+    stack.await_replicas(FIRST, &[SECOND], SCENARIO_TIMEOUT).await?;
     let mut root = stack.lab().mysql(SECOND).await?;
     let bills: Option<u64> = root.query_first("SELECT COUNT(*) FROM app.bills").await?;
     assert_eq!(bills, Some(1));

@@ -2,28 +2,28 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::{Asked, Held, Program, Replica, Stack, StackOptions, Stop};
+use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, Replica, Stack, StackOptions};
 use bloodraven_types::{Outcome, Phase};
 use serde_json::json;
 
-use crate::support::{TestResult, goes_on, judge, writable_sites};
+use crate::support::{TestResult, verify_ledger, wait_for_write, writable_sites};
 
 /// Timeout for a run that loses a leader: Lease expiry, a command retry, and slack for a busy machine.
-const RUN: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 const FENCE: &str = "SET GLOBAL super_read_only = ON";
-const OPEN: &str = "SET GLOBAL super_read_only = OFF";
+const UNFENCE: &str = "SET GLOBAL super_read_only = OFF";
 
 /// The statement, on the source or the target, at which a run is held while a controller loses its leader.
 #[derive(Clone, Copy, Debug)]
-struct Moment {
-    program: Program,
+struct FaultPoint {
+    program: Component,
     at_target: bool,
     text: &'static str,
-    stop: Stop,
+    stop: HoldPoint,
 }
 
-const fn moment(program: Program, at_target: bool, text: &'static str, stop: Stop) -> Moment {
-    Moment {
+const fn fault_point(program: Component, at_target: bool, text: &'static str, stop: HoldPoint) -> FaultPoint {
+    FaultPoint {
         program,
         at_target,
         text,
@@ -32,15 +32,20 @@ const fn moment(program: Program, at_target: bool, text: &'static str, stop: Sto
 }
 
 /// The most critical point for each controller. The first three fall inside the write outage.
-const MOMENTS: [Moment; 8] = [
-    moment(Program::Fencer, false, FENCE, Stop::After),
-    moment(Program::Promoter, true, OPEN, Stop::Before),
-    moment(Program::LagWatcher, true, "WAIT_FOR_EXECUTED_GTID_SET", Stop::Before),
-    moment(Program::StatusWriter, false, FENCE, Stop::Before),
-    moment(Program::Publisher, true, OPEN, Stop::Before),
-    moment(Program::TopologyManager, false, "LEFT(info, 4096)", Stop::Before),
-    moment(Program::Admission, false, FENCE, Stop::Before),
-    moment(Program::DragonflyPromoter, false, FENCE, Stop::Before),
+const FAULT_POINTS: [FaultPoint; 8] = [
+    fault_point(Component::Fencer, false, FENCE, HoldPoint::After),
+    fault_point(Component::Promoter, true, UNFENCE, HoldPoint::Before),
+    fault_point(
+        Component::LagWatcher,
+        true,
+        "WAIT_FOR_EXECUTED_GTID_SET",
+        HoldPoint::Before,
+    ),
+    fault_point(Component::StatusWriter, false, FENCE, HoldPoint::Before),
+    fault_point(Component::Publisher, true, UNFENCE, HoldPoint::Before),
+    fault_point(Component::TopologyManager, false, "LEFT(info, 4096)", HoldPoint::Before),
+    fault_point(Component::Admission, false, FENCE, HoldPoint::Before),
+    fault_point(Component::DragonflyPromoter, false, FENCE, HoldPoint::Before),
 ];
 
 /// Runs succeed whether leaders are killed, frozen or restarted. Each step leaves `iad` primary and every pod running.
@@ -59,19 +64,19 @@ async fn runs_outlive_their_leaders() -> TestResult {
 }
 
 /// Requests a failover to the other candidate and returns once the run is held.
-async fn reach(stack: &Stack, moment: Moment) -> TestResult<(Asked, Held, String)> {
-    let source = stack.settled().await?;
+async fn reach(stack: &Stack, moment: FaultPoint) -> TestResult<(FailoverRequest, HeldStatement, String)> {
+    let source = stack.wait_until_settled().await?;
     let target = if source == "iad" { "pdx" } else { "iad" };
     let site = if moment.at_target { target } else { &source };
-    let mut held = stack.gate(site)?.stop_next(moment.text, moment.stop);
-    let asked = stack.annotate(target).await?;
-    held.reached().await?;
+    let mut held = stack.gate(site)?.hold_next(moment.text, moment.stop);
+    let asked = stack.request_failover(target).await?;
+    held.wait_until_reached().await?;
     Ok((asked, held, target.to_owned()))
 }
 
 /// Checks that the run succeeds and that only its target accepts writes.
-async fn succeeds(stack: &Stack, asked: &Asked, target: &str) -> TestResult {
-    let group = stack.wait_for_end(asked, RUN).await?;
+async fn expect_success(stack: &Stack, asked: &FailoverRequest, target: &str) -> TestResult {
+    let group = stack.wait_for_end(asked, RUN_TIMEOUT).await?;
     let run = asked.run(&group).ok_or("no run")?;
     let outcome = run.result.as_ref().map(|result| result.outcome);
     assert_eq!(
@@ -89,38 +94,38 @@ async fn succeeds(stack: &Stack, asked: &Asked, target: &str) -> TestResult {
 /// spec: X-ORD-01, PF-DUR-12
 async fn a_killed_leader_is_replaced(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    for program in Program::ALL {
-        let leader = stack.leader(program).await?;
+    for program in Component::ALL {
+        let leader = stack.wait_for_leader(program).await?;
         let other = Replica {
             number: 1 - leader.number,
             ..leader
         };
-        let ready = stack.admin_of(other, "/readyz").await?;
+        let ready = stack.fetch_replica_admin(other, "/readyz").await?;
         assert!(ready.contains("\"ready\":true"), "{program}: {ready}");
     }
     for target in ["pdx", "iad"] {
-        stack.settled().await?;
-        let asked = stack.annotate(target).await?;
-        succeeds(stack, &asked, target).await?;
+        stack.wait_until_settled().await?;
+        let asked = stack.request_failover(target).await?;
+        expect_success(stack, &asked, target).await?;
     }
     let mut lost = Vec::new();
-    for moment in MOMENTS {
-        let leader = stack.leader(moment.program).await?;
+    for moment in FAULT_POINTS {
+        let leader = stack.wait_for_leader(moment.program).await?;
         let from = ledger.running.now();
         let (asked, held, target) = reach(stack, moment).await?;
         let killed = Instant::now();
         stack.kill_replica(leader).await?;
         drop(held);
-        let next = stack.leader(moment.program).await?;
+        let next = stack.wait_for_leader(moment.program).await?;
         let noticed = killed.elapsed();
         assert_ne!(next, leader);
-        succeeds(stack, &asked, &target).await?;
+        expect_success(stack, &asked, &target).await?;
         let ended = killed.elapsed();
         println!("{}: replaced after {noticed:?}, end after {ended:?}", moment.program);
         stack.start(moment.program).await?;
         lost.push((moment.program, noticed, ended, from, ledger.running.now()));
     }
-    let report = stack.judge(ledger).await?;
+    let report = stack.verify_ledger(ledger).await?;
     println!("{report}");
     for (program, noticed, ended, from, to) in lost {
         let outage = report.outage_between(from, to).map_or(0.0, |outage| outage.ms);
@@ -135,29 +140,29 @@ async fn a_killed_leader_is_replaced(stack: &Stack) -> TestResult {
 /// spec: X-AUTH-01, PF-DUR-12; report: B30, B42
 async fn a_woken_leader_stands_by(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    for moment in MOMENTS.into_iter().take(6) {
-        let leader = stack.leader(moment.program).await?;
+    for moment in FAULT_POINTS.into_iter().take(6) {
+        let leader = stack.wait_for_leader(moment.program).await?;
         let (asked, held, target) = reach(stack, moment).await?;
         stack.pause_replica(leader)?;
         // Hold back only the frozen leader's own statement. The run would wait for another controller's.
         let own = matches!(
             moment.program,
-            Program::Fencer | Program::Promoter | Program::LagWatcher | Program::TopologyManager
+            Component::Fencer | Component::Promoter | Component::LagWatcher | Component::TopologyManager
         );
         let held = own.then_some(held);
-        succeeds(stack, &asked, &target).await?;
+        expect_success(stack, &asked, &target).await?;
         drop(held);
         stack.resume_replica(leader)?;
         let woken = Instant::now();
-        let next = stack.leader(moment.program).await?;
+        let next = stack.wait_for_leader(moment.program).await?;
         assert_ne!(next, leader, "the other one leads");
         println!("{}: stands by {:?} after it was woken", moment.program, woken.elapsed());
-        stack.settled().await?;
+        stack.wait_until_settled().await?;
         assert_eq!(writable_sites(stack).await?, [target.as_str()]);
         assert_eq!(stack.leaders(moment.program).await, [next]);
     }
-    goes_on(&ledger).await?;
-    judge(stack, ledger).await?;
+    wait_for_write(&ledger).await?;
+    verify_ledger(stack, ledger).await?;
     Ok(())
 }
 
@@ -166,12 +171,12 @@ async fn a_woken_leader_stands_by(stack: &Stack) -> TestResult {
 async fn a_rolling_restart_disturbs_no_run(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     for (number, target) in [(0, "pdx"), (1, "iad")] {
-        stack.settled().await?;
-        let asked = stack.annotate(target).await?;
-        for program in Program::ALL {
+        stack.wait_until_settled().await?;
+        let asked = stack.request_failover(target).await?;
+        for program in Component::ALL {
             stack.stop_replica(Replica { program, number }).await?;
             let stopped = Instant::now();
-            let next = stack.leader(program).await?;
+            let next = stack.wait_for_leader(program).await?;
             println!(
                 "{program}: {} leads {:?} after {number} has ended",
                 next.number,
@@ -179,9 +184,9 @@ async fn a_rolling_restart_disturbs_no_run(stack: &Stack) -> TestResult {
             );
             stack.start(program).await?;
         }
-        succeeds(stack, &asked, target).await?;
+        expect_success(stack, &asked, target).await?;
     }
-    goes_on(&ledger).await?;
-    judge(stack, ledger).await?;
+    wait_for_write(&ledger).await?;
+    verify_ledger(stack, ledger).await?;
     Ok(())
 }

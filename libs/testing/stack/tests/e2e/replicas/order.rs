@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use futures::StreamExt;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -17,15 +17,15 @@ use serde_json::json;
 use crate::support::{TestResult, as_root, eventually};
 
 /// Number of leader changes.
-const CHANGES: usize = 12;
+const LEADER_CHANGES: usize = 12;
 /// Minimum number of statements to wait for from each leader.
-const STATEMENTS: usize = 10;
-const PROGRAM: Program = Program::TopologyManager;
-const LEASE: &str = "bloodraven-topology-manager.default";
+const MIN_STATEMENTS: usize = 10;
+const PROGRAM: Component = Component::TopologyManager;
+const LEASE_NAME: &str = "bloodraven-topology-manager.default";
 /// Interval for polling session ownership. A session lasts as long as its controller pod leads.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for the API server to report the last change.
-const TOLD: Duration = Duration::from_secs(10);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The period in which a controller pod held the Lease, in wall-clock microseconds. It has no end while still held.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ struct Term {
 }
 
 /// Results collected by a background task.
-type Found<T> = Arc<Mutex<T>>;
+type Collected<T> = Arc<Mutex<T>>;
 
 /// Across many leader changes, the server's general log shows that each topology manager pod sent statements only while
 /// it held the Lease.
@@ -54,24 +54,24 @@ async fn the_old_leader_is_silent_before_the_new_one_speaks() -> TestResult {
     let log = ["SET GLOBAL log_output = 'TABLE'", "SET GLOBAL general_log = ON"];
     as_root(&stack, "iad", &log).await?;
     let mut root = stack.lab().mysql("iad").await?;
-    for _ in 0..CHANGES {
-        let leader = stack.leader(PROGRAM).await?;
-        is_at_work(&mut root, &owners).await?;
+    for _ in 0..LEADER_CHANGES {
+        let leader = stack.wait_for_leader(PROGRAM).await?;
+        wait_for_leader_statements(&mut root, &owners).await?;
         stack.stop_replica(leader).await?;
-        stack.leader(PROGRAM).await?;
+        stack.wait_for_leader(PROGRAM).await?;
         stack.start(PROGRAM).await?;
     }
     as_root(&stack, "iad", &["SET GLOBAL general_log = OFF"]).await?;
-    let terms = eventually("the story of the Lease", TOLD, async || {
+    let terms = eventually("the story of the Lease", WATCH_TIMEOUT, async || {
         let terms = terms.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Ok((terms.len() > CHANGES).then_some(terms))
+        Ok((terms.len() > LEADER_CHANGES).then_some(terms))
     })
     .await?;
     let owners = owners.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let seen = check(&stack, &terms, &owners).await?;
     println!("{seen} statements in {} terms: {terms:#?}", terms.len());
     assert!(
-        seen > STATEMENTS * CHANGES,
+        seen > MIN_STATEMENTS * LEADER_CHANGES,
         "too few statements to say anything: {seen}"
     );
     stack.down().await?;
@@ -79,15 +79,15 @@ async fn the_old_leader_is_silent_before_the_new_one_speaks() -> TestResult {
 }
 
 /// Waits until the general log has more statements from the leader, the only pod that sends any.
-async fn is_at_work(root: &mut Conn, owners: &Found<BTreeMap<u64, String>>) -> TestResult {
+async fn wait_for_leader_statements(root: &mut Conn, owners: &Collected<BTreeMap<u64, String>>) -> TestResult {
     let mut before = None;
-    eventually("a leader at work", TOLD, async || {
+    eventually("a leader at work", WATCH_TIMEOUT, async || {
         let threads: Vec<u64> = root
             .query("SELECT thread_id FROM mysql.general_log WHERE command_type = 'Query'")
             .await?;
         let owners = owners.lock().unwrap_or_else(PoisonError::into_inner);
         let sent = threads.iter().filter(|thread| owners.contains_key(thread)).count();
-        Ok((sent > *before.get_or_insert(sent) + STATEMENTS).then_some(()))
+        Ok((sent > *before.get_or_insert(sent) + MIN_STATEMENTS).then_some(()))
     })
     .await
 }
@@ -117,13 +117,13 @@ async fn check(stack: &Stack, terms: &[Term], owners: &BTreeMap<u64, String>) ->
 }
 
 /// Watches the Lease and records each holder's term.
-async fn watch_terms(stack: &Stack) -> TestResult<Found<Vec<Term>>> {
+async fn watch_terms(stack: &Stack) -> TestResult<Collected<Vec<Term>>> {
     let api: Api<Lease> = Api::namespaced(stack.lab().kube_client("admin").await?, "bloodraven-system");
     let params = WatchParams::default()
-        .fields(&format!("metadata.name={LEASE}"))
+        .fields(&format!("metadata.name={LEASE_NAME}"))
         .timeout(290);
     let mut events = Box::pin(api.watch(&params, "0").await?);
-    let terms = Found::<Vec<Term>>::default();
+    let terms = Collected::<Vec<Term>>::default();
     let told = Arc::clone(&terms);
     tokio::spawn(async move {
         while let Some(Ok(event)) = events.next().await {
@@ -150,16 +150,16 @@ async fn watch_terms(stack: &Stack) -> TestResult<Found<Vec<Term>>> {
 }
 
 /// Maps sessions to controller pods by their `program_name` connection attribute.
-async fn watch_owners(stack: &Stack) -> TestResult<Found<BTreeMap<u64, String>>> {
+async fn watch_owners(stack: &Stack) -> TestResult<Collected<BTreeMap<u64, String>>> {
     let mut root: Conn = stack.lab().mysql("iad").await?;
-    let owners = Found::<BTreeMap<u64, String>>::default();
+    let owners = Collected::<BTreeMap<u64, String>>::default();
     let told = Arc::clone(&owners);
     tokio::spawn(async move {
         let query = "SELECT PROCESSLIST_ID, SUBSTRING_INDEX(ATTR_VALUE, '/', -1) FROM performance_schema.session_connect_attrs \
                      WHERE ATTR_NAME = 'program_name' AND ATTR_VALUE LIKE 'bloodraven-topology-manager/%'";
         while let Ok(sessions) = root.query::<(u64, String), _>(query).await {
             told.lock().unwrap_or_else(PoisonError::into_inner).extend(sessions);
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     });
     Ok(owners)

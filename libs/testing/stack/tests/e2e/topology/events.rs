@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use bloodraven_stack::lab::{HttpFault, HttpRule};
-use bloodraven_stack::{Program, Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::Group;
 use mysql_async::prelude::Queryable;
 use serde_json::json;
 
 use crate::deployment::patch_status;
-use crate::support::{RUN, TestResult, application, as_root, ask, end, event, eventually, executed, is_active, judge};
+use crate::support::{
+    RUN_TIMEOUT, TestResult, application, as_root, eventually, executed_gtids, outcome_and_reason, run_failover,
+    verify_ledger, wait_for_event, wait_until_active,
+};
 
 /// How long the events may stay disabled after a promotion.
-const HANDED_OVER: Duration = Duration::from_secs(20);
+const EVENT_HANDOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A scheduled event fires only on the current primary through failovers and failbacks, and creates no errant
 /// transaction.
@@ -25,7 +28,7 @@ const HANDED_OVER: Duration = Duration::from_secs(20);
 async fn events_fire_at_the_primary_alone() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("events").with_sidecars().with_api_faults()).await?;
     let ledger = stack.start_ledger().await?;
-    is_active(&stack, "iad").await?;
+    wait_until_active(&stack, "iad").await?;
     let statements = [
         "CREATE TABLE app.ticks (id BIGINT AUTO_INCREMENT PRIMARY KEY, server INT, event VARCHAR(9))",
         "CREATE EVENT app.tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO app.ticks (server, event) VALUES (@@server_id, 'tick')",
@@ -38,26 +41,26 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
         &["CREATE EVENT app.ofroot ON SCHEDULE EVERY 1 HOUR DO DO 0"],
     )
     .await?;
-    is_recorded(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
+    wait_for_recorded_events(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
 
-    fires_at(&stack, "iad").await?;
-    moves(&stack, "iad", "pdx").await?;
-    is_recorded(&stack, "pdx", &["app.tick"]).await?;
-    moves(&stack, "pdx", "iad").await?;
-    is_recorded(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
+    wait_for_event_rows(&stack, "iad").await?;
+    fail_over_to(&stack, "iad", "pdx").await?;
+    wait_for_recorded_events(&stack, "pdx", &["app.tick"]).await?;
+    fail_over_to(&stack, "pdx", "iad").await?;
+    wait_for_recorded_events(&stack, "iad", &["app.ofroot", "app.tick"]).await?;
 
-    let rule = HttpRule::new(HttpFault::Answer(409)).from(Program::TopologyManager.name());
+    let rule = HttpRule::new(HttpFault::Respond(409)).from(Component::TopologyManager.name());
     let mut unrecorded = stack.api_faults()?.rule(rule.body(r#""enabled":["app.tick"]"#));
-    moves(&stack, "iad", "pdx").await?;
-    unrecorded.reached(1, HANDED_OVER).await?;
-    moves(&stack, "pdx", "iad").await?;
+    fail_over_to(&stack, "iad", "pdx").await?;
+    unrecorded.wait_for_hits(1, EVENT_HANDOVER_TIMEOUT).await?;
+    fail_over_to(&stack, "pdx", "iad").await?;
 
     as_application(&stack, &["ALTER EVENT app.tick DISABLE ON REPLICA"]).await?;
     let intent = json!({ "site": "iad", "disabled": ["app.tick: is about to be switched on"] });
     patch_status(&stack, json!({ "eventSchedule": intent })).await?;
-    fires_at(&stack, "iad").await?;
+    wait_for_event_rows(&stack, "iad").await?;
 
-    event(&stack, "EventsDisabled", "app.ofroot").await?;
+    wait_for_event(&stack, "EventsDisabled", "app.ofroot").await?;
     let mut root = stack.lab().mysql("iad").await?;
     let off: Option<u64> = root
         .query_first("SELECT COUNT(*) FROM app.ticks WHERE event = 'off'")
@@ -65,8 +68,8 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
     assert_eq!(off, Some(0), "an event that was switched off has fired");
     root.disconnect().await?;
     // No site has a transaction that the primary lacks.
-    stack.settled().await?;
-    let primary = executed(&stack, "iad").await?;
+    stack.wait_until_settled().await?;
+    let primary = executed_gtids(&stack, "iad").await?;
     for site in ["pdx", "ord"] {
         let mut root = stack.lab().mysql(site).await?;
         let extra: Option<String> = root
@@ -82,7 +85,7 @@ async fn events_fire_at_the_primary_alone() -> TestResult {
             "{extra:?}"
         );
     }
-    judge(&stack, ledger).await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
@@ -97,36 +100,44 @@ async fn as_application(stack: &Stack, statements: &[&str]) -> TestResult {
 }
 
 /// Moves the primary role, and waits until the event fires at the new primary alone.
-async fn moves(stack: &Stack, from: &str, to: &str) -> TestResult {
-    let run = ask(stack, to).await?;
-    assert_eq!(end(&run).map(|end| end.1), Some(None), "{run:#?}");
-    let before = rows(stack, to, from).await?;
-    fires_at(stack, to).await?;
-    assert_eq!(rows(stack, to, from).await?, before, "{from} has fired beside {to}");
+async fn fail_over_to(stack: &Stack, from: &str, to: &str) -> TestResult {
+    let run = run_failover(stack, to).await?;
+    assert_eq!(outcome_and_reason(&run).map(|end| end.1), Some(None), "{run:#?}");
+    let before = count_rows(stack, to, from).await?;
+    wait_for_event_rows(stack, to).await?;
+    assert_eq!(
+        count_rows(stack, to, from).await?,
+        before,
+        "{from} has fired beside {to}"
+    );
     Ok(())
 }
 
 /// Waits until the status records these events as enabled on `site`.
-async fn is_recorded(stack: &Stack, site: &str, enabled: &[&str]) -> TestResult {
+async fn wait_for_recorded_events(stack: &Stack, site: &str, enabled: &[&str]) -> TestResult {
     let holds = |group: &Group| {
         let schedule = group.status.event_schedule.as_deref();
         schedule.is_some_and(|schedule| schedule.site.as_str() == site && schedule.enabled == enabled)
     };
-    stack.wait_until("the schedule on record", HANDED_OVER, holds).await?;
+    stack
+        .wait_until("the schedule on record", EVENT_HANDOVER_TIMEOUT, holds)
+        .await?;
     Ok(())
 }
 
 /// Waits until the event has inserted two more rows on `site`.
-async fn fires_at(stack: &Stack, site: &str) -> TestResult {
-    let before = rows(stack, site, site).await?;
-    eventually(&format!("the event at {site}"), HANDED_OVER + RUN, async || {
-        Ok((rows(stack, site, site).await? >= before + 2).then_some(()))
-    })
+async fn wait_for_event_rows(stack: &Stack, site: &str) -> TestResult {
+    let before = count_rows(stack, site, site).await?;
+    eventually(
+        &format!("the event at {site}"),
+        EVENT_HANDOVER_TIMEOUT + RUN_TIMEOUT,
+        async || Ok((count_rows(stack, site, site).await? >= before + 2).then_some(())),
+    )
     .await
 }
 
 /// Counts the rows on `primary` that the event inserted at `site`.
-async fn rows(stack: &Stack, primary: &str, site: &str) -> TestResult<u64> {
+async fn count_rows(stack: &Stack, primary: &str, site: &str) -> TestResult<u64> {
     let server = stack.lab().site(site)?.server_id;
     let mut root = stack.lab().mysql(primary).await?;
     let rows: Option<u64> = root

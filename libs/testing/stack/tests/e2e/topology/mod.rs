@@ -16,12 +16,12 @@ use crate::support::TestResult;
 
 /// A lost replica is detected and recovered, and a second primary is fenced. The last step leaves a site diverged.
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_and_second_primaries_are_set_right() -> TestResult {
+async fn replicas_and_second_primaries_are_repaired() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("topology")).await?;
     watchers::a_second_fault_is_seen_as_fast_as_the_first(&stack).await?;
-    stack.settled().await?;
-    reclone::a_follower_that_lacks_purged_transactions_says_so(&stack).await?;
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
+    reclone::a_replica_that_lacks_purged_transactions_is_reported(&stack).await?;
+    stack.wait_until_settled().await?;
     writers::the_history_decides_a_split_brain(&stack).await?;
     stack.down().await?;
     Ok(())
@@ -32,7 +32,7 @@ async fn followers_and_second_primaries_are_set_right() -> TestResult {
 async fn refused_outputs_harm_nothing() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("outputs").with_api_faults()).await?;
     pools::a_name_that_leads_back_and_forth_writes_to_one_site(&stack).await?;
-    stack.settled().await?;
+    stack.wait_until_settled().await?;
     watchers::a_stuck_listener_does_not_slow_detection_down(&stack).await?;
     stack.down().await?;
     Ok(())

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Program, Stack};
+use bloodraven_stack::{Component, Stack};
 use bloodraven_types::PlannedFailover;
 
 use crate::support::{TestResult, as_root, eventually};
 
 /// The write outage, in seconds, that the gauge must reach, and the timeout for observing it.
-const SILENCE: f64 = 3.0;
-const SEEN: Duration = Duration::from_secs(20);
+const MIN_OUTAGE_SECONDS: f64 = 3.0;
+const GAUGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A manually fenced primary shows up in a gauge that rises until the primary is writable again.
 /// spec: X-OBS-01; report: B27
 pub(crate) async fn shows_a_fenced_primary(stack: &Stack) -> TestResult {
     as_root(stack, "iad", &["SET GLOBAL super_read_only = ON"]).await?;
-    eventually("the gauge rising", SEEN, async || {
-        Ok((without_writer(stack).await? >= SILENCE).then_some(()))
+    eventually("the gauge rising", GAUGE_TIMEOUT, async || {
+        Ok((write_outage_seconds(stack).await? >= MIN_OUTAGE_SECONDS).then_some(()))
     })
     .await?;
     as_root(
@@ -25,8 +25,8 @@ pub(crate) async fn shows_a_fenced_primary(stack: &Stack) -> TestResult {
         &["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"],
     )
     .await?;
-    eventually("the gauge at rest", SEEN, async || {
-        Ok((without_writer(stack).await? == 0.0).then_some(()))
+    eventually("the gauge at rest", GAUGE_TIMEOUT, async || {
+        Ok((write_outage_seconds(stack).await? == 0.0).then_some(()))
     })
     .await
 }
@@ -34,16 +34,16 @@ pub(crate) async fn shows_a_fenced_primary(stack: &Stack) -> TestResult {
 /// Every binary logs the run under one id, which is also its trace id, and the write outage and the fence wait are one
 /// sample each.
 /// spec: X-OBS-01; report: B27
-pub(crate) async fn is_told_under_one_id(stack: &Stack, run: &PlannedFailover) -> TestResult {
+pub(crate) async fn assert_logged_under_one_id(stack: &Stack, run: &PlannedFailover) -> TestResult {
     let id = run.run_id.to_string();
     for program in [
-        Program::Admission,
-        Program::StatusWriter,
-        Program::Fencer,
-        Program::LagWatcher,
-        Program::Promoter,
-        Program::TopologyManager,
-        Program::Publisher,
+        Component::Admission,
+        Component::StatusWriter,
+        Component::Fencer,
+        Component::LagWatcher,
+        Component::Promoter,
+        Component::TopologyManager,
+        Component::Publisher,
     ] {
         let lines = stack.logs(program);
         let own =
@@ -58,14 +58,16 @@ pub(crate) async fn is_told_under_one_id(stack: &Stack, run: &PlannedFailover) -
         ),
         ("bloodraven_fence_wait_seconds_count", &[target]),
     ] {
-        stack.counts(Program::StatusWriter, metric, labels, 1).await?;
+        stack
+            .wait_for_counter(Component::StatusWriter, metric, labels, 1)
+            .await?;
     }
     Ok(())
 }
 
 /// Reads the current write outage, in seconds, from the topology manager's metrics.
-async fn without_writer(stack: &Stack) -> TestResult<f64> {
-    let metrics = stack.admin(Program::TopologyManager, "/metrics").await?;
+async fn write_outage_seconds(stack: &Stack) -> TestResult<f64> {
+    let metrics = stack.fetch_admin(Component::TopologyManager, "/metrics").await?;
     let line = metrics
         .lines()
         .find(|line| line.starts_with("bloodraven_without_writable_site_seconds{"))

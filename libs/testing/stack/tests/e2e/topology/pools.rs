@@ -3,22 +3,24 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{HttpFault, HttpRule, MysqlAccount};
-use bloodraven_stack::{Program, Stack};
+use bloodraven_stack::{Component, Stack};
 use bloodraven_types::enums::StepState;
 use bloodraven_types::{Outcome, Warning};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Opts, OptsBuilder};
 
-use crate::support::{RUN, TestResult, as_root, ask, end, end_of, eventually, is_active};
+use crate::support::{
+    RUN_TIMEOUT, TestResult, as_root, eventually, outcome_and_reason, run_failover, wait_for_run, wait_until_active,
+};
 
 /// How many connections a pool keeps.
-const POOLED: usize = 25;
+const POOL_SIZE: usize = 25;
 /// Timeout after the failover for a write on a new connection through the Service.
-const WRITES_AGAIN: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the name alternates between the sites.
-const FLAPS: Duration = Duration::from_secs(60);
+const FLAP_DURATION: Duration = Duration::from_secs(60);
 /// A rejection must be prompt, because a hang keeps a pool from trying another server.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A pool that never closes a connection voluntarily.
 pub(crate) struct Pool {
@@ -28,10 +30,10 @@ pub(crate) struct Pool {
 
 impl Pool {
     pub(crate) async fn open(stack: &Stack) -> TestResult<Self> {
-        table(stack).await?;
+        create_table(stack).await?;
         let direct = stack.lab().mysql_opts("iad", MysqlAccount::App)?;
         let mut kept = Vec::new();
-        for number in 0..POOLED {
+        for number in 0..POOL_SIZE {
             let mut connection = Conn::new(direct.clone()).await?;
             // Half of the connections have an open transaction, as in a real pool.
             if number % 2 == 0 {
@@ -50,11 +52,11 @@ impl Pool {
     pub(crate) async fn writes_to_the_new_primary(mut self, stack: &Stack) -> TestResult {
         let moved = Instant::now();
         for (number, kept) in self.kept.iter_mut().enumerate() {
-            let answer = tokio::time::timeout(ANSWERS_WITHIN, kept.query_drop("SELECT 1")).await?;
+            let answer = tokio::time::timeout(REJECTION_TIMEOUT, kept.query_drop("SELECT 1")).await?;
             assert!(answer.is_err(), "connection {number} is still open");
         }
-        let service = through_the_service(stack, &self.direct);
-        eventually("a write", WRITES_AGAIN.saturating_sub(moved.elapsed()), async || {
+        let service = service_opts(stack, &self.direct);
+        eventually("a write", WRITE_TIMEOUT.saturating_sub(moved.elapsed()), async || {
             let insert = "INSERT INTO app.pooled (site) VALUES ('new')";
             Ok(Some(Conn::new(service.clone()).await?.query_drop(insert).await?))
         })
@@ -69,20 +71,20 @@ impl Pool {
 /// promotion.
 /// report: B69. spec: PF-PUB-02
 pub(super) async fn a_name_that_leads_back_and_forth_writes_to_one_site(stack: &Stack) -> TestResult {
-    table(stack).await?;
-    let rule = HttpRule::new(HttpFault::Answer(403)).from(Program::Publisher.name());
+    create_table(stack).await?;
+    let rule = HttpRule::new(HttpFault::Respond(403)).from(Component::Publisher.name());
     let refused = stack.api_faults()?.rule(rule.method("PATCH").path("dnsendpoints"));
     let sites = [
         ("iad", stack.lab().mysql_opts("iad", MysqlAccount::App)?),
         ("pdx", stack.lab().mysql_opts("pdx", MysqlAccount::App)?),
     ];
-    let asked = stack.annotate("pdx").await?;
+    let asked = stack.request_failover("pdx").await?;
     let began = Instant::now();
     let (mut first_of_new, mut late, mut refusals) = (None, Vec::new(), 0);
-    while began.elapsed() < FLAPS {
+    while began.elapsed() < FLAP_DURATION {
         for (site, opts) in &sites {
             let asked_at = Instant::now();
-            let answer = tokio::time::timeout(ANSWERS_WITHIN, write(opts, site)).await;
+            let answer = tokio::time::timeout(REJECTION_TIMEOUT, write(opts, site)).await;
             let Ok(answer) = answer else {
                 return Err(format!("{site} let its caller hang {:?} after the beginning", began.elapsed()).into());
             };
@@ -95,7 +97,7 @@ pub(super) async fn a_name_that_leads_back_and_forth_writes_to_one_site(stack: &
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let run = end_of(stack, &asked, RUN).await?;
+    let run = wait_for_run(stack, &asked, RUN_TIMEOUT).await?;
     let first_of_new = first_of_new.ok_or("the new primary took no write")?;
     late.retain(|asked_at| *asked_at > first_of_new);
     assert!(
@@ -104,17 +106,17 @@ pub(super) async fn a_name_that_leads_back_and_forth_writes_to_one_site(stack: &
         late.len()
     );
     assert!(refusals > 0, "the old primary never said that it is read-only");
-    assert_eq!(end(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
+    assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let dns = run.dns.as_ref().ok_or("no DNS on the record")?;
     assert_eq!(dns.state, StepState::Failed, "{run:#?}");
     let promotion = run.promotion.as_ref().map(|promotion| promotion.state);
     assert_eq!(promotion, Some(StepState::Confirmed), "the promotion is told by itself");
     let warnings = run.result.as_ref().map(|result| result.warnings.clone());
     assert_eq!(warnings, Some(vec![Warning::DNSUpdateFailed]));
-    refused.lift();
-    is_active(stack, "pdx").await?;
-    let back = ask(stack, "iad").await?;
-    assert_eq!(end(&back), Some((Outcome::Succeeded, None)), "{back:#?}");
+    refused.remove();
+    wait_until_active(stack, "pdx").await?;
+    let back = run_failover(stack, "iad").await?;
+    assert_eq!(outcome_and_reason(&back), Some((Outcome::Succeeded, None)), "{back:#?}");
     Ok(())
 }
 
@@ -127,13 +129,13 @@ async fn write(opts: &Opts, site: &str) -> Result<(), Error> {
     written
 }
 
-async fn table(stack: &Stack) -> TestResult {
+async fn create_table(stack: &Stack) -> TestResult {
     let table = "CREATE TABLE app.pooled (id BIGINT AUTO_INCREMENT PRIMARY KEY, site VARCHAR(16) NOT NULL)";
     as_root(stack, "iad", &[table]).await
 }
 
 /// Returns options for the same account and database through the Service.
-fn through_the_service(stack: &Stack, opts: &Opts) -> Opts {
+fn service_opts(stack: &Stack, opts: &Opts) -> Opts {
     let service = stack.service();
     OptsBuilder::from_opts(opts.clone())
         .ip_or_hostname(service.ip().to_string())

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::{Program, Stack, StackOptions, Stop};
+use bloodraven_stack::{Component, HoldPoint, Stack, StackOptions};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome, ReclonePhase, RecoveryState};
 use bloodraven_types::group::SiteStatus;
@@ -11,12 +11,12 @@ use bloodraven_types::{Group, Reclone};
 use mysql_async::prelude::Queryable;
 
 use crate::support::{
-    RUN, SOON, TestResult, as_root, ask, end, event, eventually, executed, is_active, judge, mysqld, plugin,
-    writable_sites,
+    RUN_TIMEOUT, TestResult, WAIT_TIMEOUT, as_root, eventually, executed_gtids, mysqld, outcome_and_reason, plugin,
+    run_failover, verify_ledger, wait_for_event, wait_until_active, writable_sites,
 };
 
 /// Timeout for a clone, including the expiry of a dead topology manager's claim.
-const COPIED: Duration = Duration::from_secs(120);
+const CLONE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A former primary that returns with an errant transaction keeps its data, and the status reports the exact GTID set.
 /// A reclone request with the wrong set, an unknown site or the primary is rejected with a hint. One with the right set
@@ -25,32 +25,32 @@ const COPIED: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("reclone").with_sidecars()).await?;
-    is_active(&stack, "iad").await?;
-    killed_with_a_tail(&stack).await?;
+    wait_until_active(&stack, "iad").await?;
+    kill_with_unreplicated_commit(&stack).await?;
     let ended = |group: &Group| {
         let result = group.status.emergency.as_deref().and_then(|run| run.result.as_ref());
         result.is_some_and(|result| result.outcome == EmergencyOutcome::Promoted)
     };
-    let group = stack.wait_until("the emergency's end", RUN, ended).await?;
+    let group = stack.wait_until("the emergency's end", RUN_TIMEOUT, ended).await?;
     let primary = group
         .status
         .emergency
         .as_deref()
         .and_then(|run| run.target_site.clone());
     let primary = primary.ok_or("no site was promoted")?.to_string();
-    is_active(&stack, &primary).await?;
+    wait_until_active(&stack, &primary).await?;
     stack.lab().start(&mysqld("iad")).await?;
 
     let blocked = |group: &Group| {
         site(group, "iad").is_some_and(|site| site.recovery_state == Some(RecoveryState::RecoveryBlocked))
     };
-    let group = stack.wait_until("the divergence", RUN, blocked).await?;
+    let group = stack.wait_until("the divergence", RUN_TIMEOUT, blocked).await?;
     let status = site(&group, "iad").ok_or("no status")?;
     let mut root = stack.lab().mysql("iad").await?;
     let own: Option<String> = root
         .exec_first(
             "SELECT GTID_SUBTRACT(@@GLOBAL.gtid_executed, ?)",
-            (executed(&stack, &primary).await?,),
+            (executed_gtids(&stack, &primary).await?,),
         )
         .await?;
     root.disconnect().await?;
@@ -69,16 +69,16 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
         (&the_primary, "is the primary"),
     ] {
         request(&stack, value).await?;
-        let told = event(&stack, "RecloneRejected", &format!("{RECLONE_SITE}={value} ")).await?;
+        let told = wait_for_event(&stack, "RecloneRejected", &format!("{RECLONE_SITE}={value} ")).await?;
         assert!(told.message.contains(says), "{}", told.message);
-        answered(&stack).await?;
+        wait_for_request_removal(&stack).await?;
     }
     assert!(has_tail(&stack, "iad").await?, "a refused request has thrown data away");
 
     let ledger = stack.start_ledger().await?;
     let began = Instant::now();
     request(&stack, &right).await?;
-    let reclone = reclone_ended(&stack).await?;
+    let reclone = wait_for_reclone(&stack).await?;
     println!("recloned from {:?} within {:?}", reclone.donor, began.elapsed());
     assert_eq!(reclone.phase, ReclonePhase::Succeeded, "{reclone:#?}");
     assert_eq!(reclone.discarded_gtid.as_deref(), Some(own.as_str()));
@@ -88,17 +88,17 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
         "a follower was there"
     );
     assert!(!has_tail(&stack, "iad").await?);
-    event(&stack, "RecloneRequested", &own).await?;
-    event(&stack, "RecoveryComplete", "site \"iad\" was cloned from").await?;
+    wait_for_event(&stack, "RecloneRequested", &own).await?;
+    wait_for_event(&stack, "RecoveryComplete", "site \"iad\" was cloned from").await?;
     let operations = "bloodraven_reclone_operations_total";
     stack
-        .counts(Program::TopologyManager, operations, &[("site", "iad")], 1)
+        .wait_for_counter(Component::TopologyManager, operations, &[("site", "iad")], 1)
         .await?;
-    stack.settled().await?;
-    let run = ask(&stack, "iad").await?;
-    assert_eq!(end(&run).map(|end| end.1), Some(None), "{run:#?}");
-    is_active(&stack, "iad").await?;
-    judge(&stack, ledger).await?;
+    stack.wait_until_settled().await?;
+    let run = run_failover(&stack, "iad").await?;
+    assert_eq!(outcome_and_reason(&run).map(|end| end.1), Some(None), "{run:#?}");
+    wait_until_active(&stack, "iad").await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
@@ -109,7 +109,7 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_outlives_the_topology_manager() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("reclone-killed").with_sidecars().with_gates()).await?;
-    is_active(&stack, "iad").await?;
+    wait_until_active(&stack, "iad").await?;
     let rows = [
         "CREATE TABLE app.filling (id BIGINT AUTO_INCREMENT PRIMARY KEY, text LONGTEXT)",
         "USE app",
@@ -119,10 +119,10 @@ async fn a_copy_outlives_the_topology_manager() -> TestResult {
     let ledger = stack.start_ledger().await?;
     let value = format!("ord:confirm={}", stack.key().name);
 
-    let mut held = stack.gate("ord")?.stop_next("CLONE INSTANCE", Stop::Before);
+    let mut held = stack.gate("ord")?.hold_next("CLONE INSTANCE", HoldPoint::Before);
     request(&stack, &value).await?;
-    held.reached().await?;
-    stack.kill(Program::TopologyManager).await?;
+    held.wait_until_reached().await?;
+    stack.kill(Component::TopologyManager).await?;
     drop(held);
     // Throttle the second clone so that it outlasts the successor's startup, even on a slow machine.
     let slowly = [
@@ -132,7 +132,7 @@ async fn a_copy_outlives_the_topology_manager() -> TestResult {
     ];
     as_root(&stack, "ord", &slowly).await?;
     assert_eq!(writable_sites(&stack).await?, ["iad"]);
-    stack.start(Program::TopologyManager).await?;
+    stack.start(Component::TopologyManager).await?;
 
     let copying = || async {
         let mut root = stack.lab().mysql("ord").await?;
@@ -142,22 +142,22 @@ async fn a_copy_outlives_the_topology_manager() -> TestResult {
         root.disconnect().await?;
         Ok(copying.flatten())
     };
-    eventually("a copy by the successor", COPIED, copying).await?;
-    stack.kill(Program::TopologyManager).await?;
+    eventually("a copy by the successor", CLONE_TIMEOUT, copying).await?;
+    stack.kill(Component::TopologyManager).await?;
     assert!(
         copying().await?.is_some(),
         "the copy was over before its manager was killed"
     );
     assert_eq!(writable_sites(&stack).await?, ["iad"]);
-    stack.start(Program::TopologyManager).await?;
-    let reclone = reclone_ended(&stack).await?;
+    stack.start(Component::TopologyManager).await?;
+    let reclone = wait_for_reclone(&stack).await?;
     assert_eq!(
         (reclone.phase, reclone.attempts),
         (ReclonePhase::Succeeded, 2),
         "{reclone:#?}"
     );
-    stack.settled().await?;
-    judge(&stack, ledger).await?;
+    stack.wait_until_settled().await?;
+    verify_ledger(&stack, ledger).await?;
     stack.down().await?;
     Ok(())
 }
@@ -165,13 +165,13 @@ async fn a_copy_outlives_the_topology_manager() -> TestResult {
 /// A replica that needs transactions which the primary has purged is reported as `NeedsReclone` and recovers by a
 /// reclone, while the other replica is unaffected.
 /// report: B74
-pub(super) async fn a_follower_that_lacks_purged_transactions_says_so(stack: &Stack) -> TestResult {
-    is_active(stack, "iad").await?;
+pub(super) async fn a_replica_that_lacks_purged_transactions_is_reported(stack: &Stack) -> TestResult {
+    wait_until_active(stack, "iad").await?;
     stack.lab().stop(&mysqld("ord")).await?;
     as_root(stack, "iad", &["CREATE TABLE app.purged (id INT PRIMARY KEY)"]).await?;
-    let lacked = executed(stack, "iad").await?;
+    let lacked = executed_gtids(stack, "iad").await?;
     // Retry, because a binary log that is being sent to a replica cannot be purged.
-    eventually("purged binary logs", SOON, async || {
+    eventually("purged binary logs", WAIT_TIMEOUT, async || {
         let purge = ["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"];
         as_root(stack, "iad", &purge).await?;
         let mut root = stack.lab().mysql("iad").await?;
@@ -185,9 +185,9 @@ pub(super) async fn a_follower_that_lacks_purged_transactions_says_so(stack: &St
     stack.lab().start(&mysqld("ord")).await?;
     let needs =
         |group: &Group| site(group, "ord").is_some_and(|site| site.recovery_state == Some(RecoveryState::NeedsReclone));
-    stack.wait_until("NeedsReclone", RUN, needs).await?;
-    event(stack, "RecloneNeeded", "has purged").await?;
-    let group = stack.record().await?;
+    stack.wait_until("NeedsReclone", RUN_TIMEOUT, needs).await?;
+    wait_for_event(stack, "RecloneNeeded", "has purged").await?;
+    let group = stack.read_group().await?;
     let other = site(&group, "pdx").and_then(|site| site.source_convergence_state);
     assert_eq!(other, Some(ConvergenceState::Converged));
     for verb in ["status", "explain"] {
@@ -196,21 +196,21 @@ pub(super) async fn a_follower_that_lacks_purged_transactions_says_so(stack: &St
     }
     let (code, said) = plugin(stack, &["reclone", "orders", "ord", "--cold"]).await?;
     assert_eq!(code, Some(0), "{said}");
-    let reclone = reclone_ended(stack).await?;
+    let reclone = wait_for_reclone(stack).await?;
     assert_eq!(reclone.phase, ReclonePhase::Succeeded, "{reclone:#?}");
     Ok(())
 }
 
 /// Commits one transaction that no replica receives, and kills the primary.
-async fn killed_with_a_tail(stack: &Stack) -> TestResult {
+async fn kill_with_unreplicated_commit(stack: &Stack) -> TestResult {
     // Convergence would start the replicas' threads again.
-    stack.pause(Program::TopologyManager)?;
+    stack.pause(Component::TopologyManager)?;
     for site in ["pdx", "ord"] {
         as_root(stack, site, &["STOP REPLICA IO_THREAD"]).await?;
     }
     as_root(stack, "iad", &["CREATE DATABASE tail"]).await?;
     stack.lab().kill(&mysqld("iad")).await?;
-    stack.resume(Program::TopologyManager).map_err(Into::into)
+    stack.resume(Component::TopologyManager).map_err(Into::into)
 }
 
 async fn has_tail(stack: &Stack, site: &str) -> TestResult<bool> {
@@ -229,18 +229,20 @@ async fn request(stack: &Stack, value: &str) -> TestResult {
     Ok(())
 }
 
-async fn answered(stack: &Stack) -> TestResult {
+async fn wait_for_request_removal(stack: &Stack) -> TestResult {
     let gone = |group: &Group| group.annotation(RECLONE_SITE).is_none();
-    stack.wait_until("the removal of the request", SOON, gone).await?;
+    stack
+        .wait_until("the removal of the request", WAIT_TIMEOUT, gone)
+        .await?;
     Ok(())
 }
 
-async fn reclone_ended(stack: &Stack) -> TestResult<Reclone> {
+async fn wait_for_reclone(stack: &Stack) -> TestResult<Reclone> {
     let ended = |group: &Group| {
         let reclone = group.status.reclone.as_deref();
         reclone.is_some_and(|reclone| reclone.phase.is_terminal())
     };
-    let group = stack.wait_until("the end of the reclone", COPIED, ended).await?;
+    let group = stack.wait_until("the end of the reclone", CLONE_TIMEOUT, ended).await?;
     Ok(group.status.reclone.as_deref().cloned().ok_or("no reclone")?)
 }
 

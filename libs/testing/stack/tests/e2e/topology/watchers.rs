@@ -3,25 +3,25 @@
 use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::{HttpFault, HttpRule};
-use bloodraven_stack::{LogLine, Program, Stack};
+use bloodraven_stack::{Component, LogLine, Stack};
 use bloodraven_types::{SiteState, Timestamp};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::support::{TestResult, eventually, is_in_state, mysqld, now};
+use crate::support::{TestResult, eventually, mysqld, now, wait_for_site_state};
 
 /// Three polls one second apart, each refused immediately by the dead server, plus slack for a busy machine.
-const DETECTED: Duration = Duration::from_millis(4500);
+const DETECTION_TIMEOUT: Duration = Duration::from_millis(4500);
 
 /// Timeout for noticing a hanging server. A single probe times out after a second.
-const HANG: Duration = Duration::from_secs(12);
+const HANG_DETECTION_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Two dead servers are detected in the usual time even though the topology manager's status writes, Events and metrics
 /// scrapes are stuck, and the status catches up once the API server responds.
 /// report: B39. spec: PF-DUR-13
 pub(super) async fn a_stuck_listener_does_not_slow_detection_down(stack: &Stack) -> TestResult {
     let lost = |method: &str| {
-        let rule = HttpRule::new(HttpFault::DropRequest).from(Program::TopologyManager.name());
+        let rule = HttpRule::new(HttpFault::DropRequest).from(Component::TopologyManager.name());
         rule.method(method)
     };
     let faults = stack.api_faults()?;
@@ -30,7 +30,7 @@ pub(super) async fn a_stuck_listener_does_not_slow_detection_down(stack: &Stack)
         faults.rule(lost("PUT").path("/status")),
         faults.rule(lost("POST").path("/events")),
     ];
-    let scrapes = stuck_scrapes(stack).await?;
+    let scrapes = start_stuck_scrapes(stack).await?;
     for site in ["iad", "pdx"] {
         let (killed, at) = (Instant::now(), now());
         stack.lab().kill(&mysqld(site)).await?;
@@ -40,12 +40,12 @@ pub(super) async fn a_stuck_listener_does_not_slow_detection_down(stack: &Stack)
         .await?;
         let took = killed.elapsed();
         println!("{site}: unreachable {took:?} after it was killed");
-        assert!(took < DETECTED, "{site}: {took:?}");
+        assert!(took < DETECTION_TIMEOUT, "{site}: {took:?}");
     }
     assert!(rules[0].hits() > 0, "nothing was lost, so nothing is proven");
     drop((rules, scrapes));
     for site in ["iad", "pdx"] {
-        is_in_state(stack, site, SiteState::Unreachable).await?;
+        wait_for_site_state(stack, site, SiteState::Unreachable).await?;
     }
     Ok(())
 }
@@ -55,12 +55,16 @@ pub(super) async fn a_stuck_listener_does_not_slow_detection_down(stack: &Stack)
 pub(super) async fn a_second_fault_is_seen_as_fast_as_the_first(stack: &Stack) -> TestResult {
     let at = now();
     stack.lab().pause(&mysqld("iad")).await?;
-    eventually("the first look that is not answered", HANG, async || {
-        let lines = stack.logs(Program::TopologyManager);
-        let looked_for =
-            |line: &LogLine| line.message == "the primary's state is not determined yet" && is_since(line, at);
-        Ok(lines.iter().any(looked_for).then_some(()))
-    })
+    eventually(
+        "the first look that is not answered",
+        HANG_DETECTION_TIMEOUT,
+        async || {
+            let lines = stack.logs(Component::TopologyManager);
+            let looked_for =
+                |line: &LogLine| line.message == "the primary's state is not determined yet" && is_since(line, at);
+            Ok(lines.iter().any(looked_for).then_some(()))
+        },
+    )
     .await?;
     let (killed, at) = (Instant::now(), now());
     stack.lab().kill(&mysqld("ord")).await?;
@@ -70,9 +74,9 @@ pub(super) async fn a_second_fault_is_seen_as_fast_as_the_first(stack: &Stack) -
     .await?;
     let took = killed.elapsed();
     println!("ord: unreachable {took:?} after it was killed, beside a primary that hangs");
-    assert!(took < DETECTED, "{took:?}");
+    assert!(took < DETECTION_TIMEOUT, "{took:?}");
     stack.lab().resume(&mysqld("iad")).await?;
-    is_in_state(stack, "iad", SiteState::Writable).await?;
+    wait_for_site_state(stack, "iad", SiteState::Writable).await?;
     stack.lab().start(&mysqld("ord")).await?;
     Ok(())
 }
@@ -82,7 +86,7 @@ fn unreachable_since(stack: &Stack, site: &str, since: Timestamp) -> Option<()> 
     let says = |line: &LogLine, field: &str, value: &str| {
         line.fields.get(field).and_then(serde_json::Value::as_str) == Some(value)
     };
-    let seen = stack.logs(Program::TopologyManager).into_iter().any(|line| {
+    let seen = stack.logs(Component::TopologyManager).into_iter().any(|line| {
         let lost = line.message == "state transition" && says(&line, "to", "unreachable");
         lost && says(&line, "site", site) && is_since(&line, since)
     });
@@ -94,9 +98,9 @@ fn is_since(line: &LogLine, since: Timestamp) -> bool {
 }
 
 /// Sends many metrics requests and never reads the responses.
-async fn stuck_scrapes(stack: &Stack) -> TestResult<Vec<TcpStream>> {
+async fn start_stuck_scrapes(stack: &Stack) -> TestResult<Vec<TcpStream>> {
     let address = stack
-        .logs(Program::TopologyManager)
+        .logs(Component::TopologyManager)
         .into_iter()
         .find(|line| line.message == "admin endpoints are served")
         .and_then(|line| line.fields.get("address")?.as_str().map(str::to_owned))

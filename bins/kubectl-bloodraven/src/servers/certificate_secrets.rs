@@ -9,13 +9,13 @@ use crate::api::Server;
 use crate::pods::{self, Pod};
 
 /// The location of a certificate Secret, and the Secret if it exists.
-pub(super) struct Place {
+pub(super) struct SecretLocation {
     pub(super) namespace: String,
     pub(super) name: String,
     pub(super) stored: Option<Secret>,
 }
 
-impl Place {
+impl SecretLocation {
     pub(super) async fn read(server: &Server, namespace: &str, name: &str) -> anyhow::Result<Self> {
         let api: Api<Secret> = Api::namespaced(server.client(), namespace);
         let stored = api.get_opt(name).await;
@@ -82,7 +82,7 @@ mod tests {
             ("a sidecar of the chart", false, vec![(OF_CHART, of_chart)], true),
         ];
         for (name, runs, answers, expected) in cases {
-            let place = Place {
+            let place = SecretLocation {
                 namespace: "shop".to_owned(),
                 name: "orders-iad-sidecar".to_owned(),
                 stored: None,

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bloodraven_bus::Connection;
-use bloodraven_kubernetes::{Client, Right, has_rbac_permission};
+use bloodraven_kubernetes::{Client, Permission, has_rbac_permission};
 use bloodraven_types::components::{CONTROLLERS, DryRunCheck, Feature};
 use bloodraven_types::preflight::{MissingRight, Rights};
 use bloodraven_types::{Group, SiteSpec};
@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 const PERMISSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The controllers that every run needs.
-pub static PROGRAMS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+pub static REQUIRED_CONTROLLERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     let names = CONTROLLERS.iter().map(|controller| controller.name);
-    names.filter(|name| *name != CACHE_PROGRAM).collect()
+    names.filter(|name| *name != CACHE_CONTROLLER).collect()
 });
 /// The additional controller that a group with a cache needs.
-pub const CACHE_PROGRAM: &str = "dragonfly-promoter";
+pub const CACHE_CONTROLLER: &str = "dragonfly-promoter";
 
 /// A permission. If it is `optional`, a run can complete without it, with a warning.
-struct Needed {
-    right: Right,
+struct RequiredPermission {
+    right: Permission,
     /// The only object that the permission is needed on, or every object if absent.
     name: Option<String>,
     optional: bool,
@@ -63,7 +63,7 @@ impl Question {
 }
 
 /// The permissions that a controller needs for its part of a run, from the table of components.
-fn needed(binary: &str, question: &Question) -> Vec<Needed> {
+fn required_permissions(binary: &str, question: &Question) -> Vec<RequiredPermission> {
     let controller = CONTROLLERS.iter().filter(|controller| controller.name == binary);
     let checked = controller
         .flat_map(|controller| controller.permissions)
@@ -72,8 +72,8 @@ fn needed(binary: &str, question: &Question) -> Vec<Needed> {
     let mut needed = Vec::new();
     for permission in checked {
         let is_for_dns_key = permission.feature == Some(Feature::DnsUpdates);
-        needed.extend(permission.verbs.iter().map(|verb| Needed {
-            right: Right {
+        needed.extend(permission.verbs.iter().map(|verb| RequiredPermission {
+            right: Permission {
                 verb,
                 group: permission.resource.group,
                 resource: permission.resource.name,
@@ -88,9 +88,9 @@ fn needed(binary: &str, question: &Question) -> Vec<Needed> {
 
 /// The permissions that this controller lacks in a namespace. One that the API server does not confirm counts as
 /// missing, since there is no other way to check.
-async fn missing(client: &Client, binary: &str, question: &Question) -> Vec<MissingRight> {
+async fn find_missing_permissions(client: &Client, binary: &str, question: &Question) -> Vec<MissingRight> {
     let mut missing = Vec::new();
-    for Needed { right, name, optional } in needed(binary, question) {
+    for RequiredPermission { right, name, optional } in required_permissions(binary, question) {
         let shown = name
             .as_ref()
             .map_or(right.to_string(), |name| format!("{right} {name}"));
@@ -107,16 +107,16 @@ async fn missing(client: &Client, binary: &str, question: &Question) -> Vec<Miss
 }
 
 /// Replies to permission checks for this controller.
-pub(crate) async fn answer(connection: Connection, client: Client) {
+pub(crate) async fn serve_permission_checks(connection: Connection, client: Client) {
     let binary = connection.name().to_owned();
-    let answered = bloodraven_bus::answer_rights(&connection, |question| {
+    let answered = bloodraven_bus::serve_permission_inquiries(&connection, |question| {
         let (client, binary) = (client.clone(), binary.clone());
         async move {
             // An unreadable request comes from another version, which will not mistake an empty body for a valid reply.
             let Ok(question) = serde_json::from_slice(&question) else {
                 return Vec::new();
             };
-            let missing = missing(&client, &binary, &question).await;
+            let missing = find_missing_permissions(&client, &binary, &question).await;
             serde_json::to_vec(&missing).unwrap_or_default()
         }
     });
@@ -126,11 +126,12 @@ pub(crate) async fn answer(connection: Connection, client: Client) {
 }
 
 /// Asks all of the controllers, in parallel, which permissions they lack for a group.
-pub async fn ask(connection: &Connection, binaries: &[&str], group: &Group) -> Rights {
+pub async fn request_permission_checks(connection: &Connection, binaries: &[&str], group: &Group) -> Rights {
     let question = serde_json::to_vec(&Question::of(group)).unwrap_or_default();
     let question = &question;
     let asked = binaries.iter().map(|&binary| async move {
-        let answer = bloodraven_bus::ask_rights(connection, binary, question.clone(), PERMISSION_CHECK_TIMEOUT).await;
+        let answer =
+            bloodraven_bus::request_permissions(connection, binary, question.clone(), PERMISSION_CHECK_TIMEOUT).await;
         let missing = answer.and_then(|bytes| serde_json::from_slice::<Vec<MissingRight>>(&bytes).ok());
         (binary.to_owned(), missing)
     });
@@ -144,13 +145,13 @@ mod tests {
     /// The cache's controller labels pods and writes the status, so a dry run must check those permissions.
     /// spec: X-DRY-01, report: B62
     #[test]
-    fn the_caches_program_says_what_it_lacks() {
+    fn the_cache_controller_reports_missing_permissions() {
         let question = Question {
             namespace: "default".to_owned(),
             dns_secret: None,
             taints: false,
         };
-        let needed = needed(CACHE_PROGRAM, &question);
+        let needed = required_permissions(CACHE_CONTROLLER, &question);
         let needed: Vec<String> = needed.iter().map(|one| one.right.to_string()).collect();
         for right in ["patch pods", "update mysqlfailovergroups/status"] {
             assert!(needed.iter().any(|one| one.contains(right)), "{right}: {needed:?}");
@@ -166,7 +167,9 @@ mod tests {
                 dns_secret: dns_secret.map(str::to_owned),
                 taints,
             };
-            let optional = needed("publisher", &question).into_iter().filter(|one| one.optional);
+            let optional = required_permissions("publisher", &question)
+                .into_iter()
+                .filter(|one| one.optional);
             let mut resources: Vec<_> = optional.map(|one| (one.right.resource, one.name)).collect();
             resources.dedup();
             resources

@@ -5,19 +5,21 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow};
 use bloodraven_prerequisites::wire::{Encryption, Target};
-use bloodraven_prerequisites::{Finding, PRODUCT, Role, Server as Facts, Table, questions, unsupported_reason};
+use bloodraven_prerequisites::{
+    Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
+};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName};
 use secrecy::ExposeSecret as _;
 
 use super::args::{Access, SslMode};
 use super::client::{Client, Refusal};
-use super::passwords::{Credentials, Known};
+use super::passwords::{Credentials, KnownAccounts};
 use super::route::{Route, open_routes};
 use crate::api::Server;
 
 /// `ER_ACCESS_DENIED_ERROR`.
-const DENIED: u16 = 1045;
+const ACCESS_DENIED: u16 = 1045;
 /// The name of the session that tests the accounts' passwords.
 const TEST_SESSION: &str = "(trial)";
 
@@ -41,12 +43,12 @@ pub(crate) struct Sites {
 }
 
 /// Connects to each site and reads its facts.
-pub(crate) async fn reach(
+pub(crate) async fn connect_to_sites(
     server: &Server,
     group: &Group,
     access: &Access,
     login: &Credentials,
-    known: &Known,
+    known: &KnownAccounts,
 ) -> anyhow::Result<Sites> {
     let routes = open_routes(server, group, access).await?;
     let mut sites = Sites {
@@ -63,16 +65,18 @@ pub(crate) async fn reach(
         let target = target(site, route, access, login);
         match sites.client.connect(site.name.as_str(), target).await? {
             Ok(()) => sites.reached.push(site.name.clone()),
-            Err(refusal) => sites.unread.push(unread(&site.name, route, access, &refusal)),
+            Err(refusal) => sites
+                .unread
+                .push(unreadable_site_finding(&site.name, route, access, &refusal)),
         }
     }
     sites.routes = routes;
     sites.try_accounts(group, access, known).await?;
-    sites.read(group, known).await?;
+    sites.refresh_facts(group, known).await?;
     Ok(sites)
 }
 
-fn unread(site: &SiteName, route: &Route, access: &Access, refusal: &Refusal) -> Finding {
+fn unreadable_site_finding(site: &SiteName, route: &Route, access: &Access, refusal: &Refusal) -> Finding {
     let forwarding_failure = route.forwarding_failure().filter(|_| refusal.code.is_none());
     let mend = if refusal.code.is_some() {
         "use an administrator account that may connect from here; through a forwarded port, the client address is \
@@ -92,7 +96,7 @@ fn unread(site: &SiteName, route: &Route, access: &Access, refusal: &Refusal) ->
     };
     let cause = forwarding_failure.unwrap_or_else(|| refusal.to_string());
     Finding::error(format!("cannot inspect the server: {cause}"))
-        .at(site)
+        .at_site(site)
         .with_fix(mend)
 }
 
@@ -114,22 +118,22 @@ fn target(site: &SiteSpec, route: &Route, access: &Access, login: &Credentials) 
 
 impl Sites {
     /// Reads the facts of every connected server again.
-    pub(crate) async fn read(&mut self, group: &Group, known: &Known) -> anyhow::Result<()> {
-        let users: Vec<&str> = known.logins.iter().map(|login| login.user.as_str()).collect();
-        let questions = questions(&users);
+    pub(crate) async fn refresh_facts(&mut self, group: &Group, known: &KnownAccounts) -> anyhow::Result<()> {
+        let users: Vec<&str> = known.accounts.iter().map(|login| login.user.as_str()).collect();
+        let questions = fact_queries(&users);
         let started = Instant::now();
         self.facts.clear();
         for site in &self.reached {
-            let mut ask = async |text: &str| match self.client.ask(site.as_str(), text).await {
+            let mut ask = async |text: &str| match self.client.query(site.as_str(), text).await {
                 Ok(answer) => answer.map_err(|refusal| anyhow!("inspecting {site}: {refusal}")),
                 Err(error) => Err(error),
             };
-            if let Some(why) = unsupported_reason(&ask(PRODUCT).await?) {
+            if let Some(why) = unsupported_reason(&ask(PRODUCT_QUERY).await?) {
                 let mend = format!(
                     "upgrade the server, or point the site at another one: kubectl edit mysqlfailovergroup {}",
                     group.key.name
                 );
-                self.unread.push(Finding::error(why).at(site).with_fix(mend));
+                self.unread.push(Finding::error(why).at_site(site).with_fix(mend));
                 continue;
             }
             let answers = ask(&questions).await?;
@@ -145,12 +149,17 @@ impl Sites {
     }
 
     /// Logs in to each site with each account whose password is known, as the account's users would.
-    pub(crate) async fn try_accounts(&mut self, group: &Group, access: &Access, known: &Known) -> anyhow::Result<()> {
+    pub(crate) async fn try_accounts(
+        &mut self,
+        group: &Group,
+        access: &Access,
+        known: &KnownAccounts,
+    ) -> anyhow::Result<()> {
         self.refused.clear();
         let sites = group.spec.sites.iter().filter(|site| self.reached.contains(&site.name));
         for site in sites {
             let route = self.routes.get(&site.name).context("a site has no route")?;
-            for login in &known.logins {
+            for login in &known.accounts {
                 let Some(password) = known.passwords.get(&login.role) else {
                     continue;
                 };
@@ -164,7 +173,7 @@ impl Sites {
                     .await?;
                 // Only access denied indicates a wrong password. The account's facts explain any other error.
                 if let Err(refusal) = tried
-                    && refusal.code == Some(DENIED)
+                    && refusal.code == Some(ACCESS_DENIED)
                 {
                     self.refused.insert((site.name.clone(), login.role), refusal.detail);
                 }
@@ -208,7 +217,7 @@ mod tests {
     #[test]
     fn an_unread_server_has_a_command() {
         for (code, mode, command) in [
-            (Some(DENIED), "required", "SELECT user, host FROM mysql.user"),
+            (Some(ACCESS_DENIED), "required", "SELECT user, host FROM mysql.user"),
             (None, "required", "--address pdx=HOST:PORT; --ssl-mode disabled"),
             (None, "disabled", "kubectl get pods"),
         ] {
@@ -217,7 +226,7 @@ mod tests {
                 panic!("another verb")
             };
             let detail = "no".to_owned();
-            let found = unread(
+            let found = unreadable_site_finding(
                 &SiteName::new("pdx"),
                 &Route::direct("db", 3306),
                 &options.access,

@@ -4,36 +4,44 @@ use anyhow::{Context, bail};
 use bloodraven_types::Group;
 use k8s_openapi::api::core::v1::Secret;
 
-use super::place::{Place, entry};
-use super::trust::Trust;
+use super::certificate_secrets::{SecretLocation, entry};
+use super::trust::TrustedCas;
 use crate::api::Server;
 
 /// The name of the CA Secret and of the cert-manager Issuer that uses it. Matches the Helm chart.
-pub(super) const AUTHORITY: &str = "bloodraven-sidecar-authority";
+pub(super) const CA_NAME: &str = "bloodraven-sidecar-authority";
 /// The error message if the controllers' CA cannot be determined.
 const UNKNOWN_CA_MESSAGE: &str =
     "cannot determine which CA the controllers trust; specify its Secret: --authority [NAMESPACE/]SECRET";
 
 /// Finds the signing CA. Installed controllers already have one and would reject certificates from any other.
-pub(super) async fn authority(server: &Server, group: &Group, named: Option<&str>) -> anyhow::Result<Place> {
+pub(super) async fn find_signing_ca(
+    server: &Server,
+    group: &Group,
+    named: Option<&str>,
+) -> anyhow::Result<SecretLocation> {
     let own = group.key.namespace.as_str();
     if let Some(named) = named {
         let (namespace, name) = named.split_once('/').unwrap_or((own, named));
-        let place = Place::read(server, namespace, name).await?;
+        let place = SecretLocation::read(server, namespace, name).await?;
         if place.stored.is_none() {
             bail!("Secret {} not found (from --authority)", place.full_name());
         }
         return Ok(place);
     }
-    let here = Place::read(server, own, AUTHORITY).await?;
-    let Some(controllers) = server.controllers(own).await.context(UNKNOWN_CA_MESSAGE)? else {
+    let here = SecretLocation::read(server, own, CA_NAME).await?;
+    let Some(controllers) = server
+        .find_controllers_namespace(own)
+        .await
+        .context(UNKNOWN_CA_MESSAGE)?
+    else {
         return Ok(here);
     };
-    let there = Place::read(server, &controllers, AUTHORITY)
+    let there = SecretLocation::read(server, &controllers, CA_NAME)
         .await
         .context(UNKNOWN_CA_MESSAGE)?;
-    if let Some(trust) = Trust::of_controllers(server, &controllers).await {
-        return trusted(server, &trust, here, there).await;
+    if let Some(trust) = TrustedCas::of_controllers(server, &controllers).await {
+        return find_trusted_ca(server, &trust, here, there).await;
     }
     match (&here.stored, &there.stored) {
         (Some(one), Some(other)) if !is_same_ca(one, other) => bail!(
@@ -53,7 +61,12 @@ pub(super) async fn authority(server: &Server, group: &Group, named: Option<&str
 
 /// Finds the CA that the running controllers trust. A Secret with the default name may hold a different CA, because the
 /// chart leaves it behind when a release is uninstalled.
-async fn trusted(server: &Server, trust: &Trust, here: Place, there: Place) -> anyhow::Result<Place> {
+async fn find_trusted_ca(
+    server: &Server,
+    trust: &TrustedCas,
+    here: SecretLocation,
+    there: SecretLocation,
+) -> anyhow::Result<SecretLocation> {
     let controllers = there.namespace.clone();
     let (mut mismatched, own) = (Vec::new(), here.namespace.clone());
     for place in [here, there] {
@@ -100,12 +113,12 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::api_server::{api_server, refusal};
+    use crate::api_server::{api_server, error_response};
     use crate::fixture::Fixture;
 
-    const EVERYWHERE: &str = "GET /apis/coordination.k8s.io/v1/leases";
-    const HERE: &str = "GET /api/v1/namespaces/default/secrets/bloodraven-sidecar-authority";
-    const THERE: &str = "GET /api/v1/namespaces/ops/secrets/bloodraven-sidecar-authority";
+    const LIST_ALL_LEASES: &str = "GET /apis/coordination.k8s.io/v1/leases";
+    const GET_LOCAL_CA_SECRET: &str = "GET /api/v1/namespaces/default/secrets/bloodraven-sidecar-authority";
+    const GET_CONTROLLERS_CA_SECRET: &str = "GET /api/v1/namespaces/ops/secrets/bloodraven-sidecar-authority";
 
     const PODS: &str = "GET /api/v1/namespaces/ops/pods";
     const TRUSTED: &str = "GET /api/v1/namespaces/ops/secrets/prod-bloodraven-controllers";
@@ -117,7 +130,7 @@ mod tests {
     }
 
     /// The leader election Leases of controllers in these namespaces.
-    fn controllers(namespaces: &[&str]) -> Value {
+    fn controller_leases(namespaces: &[&str]) -> Value {
         let lease =
             |of: &&str| json!({ "metadata": { "name": "bloodraven-topology-manager", "namespace": of }, "spec": {} });
         let leases: Vec<Value> = namespaces.iter().map(lease).collect();
@@ -127,25 +140,30 @@ mod tests {
     /// The controllers' CA is used, and no second CA is created or chosen. If it cannot be determined, the user must
     /// specify it.
     #[tokio::test]
-    async fn the_controllers_authority_signs() {
+    async fn the_controllers_ca_signs() {
         let (one, other) = (|| secret("b25l"), || secret("b3RoZXI="));
-        let unseen = || (EVERYWHERE, refusal(403));
-        let elsewhere = || (EVERYWHERE, controllers(&["ops"]));
+        let unseen = || (LIST_ALL_LEASES, error_response(403));
+        let elsewhere = || (LIST_ALL_LEASES, controller_leases(&["ops"]));
         let (of_group, of_controllers) = (
             "default/bloodraven-sidecar-authority",
             "ops/bloodraven-sidecar-authority",
         );
         let cases = [
-            ("no controllers", vec![(EVERYWHERE, controllers(&[]))], None, of_group),
+            (
+                "no controllers",
+                vec![(LIST_ALL_LEASES, controller_leases(&[]))],
+                None,
+                of_group,
+            ),
             (
                 "a misspelled name",
-                vec![(HERE, one())],
+                vec![(GET_LOCAL_CA_SECRET, one())],
                 Some("ops/mine"),
                 "Secret ops/mine not found",
             ),
             (
                 "a name",
-                vec![unseen(), (THERE, one())],
+                vec![unseen(), (GET_CONTROLLERS_CA_SECRET, one())],
                 Some(of_controllers),
                 of_controllers,
             ),
@@ -157,13 +175,13 @@ mod tests {
             ),
             (
                 "the same with one here",
-                vec![unseen(), (HERE, one())],
+                vec![unseen(), (GET_LOCAL_CA_SECRET, one())],
                 None,
                 "specify its Secret: --authority",
             ),
             (
                 "controllers elsewhere",
-                vec![elsewhere(), (THERE, one())],
+                vec![elsewhere(), (GET_CONTROLLERS_CA_SECRET, one())],
                 None,
                 of_controllers,
             ),
@@ -175,20 +193,28 @@ mod tests {
             ),
             (
                 "one that was left here",
-                vec![elsewhere(), (HERE, one()), (THERE, other())],
+                vec![
+                    elsewhere(),
+                    (GET_LOCAL_CA_SECRET, one()),
+                    (GET_CONTROLLERS_CA_SECRET, other()),
+                ],
                 None,
                 "holds a different CA than ops/",
             ),
             (
                 "one in both places",
-                vec![elsewhere(), (HERE, one()), (THERE, one())],
+                vec![
+                    elsewhere(),
+                    (GET_LOCAL_CA_SECRET, one()),
+                    (GET_CONTROLLERS_CA_SECRET, one()),
+                ],
                 None,
                 of_group,
             ),
         ];
         for (name, answers, named, expected) in cases {
             let server = api_server(answers).await;
-            let said = match authority(&server, &Fixture::idle().group(), named).await {
+            let said = match find_signing_ca(&server, &Fixture::idle().group(), named).await {
                 Ok(place) => place.full_name(),
                 Err(error) => format!("{error:#}"),
             };
@@ -196,7 +222,7 @@ mod tests {
         }
     }
     /// A Secret with a PEM certificate under each of these keys.
-    fn certified(name: &str, entries: &[(&str, &str)]) -> Value {
+    fn certificate_secret(name: &str, entries: &[(&str, &str)]) -> Value {
         let pem = |of: &str| format!("-----BEGIN CERTIFICATE-----\n{of}\n-----END CERTIFICATE-----\n");
         let data: Vec<(String, ByteString)> = entries
             .iter()
@@ -209,48 +235,48 @@ mod tests {
     /// A CA that an uninstalled release left under the default name is not used. The running controllers' CA is found
     /// from the Secrets that their pods mount, or an error is returned.
     #[tokio::test]
-    async fn an_authority_that_was_left_behind_signs_nothing() {
+    async fn a_leftover_ca_signs_nothing() {
         let volumes = json!([{ "name": "sidecars", "secret": { "secretName": "prod-bloodraven-controllers" } }]);
         let container = json!({ "name": "topology-manager", "command": ["/usr/bin/bloodraven-topology-manager"] });
         let pod = json!({ "metadata": {}, "spec": { "containers": [container], "volumes": volumes } });
         let pods = json!({ "apiVersion": "v1", "kind": "PodList", "metadata": {}, "items": [pod] });
-        let left = || certified("bloodraven-sidecar-authority", &[("tls.crt", "old")]);
-        let own = certified("prod-bloodraven-sidecar-authority", &[("tls.crt", "own")]);
+        let left = || certificate_secret("bloodraven-sidecar-authority", &[("tls.crt", "old")]);
+        let own = certificate_secret("prod-bloodraven-sidecar-authority", &[("tls.crt", "own")]);
         let all = json!({ "apiVersion": "v1", "kind": "SecretList", "metadata": {}, "items": [left(), own] });
         let running = || {
-            let own = certified("prod-bloodraven-controllers", &[("tls.crt", "leaf"), ("ca.crt", "own")]);
+            let own = certificate_secret("prod-bloodraven-controllers", &[("tls.crt", "leaf"), ("ca.crt", "own")]);
             vec![
-                (EVERYWHERE, controllers(&["ops"])),
+                (LIST_ALL_LEASES, controller_leases(&["ops"])),
                 (PODS, pods.clone()),
                 (TRUSTED, own),
             ]
         };
-        let current = certified("bloodraven-sidecar-authority", &[("tls.crt", "own")]);
+        let current = certificate_secret("bloodraven-sidecar-authority", &[("tls.crt", "own")]);
         let cases = [
             (
                 "left beside the controllers",
-                vec![(THERE, left()), (ALL, all.clone())],
+                vec![(GET_CONTROLLERS_CA_SECRET, left()), (ALL, all.clone())],
                 "ops/prod-bloodraven-sidecar-authority",
             ),
             (
                 "left beside the group",
-                vec![(HERE, left()), (ALL, all)],
+                vec![(GET_LOCAL_CA_SECRET, left()), (ALL, all)],
                 "ops/prod-bloodraven-sidecar-authority",
             ),
             (
                 "left beside the group, another in use",
-                vec![(HERE, left()), (THERE, current)],
+                vec![(GET_LOCAL_CA_SECRET, left()), (GET_CONTROLLERS_CA_SECRET, current)],
                 "ops/bloodraven-sidecar-authority",
             ),
             (
                 "the controllers' is nowhere",
-                vec![(THERE, left())],
+                vec![(GET_CONTROLLERS_CA_SECRET, left())],
                 "Secret ops/bloodraven-sidecar-authority holds a different certificate",
             ),
         ];
         for (name, answers, expected) in cases {
             let server = api_server([running(), answers].concat()).await;
-            let said = match authority(&server, &Fixture::idle().group(), None).await {
+            let said = match find_signing_ca(&server, &Fixture::idle().group(), None).await {
                 Ok(place) => place.full_name(),
                 Err(error) => format!("{error:#}"),
             };

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use bloodraven_prerequisites::{Act, Role, Sql, Step, Table};
+use bloodraven_prerequisites::{Action, Role, Sql, Step, Table};
 use bloodraven_types::SiteName;
 use bloodraven_types::sql::quoted;
 use secrecy::{ExposeSecret as _, SecretString};
 
 use super::client::{Client, Refusal};
-use super::reach::value;
+use super::connections::value;
 
 /// How long to wait for transactions without a GTID to finish, or for a replica to catch up.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -27,19 +27,20 @@ const PARSE_ERROR: u16 = 1064;
 
 /// Makes a server writable for administrators only. The lock is the one that a sidecar normally holds; the guard does
 /// not fence while it is taken.
-pub(crate) const OPEN: [&str; 3] = [
+pub(crate) const UNFENCE_STATEMENTS: [&str; 3] = [
     "SELECT GET_LOCK('bloodraven.lease', 0) AS taken",
     "SET GLOBAL read_only = ON",
     "SET GLOBAL super_read_only = OFF",
 ];
 /// Fences the server again and releases the lock.
-pub(crate) const CLOSE: [&str; 2] = ["SET GLOBAL super_read_only = ON", "DO RELEASE_LOCK('bloodraven.lease')"];
+pub(crate) const REFENCE_STATEMENTS: [&str; 2] =
+    ["SET GLOBAL super_read_only = ON", "DO RELEASE_LOCK('bloodraven.lease')"];
 /// Disables binary logging for the session, so that statements meant for one server are not replicated.
-pub(crate) const UNLOGGED: &str = "SET SESSION sql_log_bin = 0";
-const LOGGED: &str = "SET SESSION sql_log_bin = 1";
+pub(crate) const DISABLE_BINLOG: &str = "SET SESSION sql_log_bin = 0";
+const ENABLE_BINLOG: &str = "SET SESSION sql_log_bin = 1";
 
 /// The context in which steps are executed.
-pub(crate) struct Work<'a> {
+pub(crate) struct StepExecutor<'a> {
     /// A session with each server.
     pub(crate) client: &'a mut Client,
     /// The passwords of the accounts.
@@ -48,46 +49,53 @@ pub(crate) struct Work<'a> {
     pub(crate) watch: Duration,
 }
 
-impl Work<'_> {
+impl StepExecutor<'_> {
     /// Executes one step.
-    pub(crate) async fn carry_out(&mut self, step: &Step) -> anyhow::Result<()> {
+    pub(crate) async fn execute_step(&mut self, step: &Step) -> anyhow::Result<()> {
         let site = &step.site;
         match &step.act {
-            Act::Run(statements) => {
-                self.ask(site, UNLOGGED).await?;
+            Action::Run(statements) => {
+                self.query(site, DISABLE_BINLOG).await?;
                 self.run_all(site, statements).await
             }
-            Act::Logged(statements) => {
-                self.ask(site, LOGGED).await?;
+            Action::RunLogged(statements) => {
+                self.query(site, ENABLE_BINLOG).await?;
                 self.run_all(site, statements).await
             }
-            Act::Opened(statements) => self.run_opened(site, statements).await,
-            Act::WatchViolations => self.watch_violations(site).await,
-            Act::AwaitNoAnonymous => self.await_no_anonymous(site).await,
-            Act::AwaitApplied { source, channel } => self.await_applied(site, source, channel).await,
-            Act::AwaitReplication => self.await_replication(site).await,
+            Action::RunUnfenced(statements) => self.run_unfenced(site, statements).await,
+            Action::WatchViolations => self.watch_violations(site).await,
+            Action::AwaitNoAnonymous => self.await_no_anonymous_transactions(site).await,
+            Action::AwaitApplied { source, channel } => self.await_applied(site, source, channel).await,
+            Action::AwaitReplication => self.await_replication(site).await,
         }
     }
 
-    async fn ask(&mut self, site: &SiteName, text: &str) -> anyhow::Result<Vec<Table>> {
-        let answer = self.client.ask(site.as_str(), text).await?;
+    async fn query(&mut self, site: &SiteName, text: &str) -> anyhow::Result<Vec<Table>> {
+        let answer = self.client.query(site.as_str(), text).await?;
         answer.map_err(|refusal| anyhow!("{text:?} at {site}: {refusal}"))
     }
 
     /// Executes a statement. Errors show it without passwords. The server's message for a syntax error is omitted,
     /// because it quotes the statement.
-    async fn run(&mut self, site: &SiteName, sql: &Sql) -> Result<(), Failed> {
+    async fn run(&mut self, site: &SiteName, sql: &Sql) -> Result<(), StatementFailure> {
         let passwords = self.passwords;
         let text = sql.text(|role| passwords.get(&role).map(|secret| secret.expose_secret().to_owned()));
-        let shown = sql.shown();
-        let text = text.ok_or_else(|| Failed::other(anyhow!("the password for {shown} is not known")))?;
-        match self.client.ask(site.as_str(), &text).await.map_err(Failed::other)? {
+        let shown = sql.display_text();
+        let text = text.ok_or_else(|| StatementFailure::other(anyhow!("the password for {shown} is not known")))?;
+        match self
+            .client
+            .query(site.as_str(), &text)
+            .await
+            .map_err(StatementFailure::other)?
+        {
             Ok(_) => Ok(()),
             Err(Refusal {
                 code: Some(PARSE_ERROR),
                 ..
-            }) => Err(Failed::other(anyhow!("{site} reported a syntax error in {shown}"))),
-            Err(refusal) => Err(Failed {
+            }) => Err(StatementFailure::other(anyhow!(
+                "{site} reported a syntax error in {shown}"
+            ))),
+            Err(refusal) => Err(StatementFailure {
                 is_fenced: refusal.code == Some(READ_ONLY),
                 error: anyhow!("{shown} at {site}: {refusal}"),
             }),
@@ -102,24 +110,24 @@ impl Work<'_> {
     }
 
     /// Executes statements on a temporarily unfenced server. The server is fenced again before any error is returned.
-    async fn run_opened(&mut self, site: &SiteName, statements: &[Sql]) -> anyhow::Result<()> {
-        let [lock, set_read_only, open] = OPEN;
-        self.ask(site, UNLOGGED).await?;
-        let taken = self.ask(site, lock).await?;
+    async fn run_unfenced(&mut self, site: &SiteName, statements: &[Sql]) -> anyhow::Result<()> {
+        let [lock, set_read_only, open] = UNFENCE_STATEMENTS;
+        self.query(site, DISABLE_BINLOG).await?;
+        let taken = self.query(site, lock).await?;
         if value(&taken, "taken").as_deref() != Some("1") {
             bail!("a sidecar now holds its lock on {site}; run prepare again");
         }
-        self.ask(site, set_read_only).await?;
+        self.query(site, set_read_only).await?;
         // A lost response does not show whether the server was unfenced, so fence it again in either case.
-        let mut outcome = self.ask(site, open).await.map(drop);
+        let mut outcome = self.query(site, open).await.map(drop);
         for sql in statements {
             if outcome.is_err() {
                 break;
             }
-            outcome = self.run_reopening(site, sql, open).await;
+            outcome = self.run_with_unfence_retry(site, sql, open).await;
         }
-        for text in CLOSE {
-            let closed = self.ask(site, text).await;
+        for text in REFENCE_STATEMENTS {
+            let closed = self.query(site, text).await;
             closed.with_context(|| {
                 format!("{site} may still be writable for administrators (but not for applications); run there: {text}")
             })?;
@@ -129,11 +137,11 @@ impl Work<'_> {
 
     /// Executes a statement and unfences again if needed, because a topology manager fences the server as soon as it
     /// finds it writable.
-    async fn run_reopening(&mut self, site: &SiteName, sql: &Sql, open: &str) -> anyhow::Result<()> {
+    async fn run_with_unfence_retry(&mut self, site: &SiteName, sql: &Sql, open: &str) -> anyhow::Result<()> {
         for _ in 1..MAX_UNFENCE_ATTEMPTS {
             match self.run(site, sql).await {
                 Ok(()) => return Ok(()),
-                Err(failed) if failed.is_fenced => drop(self.ask(site, open).await?),
+                Err(failed) if failed.is_fenced => drop(self.query(site, open).await?),
                 Err(failed) => return Err(failed.error),
             }
         }
@@ -142,7 +150,7 @@ impl Work<'_> {
 
     async fn watch_violations(&mut self, site: &SiteName) -> anyhow::Result<()> {
         let began = self
-            .ask(site, "SELECT NOW(6) AS began, @@GLOBAL.performance_schema AS visible")
+            .query(site, "SELECT NOW(6) AS began, @@GLOBAL.performance_schema AS visible")
             .await?;
         println!("      watching for {:?}; applications can write as usual", self.watch);
         self.client.keep_alive(self.watch).await?;
@@ -154,7 +162,7 @@ impl Work<'_> {
         }
         let began = value(&began, "began").unwrap_or_default();
         let found = self
-            .ask(
+            .query(
                 site,
                 &format!(
                     "SELECT DISTINCT data AS data FROM performance_schema.error_log WHERE logged >= '{began}' \
@@ -178,11 +186,11 @@ impl Work<'_> {
         )
     }
 
-    async fn await_no_anonymous(&mut self, site: &SiteName) -> anyhow::Result<()> {
+    async fn await_no_anonymous_transactions(&mut self, site: &SiteName) -> anyhow::Result<()> {
         let started = Instant::now();
         loop {
             let answer = self
-                .ask(site, "SHOW GLOBAL STATUS LIKE 'Ongoing_anonymous_transaction_count'")
+                .query(site, "SHOW GLOBAL STATUS LIKE 'Ongoing_anonymous_transaction_count'")
                 .await?;
             let count = value(&answer, "value").unwrap_or_default();
             if count == "0" {
@@ -200,9 +208,9 @@ impl Work<'_> {
 
     async fn await_applied(&mut self, site: &SiteName, source: &SiteName, channel: &str) -> anyhow::Result<()> {
         // `SHOW MASTER STATUS` is the statement's name before MySQL 8.2.
-        let status = match self.client.ask(source.as_str(), "SHOW BINARY LOG STATUS").await? {
+        let status = match self.client.query(source.as_str(), "SHOW BINARY LOG STATUS").await? {
             Ok(status) => status,
-            Err(_) => self.ask(source, "SHOW MASTER STATUS").await?,
+            Err(_) => self.query(source, "SHOW MASTER STATUS").await?,
         };
         let (file, position) = (value(&status, "file"), value(&status, "position"));
         let (Some(file), Some(position)) = (file, position) else {
@@ -215,7 +223,7 @@ impl Work<'_> {
         );
         let started = Instant::now();
         loop {
-            match value(&self.ask(site, &text).await?, "waited").as_deref() {
+            match value(&self.query(site, &text).await?, "waited").as_deref() {
                 None => bail!(
                     "{site} is not applying transactions from {source}; check SHOW REPLICA STATUS there and run \
                      prepare again"
@@ -235,7 +243,7 @@ impl Work<'_> {
     async fn await_replication(&mut self, site: &SiteName) -> anyhow::Result<()> {
         let started = Instant::now();
         loop {
-            let status = self.ask(site, "SHOW REPLICA STATUS").await?;
+            let status = self.query(site, "SHOW REPLICA STATUS").await?;
             let column = |name: &str| value(&status, name).unwrap_or_default();
             let error = format!("{}{}", column("last_io_error"), column("last_sql_error"));
             if column("replica_io_running") == "Yes" && column("replica_sql_running") == "Yes" {
@@ -251,12 +259,12 @@ impl Work<'_> {
 }
 
 /// A failed statement.
-struct Failed {
+struct StatementFailure {
     is_fenced: bool,
     error: anyhow::Error,
 }
 
-impl Failed {
+impl StatementFailure {
     const fn other(error: anyhow::Error) -> Self {
         Self {
             is_fenced: false,

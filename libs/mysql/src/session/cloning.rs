@@ -26,7 +26,7 @@ impl MysqlSession {
     /// Takes the clone lock for the rest of this session, disconnects applications, and marks the server's data as
     /// discarded.
     pub(super) async fn prepare_for_clone(&self) -> Result<(), DatabaseError> {
-        let lock = Statement::reading(format!("SELECT GET_LOCK('{CLONE_LOCK}', 0) AS taken"));
+        let lock = Statement::read_only(format!("SELECT GET_LOCK('{CLONE_LOCK}', 0) AS taken"));
         let taken: Option<bool> = self
             .read(lock, self.statement_timeout(), |answer| {
                 column(only_row(answer, 0)?, "taken")
@@ -41,10 +41,10 @@ impl MysqlSession {
             });
         }
         // Running replication would keep writing to the data that is about to be discarded.
-        self.change("STOP REPLICA").await?;
-        self.change("SET GLOBAL read_only = ON, GLOBAL offline_mode = ON")
+        self.execute_change("STOP REPLICA").await?;
+        self.execute_change("SET GLOBAL read_only = ON, GLOBAL offline_mode = ON")
             .await?;
-        self.change(&format!(
+        self.execute_change(&format!(
             "SET GLOBAL super_read_only = OFF; SET SESSION gtid_next = '{}:1'; BEGIN; COMMIT; SET SESSION gtid_next = 'AUTOMATIC'",
             reclone::GIVEN_UP
         ))
@@ -55,14 +55,14 @@ impl MysqlSession {
     /// Rolls back prepared XA transactions. They hold locks on tables that a clone must drop, so the clone would block
     /// until it times out.
     async fn roll_back_prepared(&self) -> Result<(), DatabaseError> {
-        let prepared = Statement::reading(examine::PREPARED);
+        let prepared = Statement::read_only(examine::PREPARED_XA_QUERY);
         match self
             .read(prepared, self.statement_timeout(), examine::rollback_statements)
             .await
         {
             Ok(statements) => {
                 for statement in statements {
-                    self.run_within(Statement::changing(statement), XA_ROLLBACK_TIMEOUT)
+                    self.run_within(Statement::mutating(statement), XA_ROLLBACK_TIMEOUT)
                         .await?;
                 }
                 Ok(())
@@ -75,7 +75,7 @@ impl MysqlSession {
 
     /// Clones the donor's data, with the TLS settings that a replication channel would use.
     pub(super) async fn run_clone(&self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
-        let host = self.host(&donor.host, "CLONE INSTANCE")?;
+        let host = self.parse_allowed_host(&donor.host, "CLONE INSTANCE")?;
         let options = &self.connector.options;
         let variables = channel_tls::clone_variables(&options.replication_tls, self.read_channel_tls().await?.as_ref());
         let statement = Statement::clone_from(&host, donor.port, options, &variables);

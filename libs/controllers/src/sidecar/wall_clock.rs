@@ -11,13 +11,13 @@ const STEP_THRESHOLD: Duration = Duration::from_millis(300);
 
 /// Remembers the wall-clock time of the last check.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct WallWatch {
+pub(super) struct WallClockWatch {
     last: Option<(Timestamp, MonotonicTime)>,
 }
 
-impl WallWatch {
+impl WallClockWatch {
     /// Records the time and returns whether the wall clock has stepped back since the last check.
-    pub(super) fn stepped_back(&mut self, wall: Timestamp, now: MonotonicTime) -> bool {
+    pub(super) fn detect_step_back(&mut self, wall: Timestamp, now: MonotonicTime) -> bool {
         let before = self.last.replace((wall, now));
         before.is_some_and(|(wall_before, then)| {
             let expected = wall_before.after(now.since(then));
@@ -38,7 +38,7 @@ mod tests {
             Timestamp::from_unix_seconds(1_800_000_000).after(Duration::from_millis(later))
         };
         let now = |milliseconds: u64| MonotonicTime::new(Duration::from_millis(milliseconds));
-        let mut watch = WallWatch::default();
+        let mut watch = WallClockWatch::default();
         for (at, says, stepped) in [
             (0, 0, false),
             (250, 250, false),
@@ -49,7 +49,7 @@ mod tests {
             (41_250, 41_150, false),
             (41_500, -3_558_500, true),
         ] {
-            assert_eq!(watch.stepped_back(wall(says), now(at)), stepped, "at {at}");
+            assert_eq!(watch.detect_step_back(wall(says), now(at)), stepped, "at {at}");
         }
     }
 }

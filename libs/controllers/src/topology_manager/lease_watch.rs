@@ -19,23 +19,23 @@ const LEASE_READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to skip lease reads after one fails. A hung API server must not slow down the site probes (report B39).
 const LEASE_READ_BACKOFF: Duration = Duration::from_secs(2);
 
-type Read = BoxFuture<'static, Result<Option<WriteLease>, LeaseError>>;
+type PendingRead = BoxFuture<'static, Result<Option<WriteLease>, LeaseError>>;
 
 /// Tracks one group's lease across reads.
 #[derive(Default)]
 pub(super) struct LeaseWatch {
     /// The read that is still in flight. The mutex only makes the watch `Sync`.
-    pending: Option<Mutex<Read>>,
+    pending: Option<Mutex<PendingRead>>,
     /// The result of the last read.
     sight: Option<LeaseSight>,
-    seen: Option<SeenLease>,
+    seen: Option<ObservedLease>,
     /// When a read of the lease last failed.
     failed_at: Option<Duration>,
 }
 
 /// The last observed version of the lease.
 #[derive(Debug)]
-struct SeenLease {
+struct ObservedLease {
     version: ResourceVersion,
     /// When the version was first seen, on the monotonic clock, moved forward by any time in which reads failed.
     since: Duration,
@@ -45,7 +45,7 @@ struct SeenLease {
     renewed: bool,
 }
 
-impl SeenLease {
+impl ObservedLease {
     const fn new(version: ResourceVersion, since: Duration, renewed: bool) -> Self {
         Self {
             version,
@@ -58,14 +58,14 @@ impl SeenLease {
 
 impl LeaseWatch {
     /// Discards the observations, because the primary responds again.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.pending = None;
         self.sight = None;
         self.seen = None;
     }
 
     /// The last observed version, and when it was first seen.
-    pub(super) fn seen(&self) -> Option<(ResourceVersion, MonotonicTime)> {
+    pub(super) fn last_observed(&self) -> Option<(ResourceVersion, MonotonicTime)> {
         let seen = self.seen.as_ref()?;
         Some((seen.version.clone(), MonotonicTime::new(seen.since)))
     }
@@ -73,7 +73,7 @@ impl LeaseWatch {
     /// Reads the lease and compares it with earlier reads. The result is evidence, never proof.
     ///
     /// If the status names no primary, `last` is set from the lease.
-    pub(super) async fn look<D: Database, S: GroupStore, C: Clock>(
+    pub(super) async fn poll<D: Database, S: GroupStore, C: Clock>(
         &mut self,
         ctx: &StepContext<D, S, C>,
         group: &Group,
@@ -102,7 +102,7 @@ impl LeaseWatch {
             answer => answer,
         };
         let sight = match answer {
-            Some(Ok(Some(lease))) => self.judge(lease, last, ctx.clock.monotonic()),
+            Some(Ok(Some(lease))) => self.evaluate_lease(lease, last, ctx.clock.monotonic()),
             Some(Ok(None)) => LeaseSight::None,
             Some(Err(_)) => {
                 self.failed_at = Some(ctx.clock.monotonic());
@@ -116,7 +116,7 @@ impl LeaseWatch {
         *self.sight.insert(sight)
     }
 
-    fn judge(&mut self, lease: WriteLease, last: &mut LastPrimary, now: Duration) -> LeaseSight {
+    fn evaluate_lease(&mut self, lease: WriteLease, last: &mut LastPrimary, now: Duration) -> LeaseSight {
         if last.site.is_none() {
             // The status names no primary, so use the last lease holder.
             *last = LastPrimary {
@@ -150,11 +150,11 @@ impl LeaseWatch {
                 // A repair may grant the lease to the known primary while it is still read-only. That does not indicate
                 // a writer hidden from the topology manager.
                 let unseen = last.site.as_ref() != Some(&lease.holder.site);
-                self.seen = Some(SeenLease::new(lease.version, now, unseen));
+                self.seen = Some(ObservedLease::new(lease.version, now, unseen));
                 LeaseSight::Renewed
             }
             None => {
-                self.seen = Some(SeenLease::new(lease.version, now, false));
+                self.seen = Some(ObservedLease::new(lease.version, now, false));
                 LeaseSight::Unknown
             }
         }

@@ -29,12 +29,12 @@ pub(super) async fn probe_caches<K: Cache, L: CachePublication, D: Database, S: 
     let probes = addresses.iter().map(|address| async {
         let probe = match ctx.cache.observe(address).await {
             Ok(mut seen) => {
-                seen.start_time = seen.uptime.map(|uptime| before(ctx.ctx.clock.now(), uptime));
-                CacheProbe::Seen(Box::new(seen))
+                seen.start_time = seen.uptime.map(|uptime| time_before(ctx.ctx.clock.now(), uptime));
+                CacheProbe::Responded(Box::new(seen))
             }
-            Err(CacheError::Gone { .. }) => CacheProbe::Gone,
+            Err(CacheError::Exited { .. }) => CacheProbe::Gone,
             Err(CacheError::Loading { .. }) => CacheProbe::Loading,
-            Err(error @ CacheError::Silent { .. }) => CacheProbe::Silent(error.to_string()),
+            Err(error @ CacheError::Unresponsive { .. }) => CacheProbe::Unresponsive(error.to_string()),
             Err(error @ (CacheError::Refused { .. } | CacheError::Malformed { .. })) => {
                 CacheProbe::Refused(error.to_string())
             }
@@ -44,12 +44,12 @@ pub(super) async fn probe_caches<K: Cache, L: CachePublication, D: Database, S: 
     futures::future::join_all(probes).await.into_iter().collect()
 }
 
-fn before(now: Timestamp, span: Duration) -> Timestamp {
+fn time_before(now: Timestamp, span: Duration) -> Timestamp {
     now.inner().checked_sub(span).map_or(now, Timestamp::new)
 }
 
 /// If the master has restarted, finds out whether it still has its replica's keys.
-pub(super) async fn compare_restarted<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn compare_restarted_master<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     probes: &mut CacheProbes,
@@ -58,7 +58,7 @@ pub(super) async fn compare_restarted<K: Cache, L: CachePublication, D: Database
     let addresses =
         sites.and_then(|(master, replica)| CacheAddress::of(group, &master).zip(CacheAddress::of(group, &replica)));
     if let Some((master, replica)) = addresses
-        && let Some(CacheProbe::Seen(seen)) = probes.get_mut(&master.site)
+        && let Some(CacheProbe::Responded(seen)) = probes.get_mut(&master.site)
     {
         seen.has_replica_keys = Some(ctx.cache.has_keys_of(&master, &replica).await?);
     }
@@ -67,7 +67,7 @@ pub(super) async fn compare_restarted<K: Cache, L: CachePublication, D: Database
 
 /// Adds information from the API server to the master's probe: its pod UID, any other manager, and whether the pod was
 /// deleted.
-pub(super) async fn add_pod<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn add_pod_details<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     probes: &mut CacheProbes,
@@ -85,7 +85,7 @@ pub(super) async fn add_pod<K: Cache, L: CachePublication, D: Database, S: Group
     };
     let now = ctx.ctx.clock.monotonic();
     match probe {
-        CacheProbe::Seen(seen) => {
+        CacheProbe::Responded(seen) => {
             let master = (site.clone(), seen.replication_id.clone());
             known.take_if(|known| known.master != master);
             if known.as_ref().is_none_or(|known| now >= known.at + POD_POLL_INTERVAL)
@@ -104,7 +104,7 @@ pub(super) async fn add_pod<K: Cache, L: CachePublication, D: Database, S: Group
             }
         }
         // Connections to a deleted pod may time out indefinitely, whereas an exited process refuses them.
-        CacheProbe::Silent(_) => {
+        CacheProbe::Unresponsive(_) => {
             let recorded = status.sites.iter().find(|one| one.name == site.as_str());
             if let Some(uid) = recorded.and_then(|one| one.pod_uid.as_ref())
                 && let Ok(pods) = ctx.labels.cache_pods(group, site).await

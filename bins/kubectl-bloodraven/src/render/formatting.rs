@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_types::time::{ConfigDuration, Timestamp};
 
 /// The placeholder for a missing value.
-pub(crate) const NOTHING: &str = "-";
+pub(crate) const PLACEHOLDER: &str = "-";
 
 /// A duration as text, with the precision that matters at its size: `9s`, `4m10s`, `35m`, `5h10m`, `3d`.
 pub(crate) fn duration_text(duration: Duration) -> String {
@@ -31,20 +31,20 @@ pub(crate) fn ago(moment: Timestamp, now: Timestamp) -> String {
 }
 
 /// The exact duration between two record timestamps, which are whole seconds.
-pub(crate) fn length(from: Timestamp, to: Timestamp) -> String {
+pub(crate) fn duration_between(from: Timestamp, to: Timestamp) -> String {
     ConfigDuration::new(to.since(from)).to_string()
 }
 
-/// The value as text, or [`NOTHING`] if it is missing.
-pub(crate) fn or_nothing(text: Option<impl ToString>) -> String {
-    text.map_or_else(|| NOTHING.to_owned(), |text| text.to_string())
+/// The value as text, or [`PLACEHOLDER`] if it is missing.
+pub(crate) fn or_placeholder(text: Option<impl ToString>) -> String {
+    text.map_or_else(|| PLACEHOLDER.to_owned(), |text| text.to_string())
 }
 
-/// A comma-separated list, or [`NOTHING`] if it is empty.
+/// A comma-separated list, or [`PLACEHOLDER`] if it is empty.
 pub(crate) fn list<T: ToString>(items: &[T]) -> String {
     let texts: Vec<String> = items.iter().map(ToString::to_string).collect();
     if texts.is_empty() {
-        NOTHING.to_owned()
+        PLACEHOLDER.to_owned()
     } else {
         texts.join(", ")
     }

@@ -5,10 +5,10 @@ use bloodraven_types::{RunId, Timestamp};
 use serde_json::Value;
 
 use super::columns::{columns, table};
-use super::words::{NOTHING, or_nothing};
+use super::formatting::{PLACEHOLDER, or_placeholder};
 
 /// The longest value that is printed in full. GTID sets are usually longer.
-const LONGEST_VALUE: usize = 48;
+const MAX_VALUE_LENGTH: usize = 48;
 
 /// Renders the runs that the messages belong to, ordered by their first message.
 pub(crate) fn runs(messages: &[Message]) -> String {
@@ -35,18 +35,18 @@ fn run_row(id: RunId, messages: &[Message]) -> Vec<String> {
     });
     vec![
         id.to_string(),
-        or_nothing(own.first().map(|message| message.time.to_precise_string())),
-        or_nothing(latest.and_then(|run| run.source_site.as_ref())),
-        or_nothing(latest.map(|run| &run.target_site)),
-        or_nothing(latest.map(|run| run.phase)),
-        or_nothing(outcome),
+        or_placeholder(own.first().map(|message| message.time.to_precise_string())),
+        or_placeholder(latest.and_then(|run| run.source_site.as_ref())),
+        or_placeholder(latest.map(|run| &run.target_site)),
+        or_placeholder(latest.map(|run| run.phase)),
+        or_placeholder(outcome),
         own.len().to_string(),
     ]
 }
 
 /// Renders one line per message, in stream order: time, offset from the first message, revision, kind, name, sender and
 /// content.
-pub(crate) fn story(messages: &[Message]) -> String {
+pub(crate) fn message_log(messages: &[Message]) -> String {
     let Some(first) = messages.first() else {
         return "the stream has no messages for this run\n".to_owned();
     };
@@ -78,7 +78,7 @@ fn summarize_payload(payload: &Payload) -> String {
     };
     let data = data.unwrap_or_default();
     let Some(fields) = data.get("data").and_then(Value::as_object) else {
-        return NOTHING.to_owned();
+        return PLACEHOLDER.to_owned();
     };
     let shown: Vec<String> = fields
         .iter()
@@ -96,9 +96,9 @@ fn abbreviate(value: &Value) -> Option<String> {
         Value::String(text) => text.replace('\n', ""),
         Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
     };
-    if text.chars().count() <= LONGEST_VALUE {
+    if text.chars().count() <= MAX_VALUE_LENGTH {
         return Some(text);
     }
-    let start: String = text.chars().take(LONGEST_VALUE - 1).collect();
+    let start: String = text.chars().take(MAX_VALUE_LENGTH - 1).collect();
     Some(format!("{start}…"))
 }

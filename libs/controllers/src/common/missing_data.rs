@@ -11,9 +11,9 @@ use bloodraven_types::ServerUuid;
 /// The servers known to have tables. A server is queried only until it has some, because the query is slow on a large
 /// server.
 #[derive(Clone, Debug, Default)]
-pub struct Copies(Arc<Mutex<BTreeSet<ServerUuid>>>);
+pub struct TablePresence(Arc<Mutex<BTreeSet<ServerUuid>>>);
 
-impl Copies {
+impl TablePresence {
     /// Whether a fully caught-up replica has no tables although its primary has some. Each session comes with its
     /// `server_uuid`, so that a replica known to have tables costs no query.
     pub(crate) async fn lacks_data<S: DatabaseSession>(
@@ -27,8 +27,8 @@ impl Copies {
             return Ok(false);
         }
         // The first table may have just been created and not be replicated yet.
-        let (_, made) = primary.executed().await?;
-        let (_, applied) = follower.executed().await?;
+        let (_, made) = primary.read_gtid_executed().await?;
+        let (_, applied) = follower.read_gtid_executed().await?;
         let sets = made.parse::<GtidSet>().ok().zip(applied.parse::<GtidSet>().ok());
         let has_all = sets.is_some_and(|(made, applied)| applied.contains(&made));
         Ok(has_all && !self.has_tables(follower, server).await?)

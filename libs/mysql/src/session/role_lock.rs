@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{AuthorityTaken, DatabaseError};
+use bloodraven_ports::{DatabaseError, RoleLockAcquired};
 use tokio::time::Instant;
 
 use super::MysqlSession;
 use crate::rows::{column, only_row};
 use crate::settle::NO_SUCH_THREAD;
-use crate::statement::{AUTHORITY_LOCK, Statement};
+use crate::statement::{ROLE_LOCK, Statement};
 
 /// Interval between checks for a killed session. A check takes about 0.1 ms.
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -18,12 +18,12 @@ pub(super) const KILL_DENIED: u16 = 1095;
 
 impl MysqlSession {
     /// Acquires the role lock, killing any other session that holds it.
-    pub(super) async fn acquire_role_lock(&self) -> Result<AuthorityTaken, DatabaseError> {
+    pub(super) async fn acquire_role_lock(&self) -> Result<RoleLockAcquired, DatabaseError> {
         let deadline = Instant::now() + self.statement_timeout();
         let mut ended = None;
         loop {
             match self.try_role_lock().await? {
-                (true, _) => return Ok(AuthorityTaken { ended }),
+                (true, _) => return Ok(RoleLockAcquired { killed_holder: ended }),
                 (false, Some(holder)) if Instant::now() >= deadline => return Err(self.lock_held_error(holder)),
                 (false, Some(holder)) => {
                     self.kill_holder(holder, deadline).await?;
@@ -37,7 +37,7 @@ impl MysqlSession {
 
     /// Kills a session. Succeeds if the session no longer exists.
     pub(super) async fn kill_session(&self, session: u64) -> Result<(), DatabaseError> {
-        match self.change(&format!("KILL CONNECTION {session}")).await {
+        match self.execute_change(&format!("KILL CONNECTION {session}")).await {
             Err(DatabaseError::Refused {
                 code: NO_SUCH_THREAD, ..
             }) => Ok(()),
@@ -47,9 +47,9 @@ impl MysqlSession {
 
     /// Tries to acquire the role lock. Returns whether this session holds it, and the ID of the current holder, if any.
     async fn try_role_lock(&self) -> Result<(bool, Option<u64>), DatabaseError> {
-        let statement = Statement::reading(format!(
-            "SELECT IF(IS_USED_LOCK('{AUTHORITY_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{AUTHORITY_LOCK}', 0)) AS taken, \
-             IS_USED_LOCK('{AUTHORITY_LOCK}') AS holder"
+        let statement = Statement::read_only(format!(
+            "SELECT IF(IS_USED_LOCK('{ROLE_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{ROLE_LOCK}', 0)) AS taken, \
+             IS_USED_LOCK('{ROLE_LOCK}') AS holder"
         ));
         self.read(statement, self.statement_timeout(), |answer| {
             let row = only_row(answer, 0)?;
@@ -66,7 +66,7 @@ impl MysqlSession {
             outcome => outcome?,
         }
         loop {
-            let statement = Statement::reading(format!(
+            let statement = Statement::read_only(format!(
                 "SELECT EXISTS (SELECT 1 FROM information_schema.processlist WHERE id = {holder}) AS is_listed"
             ));
             let is_listed: bool = self
@@ -85,7 +85,7 @@ impl MysqlSession {
     }
 
     fn lock_held_error(&self, holder: u64) -> DatabaseError {
-        DatabaseError::AuthorityHeld {
+        DatabaseError::RoleLockHeld {
             site: self.connector.address.site.clone(),
             holder,
         }

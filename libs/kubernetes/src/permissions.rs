@@ -6,7 +6,7 @@ use kube::api::{Api, PostParams};
 
 /// An RBAC permission: a verb on a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Right {
+pub struct Permission {
     /// `get`, `patch`, …
     pub verb: &'static str,
     /// The API group; empty for the core group.
@@ -17,7 +17,7 @@ pub struct Right {
     pub subresource: &'static str,
 }
 
-impl std::fmt::Display for Right {
+impl std::fmt::Display for Permission {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.verb, self.resource)?;
         if self.subresource.is_empty() {
@@ -36,7 +36,7 @@ impl std::fmt::Display for Right {
 pub async fn has_rbac_permission(
     client: &Client,
     namespace: &str,
-    right: &Right,
+    right: &Permission,
     name: Option<&str>,
 ) -> Result<bool, kube::Error> {
     let text = |part: &str| Some(part.to_owned());

@@ -5,14 +5,14 @@ use std::time::Duration;
 use bloodraven_types::{Group, SiteState, Timestamp};
 
 use super::explain::block;
-use super::words::ago;
+use super::formatting::ago;
 
 /// The age at which a status counts as stale. A reachable site's `lastSeen` is updated every ten seconds; the rest
 /// allows for clock skew on this machine.
 const MAX_STATUS_AGE: Duration = Duration::from_secs(120);
 
 /// Renders a warning if no controller manages the group. Empty otherwise.
-pub(super) fn silence(group: &Group, now: Timestamp) -> String {
+pub(super) fn unmanaged_warning(group: &Group, now: Timestamp) -> String {
     let sites = &group.status.sites;
     // Only reachable sites count, because `last_seen` does not advance for an unreachable site.
     let answered = sites.iter().filter(|site| match site.state {
@@ -44,8 +44,9 @@ mod tests {
 
     /// A stale or missing status is reported. Unreachable sites alone do not make the status stale.
     #[test]
-    fn a_status_that_no_program_keeps_is_told() {
-        let render = |fixture: Fixture, seconds| silence(&fixture.group(), now().after(Duration::from_secs(seconds)));
+    fn a_status_that_no_controller_updates_is_reported() {
+        let render =
+            |fixture: Fixture, seconds| unmanaged_warning(&fixture.group(), now().after(Duration::from_secs(seconds)));
         assert_eq!(render(Fixture::idle(), 100), "");
         assert!(render(Fixture::idle(), 600).contains("since 2026-04-20T14:39:59Z (10m ago)"));
         assert!(render(Fixture::idle().status("sites", json!([])), 0).contains("yet"));

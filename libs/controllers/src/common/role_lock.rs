@@ -11,7 +11,7 @@ use crate::common::lease::GrantError;
 use crate::common::step_context::{CancelFlag, Refused, StepContext};
 
 /// A pinned session that holds the role lock, and the group as read under that lock.
-pub struct Authority<D: Database> {
+pub struct LockedSession<D: Database> {
     /// The session.
     pub session: D::Session,
     /// The group, whose claim was verified under the lock.
@@ -24,18 +24,18 @@ pub enum StepError {
     /// The record no longer requests the step.
     Refused(Refused),
     /// The site is not in the spec.
-    SiteGone,
+    SiteRemoved,
     /// The server returned an error, refused the session or the lock, or did not respond.
     Server(DatabaseError),
     /// The step should be retried; the text describes the obstacle.
-    NotYet(String),
+    Retry(String),
     /// A retry would not help; this fact should be reported.
-    Ended(Box<Fact>),
+    Final(Box<Fact>),
 }
 
 impl From<GrantError> for StepError {
     fn from(error: GrantError) -> Self {
-        Self::NotYet(error.to_string())
+        Self::Retry(error.to_string())
     }
 }
 
@@ -59,7 +59,7 @@ impl From<DatabaseError> for StepError {
 
 impl From<Fact> for StepError {
     fn from(fact: Fact) -> Self {
-        Self::Ended(Box::new(fact))
+        Self::Final(Box::new(fact))
     }
 }
 
@@ -68,21 +68,21 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
     ///
     /// # Errors
     /// If the record has moved on, the site is not in the spec, or the server refuses the session or the lock.
-    pub async fn authority(
+    pub async fn acquire_role_lock(
         &self,
         site: &SiteName,
         about: &RunRef,
         deadline: Timestamp,
         cancel: &CancelFlag,
-    ) -> Result<Authority<D>, StepError> {
-        let group = self.claimed(about, deadline, cancel).await?;
+    ) -> Result<LockedSession<D>, StepError> {
+        let group = self.read_claimed_group(about, deadline, cancel).await?;
         let address = address_of(&group, site)?;
-        let mut session = self.sessions.checked(&address).await?;
-        let taken = session.take_authority().await?;
-        if let Some(ended) = taken.ended {
+        let mut session = self.sessions.take_verified(&address).await?;
+        let taken = session.acquire_role_lock().await?;
+        if let Some(ended) = taken.killed_holder {
             tracing::warn!(%address, session = ended, "killed the session of the previous role lock holder");
         }
-        let group = self.claimed(about, deadline, cancel).await?;
+        let group = self.read_claimed_group(about, deadline, cancel).await?;
         if address_of(&group, site)? != address {
             let detail = "the site's address changed while taking the role lock".to_owned();
             return Err(StepError::Server(DatabaseError::Unreachable {
@@ -90,13 +90,13 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
                 detail,
             }));
         }
-        Ok(Authority { session, group })
+        Ok(LockedSession { session, group })
     }
 
     /// Releases the role lock and returns the session to the pool. On error the session is dropped instead, which also
     /// releases the lock.
     pub async fn release_role_lock(&self, mut session: D::Session) {
-        if session.release_authority().await.is_ok() {
+        if session.release_role_lock().await.is_ok() {
             self.sessions.put(session);
         }
     }
@@ -109,8 +109,8 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         attempt: Result<T, StepError>,
     ) -> Result<T, StepError> {
         match &attempt {
-            Ok(_) | Err(StepError::NotYet(_) | StepError::Ended(_)) => self.release_role_lock(session).await,
-            Err(StepError::Refused(_) | StepError::SiteGone | StepError::Server(_)) => {}
+            Ok(_) | Err(StepError::Retry(_) | StepError::Final(_)) => self.release_role_lock(session).await,
+            Err(StepError::Refused(_) | StepError::SiteRemoved | StepError::Server(_)) => {}
         }
         attempt
     }
@@ -120,5 +120,5 @@ fn address_of(group: &Group, site: &SiteName) -> Result<ServerAddress, StepError
     group
         .site(site)
         .map(ServerAddress::administrative)
-        .ok_or(StepError::SiteGone)
+        .ok_or(StepError::SiteRemoved)
 }

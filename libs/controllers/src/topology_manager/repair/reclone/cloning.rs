@@ -9,10 +9,10 @@ use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
 
-use super::{Advanced, record, survey_sites};
+use super::{RecloneProgress, survey_sites, write_reclone_status};
 use crate::common::partial_transaction;
 use crate::common::step_context::StepContext;
-use crate::topology_manager::repair::{Blocked, Taken, address, take};
+use crate::topology_manager::repair::{Blocked, HeldClaim, address, take_claim};
 
 /// How long a replica may take to catch up with the primary before it is skipped as a donor.
 const DONOR_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,23 +25,23 @@ pub(super) async fn attempt<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     owner: &str,
     reclone: &Reclone,
-) -> Result<Advanced, Blocked> {
-    let taken = take(ctx, group, owner, &reclone.site, |status| status).await?;
-    let copied = copy(ctx, &taken, reclone).await;
+) -> Result<RecloneProgress, Blocked> {
+    let taken = take_claim(ctx, group, owner, &reclone.site, |status| status).await?;
+    let copied = clone_under_claim(ctx, &taken, reclone).await;
     taken.release(ctx, |_| {}).await;
-    copied.map(|()| Advanced::Copying(reclone.site.clone()))
+    copied.map(|()| RecloneProgress::CloneStarted(reclone.site.clone()))
 }
 
-async fn copy<D: Database, S: GroupStore, C: Clock>(
+async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    taken: &Taken<'_>,
+    taken: &HeldClaim<'_>,
     reclone: &Reclone,
 ) -> Result<(), Blocked> {
-    let group = taken.read(ctx).await?;
+    let group = taken.read_claimed_group(ctx).await?;
     let address = address(&group, &reclone.site)?;
     if reclone.phase == ReclonePhase::Cloning {
         // The process that prepared the site for a clone may have exited before the clone started.
-        fence_again(&mut ctx.sessions.checked(&address).await?).await;
+        restore_fence(&mut ctx.sessions.take_verified(&address).await?).await;
     }
     let survey = survey_sites(ctx, &group, &reclone.site).await;
     let survey = survey.map_err(|error| Blocked::Other(error.to_string()))?;
@@ -54,18 +54,18 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
     // The administrator agreed to discard a specific set of errant transactions. Until data has been discarded, that
     // set must not have changed.
     if reclone.attempts == 0
-        && !rule::is_given_up(&survey.own)
-        && rule::count(&survey.own) != reclone.discarded_transaction_count
+        && !rule::has_discarded_data(&survey.errant)
+        && rule::count_transactions(&survey.errant) != reclone.discarded_transaction_count
     {
         return Err(Blocked::Other(format!(
             "the site's errant transactions have changed since the request: {}",
-            survey.own
+            survey.errant
         )));
     }
-    let (donor, source) = donor(ctx, &group, &survey).await?;
-    let mut session = ctx.sessions.checked(&address).await?;
-    session.take_authority().await?;
-    taken.read(ctx).await?;
+    let (donor, source) = choose_donor(ctx, &group, &survey).await?;
+    let mut session = ctx.sessions.take_verified(&address).await?;
+    session.acquire_role_lock().await?;
+    taken.read_claimed_group(ctx).await?;
     let seen = session.observe().await?;
     if seen.server_uuid != reclone.server_uuid || seen.is_writable() {
         return Err(Blocked::Other(format!(
@@ -76,14 +76,14 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
     let begun = Reclone {
         phase: ReclonePhase::Cloning,
         attempts: reclone.attempts.saturating_add(1),
-        least_transaction_count: rule::count(&survey.primary),
+        least_transaction_count: rule::count_transactions(&survey.primary),
         message: format!("cloning from site \"{donor}\""),
         donor: Some(donor),
         ..reclone.clone()
     };
     let sent = start_clone(ctx, taken, &mut session, begun, &source).await;
     if sent.is_err() {
-        fence_again(&mut session).await;
+        restore_fence(&mut session).await;
     }
     sent
 }
@@ -91,25 +91,25 @@ async fn copy<D: Database, S: GroupStore, C: Clock>(
 /// Closes the site to applications, records the `Cloning` phase, and starts the clone.
 async fn start_clone<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    taken: &Taken<'_>,
+    taken: &HeldClaim<'_>,
     session: &mut D::Session,
     begun: Reclone,
     source: &ReplicationSource,
 ) -> Result<(), Blocked> {
-    session.shut_for_clone().await?;
+    session.prepare_for_clone().await?;
     let seen = session.observe().await?;
     let executed = seen.gtid_executed.parse().unwrap_or_default();
-    if !seen.is_shut_for_clone() || !rule::is_given_up(&executed) {
+    if !seen.is_shut_for_clone() || !rule::has_discarded_data(&executed) {
         return Err(Blocked::Other(
             "the site is not in the expected state right after it was prepared for the clone".to_owned(),
         ));
     }
-    let group = taken.read(ctx).await?;
+    let group = taken.read_claimed_group(ctx).await?;
     let (site, donor) = (begun.site.clone(), begun.donor.clone());
-    record(ctx, &group, begun).await?;
+    write_reclone_status(ctx, &group, begun).await?;
     tracing::warn!(group = %group.key, %site, ?donor, "replacing the data of a site");
     // No other controller needs the server now, and holding its lock would block a process that cancels the clone.
-    session.release_authority().await?;
+    session.release_role_lock().await?;
     match select(
         pin!(session.clone_from(source)),
         pin!(ctx.clock.sleep(CLONE_START_TIMEOUT)),
@@ -123,7 +123,7 @@ async fn start_clone<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Chooses the donor: the first replica that has caught up with the primary's surveyed GTID set, or else the primary.
-async fn donor<D: Database, S: GroupStore, C: Clock>(
+async fn choose_donor<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     survey: &Survey,
@@ -132,13 +132,13 @@ async fn donor<D: Database, S: GroupStore, C: Clock>(
     for name in &survey.donors {
         let Some(site) = group.site(name) else { continue };
         let has_all = async {
-            let mut session = ctx.sessions.checked(&ServerAddress::administrative(site)).await?;
+            let mut session = ctx.sessions.take_verified(&ServerAddress::administrative(site)).await?;
             let has_all = session.wait_for_executed(&wanted, DONOR_CATCH_UP_TIMEOUT).await?;
             ctx.sessions.put(session);
             Ok::<bool, DatabaseError>(has_all)
         };
         match has_all.await {
-            Ok(true) => return Ok((name.clone(), partial_transaction::source(site))),
+            Ok(true) => return Ok((name.clone(), partial_transaction::replication_source(site))),
             Ok(false) => tracing::debug!(site = %name, "skipping a donor that is too far behind"),
             Err(error) => tracing::debug!(site = %name, %error, "skipping a donor that cannot be checked"),
         }
@@ -147,14 +147,14 @@ async fn donor<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Restores the normal fence on a site that is not being cloned into. If this fails, the sidecar fences the site.
-pub(super) async fn fence_again<S: DatabaseSession>(session: &mut S) {
+pub(super) async fn restore_fence<S: DatabaseSession>(session: &mut S) {
     let fenced = async {
-        session.take_authority().await?;
+        session.acquire_role_lock().await?;
         session.set_super_read_only().await?;
         if session.observe().await?.is_fenced() {
-            session.let_in().await?;
+            session.disable_offline_mode().await?;
         }
-        session.release_authority().await?;
+        session.release_role_lock().await?;
         Ok::<(), DatabaseError>(())
     };
     if let Err(error) = fenced.await {

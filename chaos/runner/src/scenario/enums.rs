@@ -102,13 +102,13 @@ words!(
 
 impl Shape {
     /// Whether a partition refuses connections instead of dropping packets.
-    pub(crate) const fn resets(self) -> bool {
+    pub(crate) const fn is_reset(self) -> bool {
         matches!(self, Self::Reset | Self::ResetTo | Self::ResetFrom)
     }
 }
 
 /// Parses a comma-separated list.
-pub(super) fn list<T: FromStr<Err = anyhow::Error>>(text: Option<&str>) -> anyhow::Result<Vec<T>> {
+pub(super) fn parse_list<T: FromStr<Err = anyhow::Error>>(text: Option<&str>) -> anyhow::Result<Vec<T>> {
     let mut seen = std::collections::BTreeSet::new();
     let words = text.into_iter().flat_map(|text| text.split(',')).map(str::trim);
     let read = |word: &str| {

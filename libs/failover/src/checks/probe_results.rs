@@ -29,16 +29,16 @@ pub enum ProbeError {
 }
 
 /// One site's probe result: an observation, or the error.
-pub type Answer = Result<ServerObservation, ProbeError>;
+pub type ProbeResult = Result<ServerObservation, ProbeError>;
 
 /// The probe results by site.
-pub type Answers = BTreeMap<SiteName, Answer>;
+pub type ProbeResults = BTreeMap<SiteName, ProbeResult>;
 
-pub(crate) fn answered<'a>(answers: &'a Answers, site: &SiteName) -> Option<&'a ServerObservation> {
+pub(crate) fn observation_of<'a>(answers: &'a ProbeResults, site: &SiteName) -> Option<&'a ServerObservation> {
     answers.get(site).and_then(|answer| answer.as_ref().ok())
 }
 
-pub(crate) fn silent_readers(group: &Group, answers: &Answers) -> Vec<SiteName> {
+pub(crate) fn find_unresponsive_readers(group: &Group, answers: &ProbeResults) -> Vec<SiteName> {
     let silent = |site: &&SiteSpec| !must_respond(group, site) && answers.get(&site.name).is_some_and(Result::is_err);
     group
         .spec
@@ -57,11 +57,11 @@ pub struct Peers {
     /// Peers that must respond but did not, each with its error.
     pub unreadable: Vec<(SiteName, String)>,
     /// Readers and paused sites that did not respond.
-    pub silent_readers: Vec<SiteName>,
+    pub unresponsive_readers: Vec<SiteName>,
 }
 
 /// Classifies the probe results of all sites that are not in `except`.
-pub fn peers(group: &Group, except: &[&SiteName], answers: &Answers) -> Peers {
+pub fn classify_peers(group: &Group, except: &[&SiteName], answers: &ProbeResults) -> Peers {
     let mut peers = Peers::default();
     for site in group.spec.sites.iter().filter(|site| !except.contains(&&site.name)) {
         match answers.get(&site.name) {
@@ -71,7 +71,7 @@ pub fn peers(group: &Group, except: &[&SiteName], answers: &Answers) -> Peers {
                 peers.unreadable.push((site.name.clone(), error.to_string()))
             }
             None if must_respond(group, site) => peers.unreadable.push((site.name.clone(), "not probed".to_owned())),
-            Some(Err(_)) | None => peers.silent_readers.push(site.name.clone()),
+            Some(Err(_)) | None => peers.unresponsive_readers.push(site.name.clone()),
         }
     }
     peers

@@ -12,26 +12,26 @@ use time::OffsetDateTime;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The validity of the CA certificate.
-const AUTHORITY_DAYS: u32 = 3650;
+const CA_VALIDITY_DAYS: u32 = 3650;
 /// The validity of an issued certificate.
 const CERTIFICATE_DAYS: u32 = 365;
 /// The allowed clock skew between the containers and the host.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
 
 /// Signs certificates.
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     /// The CA certificate (PEM).
     pub(crate) certificate: String,
 }
 
 /// A certificate and its key (PEM).
-pub(crate) struct Certified {
+pub(crate) struct IssuedCertificate {
     pub(crate) certificate: String,
     pub(crate) key: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Loads the CA from `folder`, or creates one if there is none.
     pub(crate) fn open(folder: &Path) -> anyhow::Result<Self> {
         let (key_file, certificate_file) = (folder.join("ca.key"), folder.join("ca.crt"));
@@ -60,7 +60,7 @@ impl Authority {
     }
 
     /// Issues a server and client certificate for these names and addresses.
-    pub(crate) fn certify(&self, names: &[&str]) -> anyhow::Result<Certified> {
+    pub(crate) fn issue(&self, names: &[&str]) -> anyhow::Result<IssuedCertificate> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let context = || format!("issuing a certificate for {}", names.join(", "));
         let mut parameters = CertificateParams::new(names.clone()).with_context(context)?;
@@ -71,7 +71,7 @@ impl Authority {
         set_validity(&mut parameters, CERTIFICATE_DAYS);
         let key = KeyPair::generate().with_context(context)?;
         let certificate = parameters.signed_by(&key, &self.issuer).with_context(context)?;
-        Ok(Certified {
+        Ok(IssuedCertificate {
             certificate: certificate.pem(),
             key: key.serialize_pem(),
         })
@@ -86,7 +86,7 @@ fn parameters() -> anyhow::Result<CertificateParams> {
         .push(DnType::CommonName, "bloodraven-compose");
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_validity(&mut parameters, AUTHORITY_DAYS);
+    set_validity(&mut parameters, CA_VALIDITY_DAYS);
     Ok(parameters)
 }
 
