@@ -49,6 +49,10 @@ pub(crate) const LOG_LINES: &[(&str, &str)] = &[
         "A request annotation was seen. The status writer decides whether to accept it.",
     ),
     (
+        "requested a planned failover",
+        "The admission controller set the request annotation itself. `cause` says why: a terminating pod or a schedule.",
+    ),
+    (
         "cross-site action deferred: planned failover in progress",
         "A site was lost, or two sites are writable, while a planned failover holds the claim. This is handled after the run ends.",
     ),

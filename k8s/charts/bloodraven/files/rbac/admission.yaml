@@ -11,10 +11,14 @@ kind: ClusterRole
 metadata:
   name: bloodraven-admission
 rules:
-  # Watches groups. Removes the annotations that it has handled.
+  # Watches groups. Requests scheduled failovers, and failovers away from terminating pods.
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
     verbs: [get, list, watch, patch]
+  # Notices that the primary's pod is terminating.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
   # Deletes expired deployment holds.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
