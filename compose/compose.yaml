@@ -1,4 +1,4 @@
-# Bloodraven with three MySQL sites, on one machine. README.md beside this file says how to use it.
+# Bloodraven with three MySQL sites, on one machine. See README.md in this directory.
 #
 #   setup ─► control plane, NATS, MySQL ─► prepare ─► sidecars ─► open ─► controllers, orders-primary ─► client
 #

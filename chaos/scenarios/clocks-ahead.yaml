@@ -1,4 +1,4 @@
-# The wall clocks of the primary's server, of its sidecar and of every controller are stepped, and stepped back again.
+# The wall clocks of the primary's server, its sidecar and every controller are set forward, and later corrected.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: TimeChaos
 metadata:

@@ -193,7 +193,7 @@ serviceMonitor:
 prometheusRule:
   enabled: false
   labels: {}
-  # Where your people read the runbook (k8s/runbook.md). The alert's name in small letters is appended as anchor.
+  # URL of your copy of the runbook (k8s/runbook.md). The alert name is appended in lowercase as the anchor.
   runbookUrl: k8s/runbook.md
 # A ConfigMap that Grafana's sidecar picks up.
 grafanaDashboard:

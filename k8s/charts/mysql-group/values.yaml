@@ -87,7 +87,7 @@ sidecar:
     tag: ""
     digest: ""
     pullPolicy: IfNotPresent
-  # Any key of its configuration but passwords; see k8s/docs/configuration.md.
+  # Any sidecar configuration key except passwords; see k8s/docs/configuration.md.
   settings: {}
   resources:
     requests:

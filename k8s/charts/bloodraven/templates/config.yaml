@@ -1,6 +1,6 @@
 {{- include "bloodraven.check" . -}}
 {{- $ := . -}}
-# A JSON string is a string of TOML too.
+# Values are quoted as JSON, because a JSON string is also a valid TOML string.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,18 +1,21 @@
--- The guard inside mysqld: it fences a server that takes writes when no sidecar holds its lock and what the last one said of the write
--- lease has run out. `kubectl bloodraven prepare GROUP` brings it to every server, and once more with each release, which replaces the event.
+-- The guard runs inside mysqld. It fences a writable server when no sidecar holds its lock and the last reported write
+-- lease has expired. `kubectl bloodraven prepare GROUP` installs it on every server. Run that again after each upgrade
+-- to replace the event.
 --
--- By hand, as root and at each server by itself, since nothing of it is replicated. At the primary, while its sidecar runs:
+-- To install it manually, run this file as root on each server, because it is not replicated. On the primary, while its
+-- sidecar is running:
 --
 --     mysql < guard.sql
 --
--- Never open another server for it as you would for an application: two sites would take writes. Stop its sidecar, run this, and start the
--- sidecar again. `read_only` stays ON, so that only administrators can write there meanwhile, and the last command closes it when one before has
--- failed:
+-- Never make another server fully writable to install it: two sites would accept writes. Stop its sidecar, run the
+-- command below, and start the sidecar again. `read_only` stays ON, so only administrators can write meanwhile, and the
+-- last command fences the server again if an earlier one fails:
 --
 --     { echo "DO GET_LOCK('bloodraven.lease', 0); SET GLOBAL super_read_only = OFF;"; cat guard.sql; echo "SET GLOBAL super_read_only = ON;"; } |
 --       mysql || mysql --execute "SET GLOBAL super_read_only = ON"
 --
--- One run of the event goes on for ever, since the event scheduler itself waits behind a backup's lock. The others find its lock taken.
+-- One execution of the event loops forever, because a backup's lock would block the event scheduler itself. Later
+-- executions find the guard's lock taken and exit.
 SET SESSION sql_log_bin = 0;
 CREATE DATABASE IF NOT EXISTS bloodraven;
 

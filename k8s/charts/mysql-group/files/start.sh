@@ -1,20 +1,20 @@
 #!/bin/sh
-# Before each start of mysqld: makes the data folder of a new server, and writes what mysqld runs first.
+# Runs before each start of mysqld: writes its init file, and initializes the data directory of a new server.
 #
-# The controllers' and the sidecar's accounts get the passwords of the Secrets anew, so that a changed Secret takes effect with the next
-# start. Nothing of it is in the binary log: each site has it by itself, and no site holds a transaction that another one lacks.
+# The init file resets the passwords of the controller and sidecar accounts, so a changed Secret takes effect at the
+# next start. Each site runs it with binary logging off, so it creates no errant transactions.
 set -eu
 data=/var/lib/mysql
 first=/run/start/first.sql
 zones=/run/start/time-zones.sql
 umask 077
 
-# As it is: some shells' echo reads backslashes.
+# Prints a line verbatim. In some shells, echo interprets backslashes.
 say() {
     printf '%s\n' "$1"
 }
 
-# A text as SQL writes it.
+# Prints the argument as an SQL string literal.
 quoted() {
     rest=$1
     text=
@@ -37,10 +37,11 @@ account() {
     say "ALTER USER $name IDENTIFIED BY $password;"
 }
 
-# Prints statements that fill the time zone tables from the image, or with UTC alone if the image has no time zones.
+# Prints statements that load the time zone tables from the image, or only UTC if the image has no time zones.
 #
-# Only mysqld can tell whether the tables are filled, and an init file cannot skip statements. So temporary tables of the same names hide
-# the real ones and take the rows, unless the server needs them. This keeps time zones that an administrator loaded.
+# Time zones that an administrator loaded must be kept, but only mysqld can check for them, and an init file cannot skip
+# statements. So if the tables are already loaded, temporary tables with the same names shadow them and receive the
+# rows.
 print_time_zone_sql() {
     if [ -e /usr/share/zoneinfo/UTC ] && load=$(mysql_tzinfo_to_sql /usr/share/zoneinfo); then
         # A single zone is the UTC that was added for an image without time zones.
@@ -69,7 +70,7 @@ COMMIT;"
 for file in /etc/mysql-controllers/password /etc/mysql-controllers/replication-password \
     /etc/mysql-accounts/root-password /etc/mysql-accounts/fence-password /etc/mysql-accounts/app-password; do
     if [ ! -s "$file" ]; then
-        say "$file is missing or empty: look at the Secret that it comes from" >&2
+        say "$file is missing or empty: check the Secret that it is mounted from" >&2
         exit 1
     fi
     # An unreadable file would otherwise become an empty password.
@@ -95,7 +96,8 @@ done
     say "GRANT SELECT, INSERT, UPDATE ON bloodraven.* TO 'fence'@'localhost';"
 } > "$first"
 
-# The application's, until the server has begun to write its binary log: from then on they are the application's own.
+# Create the application's database and account only on a new server, which has no binary log yet. After that, the
+# application manages them.
 if [ ! -e "$data/binlog.index" ] && [ -n "${APP_DATABASE:-}" ]; then
     {
         say "CREATE DATABASE IF NOT EXISTS \`$APP_DATABASE\`;"
@@ -113,8 +115,8 @@ cat "$zones" >> "$first"
 if [ -d "$data/mysql" ] && [ ! -e "$data/.unfinished" ]; then
     exit 0
 fi
-say "making the data folder"
-# What an interrupted first start has left.
+say "initializing the data directory"
+# Remove the files of an interrupted initialization.
 if [ -e "$data/.unfinished" ]; then
     rm -rf "${data:?}"/*
 fi

@@ -23,7 +23,7 @@ data:
   password: {{ get $data "password" | default (randAlphaNum 32 | b64enc) | quote }}
 {{- end }}
 ---
-# The leading cache.
+# The Service for the cache master.
 apiVersion: v1
 kind: Service
 metadata:
@@ -47,7 +47,7 @@ metadata:
   name: "cache-{{ $group }}-{{ .name }}"
   labels: {{- $labels | nindent 4 }}
 spec:
-  # One that hangs stays silent, and does not look as if it were gone.
+  # Connections to a hung cache must time out. A refused connection would be taken as proof that it has exited.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: dragonfly
@@ -111,20 +111,20 @@ spec:
             - --logtostderr
             - --version_check=false
             - --primary_port_http_enabled=false
-            # Without it, replicas copy a master that has restarted without its data.
+            # Without this flag, replicas copy a master that has restarted without its data.
             - --break_replication_on_master_restart=true
             # One snapshot, written at shutdown. The default name has a timestamp and would fill the volume.
             - --dir=/data
             - --dbfilename=dump
-            # Equal on all sites, or every change of the master takes a full synchronisation.
+            # Must be equal on all sites, or every change of master needs a full synchronisation.
             - --proactor_threads={{ int .threads }}
             - --maxmemory={{ int .maxMemory }}mb
             {{- range .extraArgs }}
             - {{ . | quote }}
             {{- end }}
           {{- else }}
-          # A leading server that came back empty would wipe its replicas: it keeps its data on disk. Valkey overwrites its arguments once it has
-          # read them, so that no user finds the password among them.
+          # Data is persisted because a master that restarted empty would wipe its replicas. Valkey overwrites its
+          # arguments after reading them, so the password does not appear in the process list.
           command: [valkey-server]
           args: [--port, "6379", --dir, /data, --appendonly, "yes", --protected-mode, "no", --repl-diskless-sync-delay, "0",
                  --requirepass, $(PASSWORD), --primaryauth, $(PASSWORD)]

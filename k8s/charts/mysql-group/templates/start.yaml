@@ -16,13 +16,13 @@ data:
     pid_file = /run/mysqld/mysqld.pid
     secure_file_priv = NULL
     mysqlx = OFF
-    # Pods have no names that would lead back to them.
+    # Reverse DNS lookups of pod addresses are not reliable.
     skip_name_resolve = ON
     host_cache_size = 0
     ssl_ca = /etc/bloodraven/mysql-ca/ca.crt
     ssl_cert = /etc/mysql-certificate/tls.crt
     ssl_key = /etc/mysql-certificate/tls.key
-    # A server is opened by its controller, never by its own start.
+    # Every server starts read-only. Only a controller makes it writable.
     super_read_only = ON
     event_scheduler = ON
     gtid_mode = ON
