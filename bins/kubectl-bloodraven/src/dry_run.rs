@@ -93,7 +93,7 @@ fn matching_result(group: &Group, value: &str) -> Option<DryRun> {
 }
 
 /// Removes the request annotation, unless another caller has replaced it. Failures are ignored: a leftover request is
-/// harmless because it is only answered.
+/// harmless because it changes nothing.
 async fn remove_request(server: &Server, name: &str, value: &str) {
     for _ in 0..MAX_ATTEMPTS {
         let Ok(group) = server.group(name).await else { return };

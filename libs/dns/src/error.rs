@@ -62,11 +62,11 @@ pub(crate) enum Problem {
     )]
     NotAuthoritative { server: String, name: String },
     /// The name server refused the message.
-    #[error("the name server {server} answered {code} to {what}")]
+    #[error("the name server {server} returned {code} for {what}")]
     Refused { server: String, what: String, code: Rcode },
     /// The name server is authoritative for the name, but returned NOTAUTH without further detail.
     #[error(
-        "the name server {server} answered NOTAUTH to an update of {name}: it rejects updates signed with the key {key}; check the \
+        "the name server {server} returned NOTAUTH for an update of {name}: it rejects updates signed with the key {key}; check the \
          key's name and permissions on the server, and spec.dns.rfc2136.zone"
     )]
     KeyRefused { server: String, name: String, key: String },

@@ -56,7 +56,7 @@ mod comparison {
         connection.disconnect().await.unwrap();
     }
 
-    /// A text with one character dropped, doubled or replaced is rejected whenever the server rejects it, and is
+    /// A string with one character dropped, doubled or replaced is rejected whenever the server rejects it, and is
     /// otherwise parsed identically or rejected for a documented reason.
     /// report: B04, B08
     #[tokio::test]

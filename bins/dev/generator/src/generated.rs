@@ -61,7 +61,7 @@ pub(crate) fn write_or_compare(
             continue;
         }
         if let Some(folder) = target.parent() {
-            std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
+            std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
         }
         std::fs::write(&target, wanted).with_context(|| format!("writing {}", path.display()))?;
         println!("wrote {}", path.display());

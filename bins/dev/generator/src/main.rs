@@ -33,6 +33,6 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         | Verb::Compose(_)
         | Verb::Chaos(_)
         | Verb::Part
-        | Verb::Situations { .. } => bail!("another program does this: use `cargo xtask`"),
+        | Verb::Situations { .. } => bail!("the generator does not handle this command; run it with `cargo xtask`"),
     }
 }

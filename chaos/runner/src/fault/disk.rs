@@ -59,7 +59,7 @@ struct FullDisk {
 
 impl InjectableFault for FullDisk {
     fn inject(&mut self) -> anyhow::Result<()> {
-        let file = File::create(&self.file).with_context(|| format!("making {}", self.file.display()))?;
+        let file = File::create(&self.file).with_context(|| format!("creating {}", self.file.display()))?;
         let (mut begin, mut step) = (0, i64::try_from(free_bytes(&self.file)?)?);
         while step >= BLOCK_BYTES {
             match posix_fallocate(&file, begin, step) {

@@ -44,7 +44,7 @@ impl InjectableFault for CpuStress {
 
     fn verify(&mut self) -> anyhow::Result<()> {
         if self.loops.is_empty() || self.loops.iter().any(JoinHandle::is_finished) {
-            bail!("a busy loop has ended");
+            bail!("a busy loop has exited");
         }
         Ok(())
     }

@@ -45,9 +45,9 @@ impl Hardware {
     pub fn create(folder: &Path) -> anyhow::Result<Self> {
         let library = bloodraven_lab::faketime_library().context("wall clocks: cargo xtask lab install faketime")?;
         let clocks = folder.join("clocks");
-        fs::create_dir(&clocks).with_context(|| format!("making {}", clocks.display()))?;
+        fs::create_dir(&clocks).with_context(|| format!("creating {}", clocks.display()))?;
         let image = folder.join("disk.img");
-        let file = fs::File::create(&image).with_context(|| format!("making {}", image.display()))?;
+        let file = fs::File::create(&image).with_context(|| format!("creating {}", image.display()))?;
         file.set_len(DISK_SIZE).context("creating a disk")?;
         // Reserve no blocks for root, so that a full disk is full for every process.
         command("mkfs.ext4", &["-q", "-F", "-m", "0"], &image)?;
@@ -57,7 +57,7 @@ impl Hardware {
         // Docker unmounts a volume when its last container stops, leaving a directory on the host's disk. Faults use
         // this separate mount instead.
         let disk = folder.join("disk");
-        fs::create_dir(&disk).with_context(|| format!("making {}", disk.display()))?;
+        fs::create_dir(&disk).with_context(|| format!("creating {}", disk.display()))?;
         command("mount", &[&device], &disk)?;
         Ok(Self {
             device,

@@ -90,7 +90,7 @@ impl Project {
         let number = MADE.fetch_add(1, Ordering::Relaxed);
         let name = format!("bloodraven-test-{}-{number}", std::process::id());
         let folder = std::env::temp_dir().join(&name);
-        std::fs::create_dir_all(&folder).with_context(|| format!("making {}", folder.display()))?;
+        std::fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
         let mut settings = free_ports(&["API_PORT", "NATS_PORT", "MYSQL_PORT", "PROMETHEUS_PORT"])?;
         settings.push(("BLOODRAVEN_FOLDER", folder.display().to_string()));
         settings.extend(extras.image.clone().map(|image| (IMAGE_VARIABLE, image)));

@@ -30,7 +30,7 @@ impl RestartBackoff {
         self.try_restart_with_max_backoff(MAX_BACKOFF, group, site, now)
     }
 
-    /// Like `begin`, with a delay of at most `longest`.
+    /// Like `try_restart`, with a delay of at most `longest`.
     pub(crate) fn try_restart_with_max_backoff(
         &self,
         longest: Duration,

@@ -63,14 +63,14 @@ pub(crate) fn execute(world: &World) -> Fact {
     execute_command(world, first_hand_command(world)).unwrap()
 }
 
-/// Like `carry_out`, in a process that has probed the servers before.
+/// Like `execute`, in a process that has probed the servers before.
 pub(crate) fn execute_in(world: &World, ctx: &SimContext) -> Fact {
     let cancel = CancelFlag::default();
     let performed = processes::execute(world, ctx, first_hand_command(world), &cancel);
     world.run(performed).unwrap().unwrap()
 }
 
-/// Like `carry_out`, while `meanwhile` runs concurrently until the command completes.
+/// Like `execute`, while `meanwhile` runs concurrently until the command completes.
 pub(crate) fn execute_concurrently(world: &World, meanwhile: impl Future<Output = ()>) -> Fact {
     let (ctx, cancel) = (world.step_context(), CancelFlag::default());
     let performed = processes::execute(world, &ctx, first_hand_command(world), &cancel);
@@ -87,7 +87,7 @@ pub(crate) fn execute_concurrently(world: &World, meanwhile: impl Future<Output 
     world.run(first).unwrap()
 }
 
-/// Like `carry_out`, with warm sessions to a site that has just started to hang.
+/// Like `execute`, with warm sessions to a site that has just started to hang.
 pub(crate) fn execute_with_hung_site(world: &World, site: &'static str) -> Fact {
     let ctx = world.step_context();
     world.run(ctx.sessions.warm(&world.group())).unwrap();

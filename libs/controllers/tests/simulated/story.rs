@@ -18,7 +18,7 @@ pub(crate) fn run_scenario<T>(world: &World, story: impl Future<Output = T>) -> 
     world.run(processes.run_until(story)).unwrap()
 }
 
-/// Like `play`, with a topology manager that also makes automatic repairs as in production, such as making a read-only
+/// Like `run_scenario`, with a topology manager that also makes automatic repairs as in production, such as making a read-only
 /// primary writable.
 pub(crate) fn run_scenario_with_repairs<T>(world: &World, story: impl Future<Output = T>) -> T {
     let plan = Plan {

@@ -264,7 +264,7 @@ impl Server<'_> {
             ),
             (None, _) if id == "0" => "server_id=0 disables replication; give the server its own server_id".to_owned(),
             (None, Some((own, other))) if own != other => format!(
-                "{names} is {own} here and {other} on the primary, so table names are rewritten; initialise the server with the primary's value"
+                "{names} is {own} on this site and {other} on the primary, so table names are rewritten; initialise the server with the primary's value"
             ),
             (None, _) => return None,
         };

@@ -15,7 +15,7 @@ pub const MAKE_WRITABLE_WINDOW: Duration = Duration::from_secs(1);
 /// sidecar releases an unused lease.
 pub const MAX_EXTENSION: Duration = Duration::from_secs(3);
 
-/// The extension for a grant on an API server that takes `latency` for a write, in whole seconds.
+/// Returns how much to extend a granted lease, in whole seconds, when API server writes take `latency`.
 pub fn extension_for(latency: Duration) -> Duration {
     Duration::from_secs((latency * 3 / 2).as_secs() + 1).min(MAX_EXTENSION)
 }

@@ -13,9 +13,9 @@ pub const MAX_WATERMARK_BYTES: usize = 64 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the failover record cannot be read: {time:?} to {target:?}")]
 pub struct InvalidFailoverRecord {
-    /// The copy's time.
+    /// The failover time in the invalid copy.
     pub time: String,
-    /// The copy's target.
+    /// The target site in the invalid copy.
     pub target: Option<String>,
 }
 

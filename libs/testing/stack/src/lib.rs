@@ -1,7 +1,7 @@
 //! All of Bloodraven on one machine: real servers, the eight controllers as processes, and one failover group.
 //!
 //! ```text
-//! Stack::up ─► Lab (MySQL ×3, NATS ×3, API server) ─► manifests, pods, group ─► programs ─► settled: first site active
+//! Stack::up ─► Lab (MySQL ×3, NATS ×3, API server) ─► manifests, pods, group ─► controllers ─► settled: first site active
 //! annotate, kubectl, plugin ─► wait_for_end ─► timeline, logs, ledger report ─► down
 //! ```
 //!

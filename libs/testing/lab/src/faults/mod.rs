@@ -2,10 +2,10 @@
 //! server.
 //!
 //! ```text
-//! program ─► HttpFaultProxy ── first rule that matches ─► kube-apiserver
-//! program ─► TcpFaultProxy  ── one fault for each direction ─► MySQL, NATS, Valkey
-//! program ─► CallerProxy    ── the same, for one caller and not the others ─► sidecars
-//! program ─► FaultNetwork   ── cuts and delays by server and by caller ─► any number of servers
+//! process ─► HttpFaultProxy ── first rule that matches ─► kube-apiserver
+//! process ─► TcpFaultProxy  ── one fault for each direction ─► MySQL, NATS, Valkey
+//! process ─► CallerProxy    ── the same, for one caller and not the others ─► sidecars
+//! process ─► FaultNetwork   ── cuts and delays by server and by caller ─► any number of servers
 //! ```
 //!
 //! Without a fault, the proxies forward everything. They run in the test's process, so no fault outlives the test.

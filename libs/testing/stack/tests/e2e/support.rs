@@ -223,7 +223,7 @@ async fn describe_run(stack: &Stack) -> String {
     }
 }
 
-/// Requests a failover and holds the run just before its fence until the returned `Held` is dropped. The stack needs
+/// Requests a failover and holds the run just before its fence until the `HeldStatement` is dropped. The stack needs
 /// [`StackOptions::with_gates`](bloodraven_stack::StackOptions::with_gates).
 pub(crate) async fn request_and_hold_before_fence(
     stack: &Stack,

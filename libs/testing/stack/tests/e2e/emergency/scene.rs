@@ -38,7 +38,7 @@ impl Fixture {
         Self::start_on(Stack::up(options).await?).await
     }
 
-    /// Like `set`, on a running stack whose primary is the first site.
+    /// Like `start`, on a running stack whose primary is the first site.
     pub(crate) async fn start_on(stack: Stack) -> TestResult<Self> {
         let ledger = stack.start_ledger_with(&stack.ledger_options()).await?;
         stack.wait_until_settled().await?;

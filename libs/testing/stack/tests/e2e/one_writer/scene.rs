@@ -86,7 +86,7 @@ pub(crate) async fn run_scenario(
     run_scenario_on(name, stack, promise, steps).await
 }
 
-/// Like `play`, on a running stack whose primary is the first site.
+/// Like `run_scenario`, on a running stack whose primary is the first site.
 pub(crate) async fn run_scenario_on(
     name: &str,
     stack: Stack,
