@@ -164,7 +164,7 @@ mod tests {
         let site = |name: &str, extra: Value| json!({ "name": name, "extraTransactionCount": 3, "extraGtid": extra });
         let emergency = json!({
             "runID": RUN, "revision": 4, "epoch": 2, "phase": "Surveying", "cause": "PrimaryUnreachable",
-            "sourceSite": "iad", "startTime": "2026-04-20T14:39:50Z", "waitReason": reason, "waitDetail": "ord is silent",
+            "sourceSite": "iad", "startTime": "2026-04-20T14:39:50Z", "waitReason": reason, "waitDetail": "ord is unreachable",
             "candidates": [site("iad", json!("a:1-3")), site("pdx", json!("b:1-3"))],
         });
         Fixture::idle().status("emergency", emergency).group()
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(chosen.loss, "3 transactions that only iad has (a:1-3)");
         let unknown = validate_choice(&waiting_group("AckersSilent"), &"pdx".into()).unwrap();
         assert!(
-            unknown.loss.contains("only unreachable sites have (ord is silent)"),
+            unknown.loss.contains("ord is unreachable"),
             "{}",
             unknown.loss
         );

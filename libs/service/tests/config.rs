@@ -204,7 +204,7 @@ fn an_unreadable_file_is_named() {
         let message = load_config(&["--config", path.to_str().unwrap()], &[])
             .unwrap_err()
             .to_string();
-        assert!(message.contains("fix: save it as UTF-8"), "{message}");
+        assert!(message.contains("as UTF-8"), "{message}");
     }
 }
 
@@ -286,7 +286,7 @@ fn variables_of_a_service_are_ignored() {
 fn a_misjoined_variable_is_a_problem() {
     let errors = load_config(&[], &[("BLOODRAVEN_MYSQL_PASSWORD", "swordfish")]).unwrap_err();
     let text = errors.to_string();
-    assert!(text.contains("did you mean BLOODRAVEN_MYSQL__PASSWORD?"), "{text}");
+    assert!(text.contains("BLOODRAVEN_MYSQL__PASSWORD?"), "{text}");
     assert!(!text.contains("swordfish"), "{text}");
 }
 

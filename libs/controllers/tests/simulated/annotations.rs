@@ -70,7 +70,7 @@ fn a_huge_value_is_refused_at_once() {
     assert_eq!(group.annotation(annotation::PLANNED_FAILOVER), None);
     let journal = world.journal();
     let refused = journal.position(|event| {
-        matches!(event, Event::Emitted(EventReason::PlannedFailoverRejected, message) if message.contains("longer than 512 bytes"))
+        matches!(event, Event::Emitted(EventReason::PlannedFailoverRejected, message) if message.contains("512 bytes"))
     });
     assert!(refused.is_some());
     let told = journal

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_controllers::publisher::publish::reconcile_dns_record;
 use bloodraven_controllers::topology_manager::converge::{ConvergenceResult, converge, repoint_replicas};
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_ports::PublicationError;
+use bloodraven_ports::{PublicationError, StaleDecision};
 use bloodraven_sim::server::{Link, Replica, Server};
 use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
 use bloodraven_sim::{Fault, Kind, Plan, Processes, World, WorldBuilder};
@@ -335,7 +335,8 @@ fn an_old_decision_points_no_record() {
     world.advance_to_phase(Phase::Publishing);
     world.state().published.dns = Some(SiteName::new(TARGET));
     let told = reconcile_dns(&world, &before).unwrap_err().to_string();
-    assert!(told.contains("the group has changed, and"), "{told}");
+    let expected = StaleDecision::GroupChanged(SiteName::new(SOURCE));
+    assert!(told.contains(&expected.to_string()), "{told}");
     assert_eq!(world.state().published.dns, Some(SiteName::new(TARGET)));
 }
 

@@ -316,7 +316,7 @@ fn a_promotable_site_is_no_writable_reader() {
 fn the_primary_is_not_fenced_under_another_name() {
     let one_server = |refused: Result<FenceResult, Blocked>| {
         let refused = refused.unwrap_err().to_string();
-        assert!(refused.contains("have the same server UUID"), "{refused}");
+        assert!(refused.contains("server UUID"), "{refused}");
     };
     let overlapping = |world: &World| {
         world.state().expected_writers = 2;

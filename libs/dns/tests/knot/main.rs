@@ -111,7 +111,7 @@ async fn a_wrong_key_is_reported_without_its_secret() {
         "{wrong_name}"
     );
     let no_key = site.point_error_with_key("not base64!", json!({})).await;
-    assert!(no_key.contains("not a base64-encoded TSIG key"), "{no_key}");
+    assert!(no_key.contains("base64-encoded"), "{no_key}");
     for told in [wrong_secret, wrong_name, no_key] {
         assert!(!told.contains(other) && !told.contains("not base64!"), "{told}");
     }

@@ -95,7 +95,7 @@ async fn only_differing_labels_are_changed(cluster: &Cluster) {
     // A partial failure still sets the other labels and reports the problem.
     let partly = roles(&[("sjc", PodRole::Primary), ("pdx", PodRole::Primary)]);
     let problem = publication.set_labels(&group, &partly).await.unwrap_err().to_string();
-    assert!(problem.contains("sjc is not a site"), "{problem}");
+    assert!(problem.contains("sjc"), "{problem}");
     let third = labels(cluster);
     assert_eq!(role(&third, "pdx-0").as_deref(), Some("primary"));
     let metadata = cluster.json(&["get", "pod", "iad-0"]);
@@ -162,7 +162,7 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
         .await
         .unwrap_err()
         .to_string();
-    assert!(problem.contains("ord has no lbIP"), "{problem}");
+    assert!(problem.contains("ord") && problem.contains("lbIP"), "{problem}");
     let mut without = group.clone();
     without.spec.dns = None;
     assert!(

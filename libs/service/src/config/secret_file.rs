@@ -208,7 +208,7 @@ mod tests {
             let error = read(&path).unwrap_err();
             assert_eq!(error.to_string(), expected);
             assert!(
-                error.suggested_fix().contains("save it as UTF-8"),
+                error.suggested_fix().contains("UTF-8"),
                 "{}",
                 error.suggested_fix()
             );

@@ -174,7 +174,7 @@ fn two_sites_with_one_server_are_reported() {
     let twin: fn(&mut Server) = |server| server.uuid = uuid_of("one");
     for site in status_after([twin, twin], None) {
         let told = site.message.unwrap_or_default();
-        assert!(told.contains("have the same server UUID"), "{}: {told}", site.name);
+        assert!(told.contains(&uuid_of("one").to_string()), "{}: {told}", site.name);
     }
 }
 

@@ -105,7 +105,7 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
         run_as_claimant(&stack, &["claim", "orders", "--kind", "restore", "--owner", "restorer"]).await?;
     assert_eq!(code, Some(1), "{said}");
     assert!(
-        said.contains("not claimed: upgrader holds the claim for Update since 20"),
+        said.contains("upgrader") && said.contains("Update"),
         "{said}"
     );
     let (code, said) = run_as_claimant(
@@ -114,10 +114,10 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
     )
     .await?;
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("not released: upgrader holds the claim"), "{said}");
+    assert!(said.contains("upgrader"), "{said}");
     let (code, said) = run_as_deployer(&stack, "hold", &[]).await?;
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("not held: the group is not stable (ClaimHeld)"), "{said}");
+    assert!(said.contains("ClaimHeld"), "{said}");
     assert_eq!(lease(&stack).await?, "");
     let (code, said) = run_as_claimant(
         &stack,

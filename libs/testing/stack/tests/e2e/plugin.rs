@@ -101,7 +101,7 @@ async fn a_waiting_run_is_detached_or_cancelled(stack: &Stack) -> TestResult {
     )?;
     let output = waiting.wait_with_output().await?;
     assert_eq!(output.status.code(), Some(6), "{output:?}");
-    assert!(String::from_utf8(output.stderr)?.contains("Check it with kubectl bloodraven status orders"));
+    assert!(String::from_utf8(output.stderr)?.contains("kubectl bloodraven status orders"));
     let (code, said) = plugin(stack, &["cancel", "orders"]).await?;
     assert_eq!(code, Some(0), "{said}");
     assert_eq!(

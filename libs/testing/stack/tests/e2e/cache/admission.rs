@@ -27,7 +27,7 @@ async fn a_dead_cache_is_not_waited_for() -> TestResult {
     stack.lab().kill(&ProcessName::valkey("pdx")).await?;
     let dry_run = async || plugin(&stack, &["promote", "orders", "pdx", "--dry-run"]).await;
     let (code, said) = dry_run().await?;
-    assert!(code == Some(1) && said.contains("the request is refused"), "{said}");
+    assert!(code == Some(1) && said.contains("onSyncTimeout: Fail"), "{said}");
     let run = fail_over_to(&stack, "pdx").await?;
     assert_eq!(
         outcome_and_reason(&run).and_then(|(_, reason)| reason),
@@ -43,7 +43,7 @@ async fn a_dead_cache_is_not_waited_for() -> TestResult {
     .await?;
     let (code, said) = dry_run().await?;
     assert!(
-        code == Some(0) && said.contains("MySQL moves without the cache"),
+        code == Some(0) && said.contains("onSyncTimeout: Proceed"),
         "{said}"
     );
     let run = fail_over_to(&stack, "pdx").await?;
