@@ -1,4 +1,4 @@
-# The primary cache is down or frozen during a failover. MySQL does not wait for the cache.
+# The cache master is down or frozen during a failover. MySQL does not wait for the cache.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

@@ -1,4 +1,4 @@
-# The primary cache is killed during a failover and restarts empty.
+# The cache master is killed during a failover and restarts empty.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:

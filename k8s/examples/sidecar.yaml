@@ -19,7 +19,7 @@ spec:
       terminationGracePeriodSeconds: 120
       # Lets the sidecar detect that mysqld has exited, and kill mysqld if fencing fails.
       shareProcessNamespace: true
-      # Kubernetes creates the sidecar's directory on the volume as root. The group gives the sidecar write access.
+      # Kubernetes creates the sidecar's directory on the volume as root. fsGroup gives the sidecar write access.
       # On OpenShift, delete fsGroup here and runAsUser below: it assigns the same IDs to all containers of a pod.
       securityContext:
         fsGroup: 999

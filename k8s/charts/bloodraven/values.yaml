@@ -5,7 +5,7 @@ image:
   repository: bloodraven
   # Default: the chart's appVersion.
   tag: ""
-  # sha256:…; takes precedence over the tag.
+  # Image digest (sha256:…). Takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []

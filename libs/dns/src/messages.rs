@@ -38,7 +38,7 @@ pub(crate) fn build_query(name: &Name, of: Rtype) -> Result<Request, PushError> 
     Ok(question.additional())
 }
 
-/// Parses the response to [`question`].
+/// Parses the response to [`build_query`].
 pub(crate) fn parse_response(name: &Name, answer: &Message<Vec<u8>>) -> Result<LookupResult, ParseError> {
     let mut addresses = Addresses::new();
     for record in answer.answer()?.into_records::<AllRecordData<_, _>>() {

@@ -25,7 +25,7 @@ pub enum IntervalError {
         end: u64,
     },
     /// The server never assigns a sequence number this high.
-    #[error("the sequence number {number} is beyond the maximum {MAXIMUM_SEQUENCE_NUMBER}")]
+    #[error("the sequence number {number} exceeds the maximum {MAXIMUM_SEQUENCE_NUMBER}")]
     BeyondMaximum {
         /// The sequence number read.
         number: u64,
@@ -63,7 +63,7 @@ pub enum ParseGtidError {
         text: String,
     },
     /// A sequence number does not fit in 64 bits.
-    #[error("byte {position}: the sequence number {text} is beyond the maximum {MAXIMUM_SEQUENCE_NUMBER}")]
+    #[error("byte {position}: the sequence number {text} exceeds the maximum {MAXIMUM_SEQUENCE_NUMBER}")]
     Overflow {
         /// Where the token starts.
         position: usize,

@@ -12,7 +12,7 @@ use crate::presence::{Actor, PresenceReply};
 #[derive(Debug, thiserror::Error)]
 #[error("could not publish {name} for {group}: {detail}")]
 pub struct BusError {
-    /// The fact's, command's or record's name.
+    /// The name of the fact, command or record.
     pub name: &'static str,
     /// `namespace/name`.
     pub group: String,

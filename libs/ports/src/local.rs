@@ -76,7 +76,7 @@ pub trait LocalDatabase: Send + Sync + 'static {
     fn fence(&self) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Sets `offline_mode=ON`, which kills every unprivileged session. Commits that wait for semi-sync acknowledgements
-    /// keep waiting and would block a fence, so they must be [released](Self::let_commits_go). Returns `None` if the
+    /// keep waiting and would block a fence, so they must be [released](Self::release_waiting_commits). Returns `None` if the
     /// plugin is not loaded, in which case no commit waits.
     ///
     /// # Errors

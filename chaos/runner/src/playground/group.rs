@@ -61,7 +61,7 @@ pub fn has_durability(group: &Group, durability: Durability) -> bool {
     in_force == (durability == Durability::SemiSync)
 }
 
-/// The group in its project.
+/// A failover group that runs in a Compose project.
 pub struct ComposeGroup<'a> {
     /// The project.
     pub project: &'a Project,

@@ -1,7 +1,8 @@
 //! Reads the product's messages as an administrator would: finds the commands in them, and checks whether they name a cause.
 
 const PREFIX: &str = "kubectl bloodraven ";
-/// Commands that change nothing, that need a MySQL administrator's password, or that confirm a comparison of the data which was not made.
+/// Suggested commands that the soak test does not run: they change nothing, need a MySQL administrator's password, or
+/// would confirm a data comparison that was never made.
 const IGNORED_VERBS: [&str; 7] = [
     "status",
     "explain",

@@ -87,7 +87,7 @@ impl Steps {
 
 impl Generation {
     /// Begins a convergence step, which is repeated after every probe anyway. Returns `None` while convergence is
-    /// [paused](Steps::pause_upkeep).
+    /// [paused](Steps::pause_convergence).
     pub fn begin_convergence(&self, site: &SiteName, now: Duration) -> Option<Step> {
         let is_paused = self
             .steps

@@ -1,4 +1,4 @@
-//! What the probes of the sites show: which one is the primary, and whether it is lost.
+//! Determines from site probes which site is the primary, and whether it is lost.
 
 pub mod blocked_primary;
 pub mod detection;

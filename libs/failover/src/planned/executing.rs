@@ -256,7 +256,7 @@ fn handle_caught_up(
         .unwrap_or_default();
     // The lag watcher has already compared the sets. Comparing them again bases the decision on the record itself.
     let (Ok(fenced), Ok(executed)) = (fenced.parse::<GtidSet>(), caught_up.gtid_executed.parse::<GtidSet>()) else {
-        let detail = "the fenced set or the target's set cannot be parsed";
+        let detail = "cannot parse the fenced GTID set or the target's GTID set";
         return Verdict::Write(roll_back(group, run, Reason::InvalidGTID, detail, now));
     };
     if !executed.contains(&fenced) {

@@ -1,4 +1,4 @@
-//! What is derived from a group's status: its conditions, labels, write outage and last failover.
+//! Values derived from a group's status: its conditions, labels, write outage and last failover.
 
 pub mod availability;
 pub mod history;

@@ -1,4 +1,4 @@
-//! What administrators and their tools do on a simulated server, and what it reports of that to the fitness assessment.
+//! Administrator actions on a simulated server, and the resulting state that the fitness assessment reads.
 
 use std::time::Duration;
 

@@ -130,7 +130,7 @@ pub enum Work {
     },
     /// Read the account's privileges.
     ReadPrivileges,
-    /// Persist [`Sidecar::kept`](super::Sidecar::kept).
+    /// Write the sidecar's promises to disk.
     PersistPromises(PromiseRecord),
     /// Report a notice.
     Report(Notice),

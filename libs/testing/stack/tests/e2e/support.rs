@@ -350,7 +350,7 @@ pub(crate) async fn wait_for_site_state(stack: &Stack, site: &str, state: SiteSt
         .await?)
 }
 
-/// The Events with a reason.
+/// Returns the Events that have the given reason.
 pub(crate) async fn events(stack: &Stack, reason: &str) -> TestResult<Vec<Event>> {
     let output = stack.kubectl(["get", "events", "--output", "json"]).await?;
     let list: Value = serde_json::from_slice(&output.stdout)?;
