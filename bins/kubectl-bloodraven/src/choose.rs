@@ -178,11 +178,7 @@ mod tests {
         assert_eq!(chosen.run_id, RUN.parse().unwrap());
         assert_eq!(chosen.loss, "3 transactions that only iad has (a:1-3)");
         let unknown = validate_choice(&waiting_group("AckersSilent"), &"pdx".into()).unwrap();
-        assert!(
-            unknown.loss.contains("ord is unreachable"),
-            "{}",
-            unknown.loss
-        );
+        assert!(unknown.loss.contains("ord is unreachable"), "{}", unknown.loss);
     }
 
     /// The transactions that a stale site lacks are reported even if no reachable site has them. report: B14

@@ -325,7 +325,7 @@ pub(crate) const fn explain_emergency_wait(reason: EmergencyWaitReason) -> Expla
             "report a bug and include the GTID set",
         ),
         EmergencyWaitReason::TargetChanged => explanation(
-            "the chosen site has changed since it was chosen",
+            "the chosen site has changed since it was last probed",
             "wait; the sites are probed again",
         ),
         EmergencyWaitReason::TargetUnreachable => explanation(

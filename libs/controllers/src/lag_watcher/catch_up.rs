@@ -104,7 +104,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
         }
         let deadline = self.given.command.deadline;
         let detail = format!(
-            "\"{}\" did not apply the fenced set by {deadline}{}",
+            "\"{}\" did not apply the fenced GTID set by {deadline}{}",
             self.given.command.target,
             self.describe_stopped_applier().await
         );
@@ -152,7 +152,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
         let extra = executed.subtract(&self.fenced);
         if !extra.is_empty() {
             let detail = format!(
-                "\"{}\" has {} transactions outside the fenced set: {extra}",
+                "\"{}\" has {} transactions outside the fenced GTID set: {extra}",
                 self.given.command.target,
                 extra.count()
             );

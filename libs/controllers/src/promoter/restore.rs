@@ -145,7 +145,7 @@ fn check_target(given: &ReceivedCommand<RestoreTarget>, target: &ServerObservati
     let extra = executed.subtract(&fenced);
     if target.is_writable() && !extra.is_empty() {
         let detail = format!(
-            "the target is writable and has {} transactions outside the fenced set: {extra}",
+            "the target is writable and has {} transactions outside the fenced GTID set: {extra}",
             extra.count()
         );
         return Some(obstacle(UnfenceObstacle::TargetHasOtherTransactions, detail, given));

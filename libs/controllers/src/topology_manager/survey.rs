@@ -137,7 +137,7 @@ async fn probe_and_consent(
     match select(pin!(look), pin!(consent)).await {
         Either::Left((look @ ProbeOutcome::Responded(_), consent)) => (look, consent.await),
         Either::Left((look @ (ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_)), _)) => {
-            let detail = "the sidecar was not waited for because the server is unreachable".to_owned();
+            let detail = "did not wait for the sidecar because the server is unreachable".to_owned();
             (look, Consent::Missing { detail })
         }
         Either::Right((consent, look)) => (look.await, consent),

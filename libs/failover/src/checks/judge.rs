@@ -243,7 +243,7 @@ pub fn classify_target(target: &ServerObservation, bound: PromotionBinding<'_>) 
         };
     }
     let Ok(executed) = target.gtid_executed.parse::<GtidSet>() else {
-        let detail = format!("the target's set cannot be parsed: {:?}", target.gtid_executed);
+        let detail = format!("the target's GTID set cannot be parsed: {:?}", target.gtid_executed);
         return TargetState::Changed {
             reason: Reason::InvalidGTID,
             detail,
@@ -255,7 +255,7 @@ pub fn classify_target(target: &ServerObservation, bound: PromotionBinding<'_>) 
     if !executed.contains(bound.fenced) {
         let missing = bound.fenced.subtract(&executed);
         let detail = format!(
-            "the target lacks {} transactions of the fenced set: {missing}",
+            "the target lacks {} transactions of the fenced GTID set: {missing}",
             missing.count()
         );
         return TargetState::Changed {
@@ -266,7 +266,7 @@ pub fn classify_target(target: &ServerObservation, bound: PromotionBinding<'_>) 
     let extra = executed.subtract(bound.fenced);
     if !extra.is_empty() {
         let detail = format!(
-            "the target holds {} transactions outside the fenced set: {extra}",
+            "the target holds {} transactions outside the fenced GTID set: {extra}",
             extra.count()
         );
         return TargetState::Changed {
@@ -293,7 +293,7 @@ fn classify_writable_target(
     }
     if !executed.contains(bound.fenced) {
         return TargetState::UnexpectedlyWritable {
-            detail: "the target is writable and lacks transactions of the fenced set".to_owned(),
+            detail: "the target is writable and lacks transactions of the fenced GTID set".to_owned(),
         };
     }
     let foreign = executed
@@ -490,7 +490,7 @@ fn check_source_fenced(
     let Ok(executed) = source.gtid_executed.parse::<GtidSet>() else {
         return Err(refusal(
             Reason::InvalidGTID,
-            "the source's set cannot be parsed".to_owned(),
+            "the source's GTID set cannot be parsed".to_owned(),
             false,
         ));
     };
@@ -502,7 +502,7 @@ fn check_source_fenced(
         return Ok(());
     }
     let detail = format!(
-        "the source holds {} transactions past the fenced set: {past}",
+        "the source holds {} transactions past the fenced GTID set: {past}",
         past.count()
     );
     // Before the target was written to, this means that the fence was lifted and set again. Afterwards it means that

@@ -15,7 +15,7 @@ use crate::durability;
 /// The settings of the sites that responded.
 pub type Settings = BTreeMap<SiteName, ServerSettings>;
 
-/// The problems of one site. `primary` is the site that has the role or had it last. A `ReadOnly` site has no job in a
+/// Returns a site's problems. `primary` is the current or most recent primary. A `ReadOnly` site has no job in a
 /// failover, so it may be configured freely: its problems only keep others from copying its data.
 pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&SiteName>) -> Vec<SiteProblem> {
     let Some(settings) = all.get(&site.name) else {

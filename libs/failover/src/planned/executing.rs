@@ -114,7 +114,7 @@ fn handle_fenced(group: &Group, run: &PlannedFailover, fence: &Fence, fenced: Fe
     });
     if let Err(error) = parsed {
         // An unparseable set cannot be compared with the target's, so promotion is unsafe (PF-LAG-02).
-        let detail = format!("the fenced set cannot be parsed: {error}");
+        let detail = format!("the fenced GTID set cannot be parsed: {error}");
         return Verdict::Write(roll_back(group, &next, Reason::InvalidGTID, &detail, now));
     }
     next.phase = Phase::Draining;
@@ -188,15 +188,15 @@ fn complete_drain(group: &Group, run: &PlannedFailover, drain: &Drain, drained: 
     });
     next.message = match (&drained.error, drained.remaining_connections) {
         (Some(error), None) => format!(
-            "waiting for \"{}\" to apply the fenced set; the connections remaining on \"{source}\" are unknown ({error})",
+            "waiting for \"{}\" to apply the fenced GTID set; the connections remaining on \"{source}\" are unknown ({error})",
             run.target_site
         ),
         (_, Some(left)) if left > 0 => format!(
-            "waiting for \"{}\" to apply the fenced set; {left} connections remain on \"{source}\" and cannot write{}",
+            "waiting for \"{}\" to apply the fenced GTID set; {left} connections remain on \"{source}\" and cannot write{}",
             run.target_site,
             describe_protected_sessions(drained)
         ),
-        (Some(_) | None, Some(_) | None) => format!("waiting for \"{}\" to apply the fenced set", run.target_site),
+        (Some(_) | None, Some(_) | None) => format!("waiting for \"{}\" to apply the fenced GTID set", run.target_site),
     };
     Step::status(group, next)
 }
@@ -234,7 +234,7 @@ pub(super) fn handle_waiting_for_lag(
                 return Verdict::nothing();
             }
             let detail = format!(
-                "\"{}\" did not apply the fenced set within {}",
+                "\"{}\" did not apply the fenced GTID set within {}",
                 run.target_site, run.settings.max_lag_wait
             );
             Verdict::Write(roll_back(group, run, Reason::LagTimeout, &detail, now))
@@ -265,7 +265,7 @@ fn handle_caught_up(
     let extra = executed.subtract(&fenced);
     if !extra.is_empty() {
         let detail = format!(
-            "\"{}\" holds {} transactions outside the fenced set: {extra}",
+            "\"{}\" holds {} transactions outside the fenced GTID set: {extra}",
             run.target_site,
             extra.count()
         );
@@ -290,7 +290,7 @@ fn handle_caught_up(
     if next.phase != Phase::Promoting {
         next.promotion = Some(promotion_intent(&next, caught_up.target_server_uuid, now));
     }
-    let message = format!("\"{}\" applied the fenced set", run.target_site);
+    let message = format!("\"{}\" applied the fenced GTID set", run.target_site);
     let skipped = super::cache::record_skip(group, &mut next);
     let mut step = Step::status(group, next).event(EventReason::PlannedFailoverTargetCaughtUp, message);
     step.effects.extend(skipped);

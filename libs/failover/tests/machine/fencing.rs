@@ -131,7 +131,7 @@ fn a_fence_that_is_not_proven_fails() {
 #[test]
 fn the_drain_ends_either_way() {
     let ways = [
-        (Some(0), None, "apply the fenced set"),
+        (Some(0), None, "apply the fenced GTID set"),
         (Some(4), None, "4 connections remain on \"iad\""),
         (
             None,

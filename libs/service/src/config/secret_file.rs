@@ -207,11 +207,7 @@ mod tests {
             std::fs::write(&path, bytes).unwrap();
             let error = read(&path).unwrap_err();
             assert_eq!(error.to_string(), expected);
-            assert!(
-                error.suggested_fix().contains("UTF-8"),
-                "{}",
-                error.suggested_fix()
-            );
+            assert!(error.suggested_fix().contains("UTF-8"), "{}", error.suggested_fix());
         }
         std::fs::write(&path, "caf\u{e9}").unwrap();
         assert_eq!(read(&path).unwrap().expose(), "caf\u{e9}");

@@ -42,7 +42,7 @@ socket=/var/run/mysqld/mysqld.sock
 /// The layers of an image and its configuration.
 type Contents = (Vec<Layer>, Value);
 
-/// One public image.
+/// A locally built substitute for a public image.
 #[derive(Clone, Copy)]
 struct StandIn {
     name: &'static str,

@@ -1,4 +1,4 @@
-//! Discovery for one target; what has to hold is in the library.
+//! A cargo-fuzz target. The properties that it checks are in `libs/testing/fuzz/src`.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| bloodraven_fuzz::envelope(bytes));

@@ -104,10 +104,7 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
     let (code, said) =
         run_as_claimant(&stack, &["claim", "orders", "--kind", "restore", "--owner", "restorer"]).await?;
     assert_eq!(code, Some(1), "{said}");
-    assert!(
-        said.contains("upgrader") && said.contains("Update"),
-        "{said}"
-    );
+    assert!(said.contains("upgrader") && said.contains("Update"), "{said}");
     let (code, said) = run_as_claimant(
         &stack,
         &["release", "orders", "--kind", "update", "--owner", "restorer"],

@@ -42,10 +42,7 @@ async fn a_dead_cache_is_not_waited_for() -> TestResult {
     )
     .await?;
     let (code, said) = dry_run().await?;
-    assert!(
-        code == Some(0) && said.contains("onSyncTimeout: Proceed"),
-        "{said}"
-    );
+    assert!(code == Some(0) && said.contains("onSyncTimeout: Proceed"), "{said}");
     let run = fail_over_to(&stack, "pdx").await?;
     assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
