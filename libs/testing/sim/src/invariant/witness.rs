@@ -17,7 +17,7 @@ pub(crate) struct AcknowledgedWrite {
     pub(crate) by_hand: bool,
 }
 
-/// The history of a world that the invariant checks need.
+/// The past events of a simulation run, recorded for the invariant checks.
 #[derive(Debug, Default)]
 pub(crate) struct Witness {
     /// Sites that an administrator made writable manually, and when.
