@@ -11,7 +11,7 @@ use bloodraven_types::{Group, GroupKey, SiteName};
 /// The address of a site's cache. The adapter looks up the password from the group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CacheAddress {
-    /// The group, for the password.
+    /// The group whose cache password is used.
     pub group: GroupKey,
     /// The site, for messages.
     pub site: SiteName,

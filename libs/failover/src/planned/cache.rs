@@ -112,7 +112,7 @@ pub(super) fn handle_waiting_for_sync(
                 return Verdict::nothing();
             }
             let detail = format!(
-                "the target cache did not reach the offset within {}",
+                "the target cache did not reach the source cache's offset within {}",
                 settings.max_sync_wait
             );
             handle_failure(group, run, &failure(Reason::DragonflySyncTimeout, detail), now)

@@ -57,7 +57,7 @@ pub(crate) struct Witness {
     pub(crate) committed: BTreeMap<RunId, Revision>,
     /// The primary's state as the topology manager reports it to administrators.
     pub(crate) sight: Option<String>,
-    /// False beliefs held by mutants.
+    /// State that mutants rely on instead of reading the server.
     pub(crate) believes_fenced: bool,
     pub(crate) believes_open: bool,
     pub(crate) last_set: String,
