@@ -48,7 +48,7 @@ pub struct ClaimWatch {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimRefusal {
     /// A planned failover owns the sites.
-    #[error("planned failover {run_id} holds the claim since {} (phase {phase})", format_time(*.since))]
+    #[error("planned failover {run_id} has held the claim since {} (phase {phase})", format_time(*.since))]
     Planned {
         /// The run.
         run_id: RunId,
@@ -70,7 +70,7 @@ pub enum ClaimRefusal {
         since: Option<Timestamp>,
     },
     /// Another actor holds the claim.
-    #[error("{holder} holds the claim for {kind} since {}", format_time(*.since))]
+    #[error("{holder} has held the claim for {kind} since {}", format_time(*.since))]
     Other {
         /// The operation that the claim is for.
         kind: ClaimKind,

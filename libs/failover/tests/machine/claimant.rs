@@ -47,7 +47,7 @@ fn there_is_one_slot() {
                 let refused = result.unwrap_err();
                 assert_eq!(
                     refused.to_string(),
-                    format!("updater holds the claim for {kind} since {}", at(5))
+                    format!("updater has held the claim for {kind} since {}", at(5))
                 );
             }
         }
