@@ -86,12 +86,12 @@ pub enum PrimaryState {
     },
     /// The primary is lost, and a candidate responds.
     Lost(PrimaryLost),
-    /// No site accepts writes although every core site responds: the group is starting, or a run or an administrator
+    /// No site accepts writes although every required site responds: the group is starting, or a run or an administrator
     /// left a fence (interface: `NoPrimary`).
     NoPrimary,
-    /// No core site responds.
+    /// No `PrimaryCandidate` or `DisasterRecovery` site responds.
     TotalLoss,
-    /// More than one core site accepts writes.
+    /// More than one `PrimaryCandidate` accepts writes.
     SplitBrain(Vec<SiteName>),
     /// A site whose role never allows promotion accepts writes.
     ForeignWritable(Vec<SiteName>),
