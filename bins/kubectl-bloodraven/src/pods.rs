@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use bloodraven_prerequisites::Toleration;
+use bloodraven_types::taints::Toleration;
 use k8s_openapi::api::core::v1;
 use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};

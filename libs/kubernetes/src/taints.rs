@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_ports::{NodeTaints, PublicationError, TaintAction, TaintChange, TaintOutcome};
+use bloodraven_types::taints::{TAINT_EFFECT, TAINT_VALUE, format_taint_key};
 use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
@@ -25,10 +26,6 @@ use crate::pods::{format_selector, with_request_timeout};
 use crate::requests::patch_params;
 use crate::tolerations::list_intolerant_pods;
 
-/// Prefix of a group's taint key.
-const KEY_PREFIX: &str = "shipstream.io/db-readonly-";
-pub(crate) const TAINT_VALUE: &str = "true";
-pub(crate) const TAINT_EFFECT: &str = "NoExecute";
 /// Key of both the label on nodes tainted by Bloodraven and the annotation that lists the owners:
 /// `{"<namespace>/<group>": "<site>"}`.
 const OWNER_KEY: &str = "bloodraven.shipstream.io/db-readonly";
@@ -135,7 +132,7 @@ impl KubernetesTaints {
         nodes: Vec<SelectedNode>,
         sites: Option<&BTreeMap<SiteName, bool>>,
     ) -> TaintPlan {
-        let key = format!("{KEY_PREFIX}{}", group.key.name);
+        let key = format_taint_key(&group.key.name);
         let mut plan = TaintPlan::default();
         let pods = list_intolerant_pods(&self.client, group, &key).await;
         if let Err(failure) = &pods {
@@ -286,7 +283,7 @@ fn patch(group: &GroupKey, node: &DynamicObject, desired: &DesiredTaint) -> Opti
         }
         (true | false, site) => recorded.or_else(|| site.clone()),
     };
-    let key = format!("{KEY_PREFIX}{}", group.name);
+    let key = format_taint_key(&group.name);
     let text = |taint: &Value, field: &str| taint.get(field).and_then(Value::as_str).map(str::to_owned);
     let is_ours = |taint: &Value| {
         text(taint, "key").as_ref() == Some(&key) && text(taint, "effect").as_deref() == Some(TAINT_EFFECT)

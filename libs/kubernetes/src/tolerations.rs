@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
+use bloodraven_types::taints::{self, find_toleration};
 use bloodraven_types::{Group, SiteName, SiteSpec};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Toleration};
@@ -11,7 +12,6 @@ use kube::{Api, Client, ResourceExt};
 
 use crate::failure::Failure;
 use crate::pods::{format_selector, with_request_timeout};
-use crate::taints::{TAINT_EFFECT, TAINT_VALUE};
 
 /// A pod that the taint would evict, or keep from being scheduled.
 pub(crate) struct IntolerantPod {
@@ -80,17 +80,11 @@ fn check_pod(pod: &Pod, site: &SiteName, key: &str) -> Option<IntolerantPod> {
     })
 }
 
-/// Kubernetes uses the first toleration that matches a taint, and evicts the pod after its `tolerationSeconds`.
+/// Whether a pod with these tolerations may stay indefinitely on a node with the taint `key`.
 fn is_tolerated(tolerations: &[Toleration], key: &str) -> bool {
-    let is_empty_or = |field: Option<&str>, value: &str| field.is_none_or(|field| field.is_empty() || field == value);
-    let first_match = tolerations.iter().find(|toleration| {
-        let operator = toleration.operator.as_deref();
-        is_empty_or(toleration.key.as_deref(), key)
-            && is_empty_or(toleration.effect.as_deref(), TAINT_EFFECT)
-            && (operator == Some("Exists")
-                || is_empty_or(operator, "Equal") && toleration.value.as_deref() == Some(TAINT_VALUE))
-    });
-    first_match.is_some_and(|toleration| toleration.toleration_seconds.is_none())
+    // Both types have the JSON form of the Kubernetes API.
+    let converted = serde_json::to_value(tolerations).and_then(serde_json::from_value::<Vec<taints::Toleration>>);
+    converted.is_ok_and(|all| find_toleration(&all, key).is_some_and(|found| found.toleration_seconds.is_none()))
 }
 
 #[cfg(test)]

@@ -41,4 +41,4 @@ pub use product::{PRODUCT_QUERY, unsupported_reason};
 pub use role::{AccountSpec, Role};
 pub use sql::Sql;
 pub use survey::Survey;
-pub use taints::{PodTolerations, Toleration};
+pub use taints::PodTolerations;

@@ -36,6 +36,7 @@ pub mod runbook;
 pub mod schedule;
 pub mod scheduled_failover;
 pub mod sql;
+pub mod taints;
 pub mod time;
 pub mod tls;
 
