@@ -8,7 +8,7 @@ use bloodraven_types::names;
 use bloodraven_types::time::{ConfigDuration, Timestamp};
 use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 
-use crate::servers::args::{Doctor, Prepare};
+use crate::servers::args::{Access, Doctor, Prepare};
 
 /// Inspect and operate MySQL failover groups.
 #[derive(Debug, Parser)]
@@ -48,7 +48,8 @@ pub(crate) enum Verb {
     /// Restart the group's outdated MySQL and cache pods one at a time, and fail over before restarting the primary.
     ///
     /// A pod is outdated if its StatefulSet has changed since it started. Each replica must catch up before the next
-    /// one restarts. If the command is interrupted, run it again. Exit codes: 0 all pods are up to date, 1 refused or
+    /// one restarts. With --user or --secret, outdated guards are replaced at the end, which disconnects each replica's
+    /// clients once. If the command is interrupted, run it again. Exit codes: 0 all pods are up to date, 1 refused or
     /// timed out, 2 to 6 the failover did not succeed (as for promote), 64 usage error, 69 API server unreachable or
     /// request refused.
     Rollout(Rollout),
@@ -197,6 +198,8 @@ pub(crate) struct Rollout {
     /// Maximum time for one step, such as a restart and the catch-up that follows it.
     #[arg(long, value_parser = parse_duration, default_value = "10m")]
     pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) access: Access,
 }
 
 /// `cancel`.

@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use bloodraven_types::taints::Toleration;
+use k8s_openapi::api::apps;
 use k8s_openapi::api::core::v1;
 use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, ResourceExt as _};
@@ -20,6 +21,40 @@ pub(crate) struct Pod(DynamicObject);
 pub(crate) async fn list(server: &Server, namespace: &str, params: &ListParams) -> Result<Vec<Pod>, kube::Error> {
     let api = Api::namespaced_with(server.client(), namespace, &ApiResource::erase::<v1::Pod>(&()));
     Ok(api.list(params).await?.into_iter().map(Pod).collect())
+}
+
+/// A `StatefulSet` as returned by the API server.
+pub(crate) struct StatefulSet(DynamicObject);
+
+/// The `StatefulSet` objects of a namespace.
+pub(crate) async fn list_stateful_sets(server: &Server, namespace: &str) -> Result<Vec<StatefulSet>, kube::Error> {
+    let resource = ApiResource::erase::<apps::v1::StatefulSet>(&());
+    let api = Api::namespaced_with(server.client(), namespace, &resource);
+    Ok(api
+        .list(&ListParams::default())
+        .await?
+        .into_iter()
+        .map(StatefulSet)
+        .collect())
+}
+
+impl StatefulSet {
+    /// The object's name.
+    pub(crate) fn name(&self) -> String {
+        self.0.name_any()
+    }
+
+    /// Whether the pod has the name of one of its replicas, `<name>-<ordinal>`.
+    pub(crate) fn owns_pod(&self, pod: &str) -> bool {
+        pod.rsplit_once('-')
+            .is_some_and(|(name, ordinal)| name == self.name() && ordinal.parse::<u32>().is_ok())
+    }
+
+    /// Whether the `mysql-group` chart created it.
+    pub(crate) fn is_from_chart(&self) -> bool {
+        let chart = self.0.labels().get("helm.sh/chart");
+        chart.is_some_and(|chart| chart.starts_with("mysql-group-"))
+    }
 }
 
 impl Pod {

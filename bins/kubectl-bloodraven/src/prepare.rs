@@ -10,9 +10,10 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::planned::describe_unknown_site;
-use bloodraven_prerequisites::{Action, Finding, Need, Step, Survey, find_needs, steps};
+use bloodraven_prerequisites::{Action, Finding, Need, Sql, Step, Survey, find_guard_needs, find_needs, steps};
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
@@ -22,11 +23,13 @@ use crate::claim::release_if_held;
 use crate::clock;
 use crate::exit::{self, report_error};
 use crate::render;
-use crate::servers::args::Prepare;
+use crate::servers::args::{Access, Accounts, Prepare};
 use crate::servers::certificates;
 use crate::servers::connections::{Sites, connect_to_sites};
-use crate::servers::execute::{DISABLE_BINLOG, REFENCE_STATEMENTS, StepExecutor, UNFENCE_STATEMENTS};
-use crate::servers::passwords::{self, KnownAccounts};
+use crate::servers::execute::{
+    DISABLE_BINLOG, OFFLINE_STATEMENTS, ONLINE_STATEMENTS, REFENCE_STATEMENTS, StepExecutor, UNFENCE_STATEMENTS,
+};
+use crate::servers::passwords::{self, Credentials, KnownAccounts};
 
 /// How long to wait for the claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -108,26 +111,108 @@ async fn apply_plan(
     known: &KnownAccounts,
     plan: &[Step],
 ) -> anyhow::Result<Result<Vec<Need>, ClaimError>> {
+    if let Err(problem) = execute_under_claim(server, &options.group, options.watch, sites, known, plan).await? {
+        return Ok(Err(problem));
+    }
+    sites.try_accounts(group, &options.access, known).await?;
+    let survey = |sites: &Sites| survey_needs(group, sites, known, options);
+    await_remaining_needs(group, sites, known, survey).await.map(Ok)
+}
+
+/// Installs this release's guard on every server that lacks it, except those of paused sites, and returns the exit
+/// code.
+pub(crate) async fn update_guards(
+    server: &Server,
+    name: &str,
+    access: &Access,
+    login: &Credentials,
+) -> anyhow::Result<u8> {
+    let group = server.group(name).await?;
+    let known = passwords::resolve_accounts(server, &Accounts::default()).await?;
+    let mut sites = connect_to_sites(server, &group, access, login, &known).await?;
+    let is_included = |finding: &Finding| {
+        let site = finding.site.as_ref();
+        site.is_none_or(|site| group.status.active_site.as_ref() == Some(site) || !fitness::is_paused(&group, site))
+    };
+    sites.unread.retain(is_included);
+    if !sites.unread.is_empty() {
+        print!("{}", render::findings(&sites.unread));
+        return Ok(exit::NOT_STARTED);
+    }
+    let survey = |sites: &Sites| {
+        let mut needs = find_guard_needs(&Survey {
+            group: &group,
+            accounts: &known.accounts,
+            servers: &sites.facts,
+            refused: &sites.refused,
+            named_primary: None,
+            replication_tls: None,
+            is_managed: is_managed(&group),
+        });
+        needs.retain(|need| is_included(&need.finding));
+        needs
+    };
+    let found = survey(&sites);
+    let plan = steps(&found);
+    print_plan(&found, &plan);
+    if !plan.is_empty()
+        && let Err(problem) = execute_under_claim(server, name, Duration::ZERO, &mut sites, &known, &plan).await?
+    {
+        return Ok(report_error(
+            exit::NOT_STARTED,
+            &format!("no guard was changed: {problem}"),
+        ));
+    }
+    let left = await_remaining_needs(&group, &mut sites, &known, survey).await?;
+    if left.is_empty() {
+        println!("the guards are up to date");
+        return Ok(exit::SUCCESS);
+    }
+    Ok(report_remaining(&left))
+}
+
+/// Acquires the claim, executes the plan, and releases the claim even if a step fails.
+async fn execute_under_claim(
+    server: &Server,
+    name: &str,
+    watch: Duration,
+    sites: &mut Sites,
+    known: &KnownAccounts,
+    plan: &[Step],
+) -> anyhow::Result<Result<(), ClaimError>> {
     let claimant = Claimant {
         kind: ClaimKind::Bootstrap,
         owner: "kubectl-bloodraven-prepare".to_owned(),
         site: None,
         ttl: Some(CLAIM_TTL),
     };
-    if let Err(problem) = acquire_claim(server, &options.group, &claimant).await? {
+    if let Err(problem) = acquire_claim(server, name, &claimant).await? {
         return Ok(Err(problem));
     }
-    let done = execute_steps(server, options, &claimant, sites, known, plan).await;
-    release_if_held(server, &options.group, Kind::Bootstrap, &claimant).await?;
-    done?;
-    sites.try_accounts(group, &options.access, known).await?;
+    let executor = StepExecutor {
+        client: &mut sites.client,
+        passwords: &known.passwords,
+        watch,
+    };
+    let done = execute_steps(server, name, &claimant, executor, plan).await;
+    release_if_held(server, name, Kind::Bootstrap, &claimant).await?;
+    done.map(Ok)
+}
+
+/// Inspects the servers until `survey` finds no error or [`SETTLE_TIMEOUT`] has passed, and returns what it found last.
+async fn await_remaining_needs(
+    group: &Group,
+    sites: &mut Sites,
+    known: &KnownAccounts,
+    survey: impl Fn(&Sites) -> Vec<Need>,
+) -> anyhow::Result<Vec<Need>> {
     let started = Instant::now();
     loop {
         sites.refresh_facts(group, known).await?;
-        let left = survey_needs(group, sites, known, options);
+        let left = survey(sites);
         let is_error = |need: &Need| need.finding.severity == bloodraven_prerequisites::Severity::Error;
         if !left.iter().any(is_error) || started.elapsed() > SETTLE_TIMEOUT {
-            return Ok(Ok(left));
+            return Ok(left);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -196,20 +281,14 @@ fn render_step(number: u32, step: &Step) -> String {
             ", replicated from there to its replicas".to_owned(),
             statements.iter().map(|sql| sql.display_text()).collect(),
         ),
-        Action::RunUnfenced(statements) => {
-            let own = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-            let inner = statements.iter().map(|sql| sql.display_text()).collect();
-            (
-                ", temporarily writable for administrators only".to_owned(),
-                [
-                    own(&[DISABLE_BINLOG]),
-                    own(&UNFENCE_STATEMENTS),
-                    inner,
-                    own(&REFENCE_STATEMENTS),
-                ]
-                .concat(),
-            )
-        }
+        Action::RunUnfenced(statements) => (
+            ", temporarily writable for administrators only".to_owned(),
+            enclose_statements(&UNFENCE_STATEMENTS, statements, &REFENCE_STATEMENTS),
+        ),
+        Action::RunOffline(statements) => (
+            ", briefly offline: the replica's clients are disconnected once".to_owned(),
+            enclose_statements(&OFFLINE_STATEMENTS, statements, &ONLINE_STATEMENTS),
+        ),
         Action::WatchViolations => (
             ": watch for statements that violate GTID consistency".to_owned(),
             Vec::new(),
@@ -226,6 +305,15 @@ fn render_step(number: u32, step: &Step) -> String {
         text.push_str(&format!("      {};\n", line.replace('\n', "\n      ")));
     }
     text
+}
+
+/// The statements of a step that unfences a server, as they are shown.
+fn enclose_statements(open: &[&str], statements: &[Sql], close: &[&str]) -> Vec<String> {
+    let mut lines = vec![DISABLE_BINLOG.to_owned()];
+    lines.extend(open.iter().map(|text| (*text).to_owned()));
+    lines.extend(statements.iter().map(Sql::display_text));
+    lines.extend(close.iter().map(|text| (*text).to_owned()));
+    lines
 }
 
 /// Prints the remaining findings and returns the exit code.
@@ -258,30 +346,24 @@ fn ask_confirmation() -> anyhow::Result<bool> {
 
 async fn execute_steps(
     server: &Server,
-    options: &Prepare,
+    name: &str,
     claimant: &Claimant,
-    sites: &mut Sites,
-    known: &KnownAccounts,
+    mut executor: StepExecutor<'_>,
     plan: &[Step],
 ) -> anyhow::Result<()> {
-    let mut work = StepExecutor {
-        client: &mut sites.client,
-        passwords: &known.passwords,
-        watch: options.watch,
-    };
     println!();
     for (number, step) in (1_u32..).zip(plan) {
         println!("step {number} of {} at {}", plan.len(), step.site);
-        if let Err(problem) = acquire_claim(server, &options.group, claimant).await? {
+        if let Err(problem) = acquire_claim(server, name, claimant).await? {
             anyhow::bail!(
                 "stopped before step {number} because a failover or another operation holds the claim: {problem}"
             );
         }
         // Release the claim while watching: the step changes nothing and may take a day.
         if step.act == Action::WatchViolations {
-            release_if_held(server, &options.group, Kind::Bootstrap, claimant).await?;
+            release_if_held(server, name, Kind::Bootstrap, claimant).await?;
         }
-        let done = work.execute_step(step).await;
+        let done = executor.execute_step(step).await;
         done.with_context(|| {
             format!("step {number} failed; earlier steps remain applied, and running prepare again resumes from here")
         })?;

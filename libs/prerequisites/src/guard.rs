@@ -2,14 +2,15 @@
 //!
 //! A new guard knows of no lease, so it fences a writable server as soon as no sidecar holds the lock. It is therefore
 //! installed on the primary last, and only while a sidecar is running. On the other sites it is installed while
-//! `prepare` holds the lock and only administrators can write.
+//! only administrators can write: `prepare` holds the sidecar's lock or, if the sidecar is running, takes the server
+//! offline as for a clone.
 
 use bloodraven_types::SiteName;
 
 use crate::accounts;
 use crate::facts::Server;
 use crate::finding::Finding;
-use crate::plan::{Need, Stage};
+use crate::plan::{Action, Need, Stage, Step};
 use crate::sql::Sql;
 use crate::survey::{Propagation, View};
 use crate::variables::run;
@@ -24,7 +25,7 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
         return found;
     }
     let group = &view.survey.group.key.name;
-    found.extend(check_guard(view, site, server));
+    found.extend(find_guard_needs(view, site, server));
     if !server.has_sidecar {
         let detail =
             "no sidecar holds its lock on the server, so the site can neither keep the write lease nor be promoted";
@@ -41,6 +42,31 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
         found.push(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)));
     }
     found
+}
+
+/// Finds what installs or replaces the guard, or completes a replacement that was interrupted.
+pub(crate) fn find_guard_needs(
+    view: &View<'_>,
+    site: &SiteName,
+    server: &Server,
+) -> impl Iterator<Item = Need> + use<> {
+    check_guard(view, site, server)
+        .into_iter()
+        .chain(check_offline_mode(view, site, server))
+}
+
+/// Reports a fenced replica that is still offline. Fencing preserves `offline_mode`, so nothing else clears it after an
+/// interrupted [`Action::RunOffline`]. A persisted value is an administrator's choice.
+fn check_offline_mode(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
+    let is_persisted = server.persisted.get("offline_mode").is_some_and(|value| value == "ON");
+    if view.is_primary(site) || !server.is_fenced() || !server.is_on("offline_mode") || is_persisted {
+        return None;
+    }
+    let finding = Finding::warning("offline_mode is ON, so the replica refuses its clients").at_site(site);
+    // A clone that has started since the server was inspected needs `offline_mode`.
+    let clear =
+        Sql::new("SET GLOBAL offline_mode = @@GLOBAL.offline_mode AND IS_USED_LOCK('bloodraven.clone') IS NOT NULL");
+    Some(view.automatic(finding, vec![run(Stage::Settings, site, vec![clear])]))
 }
 
 fn check_guard(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
@@ -71,6 +97,14 @@ fn check_guard(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need
             return Some(Need::manual(finding.with_fix(fix)));
         }
         return Some(view.automatic(finding, vec![run(Stage::Guard, site, statements())]));
+    }
+    if !view.is_primary(site) && server.is_fenced() && server.has_sidecar {
+        let step = Step {
+            stage: Stage::Tables,
+            site: site.clone(),
+            act: Action::RunOffline(statements()),
+        };
+        return Some(view.automatic(finding, vec![step]));
     }
     Some(view.needs_table_write(finding, site, Stage::Tables, statements(), Propagation::Never))
 }

@@ -35,7 +35,7 @@ pub use finding::{Finding, Severity, worst_severity};
 pub use group::{
     LookupError, Objects, Pods, check_clock_skew, check_group as judge_group, check_server_certificates, expires_soon,
 };
-pub use needs::find_needs;
+pub use needs::{find_guard_needs, find_needs};
 pub use plan::{Action, Need, Stage, Step, steps};
 pub use product::{PRODUCT_QUERY, unsupported_reason};
 pub use role::{AccountSpec, Role};

@@ -24,3 +24,16 @@ pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
     }
     found
 }
+
+/// Finds only the needs of the servers' guards.
+pub fn find_guard_needs(survey: &Survey<'_>) -> Vec<Need> {
+    let primary = match survey.primary() {
+        Ok(primary) => Some(primary),
+        Err(finding) => return vec![Need::manual(finding)],
+    };
+    let view = View { survey, primary };
+    let servers = survey.servers.iter().filter(|_| view.has_lease());
+    servers
+        .flat_map(|(site, server)| guard::find_guard_needs(&view, site, server))
+        .collect()
+}

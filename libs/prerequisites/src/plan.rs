@@ -55,6 +55,9 @@ pub enum Action {
     /// Like `Run`, on a server that is or should be read-only. The server is made writable for administrators only, and
     /// fenced afterwards.
     RunUnfenced(Vec<Sql>),
+    /// Like `RunUnfenced`, on a fenced replica whose sidecar is running. The server is in `offline_mode` meanwhile,
+    /// which disconnects its clients.
+    RunOffline(Vec<Sql>),
     /// Executes statements with binary logging, so that the replicas apply them too.
     RunLogged(Vec<Sql>),
     /// Watches for statements that violate GTID consistency.

@@ -22,7 +22,8 @@ use crate::api::Server;
 use crate::args::{Kind, Output, Promote, Rollout};
 use crate::exit::{self, report_error};
 use crate::promote::{self, print_progress};
-use crate::{claim, clock};
+use crate::servers::passwords::{self, Credentials};
+use crate::{claim, clock, pods, prepare};
 
 /// How often the group and its pods are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,10 +68,12 @@ pub(crate) async fn run(server: &Server, options: &Rollout) -> anyhow::Result<u8
         let is_refused = matches!(first.step, Step::Refuse(_));
         return Ok(if is_refused { exit::NOT_STARTED } else { exit::SUCCESS });
     }
-    Box::pin(take_steps(server, options)).await
+    // Prompt for the password now, so that the rest runs unattended.
+    let login = passwords::administrator_credentials(server, &options.access).await?;
+    Box::pin(take_steps(server, options, login.as_ref())).await
 }
 
-async fn take_steps(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
+async fn take_steps(server: &Server, options: &Rollout, login: Option<&Credentials>) -> anyhow::Result<u8> {
     let start = Instant::now();
     let mut step_start = start;
     let mut proposal: Option<Proposal> = None;
@@ -100,10 +103,7 @@ async fn take_steps(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
                 }
             }
             Step::Refuse(reason) => return Ok(report_error(exit::NOT_STARTED, &stopped_message(options, reason))),
-            Step::Done => {
-                print_progress(start, &snapshot.step.to_string());
-                return Ok(exit::SUCCESS);
-            }
+            Step::Done => return Box::pin(complete_rollout(server, options, login, &snapshot, start)).await,
         };
         let Some(reason) = wait_reason else {
             if matches!(snapshot.step, Step::Restart(_)) {
@@ -125,6 +125,42 @@ async fn take_steps(server: &Server, options: &Rollout) -> anyhow::Result<u8> {
         proposal = earlier.or(Some(Proposal { snapshot, since }));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Updates the guards, or says how to. They come last, because a guard needs the sidecar of its own release.
+async fn complete_rollout(
+    server: &Server,
+    options: &Rollout,
+    login: Option<&Credentials>,
+    snapshot: &Snapshot,
+    start: Instant,
+) -> anyhow::Result<u8> {
+    let has_guards = snapshot.group.spec.write_lease.enabled;
+    if let Some(login) = login.filter(|_| has_guards) {
+        let code = prepare::update_guards(server, &options.group, &options.access, login).await?;
+        if code != exit::SUCCESS {
+            let problem = "the pods are up to date, but the guards are not; resolve that and run this command again";
+            return Ok(report_error(code, problem));
+        }
+    }
+    print_progress(start, &snapshot.step.to_string());
+    if has_guards && login.is_none() && !is_from_chart(server, &snapshot.members).await {
+        println!(
+            "the guards were not checked; after a Bloodraven upgrade, run: kubectl bloodraven rollout {} --user root",
+            options.group
+        );
+    }
+    Ok(exit::SUCCESS)
+}
+
+/// Whether all MySQL pods belong to the `mysql-group` chart, which installs the guard whenever a server starts.
+async fn is_from_chart(server: &Server, members: &[Member]) -> bool {
+    // The answer only suppresses a hint, so a failed request must not fail a completed rollout.
+    let sets = pods::list_stateful_sets(server, server.namespace())
+        .await
+        .unwrap_or_default();
+    let mut servers = members.iter().filter(|member| member.workload == Workload::Mysql);
+    servers.all(|member| sets.iter().any(|set| set.owns_pod(&member.pod) && set.is_from_chart()))
 }
 
 /// Deletes the pod under the claim. Returns the reason if it was not deleted.

@@ -179,7 +179,7 @@ impl Replication {
 }
 
 /// The accounts of the controllers, the replicas and the sidecars.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Group accounts (ROLE is controllers, replication or sidecar)")]
 pub(crate) struct Accounts {
     /// Secret with an account's credentials: the key password, and the key username unless the default name is used.

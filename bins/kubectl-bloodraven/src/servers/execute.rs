@@ -35,6 +35,19 @@ pub(crate) const UNFENCE_STATEMENTS: [&str; 3] = [
 /// Fences the server again and releases the lock.
 pub(crate) const REFENCE_STATEMENTS: [&str; 2] =
     ["SET GLOBAL super_read_only = ON", "DO RELEASE_LOCK('bloodraven.lease')"];
+/// Like [`UNFENCE_STATEMENTS`], while a sidecar holds its lock. The sidecar, the guard and the topology manager do not
+/// fence a server that has `read_only` and `offline_mode` on while the clone lock is held. The first statement refuses
+/// a server that has been promoted since the plan was made.
+pub(crate) const OFFLINE_STATEMENTS: [&str; 2] = [
+    "SELECT IF(@@GLOBAL.super_read_only, GET_LOCK('bloodraven.clone', 0), 0) AS taken",
+    "SET GLOBAL offline_mode = ON, GLOBAL super_read_only = OFF",
+];
+/// Fences the server again before it admits clients, and releases the clone lock.
+pub(crate) const ONLINE_STATEMENTS: [&str; 3] = [
+    "SET GLOBAL super_read_only = ON",
+    "SET GLOBAL offline_mode = OFF",
+    "DO RELEASE_LOCK('bloodraven.clone')",
+];
 /// Disables binary logging for the session, so that statements meant for one server are not replicated.
 pub(crate) const DISABLE_BINLOG: &str = "SET SESSION sql_log_bin = 0";
 const ENABLE_BINLOG: &str = "SET SESSION sql_log_bin = 1";
@@ -63,6 +76,7 @@ impl StepExecutor<'_> {
                 self.run_all(site, statements).await
             }
             Action::RunUnfenced(statements) => self.run_unfenced(site, statements).await,
+            Action::RunOffline(statements) => self.run_offline(site, statements).await,
             Action::WatchViolations => self.watch_violations(site).await,
             Action::AwaitNoAnonymous => self.await_no_anonymous_transactions(site).await,
             Action::AwaitApplied { source, channel } => self.await_applied(site, source, channel).await,
@@ -118,6 +132,29 @@ impl StepExecutor<'_> {
             bail!("a sidecar now holds its lock on {site}; run prepare again");
         }
         self.query(site, set_read_only).await?;
+        self.run_between(site, open, statements, &REFENCE_STATEMENTS).await
+    }
+
+    /// Executes statements on a replica whose sidecar is running. If the session is lost, so is the lock, and the
+    /// sidecar fences the server.
+    async fn run_offline(&mut self, site: &SiteName, statements: &[Sql]) -> anyhow::Result<()> {
+        let [lock, open] = OFFLINE_STATEMENTS;
+        self.query(site, DISABLE_BINLOG).await?;
+        let taken = self.query(site, lock).await?;
+        if value(&taken, "taken").as_deref() != Some("1") {
+            bail!("{site} is no longer read-only, or is being recloned; check kubectl bloodraven status");
+        }
+        self.run_between(site, open, statements, &ONLINE_STATEMENTS).await
+    }
+
+    /// Executes `open`, the statements and, even if one of those fails, `close`.
+    async fn run_between(
+        &mut self,
+        site: &SiteName,
+        open: &str,
+        statements: &[Sql],
+        close: &[&str],
+    ) -> anyhow::Result<()> {
         // A lost response does not show whether the server was unfenced, so fence it again in either case.
         let mut outcome = self.query(site, open).await.map(drop);
         for sql in statements {
@@ -126,10 +163,13 @@ impl StepExecutor<'_> {
             }
             outcome = self.run_with_unfence_retry(site, sql, open).await;
         }
-        for text in REFENCE_STATEMENTS {
+        for text in close {
             let closed = self.query(site, text).await;
             closed.with_context(|| {
-                format!("{site} may still be writable for administrators (but not for applications); run there: {text}")
+                format!(
+                    "{site} may still be writable for administrators (but not for applications); run there: {}",
+                    close.join("; ")
+                )
             })?;
         }
         outcome

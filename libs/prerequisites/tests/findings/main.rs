@@ -7,6 +7,7 @@
 
 mod commands;
 mod group;
+mod guards;
 mod needs;
 mod protection;
 mod world;

@@ -141,6 +141,7 @@ impl World {
             let (kind, statements) = match &step.act {
                 Action::Run(statements) => ("run", statements.as_slice()),
                 Action::RunUnfenced(statements) => ("opened", statements.as_slice()),
+                Action::RunOffline(statements) => ("offline", statements.as_slice()),
                 Action::RunLogged(statements) => ("logged", statements.as_slice()),
                 Action::WatchViolations => ("watch", &[][..]),
                 Action::AwaitNoAnonymous => ("no anonymous", &[][..]),

@@ -108,6 +108,8 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
 
     let doctor = [&["doctor", "orders"][..], &login, &accounts].concat();
     wait_for_clean_doctor(&stack, &doctor).await?;
+    guards_are_replaced_while_sidecars_run(&stack, &prepare).await?;
+    wait_for_clean_doctor(&stack, &doctor).await?;
     as_root(
         &stack,
         "iad",
@@ -129,6 +131,54 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
     an_emergency_promotes(&stack).await?;
     stack.down().await?;
     Ok(())
+}
+
+/// With the sidecars running, `prepare` replaces a replica's outdated guard and completes an interrupted replacement.
+/// The replicas end up fenced and online, with no new transactions.
+async fn guards_are_replaced_while_sidecars_run(stack: &Stack, prepare: &[&str]) -> TestResult {
+    const DROP_GUARD: [&str; 4] = [
+        "SET SESSION sql_log_bin = 0",
+        "DO GET_LOCK('bloodraven.clone', 0)",
+        "SET GLOBAL offline_mode = ON, GLOBAL super_read_only = OFF",
+        "DROP EVENT bloodraven.lease_guard",
+    ];
+    const INSTALL_OTHER_GUARD: [&str; 3] = [
+        "CREATE EVENT bloodraven.lease_guard ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY DO SET @unused = 1",
+        "SET GLOBAL super_read_only = ON",
+        "SET GLOBAL offline_mode = OFF",
+    ];
+    as_root(stack, "pdx", &[&DROP_GUARD[..], &INSTALL_OTHER_GUARD[..]].concat()).await?;
+    // This session ends as an interrupted `prepare` would, with the server unfenced and without a guard.
+    as_root(stack, "ord", &DROP_GUARD).await?;
+    eventually("a fence after the interruption", SETTLE_TIMEOUT, async || {
+        let (is_fenced, _, _) = read_replica_state(stack, "ord").await?;
+        Ok(is_fenced.then_some(()))
+    })
+    .await?;
+    let (code, said) = plugin(stack, prepare).await?;
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("pdx: the guard is from another release"), "{said}");
+    assert!(said.contains("ord: the guard is not installed"), "{said}");
+    assert_eq!(said.matches("clients are disconnected once").count(), 2, "{said}");
+    for site in ["pdx", "ord"] {
+        assert_eq!(read_replica_state(stack, site).await?, (true, false, false), "{site}");
+    }
+
+    // An interruption after the last write leaves only `offline_mode` behind.
+    as_root(stack, "ord", &["SET GLOBAL offline_mode = ON"]).await?;
+    let (code, said) = plugin(stack, prepare).await?;
+    assert!(code == Some(0) && said.contains("ord: offline_mode is ON"), "{said}");
+    assert_eq!(read_replica_state(stack, "ord").await?, (true, false, false));
+    Ok(())
+}
+
+/// Whether the server is fenced, is offline, and has transactions of its own.
+async fn read_replica_state(stack: &Stack, site: &str) -> TestResult<(bool, bool, bool)> {
+    const QUERY: &str = "SELECT @@GLOBAL.super_read_only, @@GLOBAL.offline_mode, \
+                         LOCATE(@@server_uuid, @@GLOBAL.gtid_executed) > 0";
+    let mut root = stack.lab().mysql(site).await?;
+    let state: Option<(bool, bool, bool)> = root.query_first(QUERY).await?;
+    Ok(state.ok_or("the query returned no row")?)
 }
 
 /// An Event, `explain`, and `doctor` without credentials report a replica's dead sidecar until it is back.
