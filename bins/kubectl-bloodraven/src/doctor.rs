@@ -30,6 +30,7 @@ use crate::render;
 use crate::servers::args::Doctor;
 use crate::servers::connections::connect_to_sites;
 use crate::servers::passwords;
+use crate::servers::restarts::check_restarts;
 
 /// The timeout for a DNS lookup.
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,6 +43,7 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
     let mut found = check_servers(server, &group, options).await?;
     let objects = read_related_objects(server, &group).await;
     found.extend(judge_group(&group, &objects, clock::now()));
+    found.extend(check_restarts(server, &group).await);
     let found = sort_by_severity(found);
     match options.output {
         Output::Table | Output::Wide => print!("{}", render::findings(&found)),

@@ -3,6 +3,7 @@
 //! Pods are read as JSON. The full type pulls in several hundred others, whose deserializers would be compiled into
 //! each binary.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bloodraven_types::taints::Toleration;
@@ -13,6 +14,9 @@ use kube::{Api, ResourceExt as _};
 use serde_json::Value;
 
 use crate::api::Server;
+
+/// The default of `terminationGracePeriodSeconds` in Kubernetes.
+const DEFAULT_GRACE_PERIOD_SECONDS: u64 = 30;
 
 /// A pod as returned by the API server.
 pub(crate) struct Pod(DynamicObject);
@@ -48,6 +52,12 @@ impl StatefulSet {
     pub(crate) fn owns_pod(&self, pod: &str) -> bool {
         pod.rsplit_once('-')
             .is_some_and(|(name, ordinal)| name == self.name() && ordinal.parse::<u32>().is_ok())
+    }
+
+    /// Whether a change of the pod template restarts nothing.
+    pub(crate) fn updates_on_delete(&self) -> bool {
+        let strategy = self.0.data.pointer("/spec/updateStrategy/type");
+        strategy.is_some_and(|strategy| strategy == "OnDelete")
     }
 
     /// Whether the `mysql-group` chart created it.
@@ -104,14 +114,44 @@ impl Pod {
         entries.filter_map(|entry| serde_json::from_value(entry).ok()).collect()
     }
 
-    /// The port entries of all containers, including native sidecars.
+    /// Whether a regular container has a `preStop` hook that requests this path. The hook of a native sidecar runs too
+    /// late to delay the other containers.
+    pub(crate) fn has_pre_stop_hook(&self, path: &str) -> bool {
+        let containers = items(&self.0.data, "/spec/containers");
+        let mut hooks = containers.filter_map(|container| container.pointer("/lifecycle/preStop"));
+        hooks.any(|hook| requests_path(hook, path))
+    }
+
+    /// Whether a container has a readiness probe that requests this path.
+    pub(crate) fn has_readiness_probe(&self, path: &str) -> bool {
+        let mut probes = self
+            .containers()
+            .filter_map(|container| container.get("readinessProbe"));
+        probes.any(|probe| requests_path(probe, path))
+    }
+
+    /// The pod's `terminationGracePeriodSeconds`.
+    pub(crate) fn grace_period_seconds(&self) -> u64 {
+        let seconds = self.0.data.pointer("/spec/terminationGracePeriodSeconds");
+        seconds.and_then(Value::as_u64).unwrap_or(DEFAULT_GRACE_PERIOD_SECONDS)
+    }
+
+    /// All containers, including native sidecars.
+    fn containers(&self) -> impl Iterator<Item = &Value> {
+        items(&self.0.data, "/spec/containers").chain(items(&self.0.data, "/spec/initContainers"))
+    }
+
     fn ports(&self) -> impl Iterator<Item = &Value> {
-        let containers = items(&self.0.data, "/spec/containers").chain(items(&self.0.data, "/spec/initContainers"));
-        containers.flat_map(|container| items(container, "/ports"))
+        self.containers().flat_map(|container| items(container, "/ports"))
     }
 
     fn has_field(&self, pointer: &str, expected: &str) -> bool {
         self.0.data.pointer(pointer).is_some_and(|value| value == expected)
+    }
+
+    /// The pod's labels.
+    pub(crate) fn labels(&self) -> &BTreeMap<String, String> {
+        self.0.labels()
     }
 
     /// The value of a label.
@@ -167,6 +207,12 @@ impl Pod {
             words.any(|word| word.ends_with(program))
         })
     }
+}
+
+/// Whether a hook or a probe requests `path`, by `httpGet` or in a command such as `curl`.
+fn requests_path(handler: &Value, path: &str) -> bool {
+    let words = items(handler, "/exec/command").chain(handler.pointer("/httpGet/path"));
+    words.filter_map(Value::as_str).any(|word| word.contains(path))
 }
 
 /// The items of a list, which the API server leaves out when it is empty.

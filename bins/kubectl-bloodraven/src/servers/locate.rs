@@ -69,6 +69,25 @@ pub(super) async fn locate_server(server: &Server, group: &Group, site: &SiteSpe
     Ok(None)
 }
 
+/// Finds the Service that a site's host names. `None` if the host is not the name of a Service in this cluster.
+pub(super) async fn find_service(
+    server: &Server,
+    group: &Group,
+    site: &SiteSpec,
+) -> Result<Option<DynamicObject>, kube::Error> {
+    let host = normalize_host(&site.host);
+    for address in parse_host(group, &host) {
+        // A Service selects only pods of its own namespace, and the sites' pods are in the group's.
+        if let ClusterAddress::Service { namespace, name, .. } = address
+            && namespace == group.key.namespace
+            && let Some(service) = services(server, namespace).get_opt(name).await?
+        {
+            return Ok(Some(service));
+        }
+    }
+    Ok(None)
+}
+
 /// Removes the brackets of an IPv6 address and the trailing dot of a name, and converts to lowercase.
 pub(super) fn normalize_host(host: &str) -> String {
     host.trim_matches(['[', ']', '.']).to_ascii_lowercase()

@@ -14,5 +14,6 @@ pub(crate) mod execute;
 mod forward;
 mod locate;
 pub(crate) mod passwords;
+pub(crate) mod restarts;
 mod route;
 mod trust;

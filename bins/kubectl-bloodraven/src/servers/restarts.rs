@@ -1,0 +1,201 @@
+//! Checks that a site's pod can restart without an emergency failover, and becomes ready again afterwards.
+
+use bloodraven_failover::durability;
+use bloodraven_prerequisites::Finding;
+use bloodraven_types::Group;
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::pods::is_mysql_pod;
+use kube::ResourceExt as _;
+use kube::api::ListParams;
+use serde_json::Value;
+
+use super::locate::find_service;
+use crate::api::Server;
+use crate::failure::root_cause;
+use crate::pods::{self, Pod};
+
+/// How long the sidecar's `/prestop` endpoint waits for the primary to move.
+const PRE_STOP_TIMEOUT_SECONDS: u64 = 60;
+
+/// Checks the MySQL pods, their `StatefulSet` objects and Services, and the semi-sync acknowledgements.
+pub(crate) async fn check_restarts(server: &Server, group: &Group) -> Vec<Finding> {
+    let mut found: Vec<Finding> = check_acknowledgers(group).into_iter().collect();
+    // `doctor` already reports pods that it cannot list.
+    let listed = pods::list(server, &group.key.namespace, &ListParams::default()).await;
+    let listed = listed.unwrap_or_default();
+    let mut members: Vec<(&SiteSpec, &Pod)> = Vec::new();
+    for site in &group.spec.sites {
+        let own = listed.iter().filter(|pod| is_mysql_pod(group, site, pod.labels()));
+        members.extend(own.map(|pod| (site, pod)));
+    }
+    if members.is_empty() {
+        return found;
+    }
+    let sets = match pods::list_stateful_sets(server, &group.key.namespace).await {
+        Ok(sets) => sets,
+        Err(error) => {
+            found.push(Finding::note(format!(
+                "not checked: the sites' StatefulSets ({})",
+                root_cause(&error)
+            )));
+            Vec::new()
+        }
+    };
+    for (site, pod) in members {
+        let mut own: Vec<Finding> = check_termination(group, pod).into_iter().collect();
+        let set = sets.iter().find(|set| set.owns_pod(&pod.name()));
+        let rolling = set.filter(|set| !set.updates_on_delete());
+        own.extend(rolling.map(|set| report_rolling_update(&set.name())));
+        if pod.has_readiness_probe("/available") {
+            own.extend(check_service(server, group, site).await);
+        }
+        found.extend(own.into_iter().map(|finding| finding.at_site(&site.name)));
+    }
+    found
+}
+
+fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
+    let (name, seconds) = (pod.name(), pod.grace_period_seconds());
+    let (problem, change) = if !pod.has_pre_stop_hook("/prestop") {
+        (
+            "has no preStop hook for /prestop".to_owned(),
+            "upgrade the mysql-group chart, or apply the current k8s/examples/sidecar.yaml".to_owned(),
+        )
+    } else if seconds <= PRE_STOP_TIMEOUT_SECONDS {
+        (
+            format!("has a termination grace period of only {seconds} s"),
+            format!(
+                "set terminationGracePeriodSeconds to {PRE_STOP_TIMEOUT_SECONDS} plus the time that mysqld needs to shut down"
+            ),
+        )
+    } else {
+        return None;
+    };
+    let detail =
+        format!("pod {name} {problem}, so evicting it while it is the primary can cause an emergency failover");
+    Some(Finding::warning(detail).with_fix(format!("{change}; then kubectl bloodraven rollout {}", group.key.name)))
+}
+
+fn report_rolling_update(name: &str) -> Finding {
+    let detail = format!(
+        "StatefulSet {name} does not use updateStrategy OnDelete, so a change restarts its server regardless of the \
+         other sites"
+    );
+    let patch = r#"{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}"#;
+    Finding::warning(detail).with_fix(format!("kubectl patch statefulset {name} --patch '{patch}'"))
+}
+
+/// A pod becomes ready only after the controllers have reached it, which they do through this Service.
+async fn check_service(server: &Server, group: &Group, site: &SiteSpec) -> Option<Finding> {
+    let service = match find_service(server, group, site).await {
+        Ok(service) => service?,
+        Err(error) => {
+            return Some(Finding::note(format!(
+                "not checked: the site's Service ({})",
+                root_cause(&error)
+            )));
+        }
+    };
+    // Readiness does not affect a Service without a selector.
+    service.data.pointer("/spec/selector")?;
+    if service.data.pointer("/spec/publishNotReadyAddresses") == Some(&Value::Bool(true)) {
+        return None;
+    }
+    let name = service.name_any();
+    let detail = format!(
+        "Service {name} lacks publishNotReadyAddresses, so once the pod is not ready the controllers cannot reach it, \
+         and it never becomes ready again"
+    );
+    let patch = r#"{"spec":{"publishNotReadyAddresses":true}}"#;
+    Some(Finding::error(detail).with_fix(format!("kubectl patch service {name} --patch '{patch}'")))
+}
+
+fn check_acknowledgers(group: &Group) -> Option<Finding> {
+    let sites = group.spec.sites.iter().map(|site| &site.name);
+    let needed: Vec<&str> = sites
+        .filter(|site| durability::is_acknowledging(group, site) && durability::lacks_ackers_without(group, site))
+        .map(|site| site.as_str())
+        .collect();
+    (!needed.is_empty()).then(|| {
+        let detail = format!(
+            "commits wait while {} restarts, because too few other sites acknowledge them (spec.semiSync.waitCount is {})",
+            needed.join(" or "),
+            group.spec.semi_sync.wait_count
+        );
+        Finding::note(detail).with_fix(format!("add a site or, before maintenance, {}", durability::async_advice(group)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bloodraven_prerequisites::Severity;
+    use serde_json::json;
+
+    use super::*;
+    use crate::api_server::api_server;
+    use crate::fixture::Fixture;
+
+    /// A pod, `StatefulSet` and Service as in the examples have no finding, and each deviation has exactly one.
+    #[tokio::test]
+    async fn each_unsafe_setting_is_reported() {
+        let group = Fixture::idle().group();
+        let labels = json!({
+            "app.kubernetes.io/name": "mysql", "app.kubernetes.io/instance": "orders", "shipstream.io/site": "iad",
+        });
+        for (hook, seconds, strategy, is_published, expected) in [
+            ("/prestop", 120, "OnDelete", true, None),
+            (
+                "/other",
+                120,
+                "OnDelete",
+                true,
+                Some((Severity::Warning, "no preStop hook")),
+            ),
+            ("/prestop", 60, "OnDelete", true, Some((Severity::Warning, "only 60 s"))),
+            (
+                "/prestop",
+                120,
+                "RollingUpdate",
+                true,
+                Some((Severity::Warning, "OnDelete")),
+            ),
+            (
+                "/prestop",
+                120,
+                "OnDelete",
+                false,
+                Some((Severity::Error, "publishNotReadyAddresses")),
+            ),
+        ] {
+            let spec = json!({
+                "terminationGracePeriodSeconds": seconds,
+                "containers": [{ "lifecycle": { "preStop": { "httpGet": { "path": hook } } } }],
+                "initContainers": [{ "readinessProbe": { "httpGet": { "path": "/available" } } }],
+            });
+            let pod = json!({ "metadata": { "name": "db-0", "labels": labels }, "spec": spec });
+            let set = json!({ "metadata": { "name": "db" }, "spec": { "updateStrategy": { "type": strategy } } });
+            let service = json!({
+                "metadata": { "name": "mysql-orders-iad-internal" },
+                "spec": { "selector": labels, "publishNotReadyAddresses": is_published },
+            });
+            let list = |item: Value| json!({ "apiVersion": "v1", "kind": "List", "metadata": {}, "items": [item] });
+            let server = api_server(vec![
+                ("GET /api/v1/namespaces/default/pods", list(pod)),
+                ("GET /apis/apps/v1/namespaces/default/statefulsets", list(set)),
+                (
+                    "GET /api/v1/namespaces/default/services/mysql-orders-iad-internal",
+                    service,
+                ),
+            ])
+            .await;
+            let found = check_restarts(&server, &group).await;
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+            if let Some((severity, detail)) = expected {
+                assert!(
+                    found[0].severity == severity && found[0].detail.contains(detail),
+                    "{found:?}"
+                );
+            }
+        }
+    }
+}
