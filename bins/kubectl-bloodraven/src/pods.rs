@@ -78,6 +78,11 @@ impl Pod {
         !self.is_terminating() && self.has_field("/status/phase", "Running")
     }
 
+    /// Whether the pod has been assigned to a node.
+    pub(crate) fn is_scheduled(&self) -> bool {
+        self.0.data.pointer("/spec/nodeName").is_some()
+    }
+
     /// Whether the pod has this IP address.
     pub(crate) fn has_ip(&self, address: IpAddr) -> bool {
         let mut own = items(&self.0.data, "/status/podIPs").filter_map(|entry| entry.get("ip")?.as_str()?.parse().ok());

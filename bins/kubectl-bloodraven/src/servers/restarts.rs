@@ -55,6 +55,10 @@ pub(crate) async fn check_restarts(server: &Server, group: &Group) -> Vec<Findin
 }
 
 fn check_termination(group: &Group, pod: &Pod) -> Option<Finding> {
+    // A pod without a node has no server to shut down.
+    if !pod.is_scheduled() {
+        return None;
+    }
     let (name, seconds) = (pod.name(), pod.grace_period_seconds());
     let (problem, change) = if !pod.has_pre_stop_hook("/prestop") {
         (
@@ -168,6 +172,7 @@ mod tests {
             ),
         ] {
             let spec = json!({
+                "nodeName": "east",
                 "terminationGracePeriodSeconds": seconds,
                 "containers": [{ "lifecycle": { "preStop": { "httpGet": { "path": hook } } } }],
                 "initContainers": [{ "readinessProbe": { "httpGet": { "path": "/available" } } }],
