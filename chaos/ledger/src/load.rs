@@ -158,8 +158,8 @@ impl Reader {
             },
         )?;
         for row in rows {
-            let sent = self.to_timeline(&row.run_id, row.sent)?;
-            let ended = self.to_timeline(&row.run_id, row.ended)?;
+            let sent = self.place_on_timeline(&row.run_id, row.sent)?;
+            let ended = self.place_on_timeline(&row.run_id, row.ended)?;
             let place = (row.run_id, row.session);
             let Some((session, server)) = sessions.get(&place).cloned() else {
                 return Err(self.invalid_value_error("attempt.session", format!("{}/{}", place.0, place.1)));
@@ -213,14 +213,14 @@ impl Reader {
             },
         )?;
         for (run_id, at, code, message) in rows {
-            let at = self.to_timeline(&run_id, at)?;
+            let at = self.place_on_timeline(&run_id, at)?;
             self.history.connect_failures.push(ConnectFailure { at, code, message });
         }
         Ok(())
     }
 
     /// Converts a run's monotonic time to the ledger's timeline, and updates the run's `last_seen`.
-    fn to_timeline(&mut self, run_id: &str, monotonic: i64) -> Result<MonotonicTime, LedgerError> {
+    fn place_on_timeline(&mut self, run_id: &str, monotonic: i64) -> Result<MonotonicTime, LedgerError> {
         let Some((index, started)) = self.starts.get(run_id).copied() else {
             return Err(self.invalid_value_error("run_id", run_id.to_owned()));
         };
