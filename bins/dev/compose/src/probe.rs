@@ -134,6 +134,6 @@ mod tests {
             assert_eq!(own_arguments(arguments.iter().cloned()), arguments);
             understood += 1;
         }
-        assert_eq!(understood, 3, "etcd, the API server and NATS have one each");
+        assert_eq!(understood, 4, "etcd, the API server, NATS and the components have one each");
     }
 }
