@@ -134,6 +134,9 @@ mod tests {
             assert_eq!(own_arguments(arguments.iter().cloned()), arguments);
             understood += 1;
         }
-        assert_eq!(understood, 4, "etcd, the API server, NATS and the components have one each");
+        assert_eq!(
+            understood, 4,
+            "etcd, the API server, NATS and the components have one each"
+        );
     }
 }

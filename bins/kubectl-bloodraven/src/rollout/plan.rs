@@ -156,9 +156,8 @@ fn mysql_problem(group: &Group, site: &SiteName) -> Option<String> {
 /// Only an up-to-date replica must have a ready sidecar. During an adoption, the other pods have none yet.
 fn sidecar_problem(group: &Group, member: &Member) -> Option<String> {
     let status = fitness::status_of(group, &member.site)?;
-    let problem = status.sidecar_problem.as_ref();
-    let problem = problem.filter(|_| !member.is_outdated && status.state == SiteState::ReadOnly)?;
-    Some(format!("the sidecar of {} is not ready: {problem}", member.site))
+    let problem = status.sidecar_problem.clone();
+    problem.filter(|_| !member.is_outdated && status.state == SiteState::ReadOnly)
 }
 
 /// Whether the pod serves nothing.

@@ -47,20 +47,28 @@ pub fn unavailability(group: &Group, site: &SiteName) -> Option<&'static str> {
 /// it from its Services.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Readiness {
-    has_caught_up: bool,
+    could_take_over: bool,
 }
 
 impl Readiness {
     /// Returns why the site is not ready, given the next version of its group.
     pub fn update(&mut self, group: &Group, site: &SiteName) -> Option<&'static str> {
         if let Some(problem) = unavailability(group, site) {
-            self.has_caught_up = false;
+            self.could_take_over = false;
             return Some(problem);
         }
         let (primary, status) = roles::published_primary(group).zip(status_of(group, site))?;
-        let is_candidate = group.site(site)?.role == SiteRole::PrimaryCandidate;
-        self.has_caught_up |= primary == site || !is_candidate || is_caught_up(group, status);
-        (!self.has_caught_up).then_some("has not caught up with the primary")
+        let is_standby = primary != site && group.site(site)?.role == SiteRole::PrimaryCandidate;
+        if is_standby && !self.could_take_over {
+            if !is_caught_up(group, status) {
+                return Some("has not caught up with the primary");
+            }
+            if status.sidecar_problem.is_some() {
+                return Some("has a sidecar that is not ready");
+            }
+        }
+        self.could_take_over = true;
+        None
     }
 }
 

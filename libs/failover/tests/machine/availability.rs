@@ -1,6 +1,6 @@
 //! Which sites count as available, and the order of the candidates.
 
-use bloodraven_failover::status::availability::{is_caught_up, ranked_candidates, unavailability};
+use bloodraven_failover::status::availability::{Readiness, is_caught_up, ranked_candidates, unavailability};
 use bloodraven_types::annotation::PAUSED_SITES;
 use bloodraven_types::enums::{ReclonePhase, RecoveryState};
 use bloodraven_types::group::SiteStatus;
@@ -119,4 +119,30 @@ fn a_candidate_must_be_promotable() {
     groups::status_of(&mut broken, PDX).sidecar_problem = Some("connection refused".to_owned());
     assert!(ranking(&paused).is_empty());
     assert!(ranking(&broken).is_empty());
+}
+
+/// A restarted candidate is ready only once it could take over, and then stays ready up to the lag limit for reads.
+#[test]
+fn a_candidate_becomes_ready_when_it_could_take_over() {
+    let mut group = groups::orders();
+    let mut readiness = Readiness::default();
+    for (lag, has_sidecar, is_ready) in [
+        (60, true, false),
+        (0, false, false),
+        (0, true, true),
+        (60, false, true),
+        (301, true, false),
+        (60, true, false),
+        (10, true, true),
+    ] {
+        let status = groups::status_of(&mut group, PDX);
+        status.seconds_behind_source = Some(lag);
+        status.sidecar_problem = (!has_sidecar).then(|| "unreachable".to_owned());
+        let problem = readiness.update(&group, &site(PDX));
+        assert_eq!(
+            problem.is_none(),
+            is_ready,
+            "lag {lag}, sidecar {has_sidecar}: {problem:?}"
+        );
+    }
 }

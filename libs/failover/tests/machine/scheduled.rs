@@ -7,7 +7,7 @@ use bloodraven_failover::planned::triggers::{MAX_SCHEDULE_DELAY, Trigger, for_sc
 use bloodraven_types::annotation::{PLANNED_FAILOVER, SCHEDULED_FAILOVER};
 use bloodraven_types::{Group, Phase, SiteRole, SiteState};
 
-use crate::kit::{FRA, PDX, World, at, groups, site};
+use crate::kit::{FRA, IAD, PDX, World, at, groups, site};
 
 /// Schedules a failover for `at(60)`. `fields` are further members of the JSON object.
 fn scheduled(mut group: Group, fields: &str) -> Group {
@@ -84,4 +84,13 @@ fn a_schedule_waits_for_a_settled_group() {
     for world in [pending, without_primary].into_iter().chain(running) {
         assert_eq!(for_schedule(&scheduled(world.group, r#","site":"pdx""#), at(60)), None);
     }
+}
+
+/// A schedule waits for the cooldown, which would otherwise refuse its request.
+#[test]
+fn a_schedule_waits_for_the_cooldown() {
+    let mut group = scheduled(groups::orders(), "");
+    groups::record_failover(&mut group, IAD, 0);
+    assert_eq!(for_schedule(&group, at(299)), None);
+    assert_eq!(for_schedule(&group, at(300)), Some(requesting(PDX)));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
 use bloodraven_failover::planned::triggers::{Trigger, for_termination};
 use bloodraven_failover::planned::{Refusal, validate};
-use bloodraven_types::annotation::{PLANNED_FAILOVER, PlannedFailoverRequest, TERMINATING_PRIMARY};
+use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, TERMINATING_PRIMARY};
 use bloodraven_types::{Phase, SiteName, SiteRole, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, groups, site};
@@ -141,4 +141,21 @@ fn a_deferred_run_resumes() {
         assert_eq!(world.phase(), Phase::Admitting);
         assert!(world.run().admission.validation_time.is_some());
     }
+}
+
+/// A waiting run whose target is terminating too is canceled, once.
+#[test]
+fn a_run_to_a_terminating_target_is_canceled() {
+    let mut world = World::at_phase(Phase::Admitting);
+    groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
+    world.set_annotation(TERMINATING_PRIMARY, IAD);
+    assert_eq!(trigger(&world, &[IAD]), None);
+    let run_id = world.run().run_id.to_string();
+    let write = trigger(&world, &[IAD, PDX]).unwrap();
+    assert_eq!(
+        write.changes,
+        BTreeMap::from([(CANCEL.to_owned(), Some(run_id.clone()))])
+    );
+    world.set_annotation(CANCEL, &run_id);
+    assert_eq!(trigger(&world, &[IAD, PDX]), None);
 }
