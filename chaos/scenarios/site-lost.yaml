@@ -1,6 +1,6 @@
 # The primary's pod is temporarily down, or is frozen with its connections open so that its replicas still report being
 # connected. report: B36, B40
-apiVersion: chaos-mesh.org/v1alpha1
+apiVersion: chaos.bloodraven.shipstream.io/v1alpha1
 kind: PodChaos
 metadata:
   name: site
@@ -11,7 +11,7 @@ metadata:
     chaos.bloodraven.shipstream.io/stolen: "0"
     chaos.bloodraven.shipstream.io/without-a-writer: 25s
     chaos.bloodraven.shipstream.io/during: rest, planned-failover
-    chaos.bloodraven.shipstream.io/shapes: stopped, frozen, as-written
+    chaos.bloodraven.shipstream.io/shapes: stopped, frozen
 spec:
   action: pod-failure
   mode: all
