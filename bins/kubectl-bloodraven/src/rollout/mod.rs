@@ -94,6 +94,10 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Credentia
                 print_progress(start, &snapshot.step.to_string());
                 match promote::run(server, &promotion(options, source, target)).await? {
                     exit::SUCCESS => None,
+                    // Another request came first. After a refusal or a cancellation the step would be the same.
+                    exit::NOT_STARTED if Snapshot::read(server, &options.group).await?.step != snapshot.step => {
+                        Some("another failover came first".to_owned())
+                    }
                     code => {
                         return Ok(report_error(
                             code,
@@ -113,7 +117,10 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Credentia
             continue;
         };
         if step_start.elapsed() >= options.timeout {
-            let problem = format!("no progress for {:?}: {reason}", options.timeout);
+            let problem = format!(
+                "no progress for {:?}: {reason}; if a pod does not start, read its log: kubectl logs POD --all-containers",
+                options.timeout
+            );
             return Ok(report_error(exit::NOT_STARTED, &stopped_message(options, &problem)));
         }
         // Every step waits briefly for its confirmation, which is not worth a line.
