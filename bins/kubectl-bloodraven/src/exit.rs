@@ -1,4 +1,4 @@
-//! General exit codes. [`crate::ending::Ending::exit_code`] has those for the outcomes of a run.
+//! General exit codes. [`crate::ending::RunResult::exit_code`] has those for the outcomes of a run.
 
 /// Done, or nothing to do.
 pub(crate) const SUCCESS: u8 = 0;

@@ -4,7 +4,7 @@
 //! [`Ledger::start`] runs writers that hold **one connection each**, insert one row per tick and record each
 //! acknowledged write in a SQLite file that a failover cannot affect. [`report`] compares that file with the surviving
 //! history. It reports the write outage, whether two servers acknowledged writes at once, and which acknowledged writes
-//! are intact, GONE or STOLEN. [`judge`] does the same without network I/O.
+//! are intact, GONE or STOLEN. [`evaluate`] does the same without network I/O.
 //!
 //! # What is recorded
 //!

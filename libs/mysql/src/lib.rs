@@ -10,7 +10,7 @@
 //! Statements are sent by a task that owns the connection, never by the caller's future. If a statement times out, its
 //! connection breaks, or the caller drops its future, the task opens a second connection with the same account, kills
 //! the session by ID and waits until the session is gone. A cancelled statement therefore cannot take effect later,
-//! unless the result was [`DatabaseError::Unsettled`](bloodraven_ports::DatabaseError::Unsettled). The task stops with
+//! unless the result was [`DatabaseError::OutcomeUnknown`](bloodraven_ports::DatabaseError::OutcomeUnknown). The task stops with
 //! its runtime, so a process that exits leaves its statement running on the server, where lock waits are limited to one
 //! second.
 //!

@@ -56,13 +56,13 @@
 //!
 //! /// Connects, spawns the loops and returns; the process runs until a signal or a failure.
 //! async fn start(context: Context<FencerConfig>) -> Result<(), BoxError> {
-//!     let bus_ready = context.health.check("bus");
+//!     let bus_ready = context.health.register_check("bus");
 //!     // … connect to context.config.common.bus.urls …
-//!     bus_ready.ready();
-//!     let heartbeat = context.health.heartbeat("commands", Duration::from_secs(30));
+//!     bus_ready.set_ready();
+//!     let heartbeat = context.health.register_heartbeat("commands", Duration::from_secs(30));
 //!     let (cancel, messages) = (context.cancel.clone(), context.messages.clone());
 //!     context.tasks.spawn_loop("commands", async move {
-//!         while heartbeat.idle(cancel.run_until_cancelled(next_command())).await.is_some() {
+//!         while heartbeat.beat_while_waiting(cancel.run_until_cancelled(next_command())).await.is_some() {
 //!             messages.count("fence", MessageResult::Handled);
 //!         }
 //!         Ok::<(), BoxError>(())

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use bloodraven_tasks::Workspace;
 
-use crate::generated::Files;
+use crate::files::Files;
 
 /// Each original file or directory, and its place in `k8s/charts`. The first match applies.
 const PLACES: [(&str, &str); 6] = [

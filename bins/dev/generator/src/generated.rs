@@ -1,6 +1,5 @@
 //! `cargo xtask schema` and `cargo xtask crd`: files that are generated from the code, written or compared.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
@@ -8,11 +7,9 @@ use bloodraven_messages::latest;
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Generated;
 
+use crate::files::Files;
 use crate::reference::parts;
 use crate::{charts, components};
-
-/// Files by their path in the checkout.
-pub(crate) type Files = BTreeMap<PathBuf, String>;
 
 /// The message schemas, the channel description, the NATS permissions, the files that list the components, and the
 /// charts' copies of shared files.

@@ -2,6 +2,7 @@
 
 mod charts;
 mod components;
+mod files;
 mod generated;
 mod reference;
 

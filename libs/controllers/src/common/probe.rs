@@ -32,7 +32,7 @@ pub async fn probe_sites<D: Database, S: GroupStore, C: Clock>(
     probe_sites_within(ctx, group, except, PROBE_TIMEOUT).await
 }
 
-/// Like [`sites`], with a custom time limit. A site that takes longer counts as unresponsive.
+/// Like [`probe_sites`], with a custom time limit. A site that takes longer counts as unresponsive.
 pub async fn probe_sites_within<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,

@@ -11,16 +11,16 @@
 //!
 //! # Use in an emergency failover
 //!
-//! 1. Read the lease and overwrite it with [`change::revoked`], conditional on the version that was read. Create a
-//!    [`Waiter`] from the *response* to that write: call [`Waiter::revoked`] with the monotonic time of the response,
+//! 1. Read the lease and overwrite it with [`change::revoke_lease`], conditional on the version that was read. Create a
+//!    [`Waiter`] from the *response* to that write: call [`Waiter::from_revocation`] with the monotonic time of the response,
 //!    or the time at which the overwritten version was first read. If the overwritten lease was
 //!    [`Released`](bloodraven_types::LeaseState::Released), no wait is needed.
 //! 2. Ask each candidate's sidecar to consent to the new epoch ([`Waiter::record_consent`]). A candidate without consent
 //!    cannot be promoted ([`Verdict::NoConsent`]).
-//! 3. Poll [`Waiter::verdict`] for a candidate until it returns [`Verdict::Open`]. The wait ends early if a live read
+//! 3. Poll [`Waiter::verdict`] for a candidate until it returns [`Verdict::MakeWritable`]. The wait ends early if a live read
 //!    proves that the former holder's server is fenced ([`Waiter::record_fence_proof`]), or if another conditional write
 //!    overwrites a newer, released version of the lease ([`Waiter::after_repeated_revocation`]).
-//! 4. Grant the lease to the candidate with [`change::granted`], conditional on the exact version that the revocation
+//! 4. Grant the lease to the candidate with [`change::grant_lease`], conditional on the exact version that the revocation
 //!    created. If the write is rejected, another process has written the lease: restart at step 1. Make the target
 //!    writable within [`MAKE_WRITABLE_WINDOW`] of sending the grant.
 //!

@@ -160,7 +160,7 @@ impl Candidate {
         self.holder().filter(|_| !self.is_free(known, now))
     }
 
-    /// Returns when [`Candidate::state`] or [`Candidate::request`] next changes, unless a response arrives earlier.
+    /// Returns when [`Candidate::state`] or [`Candidate::next_request`] next changes, unless a response arrives earlier.
     pub fn next_wakeup(&self) -> Option<Duration> {
         let due = (!self.asked).then_some(self.due);
         match self.stage {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Stack::up ─► Lab (MySQL ×3, NATS ×3, API server) ─► manifests, pods, group ─► controllers ─► settled: first site active
-//! annotate, kubectl, plugin ─► wait_for_end ─► timeline, logs, ledger report ─► down
+//! request_failover, kubectl, plugin ─► wait_for_end ─► timeline, logs, ledger report ─► down
 //! ```
 //!
 //! A test requests a failover with kubectl, as an administrator would, and checks the state that an administrator can
@@ -11,16 +11,16 @@
 //!
 //! ```no_run
 //! use std::time::Duration;
-//! use bloodraven_stack::{Program, Stack, StackOptions};
+//! use bloodraven_stack::{Component, Stack, StackOptions};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let stack = Stack::up(StackOptions::for_test("kill-promoter")).await?;
 //! let ledger = stack.start_ledger().await?;
-//! let asked = stack.annotate("pdx").await?;
-//! stack.kill(Program::Promoter).await?;
-//! stack.start(Program::Promoter).await?;
+//! let asked = stack.request_failover("pdx").await?;
+//! stack.kill(Component::Promoter).await?;
+//! stack.start(Component::Promoter).await?;
 //! let group = stack.wait_for_end(&asked, Duration::from_secs(60)).await?;
-//! let report = stack.judge(ledger).await?;
+//! let report = stack.verify_ledger(ledger).await?;
 //! assert!(report.is_clean());
 //! stack.down().await?; // fails if a component logged an error
 //! # Ok(())

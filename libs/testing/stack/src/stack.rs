@@ -193,7 +193,7 @@ impl Stack {
         &self.proxy
     }
 
-    /// The fault proxy in front of the API server. Rules identify a controller by [`Program::name`].
+    /// The fault proxy in front of the API server. Rules identify a controller by [`Component::name`].
     ///
     /// # Errors
     /// If the stack was created without [`StackOptions::with_api_faults`].

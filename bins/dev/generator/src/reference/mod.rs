@@ -27,7 +27,8 @@ use bloodraven_types::enums::{
     Unpromotable, WaitReason, Warning,
 };
 
-use crate::generated::{Files, write_or_compare};
+use crate::files::Files;
+use crate::generated::write_or_compare;
 
 /// The generated file.
 const FILE: &str = "k8s/reference.md";
