@@ -338,8 +338,17 @@ impl<'a> ComposeGroup<'a> {
 
     /// Like `wait_for_rejoin`, but gives up once `in_vain` holds.
     async fn wait_for_rejoin_unless(&self, site: &str, in_vain: impl Fn(&Group) -> bool) -> anyhow::Result<()> {
-        let found =
-            |group: &Group| is_replicating(group, site) || errant_gtids(group, site).is_some() || in_vain(group);
+        // A recloned site replicates before its reclone is recorded as complete, and until then a request for another
+        // site is rejected.
+        let can_reclone = |group: &Group| {
+            let running = group
+                .status
+                .reclone
+                .as_deref()
+                .filter(|reclone| !reclone.phase.is_terminal());
+            errant_gtids(group, site).is_some() && running.is_none_or(|reclone| reclone.site.as_str() == site)
+        };
+        let found = |group: &Group| is_replicating(group, site) || can_reclone(group) || in_vain(group);
         let group = self.wait_until(&format!("{site} being back"), found).await?;
         if let Some(request) = reclone_request(&group, site) {
             self.annotate(&request)?;
