@@ -15,8 +15,8 @@ pub(crate) fn findings(found: &[Finding]) -> String {
             finding.severity.as_str(),
             finding.detail
         ));
-        if let Some(mend) = &finding.mend {
-            text.push_str(&format!("         fix: {mend}\n"));
+        if let Some(fix) = &finding.mend {
+            text.push_str(&format!("         fix: {fix}\n"));
         }
     }
     let count = |severity| found.iter().filter(|finding| finding.severity == severity).count();

@@ -78,7 +78,7 @@ pub(crate) async fn connect_to_sites(
 
 fn unreadable_site_finding(site: &SiteName, route: &Route, access: &Access, refusal: &Refusal) -> Finding {
     let forwarding_failure = route.forwarding_failure().filter(|_| refusal.code.is_none());
-    let mend = if refusal.code.is_some() {
+    let fix = if refusal.code.is_some() {
         "use an administrator account that may connect from here; through a forwarded port, the client address is \
          often the pod's own. To list accounts: SELECT user, host FROM mysql.user"
             .to_owned()
@@ -97,7 +97,7 @@ fn unreadable_site_finding(site: &SiteName, route: &Route, access: &Access, refu
     let cause = forwarding_failure.unwrap_or_else(|| refusal.to_string());
     Finding::error(format!("cannot inspect the server: {cause}"))
         .at_site(site)
-        .with_fix(mend)
+        .with_fix(fix)
 }
 
 /// The connection settings for a site. The certificate is verified against the site's own host, whatever the route.
@@ -129,11 +129,11 @@ impl Sites {
                 Err(error) => Err(error),
             };
             if let Some(why) = unsupported_reason(&ask(PRODUCT_QUERY).await?) {
-                let mend = format!(
+                let fix = format!(
                     "upgrade the server, or point the site at another one: kubectl edit mysqlfailovergroup {}",
                     group.key.name
                 );
-                self.unread.push(Finding::error(why).at_site(site).with_fix(mend));
+                self.unread.push(Finding::error(why).at_site(site).with_fix(fix));
                 continue;
             }
             let answers = ask(&questions).await?;
@@ -233,7 +233,7 @@ mod tests {
                 &Refusal { code, detail },
             );
             assert!(
-                found.mend.as_ref().is_some_and(|mend| mend.contains(command)),
+                found.mend.as_ref().is_some_and(|fix| fix.contains(command)),
                 "{found:?}"
             );
         }

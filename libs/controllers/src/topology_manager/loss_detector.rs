@@ -180,8 +180,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         sight
     }
 
-    /// Handles a healthy primary. An emergency failover that has changed nothing yet is told that the primary is back,
-    /// which ends it. One that has made changes continues.
+    /// Handles a healthy primary. Reports it to an emergency failover that has changed nothing yet,
+    /// which then ends. One that has made changes continues.
     async fn handle_present(&mut self, group: &Group, detectors: &BTreeMap<SiteName, SiteDetector>, site: SiteName) {
         self.last = LastPrimary {
             server_uuid: detectors.get(&site).and_then(|detector| detector.status().server_uuid),

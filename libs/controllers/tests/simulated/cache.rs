@@ -308,11 +308,7 @@ fn another_master_is_not_taken_over() {
     let cases = [
         ("no master", follow, ""),
         ("no replica", lead, ""),
-        (
-            "started anew",
-            restart_caches,
-            "not the server whose offset was captured",
-        ),
+        ("restarted", restart_caches, "not the server whose offset was captured"),
     ];
     for (name, trouble, detail) in cases {
         let (scene, promoter) = CacheFixture::about_to_take_over();
