@@ -7,10 +7,14 @@ use bloodraven_failover::fitness::settings::Settings;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::inspection::{CommitWait, ServerSettings};
+use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings};
 
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
+
+/// How long a commit may wait for storage, with no other commit completing, before the settings are left unread.
+const COMMIT_PROGRESS_TIMEOUT: Duration = Duration::from_millis(500);
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The commits and the settings of one site.
 pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
@@ -21,17 +25,33 @@ pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
     let mut session = ctx.sessions.take(&ServerAddress::administrative(site)).await?;
     let commits = session.commit_activity().await?;
     // Behind a commit that hangs on a full disk, reading the settings would hang too, and leave one unkillable session per probe.
-    let hangs = commits
-        .waiting
-        .as_ref()
-        .is_some_and(|commit| commit.cause == CommitWait::Storage);
-    let settings = if hangs {
+    let settings = if are_commits_hanging(&ctx.clock, &mut session, &commits).await? {
         None
     } else {
         Some(read_settings(&mut session, group).await?)
     };
     ctx.sessions.put(session);
     Ok(Inspection { commits, settings })
+}
+
+/// Whether a commit waits for storage and no commit completes. One sample cannot show that, because a busy replica's
+/// applier is nearly always in the middle of a commit.
+async fn are_commits_hanging(
+    clock: &impl Clock,
+    session: &mut impl DatabaseSession,
+    first: &CommitActivity,
+) -> Result<bool, DatabaseError> {
+    let is_stuck = |sample: &CommitActivity| {
+        let cause = sample.waiting.as_ref().map(|commit| commit.cause);
+        cause == Some(CommitWait::Storage) && sample.gtid_executed == first.gtid_executed
+    };
+    let deadline = clock.monotonic() + COMMIT_PROGRESS_TIMEOUT;
+    let mut is_hanging = is_stuck(first);
+    while is_hanging && clock.monotonic() < deadline {
+        clock.sleep(COMMIT_POLL_INTERVAL).await;
+        is_hanging = is_stuck(&session.commit_activity().await?);
+    }
+    Ok(is_hanging)
 }
 
 /// The settings of these sites, read in parallel. A site whose settings cannot be read within `limit` is left out.

@@ -72,6 +72,40 @@ async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
     Ok(())
 }
 
+/// A planned failover reaches a target whose applier is always in the middle of a commit, as on a slow disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_continuously_committing_target_is_promoted() -> TestResult {
+    let stack = start(options("slow-commits")).await?;
+    let slow_commits = [
+        "SET GLOBAL sync_binlog = 1",
+        "SET GLOBAL binlog_group_commit_sync_delay = 100000",
+    ];
+    as_root(&stack, PDX, &slow_commits).await?;
+    insert(&stack, IAD, 1).await?;
+    let mut writer = application(&stack, IAD).await?;
+    let mut replica = stack.lab().mysql(PDX).await?;
+    // Updates of one row are applied in sequence. The writer stays five ahead, so the applier is never idle and the lag
+    // stays small. It stops at the fence.
+    let write = async {
+        let mut written = 0_u32;
+        loop {
+            let applied: Option<u32> = replica.query_first("SELECT n FROM app.orders").await?;
+            if written >= applied.unwrap_or_default() + 5 {
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            } else if writer.query_drop("UPDATE app.orders SET n = n + 1").await.is_ok() {
+                written += 1;
+            } else {
+                return Ok::<u32, mysql_async::Error>(written);
+            }
+        }
+    };
+    let (written, ()) = tokio::try_join!(async { Ok(write.await?) }, fail_over_to(&stack, PDX))?;
+    let mut primary = stack.lab().mysql(PDX).await?;
+    let applied: Option<u32> = primary.query_first("SELECT n FROM app.orders").await?;
+    assert!(written > 0 && applied >= Some(written), "{applied:?} of {written}");
+    Ok(())
+}
+
 /// When only the replication links of a SemiSync primary are cut, the two other sites continue together and lose
 /// nothing.
 #[tokio::test(flavor = "multi_thread")]
