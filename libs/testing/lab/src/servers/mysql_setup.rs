@@ -15,8 +15,9 @@ use crate::state::{Account, Credentials};
 
 /// Time allowed for a replica's receiver and applier threads to start.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum connection attempts when the server closes the connection during the handshake.
-const CONNECT_ATTEMPTS: usize = 5;
+/// How long a login is repeated while the server keeps closing it. A drain kills such sessions in every pass.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(20);
 /// Global privileges of the controllers' account. None of them reads or writes application data.
 const CONTROLLER_PRIVILEGES: &str = "REPLICATION SLAVE, REPLICATION CLIENT, PROCESS, RELOAD, SYSTEM_VARIABLES_ADMIN, \
      SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, CLONE_ADMIN";
@@ -36,12 +37,11 @@ pub(crate) async fn connect_root(site: &str, socket: &Path) -> Result<Conn, LabE
         .user(Some("root"))
         .socket(Some(socket.display().to_string()))
         .into();
+    let started = Instant::now();
     let mut connected = Conn::new(opts.clone()).await;
-    for _ in 1..CONNECT_ATTEMPTS {
-        match &connected {
-            Err(error) if is_connection_closed(error) => connected = Conn::new(opts.clone()).await,
-            Ok(_) | Err(_) => break,
-        }
+    while connected.as_ref().is_err_and(is_connection_closed) && started.elapsed() < RECONNECT_TIMEOUT {
+        tokio::time::sleep(RECONNECT_INTERVAL).await;
+        connected = Conn::new(opts.clone()).await;
     }
     connected.map_err(|source| LabError::mysql(site, "connecting over the Unix socket", source))
 }
