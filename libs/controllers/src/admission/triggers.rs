@@ -50,9 +50,9 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
     }
 
     async fn write_if_due(&mut self, group: &Group) {
-        let terminating = self.terminating_sites(group);
-        let handover = terminating.and_then(|sites| triggers::for_termination(group, &sites));
-        let (trigger, cause) = match (handover, triggers::for_schedule(group, self.clock.now())) {
+        let (terminating, now) = (self.terminating_sites(group), self.clock.now());
+        let handover = terminating.and_then(|sites| triggers::for_termination(group, &sites, now));
+        let (trigger, cause) = match (handover, triggers::for_schedule(group, now)) {
             (Some(trigger), _) => (trigger, "the primary's pod is terminating"),
             // A hold would defer the request without a time limit, so the schedule waits instead.
             (None, Some(trigger)) if trigger.request().is_some() && self.may_be_held(group).await => {

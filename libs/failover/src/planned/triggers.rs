@@ -22,6 +22,10 @@ pub const MAX_SCHEDULE_DELAY: Duration = Duration::from_secs(10 * 60);
 /// hook gives up.
 const HANDOVER_MAX_LAG_WAIT: ConfigDuration = ConfigDuration::seconds(20);
 
+/// How long a handover waits in admission before another candidate is tried. Several attempts fit into the preStop
+/// hook's timeout.
+pub const HANDOVER_ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// One conditional write of a group's annotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trigger {
@@ -44,7 +48,7 @@ impl Trigger {
 }
 
 /// Returns the write that is due, given the sites whose MySQL pods are terminating.
-pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>) -> Option<Trigger> {
+pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<Trigger> {
     // A write now would conflict with the run's own writes, and prolong its write outage.
     if matches!(claim::holder(group), Claim::Planned { .. }) {
         return None;
@@ -70,16 +74,19 @@ pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>) -> Optio
         };
         trigger = trigger.with(PLANNED_FAILOVER, Some(request.to_string()));
     }
-    if let Some(run_id) = source.and_then(|_| obstructing_run(group, terminating)) {
+    if let Some(run_id) = source.and_then(|_| obstructing_run(group, terminating, now)) {
         trigger = trigger.with(CANCEL, Some(run_id.to_string()));
     }
     (!trigger.changes.is_empty()).then_some(trigger)
 }
 
 /// A run that could wait in admission for longer than the primary keeps running, and has not been canceled yet.
-fn obstructing_run(group: &Group, terminating: &BTreeSet<SiteName>) -> Option<RunId> {
+fn obstructing_run(group: &Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<RunId> {
     let run = claim::live_run(group).filter(|run| run.phase == Phase::Admitting)?;
-    let waits_in_vain = run.admission.wait_reason.is_some() && !run.settings.end_blockers;
+    let mut candidates = availability::ranked_candidates(group).into_iter();
+    let has_alternative = candidates.any(|site| *site != run.target_site && !terminating.contains(site));
+    let is_overdue = has_alternative && now.since(run.start_time) >= HANDOVER_ADMISSION_TIMEOUT;
+    let waits_in_vain = run.admission.wait_reason.is_some() && (is_overdue || !run.settings.end_blockers);
     let is_canceled = group.annotation(CANCEL) == Some(run.run_id.to_string().as_str());
     ((waits_in_vain || terminating.contains(&run.target_site)) && !is_canceled).then_some(run.run_id)
 }

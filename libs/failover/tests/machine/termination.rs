@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
-use bloodraven_failover::planned::triggers::{Trigger, for_termination};
+use bloodraven_failover::planned::triggers::{HANDOVER_ADMISSION_TIMEOUT, Trigger, for_termination};
 use bloodraven_failover::planned::{Refusal, validate};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, TERMINATING_PRIMARY};
-use bloodraven_types::{Phase, SiteName, SiteRole, SiteState};
+use bloodraven_types::{Phase, SiteName, SiteRole, SiteState, WaitReason};
 
-use crate::kit::{AMS, FRA, IAD, PDX, World, at, groups, site};
+use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
 
 fn trigger(world: &World, terminating: &[&str]) -> Option<Trigger> {
-    for_termination(&world.group, &terminating.iter().copied().map(site).collect())
+    for_termination(
+        &world.group,
+        &terminating.iter().copied().map(site).collect(),
+        at(world.now),
+    )
 }
 
 fn target(world: &World, terminating: &[&str]) -> Option<SiteName> {
@@ -158,4 +162,24 @@ fn a_run_to_a_terminating_target_is_canceled() {
     );
     world.set_annotation(CANCEL, &run_id);
     assert_eq!(trigger(&world, &[IAD, PDX]), None);
+}
+
+/// A handover that keeps waiting in admission is repeated with another candidate, but only if there is one.
+#[test]
+fn a_waiting_handover_moves_on_to_another_candidate() {
+    let mut world = World::orders();
+    world.set_annotation(TERMINATING_PRIMARY, IAD);
+    let request = trigger(&world, &[IAD]).unwrap();
+    world.annotate(request.request().unwrap());
+    world.deliver(facts::waiting(WaitReason::TargetNotReady, "a dump locks tables"));
+    let timeout = i64::try_from(HANDOVER_ADMISSION_TIMEOUT.as_secs()).unwrap();
+    groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
+    world.advance_clock(timeout - 1);
+    assert_eq!(trigger(&world, &[IAD]), None);
+    world.advance_clock(1);
+    assert_eq!(trigger(&world, &[IAD, FRA]), None);
+    let cancellation = trigger(&world, &[IAD]).unwrap().changes[CANCEL].clone();
+    world.set_annotation(CANCEL, &cancellation.unwrap());
+    world.tick();
+    assert_eq!(target(&world, &[IAD]), Some(site(FRA)));
 }
