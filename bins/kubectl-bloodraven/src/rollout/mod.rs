@@ -12,12 +12,11 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
-use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claimant::Claimant;
 use bloodraven_types::{ConfigDuration, Group, SiteName, SiteState};
 
 use self::members::{Member, Workload};
-use self::plan::{Step, next_step};
+use self::plan::{Step, is_left_out, next_step};
 use crate::api::Server;
 use crate::args::{Kind, Output, Promote, Rollout};
 use crate::exit::{self, report_error};
@@ -98,15 +97,10 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Credentia
                     exit::NOT_STARTED if Snapshot::read(server, &options.group).await?.step != snapshot.step => {
                         Some("another failover came first".to_owned())
                     }
-                    code => {
-                        return Ok(report_error(
-                            code,
-                            &stopped_message(options, "the failover did not succeed"),
-                        ));
-                    }
+                    code => return Ok(report_stop(code, "the failover did not succeed")),
                 }
             }
-            Step::Refuse(reason) => return Ok(report_error(exit::NOT_STARTED, &stopped_message(options, reason))),
+            Step::Refuse(reason) => return Ok(report_stop(exit::NOT_STARTED, reason)),
             Step::Done => return Box::pin(complete_rollout(server, options, login, &snapshot, start)).await,
         };
         let Some(reason) = wait_reason else {
@@ -121,7 +115,7 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Credentia
                 "no progress for {:?}: {reason}; if a pod does not start, read its log: kubectl logs POD --all-containers",
                 options.timeout
             );
-            return Ok(report_error(exit::NOT_STARTED, &stopped_message(options, &problem)));
+            return Ok(report_stop(exit::NOT_STARTED, &problem));
         }
         // Every step waits briefly for its confirmation, which is not worth a line.
         if reason != last_reason && (is_confirmed || matches!(snapshot.step, Step::Wait(_))) {
@@ -151,11 +145,9 @@ async fn complete_rollout(
         }
     }
     print_progress(start, &snapshot.step.to_string());
+    snapshot.skipped_sites().iter().for_each(|line| println!("{line}"));
     if has_guards && login.is_none() && !is_from_chart(server, &snapshot.members).await {
-        println!(
-            "the guards were not checked; after a Bloodraven upgrade, run: kubectl bloodraven rollout {} --user root",
-            options.group
-        );
+        println!("the guards were not checked; after a Bloodraven upgrade, run this command with --user or --secret");
     }
     Ok(exit::SUCCESS)
 }
@@ -209,11 +201,9 @@ fn promotion(options: &Rollout, source: &SiteName, target: &SiteName) -> Promote
     }
 }
 
-fn stopped_message(options: &Rollout, problem: &str) -> String {
-    format!(
-        "rollout stopped: {problem}\nWhen that is resolved, continue with: kubectl bloodraven rollout {}",
-        options.group
-    )
+fn report_stop(code: u8, problem: &str) -> u8 {
+    let message = format!("rollout stopped: {problem}\nWhen that is resolved, run this command again to continue.");
+    report_error(code, &message)
 }
 
 impl Snapshot {
@@ -234,14 +224,21 @@ impl Snapshot {
         } else {
             format!("outdated pods of {}: {}", self.group.key, outdated.join(", "))
         }];
+        lines.extend(self.skipped_sites());
+        lines
+    }
+
+    /// One line for each site that is not restarted, with the reason.
+    fn skipped_sites(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         for site in self.group.spec.sites.iter().map(|site| &site.name) {
             let is_own = |member: &Member| member.site == *site && member.workload == Workload::Mysql;
             if !self.members.iter().any(is_own) {
                 lines.push(format!(
-                    "skipping {site}: no StatefulSet in this namespace runs its server"
+                    "{site} is skipped: no StatefulSet in this namespace runs its server"
                 ));
-            } else if fitness::is_paused(&self.group, site) {
-                lines.push(format!("skipping {site}: it is paused"));
+            } else if is_left_out(&self.group, site) {
+                lines.push(format!("{site} is skipped: it is paused"));
             }
         }
         lines

@@ -48,10 +48,7 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
         Ok(primary) => primary,
         Err(step) => return step,
     };
-    let members = members.iter().filter(|member| {
-        let is_primary = member.site == *primary;
-        is_primary || !fitness::is_paused(group, &member.site)
-    });
+    let members = members.iter().filter(|member| !is_left_out(group, &member.site));
     let mut members: Vec<&Member> = members.collect();
     // Sites that cannot be promoted go first, so that a bad change stops the rollout before it costs a candidate.
     members.sort_by_key(|member| {
@@ -105,6 +102,11 @@ pub(super) fn next_step(group: &Group, members: &[Member], now: Timestamp) -> St
         Some(member) if member.site == *primary => fail_over(group, primary, now),
         Some(member) => Step::Wait(format!("the cache master in {member} has not followed the primary yet")),
     }
+}
+
+/// Whether the site's pods are not restarted because it is paused. The primary is restarted even then.
+pub(super) fn is_left_out(group: &Group, site: &SiteName) -> bool {
+    fitness::is_paused(group, site) && published_primary(group) != Some(site)
 }
 
 /// Returns the primary if no failover is requested or in progress.
