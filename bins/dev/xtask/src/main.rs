@@ -76,7 +76,11 @@ fn cluster(workspace: &Workspace, verb: &Cluster) -> anyhow::Result<()> {
     let needed = Needed {
         what: "the cluster",
         parts,
-        build: Build::Devtools,
+        build: if matches!(verb, Cluster::Test(_)) {
+            Build::ClusterTest
+        } else {
+            Build::Devtools
+        },
         release: false,
     };
     let programs = prepare::prepare(workspace, &needed)?;

@@ -83,6 +83,10 @@ done
 {
     say "SET SESSION sql_log_bin = 0;"
     say "ALTER USER 'root'@'localhost' IDENTIFIED BY $(quoted "$(cat /etc/mysql-accounts/root-password)");"
+    # A forwarded port, which the kubectl plugin uses, connects from this address. With skip_name_resolve it does not
+    # match localhost.
+    account root 127.0.0.1 /etc/mysql-accounts/root-password
+    say "GRANT ALL ON *.* TO 'root'@'127.0.0.1' WITH GRANT OPTION;"
     account "$CONTROLLER_USER" % /etc/mysql-controllers/password
     controller="$(quoted "$CONTROLLER_USER")@'%'"
     say "GRANT REPLICATION SLAVE, REPLICATION CLIENT, PROCESS, RELOAD, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, SET_ANY_DEFINER, CLONE_ADMIN ON *.* TO $controller;"

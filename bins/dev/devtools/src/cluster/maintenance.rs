@@ -1,7 +1,7 @@
 //! Maintenance on a running group: planned failovers, evictions, deletions and rollouts.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -133,6 +133,27 @@ impl Group<'_> {
             self.0.diagnostics()
         );
         Ok(true)
+    }
+
+    /// Runs `doctor`, and a rollout that checks the guards, as `root` through the ports that they forward.
+    pub(super) fn inspect_as_root(self) -> anyhow::Result<String> {
+        let secret = format!("mysql-{GROUP}-accounts");
+        let template = r#"-o=go-template={{index .data "root-password" | base64decode}}"#;
+        let password = self.0.kubectl(&["get", "secret", &secret, template])?;
+        for verb in ["doctor", "rollout"] {
+            let (input, mut pipe) = std::io::pipe().context("creating a pipe")?;
+            pipe.write_all(password.as_bytes())?;
+            drop(pipe);
+            let arguments = [verb, GROUP, "--user=root", "--password-file=/dev/stdin"];
+            let output = self.0.plugin(&arguments).stdin(input).output()?;
+            let text = [output.stdout, output.stderr].concat();
+            ensure!(
+                output.status.success(),
+                "{verb} failed: {}",
+                String::from_utf8_lossy(&text)
+            );
+        }
+        Ok(String::new())
     }
 
     /// Checks that `action` moves the primary by exactly one planned failover, and by no emergency failover.

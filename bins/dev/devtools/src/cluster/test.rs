@@ -81,6 +81,7 @@ pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
     step("both releases are upgraded", steps.upgrade())?;
     measured_step("a rollout that was killed at each step completed", &|| group.roll_out())?;
     step("the primary runs MySQL", check_version(&writer))?;
+    step("doctor finds no problem", group.inspect_as_root())?;
     step("the group uses SemiSync", steps.enable_semi_sync())?;
     measured_step("a killed primary was replaced", &|| group.kill_primary())?;
     step(

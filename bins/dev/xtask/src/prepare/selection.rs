@@ -37,6 +37,8 @@ pub(crate) enum Build {
     TestSimulator,
     /// The devtools binary.
     Devtools,
+    /// The devtools binary and the administrator's binaries.
+    ClusterTest,
     /// The devtools binary and the demo's binaries.
     Demonstration,
     /// Both images' binaries, statically linked.
@@ -61,6 +63,7 @@ impl Build {
             Self::Generator => vec!["--package", self.program()],
             Self::Simulator => vec!["--profile", "simulation", "--package", "bloodraven-sim"],
             Self::Ledger | Self::Devtools | Self::TestSimulator => vec!["--bin", self.program()],
+            Self::ClusterTest => self.select_binaries(&[&[DEVTOOLS], &PLUGIN_PROGRAMS]),
             Self::Demonstration => {
                 let programs = DEMO_BINARIES.iter().chain([&DEVTOOLS]);
                 programs.flat_map(|name| ["--bin", name]).collect()
@@ -96,7 +99,7 @@ impl Build {
             Self::Simulator | Self::TestSimulator => "bloodraven-simulate",
             Self::Image | Self::DevImage => "bloodraven-compose",
             Self::Plugin | Self::Release | Self::DevRelease => PLUGIN_PROGRAMS[1],
-            Self::Devtools | Self::Demonstration | Self::Everything => DEVTOOLS,
+            Self::Devtools | Self::ClusterTest | Self::Demonstration | Self::Everything => DEVTOOLS,
         }
     }
 
@@ -109,7 +112,7 @@ impl Build {
             Self::Simulator => 150.0,
             Self::TestSimulator => 300.0,
             Self::Devtools => 750.0,
-            Self::Demonstration => 1000.0,
+            Self::ClusterTest | Self::Demonstration => 1000.0,
             Self::Everything | Self::DevImage | Self::DevRelease => 1050.0,
             Self::Plugin => 500.0,
             Self::Image | Self::Release => 1000.0,
