@@ -23,6 +23,9 @@ pub(crate) const OBSERVATION_QUERY: &str = "SELECT @@server_uuid AS server_uuid,
      COALESCE(TIMESTAMPDIFF(MICROSECOND, NULLIF(LAST_QUEUED_TRANSACTION_END_QUEUE_TIMESTAMP, 0), NOW(6)), 9e18)), 9e18) DIV 1000 \
      AS heard_milliseconds FROM performance_schema.replication_connection_status; SET @bloodraven_seen = UTC_TIMESTAMP(6)";
 
+/// The number of statements in [`OBSERVATION_QUERY`]. Each has a result set, which may be empty.
+pub(crate) const OBSERVATION_RESULT_SETS: usize = 4;
+
 /// The rows of the statement at `index`.
 pub(crate) fn rows(answer: &ResultSets, index: usize) -> &[Row] {
     answer.get(index).map_or(&[][..], Vec::as_slice)

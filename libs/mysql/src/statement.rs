@@ -16,6 +16,12 @@ pub(crate) const ROLE_LOCK: &str = "bloodraven.authority";
 /// Prefix of the lock that a session holds for its whole lifetime. The session's token follows the prefix.
 pub(crate) const SESSION_LOCK_PREFIX: &str = "bloodraven.session.";
 
+/// The statement that fences a server.
+pub(crate) const FENCE: &str = "SET GLOBAL super_read_only = ON";
+
+/// `ER_LOCK_WAIT_TIMEOUT`.
+pub(crate) const LOCK_WAIT_TIMEOUT_ERROR: u16 = 1205;
+
 /// `ER_PARSE_ERROR`: its message quotes the statement.
 pub(crate) const PARSE_ERROR: u16 = 1064;
 

@@ -64,6 +64,24 @@ pub struct RoleLockAcquired {
     pub killed_holder: Option<u64>,
 }
 
+/// A server's state right after a fence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FenceReadBack {
+    /// The server's state.
+    pub observed: ServerObservation,
+    /// The XA transactions that were prepared after `observed` was read. `None` if the account may not list them.
+    pub prepared_xa: Option<Vec<String>>,
+}
+
+/// A server's state and its application sessions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SessionSnapshot {
+    /// The server's state.
+    pub observed: ServerObservation,
+    /// The sessions. A server that cannot list them still reports its state.
+    pub applications: Result<Vec<ApplicationSession>, DatabaseError>,
+}
+
 /// The server to replicate from. The adapter supplies the credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationSource {
@@ -170,7 +188,10 @@ pub trait Database: Clone + Send + Sync + 'static {
 /// returns ([`DatabaseError::Killed`]). If that cannot be verified, the call returns [`DatabaseError::OutcomeUnknown`] for a
 /// statement that changes something, and [`DatabaseError::Unreachable`] for one that only reads or waits. The same
 /// applies when the connection breaks during a statement, except that no verification is attempted for a read. After
-/// `Unreachable`, `Killed` or `Unsettled`, the session is unusable.
+/// `Unreachable`, `Killed` or `OutcomeUnknown`, the session is unusable.
+///
+/// A call named `a_and_b` normally takes one round trip, for steps that run during a write outage. If it fails, its
+/// first part may have taken effect, whatever the error. That is why no such call makes a server writable.
 pub trait DatabaseSession: Send + 'static {
     /// The address that the session is connected to.
     fn address(&self) -> &ServerAddress;
@@ -200,11 +221,24 @@ pub trait DatabaseSession: Send + 'static {
     /// killed and verified gone (X-AUTH-01). The lock lasts as long as the session.
     fn acquire_role_lock(&mut self) -> impl Future<Output = Result<RoleLockAcquired, DatabaseError>> + Send;
 
-    /// Releases the role lock.
+    /// `acquire_role_lock`, then `observe`. Detects a hung session as quickly as `ping`.
+    fn acquire_role_lock_and_observe(
+        &mut self,
+    ) -> impl Future<Output = Result<(RoleLockAcquired, ServerObservation), DatabaseError>> + Send;
+
+    /// Releases the role lock. Sends nothing if the session has already released it.
     fn release_role_lock(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// `observe`, then `release_role_lock`.
+    fn observe_and_release_role_lock(
+        &mut self,
+    ) -> impl Future<Output = Result<ServerObservation, DatabaseError>> + Send;
 
     /// Sets `super_read_only=ON` under `lock_wait_timeout=1`. The caller must verify the result with `observe`.
     fn set_super_read_only(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// `set_super_read_only`, `observe`, then `list_prepared_xa`.
+    fn fence_and_read_back(&mut self) -> impl Future<Output = Result<FenceReadBack, DatabaseError>> + Send;
 
     /// Sets `super_read_only=OFF`, then `read_only=OFF`, then `offline_mode=OFF`, because a fence may have left the
     /// server in offline mode. The result is not verified.
@@ -212,6 +246,9 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Lists application sessions, which excludes replication, the server's own threads and the controllers.
     fn application_sessions(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
+
+    /// `observe`, then `application_sessions`.
+    fn observe_and_list_sessions(&mut self) -> impl Future<Output = Result<SessionSnapshot, DatabaseError>> + Send;
 
     /// Kills a session. It is not an error if the session has already ended.
     fn kill(&mut self, session: u64) -> impl Future<Output = Result<(), DatabaseError>> + Send;
@@ -301,6 +338,13 @@ pub trait DatabaseSession: Send + 'static {
         timeout: Duration,
     ) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
+    /// `wait_for_executed`, then `read_gtid_executed`, whose result this returns.
+    fn wait_and_read_gtid_executed(
+        &mut self,
+        gtid_set: &str,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(ServerUuid, String), DatabaseError>> + Send;
+
     /// `STOP REPLICA` for all channels.
     fn stop_replica(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
@@ -324,6 +368,9 @@ pub trait DatabaseSession: Send + 'static {
 
     /// `RESET REPLICA ALL` for all channels.
     fn reset_replica_all(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// `stop_replica`, `reset_replica_all`, then `observe`.
+    fn detach_and_observe(&mut self) -> impl Future<Output = Result<ServerObservation, DatabaseError>> + Send;
 
     /// Runs `CHANGE REPLICATION SOURCE TO` with GTID auto-positioning, without resetting metadata. The connection uses
     /// the configured TLS settings, and is never less secure than before (X-TLS-01).

@@ -58,10 +58,19 @@ impl ClearedBlockers {
         session: &mut S,
         clock: &impl Clock,
     ) -> Result<(), DatabaseError> {
-        let refused = match session.set_super_read_only().await {
-            Err(error @ DatabaseError::Refused { .. }) => error,
-            outcome => return outcome,
-        };
+        match session.set_super_read_only().await {
+            Err(refused @ DatabaseError::Refused { .. }) => self.retry_refused_fence(session, clock, refused).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Kills the blockers of a refused fence and tries once more, or returns `refused` during the grace period.
+    pub(crate) async fn retry_refused_fence<S: DatabaseSession>(
+        &mut self,
+        session: &mut S,
+        clock: &impl Clock,
+        refused: DatabaseError,
+    ) -> Result<(), DatabaseError> {
         if clock.monotonic().saturating_sub(self.began) < self.grace {
             return Err(refused);
         }

@@ -4,11 +4,13 @@
 //! point therefore stays valid for as long as the session lasts.
 
 use bloodraven_failover::ownership::claim::NotLive;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, RoleLockAcquired, ServerAddress, ServerObservation,
+};
 use bloodraven_types::{Fact, Group, RunRef, SiteName, Timestamp};
 
 use crate::common::lease::GrantError;
-use crate::common::step_context::{CancelFlag, Refused, StepContext};
+use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, Refused, StepContext};
 
 /// A pinned session that holds the role lock, and the group as read under that lock.
 pub struct LockedSession<D: Database> {
@@ -79,14 +81,70 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         let address = address_of(&group, site)?;
         let mut session = self.sessions.take_verified(&address).await?;
         let taken = session.acquire_role_lock().await?;
+        self.verify_claim_under_lock(session, taken, about, deadline, cancel)
+            .await
+    }
+
+    /// Like [`Self::acquire_role_lock`], and reads the server's state under the lock. On an idle session, that takes one
+    /// round trip to the server instead of three.
+    ///
+    /// # Errors
+    /// As [`Self::acquire_role_lock`].
+    pub(crate) async fn acquire_role_lock_and_observe(
+        &self,
+        site: &SiteName,
+        about: &RunRef,
+        deadline: Timestamp,
+        cancel: &CancelFlag,
+    ) -> Result<(LockedSession<D>, ServerObservation), StepError> {
+        let group = self.read_claimed_group(about, deadline, cancel).await?;
+        let address = address_of(&group, site)?;
+        let mut on_idle = None;
+        if let Some(mut session) = self.sessions.pop_idle(&address) {
+            match session.acquire_role_lock_and_observe().await {
+                Ok((taken, observed)) => on_idle = Some((session, taken, Some(observed))),
+                // The session was dropped or hangs, which says nothing about the server.
+                Err(error) if error.is_unresponsive() => self.sessions.drop_idle(&address),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let (session, taken, observed) = match on_idle {
+            Some(locked) => locked,
+            None => {
+                let mut session = self.sessions.take_verified(&address).await?;
+                let taken = session.acquire_role_lock().await?;
+                (session, taken, None)
+            }
+        };
+        let began = self.clock.monotonic();
+        let mut locked = self
+            .verify_claim_under_lock(session, taken, about, deadline, cancel)
+            .await?;
+        // The lock does not keep administrators and sidecars from changing the server during a slow read of the claim.
+        let observed = match observed.filter(|_| self.clock.monotonic().saturating_sub(began) <= CLAIM_READ_MAX_AGE) {
+            Some(observed) => observed,
+            None => locked.session.observe().await?,
+        };
+        Ok((locked, observed))
+    }
+
+    async fn verify_claim_under_lock(
+        &self,
+        session: D::Session,
+        taken: RoleLockAcquired,
+        about: &RunRef,
+        deadline: Timestamp,
+        cancel: &CancelFlag,
+    ) -> Result<LockedSession<D>, StepError> {
+        let address = session.address().clone();
         if let Some(ended) = taken.killed_holder {
             tracing::warn!(%address, session = ended, "killed the session of the previous role lock holder");
         }
         let group = self.read_claimed_group(about, deadline, cancel).await?;
-        if address_of(&group, site)? != address {
+        if address_of(&group, &address.site)? != address {
             let detail = "the site's address changed while taking the role lock".to_owned();
             return Err(StepError::Server(DatabaseError::Unreachable {
-                site: site.clone(),
+                site: address.site,
                 detail,
             }));
         }

@@ -77,7 +77,7 @@ impl<D: Database> SessionPool<D> {
     ///
     /// # Errors
     /// If the server does not respond on the session.
-    pub(crate) async fn ping_idle(&self, mut session: D::Session) -> Result<D::Session, DatabaseError> {
+    async fn ping_idle(&self, mut session: D::Session) -> Result<D::Session, DatabaseError> {
         match session.ping().await {
             Ok(()) => Ok(session),
             Err(error) => {
@@ -88,7 +88,7 @@ impl<D: Database> SessionPool<D> {
     }
 
     /// An idle session to a site, at the address that the site had when the session was opened. For a probe that starts
-    /// before the group has been read. The session has not been [pinged](Self::ping_idle).
+    /// before the group has been read. It may have been dropped since its last use.
     pub(crate) fn take_idle_for_site(&self, site: &SiteName) -> Option<D::Session> {
         let mut idle = self.lock();
         let (_, sessions) = idle
@@ -125,7 +125,8 @@ impl<D: Database> SessionPool<D> {
         }
     }
 
-    fn pop_idle(&self, address: &ServerAddress) -> Option<D::Session> {
+    /// An idle session, which may have been dropped since its last use.
+    pub(crate) fn pop_idle(&self, address: &ServerAddress) -> Option<D::Session> {
         self.lock().get_mut(address).and_then(Vec::pop)
     }
 

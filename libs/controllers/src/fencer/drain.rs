@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim;
 use bloodraven_ports::{
-    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
+    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, SessionSnapshot,
     StoreError,
 };
 use bloodraven_types::command::DrainSource;
@@ -18,6 +18,7 @@ use bloodraven_types::{Group, Reason};
 use futures::future::join;
 
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
+use crate::common::time::timeout;
 
 /// Upper bound of the interval between passes (PF-DRN-01).
 const MAX_PASS_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,13 +28,14 @@ const MIN_PASS_INTERVAL: Duration = Duration::from_millis(2);
 /// and then backs off.
 const PASS_INTERVAL_DIVISOR: u32 = 8;
 
+/// How long the first snapshot may take on an idle session. A hung session would otherwise add the statement timeout
+/// to the write outage.
+const IDLE_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The source's state and application sessions, with the session that read them.
 struct SourceSnapshot<S> {
     session: S,
-    observed: ServerObservation,
-    /// Kept as a `Result`, because the source's identity and fence must be checked even if its sessions cannot be
-    /// listed.
-    applications: Result<Vec<ApplicationSession>, DatabaseError>,
+    snapshot: SessionSnapshot,
 }
 
 /// One pass over the source's sessions.
@@ -59,6 +61,8 @@ struct Progress {
     killed: u32,
     /// The sessions that the first pass found.
     original: Option<BTreeSet<u64>>,
+    /// Whether the last pass completed, so that its session needs no ping.
+    is_session_warm: bool,
 }
 
 /// Kills the source's application sessions.
@@ -141,8 +145,8 @@ fn pass_interval(elapsed: Duration) -> Duration {
 }
 
 /// Reads the claim and, if an idle session to the source exists, takes a snapshot concurrently. If the snapshot fails,
-/// the first pass takes another. A snapshot in progress is always awaited: an abandoned statement would have to be
-/// killed over a new connection, during the write outage. Only the snapshot's duration counts toward the loss window,
+/// the first pass takes another. The snapshot is awaited even if the claim is read first: an abandoned statement would
+/// have to be killed over a new connection, during the write outage. Only the snapshot's duration counts toward the loss window,
 /// not any extra time that the API server took.
 async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
@@ -156,16 +160,21 @@ async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
     let session_address = session.address().clone();
     let snapshot = async {
         let began = ctx.clock.monotonic();
-        // A ping detects a hung session quickly; the snapshot would take its full timeout.
-        let outcome = match ctx.sessions.ping_idle(session).await {
-            Ok(session) => take_snapshot(session).await,
-            Err(error) => Err(error),
-        };
+        let outcome = timeout(&ctx.clock, IDLE_SESSION_TIMEOUT, take_snapshot(session)).await;
+        let outcome = outcome.unwrap_or_else(|| {
+            Err(DatabaseError::Unreachable {
+                site: given.command.source.clone(),
+                detail: format!("no response within {IDLE_SESSION_TIMEOUT:?}"),
+            })
+        });
+        if outcome.as_ref().is_err_and(DatabaseError::is_unresponsive) {
+            ctx.sessions.drop_idle(&session_address);
+        }
         (outcome, ctx.clock.monotonic().saturating_sub(began))
     };
     let (group, (outcome, took)) = join(read, snapshot).await;
     if let (Ok(group), Err(error)) = (&group, &outcome)
-        && source_address(group, given) == Some(session_address)
+        && source_address(group, given).as_ref() == Some(&session_address)
     {
         let now = ctx.clock.monotonic();
         loss.record_error(error, now.saturating_sub(took), now);
@@ -174,13 +183,8 @@ async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
 }
 
 async fn take_snapshot<S: DatabaseSession>(mut session: S) -> Result<SourceSnapshot<S>, DatabaseError> {
-    let observed = session.observe().await?;
-    let applications = session.application_sessions().await;
-    Ok(SourceSnapshot {
-        session,
-        observed,
-        applications,
-    })
+    let snapshot = session.observe_and_list_sessions().await?;
+    Ok(SourceSnapshot { session, snapshot })
 }
 
 /// Kills the sessions listed in the `early` snapshot, or in a new snapshot if there is none.
@@ -191,12 +195,13 @@ async fn run_pass<D: Database, S: GroupStore, C: Clock>(
     given: &ReceivedCommand<DrainSource>,
     progress: &mut Progress,
 ) -> Result<PassResult, DatabaseError> {
+    let is_session_warm = std::mem::take(&mut progress.is_session_warm);
     let SourceSnapshot {
         mut session,
-        observed,
-        applications,
+        snapshot: SessionSnapshot { observed, applications },
     } = match early {
         Some(snapshot) => snapshot,
+        None if is_session_warm => take_snapshot(ctx.sessions.take(address).await?).await?,
         None => take_snapshot(ctx.sessions.take_verified(address).await?).await?,
     };
     if observed.server_uuid != given.command.source_server_uuid {
@@ -217,6 +222,7 @@ async fn run_pass<D: Database, S: GroupStore, C: Clock>(
         denied => denied?,
     };
     ctx.sessions.put(session);
+    progress.is_session_warm = true;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let (protected, killed): (Vec<_>, Vec<_>) = applications.iter().partition(|session| denied.contains(&session.id));
     progress.targeted.extend(killed.iter().map(|session| session.id));

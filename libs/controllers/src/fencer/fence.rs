@@ -7,7 +7,7 @@ use bloodraven_failover::checks::judge::{self, Grant, Peers};
 use bloodraven_failover::checks::preflight;
 use bloodraven_failover::deadlines;
 use bloodraven_failover::ownership::claim::NotLive;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, ServerObservation};
 use bloodraven_types::command::FenceSource;
 use bloodraven_types::fact::{Fact, Fenced, StepFailed};
 use bloodraven_types::{Group, Reason, SiteName};
@@ -91,11 +91,11 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
 impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
         let command = &self.given.command;
-        let taken = self
-            .ctx
-            .acquire_role_lock(&command.source, &self.given.about, command.deadline, self.cancel);
-        let LockedSession { mut session, group } = taken.await?;
-        match self.apply_and_verify(&group, &mut session).await {
+        let taken =
+            self.ctx
+                .acquire_role_lock_and_observe(&command.source, &self.given.about, command.deadline, self.cancel);
+        let (LockedSession { mut session, group }, before) = taken.await?;
+        match self.apply_and_verify(&group, &mut session, &before).await {
             Ok(fenced) => {
                 // Release the role lock while the peers are probed: nothing changes the source from here on.
                 let ((), proven) = futures::join!(
@@ -139,8 +139,8 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         &mut self,
         group: &Group,
         session: &mut D::Session,
+        before: &ServerObservation,
     ) -> Result<ServerObservation, StepError> {
-        let before = session.observe().await?;
         self.loss.record_response();
         let expected = self.given.command.source_server_uuid;
         if before.server_uuid != expected {
@@ -155,24 +155,25 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             let detail = "the source became read-only before the fence was sent".to_owned();
             return Err(self.failed(Reason::AuthorityChanged, detail).into());
         }
-        if !before.is_fenced() || is_unsent {
-            self.sent = true;
-            self.blockers.set_super_read_only(session, &self.ctx.clock).await?;
-        }
+        let mut read_back = if !before.is_fenced() || is_unsent {
+            self.send_fence(session).await?
+        } else {
+            read_back_fence(session).await?
+        };
         // The GTID set covers everything committed so far. A transaction that is prepared now may belong in it, so read
         // the set again once the transaction has finished. A transaction prepared later is not in the set, and the gate
         // then finds the source ahead.
-        let mut after = session.observe().await?;
-        while session
-            .list_prepared_xa()
-            .await?
+        while read_back
+            .prepared_xa
+            .as_ref()
             .is_some_and(|prepared| !prepared.is_empty())
         {
             if let Some(left) = self.wait_for_prepared_xa(session).await? {
                 return Err(self.failed(Reason::FenceFailed, left).into());
             }
-            after = session.observe().await?;
+            read_back = read_back_fence(session).await?;
         }
+        let after = read_back.observed;
         if after.server_uuid != expected {
             let detail = format!(
                 "the source's server_uuid changed to {} during the fence",
@@ -194,6 +195,19 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             detail: "read_only and super_read_only are not both ON immediately after setting super_read_only"
                 .to_owned(),
         }))
+    }
+
+    async fn send_fence(&mut self, session: &mut D::Session) -> Result<FenceReadBack, DatabaseError> {
+        self.sent = true;
+        match session.fence_and_read_back().await {
+            Err(refused @ DatabaseError::Refused { .. }) => {
+                self.blockers
+                    .retry_refused_fence(session, &self.ctx.clock, refused)
+                    .await?;
+                read_back_fence(session).await
+            }
+            outcome => outcome,
+        }
     }
 
     /// Whether the source restarted after the claim was granted. It is then read-only because servers boot read-only,
@@ -277,4 +291,11 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             sent: self.sent || !self.given.first_hand,
         })
     }
+}
+
+async fn read_back_fence(session: &mut impl DatabaseSession) -> Result<FenceReadBack, DatabaseError> {
+    Ok(FenceReadBack {
+        observed: session.observe().await?,
+        prepared_xa: session.list_prepared_xa().await?,
+    })
 }

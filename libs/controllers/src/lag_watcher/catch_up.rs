@@ -24,6 +24,8 @@ struct CatchUp<'a, D: Database, S: GroupStore, C: Clock, B: Bus> {
     target: ServerAddress,
     source_loss: LossWindow,
     target_loss: LossWindow,
+    /// Whether an idle session to the target needs no ping. A process that has watched the run pinged it in admission.
+    is_target_warm: bool,
 }
 
 /// Waits until the target has executed exactly the fenced set (PF-LAG-01 to PF-LAG-03, PF-LOS-01, PF-LOS-02).
@@ -61,6 +63,7 @@ pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
         target,
         source_loss: LossWindow::default(),
         target_loss: LossWindow::default(),
+        is_target_warm: given.first_hand,
     };
     loop {
         if let Some(fact) = catch_up.poll().await {
@@ -140,11 +143,16 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
 
     async fn poll_target(&mut self) -> Result<Option<Fact>, DatabaseError> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
-        let mut session = self.ctx.sessions.take_verified(&self.target).await?;
+        let mut session = if std::mem::take(&mut self.is_target_warm) {
+            self.ctx.sessions.take(&self.target).await?
+        } else {
+            self.ctx.sessions.take_verified(&self.target).await?
+        };
         let slice = left.min(MAX_WAIT_PER_POLL).max(Duration::from_millis(1));
-        let applied = session.wait_for_executed(&self.given.command.gtid_set, slice).await?;
-        let (target_server_uuid, gtid_executed) = session.read_gtid_executed().await?;
+        let wanted = &self.given.command.gtid_set;
+        let (target_server_uuid, gtid_executed) = session.wait_and_read_gtid_executed(wanted, slice).await?;
         self.ctx.sessions.put(session);
+        self.is_target_warm = true;
         let Ok(executed) = gtid_executed.parse::<GtidSet>() else {
             let detail = format!("cannot parse the target's GTID set: {gtid_executed:?}");
             return Ok(Some(failed(Reason::InvalidGTID, detail)));
@@ -158,7 +166,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
             );
             return Ok(Some(failed(Reason::DivergentTarget, detail)));
         }
-        if applied && executed.contains(&self.fenced) {
+        if executed.contains(&self.fenced) {
             return Ok(Some(Fact::CaughtUp(CaughtUp {
                 target_server_uuid,
                 gtid_executed,

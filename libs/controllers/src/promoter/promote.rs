@@ -8,7 +8,7 @@ use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, PromotionBinding, TargetState};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
+use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
 use bloodraven_types::fact::{Fact, Promoted, PromotionFailed, PromotionReach};
 use bloodraven_types::{Group, HolderIdentity, Reason, SiteName};
@@ -114,16 +114,20 @@ pub async fn promote<D: Database, S: GroupStore, C: Clock>(
 impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
         let command = &self.given.command;
-        let taken = self
-            .ctx
-            .acquire_role_lock(&command.target, &self.given.about, command.deadline, self.cancel);
-        let LockedSession { mut session, group } = taken.await?;
-        let outcome = self.detach_and_make_writable(&mut session, &group).await;
+        let taken =
+            self.ctx
+                .acquire_role_lock_and_observe(&command.target, &self.given.about, command.deadline, self.cancel);
+        let (LockedSession { mut session, group }, target) = taken.await?;
+        let outcome = self.detach_and_make_writable(&mut session, &group, target).await;
         self.ctx.release_role_lock_after(session, outcome).await
     }
 
-    async fn detach_and_make_writable(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
-        let mut target = session.observe().await?;
+    async fn detach_and_make_writable(
+        &mut self,
+        session: &mut D::Session,
+        group: &Group,
+        mut target: ServerObservation,
+    ) -> Result<Fact, StepError> {
         self.target_loss.record_response();
         match judge::classify_target(&target, self.binding()) {
             TargetState::Changed { reason, detail } => return self.handle_changed_target(group, reason, detail).await,
@@ -135,7 +139,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             return Ok(self.gate_failure(refusal));
         }
         if !target.channels.is_empty() {
-            target = self.detach(session).await?;
+            // Without its channel, the target changes only through writes that the gate allows.
+            target = session.detach_and_observe().await?;
             if target.is_writable() {
                 // The target was a read-only replica before its channel was removed, and this run has not made it
                 // writable. Stop now: later, its state would be indistinguishable from the result of our own promotion.
@@ -185,13 +190,6 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     fn unexplained_writable(&self, detail: String) -> Fact {
         let ambiguous = vec![self.given.command.target.clone()];
         failed(Reason::ExecuteFailed, detail, PromotionReach::Writable, ambiguous)
-    }
-
-    /// Stops and removes the replication channel, so that the target changes only through writes that the gate allows.
-    async fn detach(&self, session: &mut D::Session) -> Result<ServerObservation, DatabaseError> {
-        session.stop_replica().await?;
-        session.reset_replica_all().await?;
-        session.observe().await
     }
 
     /// Reads the gate's evidence and the claim in parallel, then makes the target writable immediately (PF-PRO-02).
@@ -253,8 +251,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         self.confirm(session, &group, peers.unresponsive_readers).await
     }
 
-    /// Confirms on the same session that the same server is writable. Also probes every other site again: a site that
-    /// became writable after the gate saw it read-only is a second writer (PF-PRO-11).
+    /// Confirms on the same session that the same server is writable, and releases the role lock. Also probes every
+    /// other site again: a site that became writable after the gate saw it read-only is a second writer (PF-PRO-11).
     async fn confirm(
         &mut self,
         session: &mut D::Session,
@@ -264,7 +262,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let command = &self.given.command;
         let except = [&command.target];
         let (opened, answers) = futures::join!(
-            session.observe(),
+            session.observe_and_release_role_lock(),
             probe::probe_sites_within(self.ctx, group, &except, CONFIRM_PROBE_TIMEOUT)
         );
         let opened = opened?;

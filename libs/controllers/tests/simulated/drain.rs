@@ -188,7 +188,8 @@ fn an_unresponsive_source_is_lost_after_ten_seconds() {
         });
         ctx
     });
-    assert!(moved >= STATEMENT_TIMEOUT + Duration::from_secs(10), "{moved:?}");
+    // The second that was spent on the former address does not count.
+    assert!(moved >= cold + Duration::from_millis(900), "{moved:?} after {cold:?}");
 }
 
 /// A source that stops responding shortly before the drain timeout is lost ten seconds after it stopped, without the

@@ -35,5 +35,6 @@ mod reclone;
 mod record_writer;
 mod repair;
 mod rollback;
+mod round_trips;
 mod semi_sync;
 mod story;

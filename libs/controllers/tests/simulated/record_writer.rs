@@ -281,6 +281,8 @@ fn facts_about_something_else_are_dropped() {
 fn a_finished_run_cannot_be_replayed() {
     let world = WorldBuilder::new(8).build();
     run_planned_failover(&world);
+    // Requests that the stopped processes had already sent still arrive.
+    world.run(world.time.sleep(Duration::from_secs(1))).unwrap();
     let orders = issued_commands(&world.journal());
     assert!(orders.len() >= 6, "{orders:?}");
     let before = (world.group(), world.journal().entries().len());

@@ -84,14 +84,7 @@ impl MysqlSession {
         self.read(
             self.application_sessions_statement(),
             self.statement_timeout(),
-            |answer| {
-                answer
-                    .first()
-                    .map_or(&[][..], Vec::as_slice)
-                    .iter()
-                    .map(rows::parse_application_session)
-                    .collect()
-            },
+            parse_application_sessions,
         )
         .await
     }
@@ -99,7 +92,7 @@ impl MysqlSession {
     /// Builds the query for application sessions. Administrators' sessions count too, because a fence also stops their
     /// writes. The guard's event is excluded: it runs for the lifetime of the server and must not be killed. The
     /// sidecar's sessions are also excluded; its account is identified by the session that holds the sidecar's lock.
-    fn application_sessions_statement(&self) -> Statement {
+    pub(super) fn application_sessions_statement(&self) -> Statement {
         let options = &self.connector.options;
         let own_users = [&options.user, &options.replication_user];
         let users = OTHER_USERS
@@ -116,4 +109,11 @@ impl MysqlSession {
         ))
         .with_display_text("SELECT application sessions FROM information_schema.processlist")
     }
+}
+
+pub(super) fn parse_application_sessions(
+    answer: &rows::ResultSets,
+) -> Result<Vec<ApplicationSession>, rows::RowParseError> {
+    let sessions = rows::rows(answer, 0).iter();
+    sessions.map(rows::parse_application_session).collect()
 }

@@ -1,10 +1,11 @@
 //! A session pinned to one connection: its initialization and statement execution.
 //!
 //! ```text
-//! port ──► this, authority, applications, replication, semi_sync, settings, waits, empty_transactions, copy ──► worker
+//! port ──► the other modules of this directory ──► this module ──► worker
 //! ```
 
 mod applications;
+mod batches;
 mod cloning;
 mod empty_transactions;
 mod port;
@@ -30,6 +31,9 @@ use crate::statement::{SESSION_LOCK_PREFIX, Statement};
 use crate::version;
 use crate::worker::{Request, Worker, query};
 
+/// Timeout for the liveness check of an idle session. A false alarm costs only a new connection.
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A session pinned to one connection. A dedicated task owns the connection; see the crate documentation.
 #[derive(Debug)]
 pub struct MysqlSession {
@@ -38,6 +42,8 @@ pub struct MysqlSession {
     requests: mpsc::Sender<Request>,
     /// When the response to the last observation arrived.
     seen_at: Option<Instant>,
+    /// Whether the role lock was requested and has not been released since.
+    may_hold_role_lock: bool,
     /// The server's binary log filters, cached after the first read.
     binlog_filters: Option<Vec<String>>,
     /// The value of `Com_reset` and the first binary log events, as last read.
@@ -114,6 +120,7 @@ impl MysqlSession {
             identity,
             requests,
             seen_at: None,
+            may_hold_role_lock: false,
             binlog_filters: None,
             first_events: (0, Vec::new()),
         })
@@ -181,6 +188,10 @@ impl MysqlSession {
 
     fn statement_timeout(&self) -> Duration {
         self.connector.options.statement_timeout
+    }
+
+    fn ping_timeout(&self) -> Duration {
+        PING_TIMEOUT.min(self.statement_timeout())
     }
 
     /// Parses a host and checks that it is allowed. An invalid host is reported as if the server had rejected the

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, GuardObservation,
-    ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation, TableLocks,
+    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack,
+    GuardObservation, ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation, SessionSnapshot,
+    TableLocks,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
@@ -15,29 +16,20 @@ use tokio::time::Instant;
 
 use super::MysqlSession;
 use super::cloning::CLONE_LOCK;
+use super::role_lock::release_statement;
 use crate::blockers::{self, LOCKS_QUERY, STATEMENTS_QUERY};
 use crate::examine;
 use crate::guard::{self, RESTART_EVENT_SCHEDULER};
-use crate::rows::{self, OBSERVATION_QUERY, column, only_row, parse_column};
+use crate::rows::{self, OBSERVATION_QUERY, ResultSets, RowParseError, column, only_row, parse_column};
 use crate::semi_sync;
-use crate::statement::{ROLE_LOCK, Statement, quoted};
+use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, Statement, quoted};
 
-/// Timeout for the liveness check of an idle session. A false alarm costs only a new connection.
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum time for the statement that makes a server writable to reach the server. The write lease depends on this
-/// limit: after twice this time, a sidecar releases the lease of a server that has not become writable.
-const MAX_STATEMENT_TRANSIT: Duration = Duration::from_secs(5);
-/// An invalid value for an ON/OFF variable, used to make a late statement fail. The server's error quotes it.
-const TOO_LATE: u8 = 99;
+const GTID_EXECUTED_QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.gtid_executed AS gtid_executed";
 
 /// `information_schema.tables` lists only the tables on which the account has privileges. With `PROCESS`,
 /// `innodb_tables` lists all of them.
 const HAS_TABLES_QUERY: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.innodb_tables WHERE name LIKE '%/%' \
      AND SUBSTRING_INDEX(name, '/', 1) NOT IN ('mysql', 'sys', 'bloodraven')) AS has_tables";
-
-/// `ER_LOCK_WAIT_TIMEOUT`.
-const LOCK_WAIT_TIMEOUT_ERROR: u16 = 1205;
 
 impl DatabaseSession for MysqlSession {
     fn address(&self) -> &ServerAddress {
@@ -54,11 +46,9 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn read_gtid_executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
-        let statement =
-            Statement::read_only("SELECT @@server_uuid AS server_uuid, @@GLOBAL.gtid_executed AS gtid_executed");
+        let statement = Statement::read_only(GTID_EXECUTED_QUERY);
         self.read(statement, self.statement_timeout(), |answer| {
-            let row = only_row(answer, 0)?;
-            Ok((parse_column(row, "server_uuid")?, column(row, "gtid_executed")?))
+            parse_gtid_executed(answer, 0)
         })
         .await
     }
@@ -80,8 +70,7 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn ping(&mut self) -> Result<(), DatabaseError> {
-        let timeout = PING_TIMEOUT.min(self.statement_timeout());
-        self.run_within(Statement::read_only("SELECT 1"), timeout)
+        self.run_within(Statement::read_only("SELECT 1"), self.ping_timeout())
             .await
             .map(drop)
     }
@@ -102,31 +91,40 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
-        Self::acquire_role_lock(self).await
+        self.may_hold_role_lock = true;
+        self.take_over_role_lock().await
+    }
+
+    async fn acquire_role_lock_and_observe(&mut self) -> Result<(RoleLockAcquired, ServerObservation), DatabaseError> {
+        self.lock_and_observe().await
     }
 
     async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
-        self.run(Statement::read_only(format!("DO RELEASE_LOCK('{ROLE_LOCK}')")))
-            .await
-            .map(drop)
+        if self.may_hold_role_lock {
+            self.run(Statement::read_only(release_statement())).await?;
+            self.may_hold_role_lock = false;
+        }
+        Ok(())
+    }
+
+    async fn observe_and_release_role_lock(&mut self) -> Result<ServerObservation, DatabaseError> {
+        self.observe_and_unlock().await
     }
 
     async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
-        const FENCE: &str = "SET GLOBAL super_read_only = ON";
-        let refused = match self.execute_change(FENCE).await {
+        match self.execute_change(FENCE).await {
             Err(
                 error @ DatabaseError::Refused {
                     code: LOCK_WAIT_TIMEOUT_ERROR,
                     ..
                 },
-            ) => error,
-            outcome => return outcome,
-        };
-        if !self.is_fence_blocked_by_scheduler().await? {
-            return Err(refused);
+            ) => self.fence_past_event_scheduler(error).await,
+            outcome => outcome,
         }
-        tracing::warn!(site = %self.connector.address.site, "the event scheduler is waiting for a lock and blocks the fence; restarting the scheduler");
-        self.execute_change(&format!("{RESTART_EVENT_SCHEDULER} {FENCE}")).await
+    }
+
+    async fn fence_and_read_back(&mut self) -> Result<FenceReadBack, DatabaseError> {
+        self.fence_and_observe().await
     }
 
     async fn make_writable(&mut self) -> Result<(), DatabaseError> {
@@ -135,23 +133,18 @@ impl DatabaseSession for MysqlSession {
         //
         // A fence may have left `offline_mode` on. It needs to stay on only during a clone.
         //
-        // After a network partition, a statement can arrive minutes after its sender timed out, when another site may
-        // already be writable. A late statement therefore assigns `offline_mode` an invalid value, and a `SET` with one
-        // invalid assignment changes nothing.
-        let seen_at = match self.seen_at {
-            Some(seen_at) => seen_at,
-            None => {
-                self.observe().await?;
-                Instant::now()
-            }
-        };
-        let max_age = (seen_at.elapsed() + MAX_STATEMENT_TRANSIT).as_micros();
+        // When a late statement arrives, another site may already be writable. A `SET` with one invalid assignment
+        // changes nothing.
+        let is_cloning = format!("@@GLOBAL.offline_mode AND IS_USED_LOCK('{CLONE_LOCK}') IS NOT NULL");
+        let offline_mode = self.value_unless_late(&is_cloning).await?;
         self.execute_change(&format!(
-            "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF, \
-             GLOBAL offline_mode = IF(TIMESTAMPDIFF(MICROSECOND, @bloodraven_seen, UTC_TIMESTAMP(6)) > {max_age}, {TOO_LATE}, \
-             @@GLOBAL.offline_mode AND IS_USED_LOCK('{CLONE_LOCK}') IS NOT NULL)"
+            "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF, GLOBAL offline_mode = {offline_mode}"
         ))
         .await
+    }
+
+    async fn observe_and_list_sessions(&mut self) -> Result<SessionSnapshot, DatabaseError> {
+        self.observe_with_sessions().await
     }
 
     async fn application_sessions(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
@@ -263,17 +256,23 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn wait_for_executed(&mut self, gtid_set: &str, timeout: Duration) -> Result<bool, DatabaseError> {
-        // The server treats a timeout of zero as unlimited.
-        let seconds = timeout.max(Duration::from_millis(1)).as_secs_f64();
-        let statement = Statement::read_only(format!(
-            "SELECT WAIT_FOR_EXECUTED_GTID_SET({}, {seconds:.3}) AS timed_out",
-            quoted(gtid_set)
-        ));
+        let statement = Statement::read_only(wait_query(gtid_set, timeout));
         let limit = timeout + self.statement_timeout();
         let timed_out: bool = self
             .read(statement, limit, |answer| column(only_row(answer, 0)?, "timed_out"))
             .await?;
         Ok(!timed_out)
+    }
+
+    async fn wait_and_read_gtid_executed(
+        &mut self,
+        gtid_set: &str,
+        timeout: Duration,
+    ) -> Result<(ServerUuid, String), DatabaseError> {
+        let statement = Statement::read_only(format!("{}; {GTID_EXECUTED_QUERY}", wait_query(gtid_set, timeout)));
+        let limit = timeout + self.statement_timeout();
+        self.read(statement, limit, |answer| parse_gtid_executed(answer, 1))
+            .await
     }
 
     async fn stop_replica(&mut self) -> Result<(), DatabaseError> {
@@ -299,6 +298,10 @@ impl DatabaseSession for MysqlSession {
 
     async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
         self.execute_change("RESET REPLICA ALL").await
+    }
+
+    async fn detach_and_observe(&mut self) -> Result<ServerObservation, DatabaseError> {
+        self.detach().await
     }
 
     async fn change_source(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
@@ -348,6 +351,15 @@ impl DatabaseSession for MysqlSession {
 }
 
 impl MysqlSession {
+    /// Repeats a fence that timed out with the error `refused`, if the event scheduler blocked it.
+    pub(super) async fn fence_past_event_scheduler(&self, refused: DatabaseError) -> Result<(), DatabaseError> {
+        if !self.is_fence_blocked_by_scheduler().await? {
+            return Err(refused);
+        }
+        tracing::warn!(site = %self.connector.address.site, "the event scheduler is waiting for a lock and blocks the fence; restarting the scheduler");
+        self.execute_change(&format!("{RESTART_EVENT_SCHEDULER} {FENCE}")).await
+    }
+
     /// Whether the event scheduler is waiting for a lock. While it waits behind a backup lock, it holds a global lock
     /// that blocks a fence.
     async fn is_fence_blocked_by_scheduler(&self) -> Result<bool, DatabaseError> {
@@ -359,4 +371,18 @@ impl MysqlSession {
         })
         .await
     }
+}
+
+fn wait_query(gtid_set: &str, timeout: Duration) -> String {
+    // The server treats a timeout of zero as unlimited.
+    let seconds = timeout.max(Duration::from_millis(1)).as_secs_f64();
+    format!(
+        "SELECT WAIT_FOR_EXECUTED_GTID_SET({}, {seconds:.3}) AS timed_out",
+        quoted(gtid_set)
+    )
+}
+
+fn parse_gtid_executed(answer: &ResultSets, index: usize) -> Result<(ServerUuid, String), RowParseError> {
+    let row = only_row(answer, index)?;
+    Ok((parse_column(row, "server_uuid")?, column(row, "gtid_executed")?))
 }

@@ -6,7 +6,7 @@ use bloodraven_ports::{DatabaseError, RoleLockAcquired};
 use tokio::time::Instant;
 
 use super::MysqlSession;
-use crate::rows::{column, only_row};
+use crate::rows::{ResultSets, RowParseError, column, only_row};
 use crate::settle::NO_SUCH_THREAD;
 use crate::statement::{ROLE_LOCK, Statement};
 
@@ -18,11 +18,12 @@ pub(super) const KILL_DENIED: u16 = 1095;
 
 impl MysqlSession {
     /// Acquires the role lock, killing any other session that holds it.
-    pub(super) async fn acquire_role_lock(&self) -> Result<RoleLockAcquired, DatabaseError> {
+    pub(super) async fn take_over_role_lock(&self) -> Result<RoleLockAcquired, DatabaseError> {
         let deadline = Instant::now() + self.statement_timeout();
         let mut ended = None;
         loop {
-            match self.try_role_lock().await? {
+            let attempt = Statement::read_only(try_lock_statement());
+            match self.read(attempt, self.statement_timeout(), parse_lock_attempt).await? {
                 (true, _) => return Ok(RoleLockAcquired { killed_holder: ended }),
                 (false, Some(holder)) if Instant::now() >= deadline => return Err(self.lock_held_error(holder)),
                 (false, Some(holder)) => {
@@ -43,20 +44,6 @@ impl MysqlSession {
             }) => Ok(()),
             outcome => outcome,
         }
-    }
-
-    /// Tries to acquire the role lock. Returns whether this session holds it, and the ID of the current holder, if any.
-    async fn try_role_lock(&self) -> Result<(bool, Option<u64>), DatabaseError> {
-        let statement = Statement::read_only(format!(
-            "SELECT IF(IS_USED_LOCK('{ROLE_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{ROLE_LOCK}', 0)) AS taken, \
-             IS_USED_LOCK('{ROLE_LOCK}') AS holder"
-        ));
-        self.read(statement, self.statement_timeout(), |answer| {
-            let row = only_row(answer, 0)?;
-            let taken: Option<bool> = column(row, "taken")?;
-            Ok((taken.unwrap_or(false), column(row, "holder")?))
-        })
-        .await
     }
 
     /// Kills the holder of the role lock and waits until it disappears from the process list.
@@ -90,4 +77,23 @@ impl MysqlSession {
             holder,
         }
     }
+}
+
+/// The statement that acquires the role lock if it is free.
+pub(super) fn try_lock_statement() -> String {
+    format!(
+        "SELECT IF(IS_USED_LOCK('{ROLE_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{ROLE_LOCK}', 0)) AS taken, \
+         IS_USED_LOCK('{ROLE_LOCK}') AS holder"
+    )
+}
+
+/// Parses the result of [`try_lock_statement`]: whether this session holds the lock, and the ID of the holder, if any.
+pub(super) fn parse_lock_attempt(answer: &ResultSets) -> Result<(bool, Option<u64>), RowParseError> {
+    let row = only_row(answer, 0)?;
+    let taken: Option<bool> = column(row, "taken")?;
+    Ok((taken.unwrap_or(false), column(row, "holder")?))
+}
+
+pub(super) fn release_statement() -> String {
+    format!("DO RELEASE_LOCK('{ROLE_LOCK}')")
 }

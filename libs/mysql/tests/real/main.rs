@@ -4,6 +4,8 @@
 #[cfg(test)]
 mod authority;
 #[cfg(test)]
+mod batches;
+#[cfg(test)]
 mod blockers;
 #[cfg(test)]
 mod encryption;

@@ -36,6 +36,9 @@ pub struct SimSession {
     site: SiteName,
     id: u64,
     broken: bool,
+    may_hold_role_lock: bool,
+    /// Whether a real session would send the next statement in the same round trip as the last one.
+    continues_batch: bool,
 }
 
 /// A statement that was sent.
@@ -76,6 +79,8 @@ impl Database for SimDatabase {
                     site,
                     id,
                     broken: false,
+                    may_hold_role_lock: false,
+                    continues_batch: false,
                 };
                 self.0.time.sleep(travel).await;
                 Ok(session)
@@ -215,6 +220,9 @@ impl WorldState {
 impl SimSession {
     async fn call(&mut self, statement: Statement) -> Result<Response, DatabaseError> {
         let kind = statement.kind();
+        if !std::mem::take(&mut self.continues_batch) {
+            *self.world.state().round_trips.entry(self.site.clone()).or_default() += 1;
+        }
         if self.broken {
             return Err(DatabaseError::Unreachable {
                 site: self.site.clone(),
@@ -285,6 +293,13 @@ impl SimSession {
             statement: kind.text().to_owned(),
             timeout: STATEMENT_TIMEOUT,
         }
+    }
+
+    /// Counts the next statement as part of the last round trip. It still travels separately, so that a fault or a
+    /// crash can come between any two statements of a batch.
+    const fn in_batch(&mut self) -> &mut Self {
+        self.continues_batch = true;
+        self
     }
 
     async fn execute(&mut self, statement: Statement) -> Result<(), DatabaseError> {

@@ -64,6 +64,8 @@ pub struct WorldState {
     pub half_sent: bool,
     /// The partitions between processes, servers, the API server and the bus.
     pub network: Network,
+    /// The round trips that controllers have made on open sessions, by site.
+    pub round_trips: BTreeMap<SiteName, u32>,
     /// The active mutant, if any.
     pub mutant: Option<Mutant>,
     /// The processes of the deployment.
@@ -151,6 +153,7 @@ impl World {
             expected_writers: 1,
             lingering: 0,
             half_sent: false,
+            round_trips: BTreeMap::new(),
             network: Network::default(),
             mutant: None,
             processes: BTreeMap::new(),

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, GuardObservation,
-    ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination, ServerObservation, TableLocks,
+    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack,
+    GuardObservation, ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination,
+    ServerObservation, SessionSnapshot, TableLocks,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
@@ -74,6 +75,7 @@ impl DatabaseSession for SimSession {
     }
 
     async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
+        self.may_hold_role_lock = true;
         let answer = self.call(Statement::AcquireRoleLock).await?;
         let Response::Taken(taken) = answer else {
             return Err(self.unexpected(Kind::AcquireRoleLock));
@@ -81,8 +83,53 @@ impl DatabaseSession for SimSession {
         Ok(taken)
     }
 
+    async fn acquire_role_lock_and_observe(&mut self) -> Result<(RoleLockAcquired, ServerObservation), DatabaseError> {
+        Ok((self.acquire_role_lock().await?, self.in_batch().observe().await?))
+    }
+
     async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
-        self.execute(Statement::ReleaseRoleLock).await
+        if self.may_hold_role_lock {
+            self.execute(Statement::ReleaseRoleLock).await?;
+            self.may_hold_role_lock = false;
+        }
+        Ok(())
+    }
+
+    async fn observe_and_release_role_lock(&mut self) -> Result<ServerObservation, DatabaseError> {
+        let observed = self.observe().await?;
+        self.in_batch().execute(Statement::ReleaseRoleLock).await?;
+        self.may_hold_role_lock = false;
+        Ok(observed)
+    }
+
+    async fn fence_and_read_back(&mut self) -> Result<FenceReadBack, DatabaseError> {
+        self.set_super_read_only().await?;
+        Ok(FenceReadBack {
+            observed: self.in_batch().observe().await?,
+            prepared_xa: self.in_batch().list_prepared_xa().await?,
+        })
+    }
+
+    async fn observe_and_list_sessions(&mut self) -> Result<SessionSnapshot, DatabaseError> {
+        Ok(SessionSnapshot {
+            observed: self.observe().await?,
+            applications: self.in_batch().application_sessions().await,
+        })
+    }
+
+    async fn wait_and_read_gtid_executed(
+        &mut self,
+        gtid_set: &str,
+        timeout: Duration,
+    ) -> Result<(ServerUuid, String), DatabaseError> {
+        self.wait_for_executed(gtid_set, timeout).await?;
+        self.in_batch().read_gtid_executed().await
+    }
+
+    async fn detach_and_observe(&mut self) -> Result<ServerObservation, DatabaseError> {
+        self.stop_replica().await?;
+        self.in_batch().reset_replica_all().await?;
+        self.in_batch().observe().await
     }
 
     async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
@@ -107,7 +154,8 @@ impl DatabaseSession for SimSession {
 
     async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
         let mut denied = Vec::new();
-        for session in sessions {
+        for (index, session) in sessions.iter().enumerate() {
+            self.continues_batch = index > 0;
             match self.kill(session.id).await {
                 Err(error) if error.is_kill_denied() => denied.push(session.id),
                 killed => killed?,

@@ -1,0 +1,44 @@
+//! The number of round trips to the servers during a write outage. Between distant sites they make up most of it.
+
+use bloodraven_sim::World;
+use bloodraven_sim::setting::{PEER, SOURCE, TARGET};
+use bloodraven_types::{Phase, SiteName};
+
+use crate::common::{application, execute_in, world_in_phase};
+
+/// Executes the current command on warm sessions, and returns its round trips to the source, the target and a peer.
+fn count_round_trips(world: &World) -> [u32; 3] {
+    let ctx = world.step_context();
+    world.run(ctx.sessions.warm(&world.group())).unwrap();
+    world.state().round_trips.clear();
+    execute_in(world, &ctx);
+    let round_trips = std::mem::take(&mut world.state().round_trips);
+    [SOURCE, TARGET, PEER].map(|site| round_trips.get(&SiteName::new(site)).copied().unwrap_or(0))
+}
+
+/// The fence locks, fences, and unlocks while it probes the other sites.
+#[test]
+fn the_fence_takes_three_round_trips() {
+    assert_eq!(count_round_trips(&world_in_phase(Phase::Fencing)), [3, 1, 1]);
+}
+
+/// The drain lists, kills and lists again, however many sessions there are.
+#[test]
+fn the_drain_takes_three_round_trips() {
+    let world = world_in_phase(Phase::Draining);
+    let sessions = (900..950).map(|id| application(id, true)).collect();
+    world.state().change(SOURCE, |server| server.applications = sessions);
+    assert_eq!(count_round_trips(&world), [3, 0, 0]);
+}
+
+/// A target that has caught up is asked once.
+#[test]
+fn the_catch_up_takes_one_round_trip() {
+    assert_eq!(count_round_trips(&world_in_phase(Phase::WaitingForLag)), [0, 1, 0]);
+}
+
+/// The promotion locks, detaches, makes the target writable and confirms. It probes the other sites before and after.
+#[test]
+fn the_promotion_takes_four_round_trips() {
+    assert_eq!(count_round_trips(&world_in_phase(Phase::Promoting)), [2, 4, 2]);
+}
