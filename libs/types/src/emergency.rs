@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable, Warning};
 use crate::ids::{Epoch, Revision, RunId, ServerUuid, SiteName};
 use crate::lease::{HolderIdentity, LeaseDuration, LeaseEpoch};
-use crate::record::{DnsPublication, Promotion};
+use crate::record::{DnsPublication, Promotion, RecordedOutage};
 use crate::time::Timestamp;
 
 pub use command::{DrainRelay, EndLease, PromoteCandidate, SurveyCandidates};
@@ -112,6 +112,10 @@ pub struct EmergencyFailover {
     /// The update of the DNS record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsPublication>,
+    /// The write outage, from the report of the loss until the new primary was published. It does not include the time
+    /// that the detection took.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_outage: Option<RecordedOutage>,
     /// How the run ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<EmergencyResult>,

@@ -62,12 +62,46 @@ pub struct PlannedFailover {
     /// The rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
+    /// The write outage, from the fence intent until the new primary was published or the rollback completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_outage: Option<RecordedOutage>,
     /// How the run ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<RunResult>,
     /// A human-readable message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+}
+
+/// A run's write outage, measured on the status writer's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RecordedOutage {
+    /// When the outage began, in milliseconds since the Unix epoch.
+    pub start_unix_milliseconds: i64,
+    /// How long the outage lasted. Absent until the run knows that a site accepts writes again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub milliseconds: Option<u64>,
+}
+
+impl RecordedOutage {
+    /// An outage that begins at `now`.
+    pub fn begin(now: Timestamp) -> Self {
+        Self {
+            start_unix_milliseconds: now.inner().as_millisecond(),
+            milliseconds: None,
+        }
+    }
+
+    /// Ends the outage at `now`, unless it has already ended. A clock that was set back gives a length of zero.
+    pub fn end(&mut self, now: Timestamp) {
+        let length = now
+            .inner()
+            .as_millisecond()
+            .saturating_sub(self.start_unix_milliseconds);
+        self.milliseconds.get_or_insert(u64::try_from(length).unwrap_or(0));
+    }
 }
 
 /// The settings of a run.

@@ -1,6 +1,7 @@
 //! bloodraven-devtools: development tasks that use real servers. It is built and started by `cargo xtask lab`,
-//! `cluster`, `compose`, `chaos`, `demo` and `test emergency --json`.
+//! `cluster`, `compose`, `chaos`, `demo`, `bench` and `test emergency --json`.
 
+mod bench;
 mod cluster;
 mod compose;
 mod demo;
@@ -12,6 +13,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use bloodraven_tasks::Workspace;
+use bloodraven_tasks::bench::BenchKind;
 use bloodraven_tasks::cli::{Arguments, Experiment, Verb};
 use bloodraven_tasks::pulse::Pulse;
 
@@ -24,6 +26,10 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Verb::Lab(verb) => lab::run(workspace, verb),
         Verb::Cluster(verb) => cluster::run(workspace, verb),
         Verb::Demo(options) => demo::run(workspace, options),
+        Verb::Bench(options) => match &options.kind {
+            BenchKind::Switchover(options) => bench::run(workspace, options),
+            BenchKind::Emergency { runs } => emergency::run(workspace, *runs),
+        },
         Verb::Compose(verb) => compose::run(workspace, verb),
         // The soak test prints its own progress.
         Verb::Chaos(options) if matches!(options.experiment, Some(Experiment::Soak(_))) => {

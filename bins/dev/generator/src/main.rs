@@ -27,6 +27,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         | Verb::Sim { .. }
         | Verb::Test(_)
         | Verb::Demo(_)
+        | Verb::Bench(_)
         | Verb::Images(_)
         | Verb::Package(_)
         | Verb::Release(_)

@@ -18,6 +18,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use bloodraven_server_binaries::Part;
+use bloodraven_tasks::bench::Bench;
 use bloodraven_tasks::cli::{Arguments, Chaos, Cluster, Demo, Experiment, Lab, Soak, Verb};
 use bloodraven_tasks::{LongTests, Workspace};
 
@@ -53,6 +54,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         }) => soak(workspace, options),
         Verb::Chaos(_) => chaos(workspace),
         Verb::Demo(options) => demo(workspace, options),
+        Verb::Bench(options) => bench(workspace, options),
         Verb::Test(options) => test::run(workspace, options),
     }
 }
@@ -110,6 +112,18 @@ fn soak(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
             Build::Demonstration
         },
         release: false,
+    };
+    let programs = prepare::prepare(workspace, &needed)?;
+    helper::exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))
+}
+
+/// Installs the servers, builds the binaries, and executes devtools to run a benchmark.
+fn bench(workspace: &Workspace, options: &Bench) -> anyhow::Result<()> {
+    let needed = Needed {
+        what: "the benchmark",
+        parts: &[Part::Nats, Part::Mysql, Part::Kube, Part::Valkey],
+        build: Build::Demonstration,
+        release: !options.dev,
     };
     let programs = prepare::prepare(workspace, &needed)?;
     helper::exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))

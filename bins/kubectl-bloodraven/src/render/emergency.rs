@@ -32,6 +32,7 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
         }
         None => rows.push(("Running for", duration_between(run.start_time, now.whole_seconds()))),
     }
+    rows.extend(super::formatting::outage_row(run.write_outage));
     if let Some(left_behind) = &run.left_behind {
         rows.push(("Left behind", left_behind.clone()));
     }

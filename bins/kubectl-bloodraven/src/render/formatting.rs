@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bloodraven_types::record::RecordedOutage;
 use bloodraven_types::time::{ConfigDuration, Timestamp};
 
 /// The placeholder for a missing value.
@@ -48,4 +49,9 @@ pub(crate) fn list<T: ToString>(items: &[T]) -> String {
     } else {
         texts.join(", ")
     }
+}
+
+/// The row for a run's write outage, once it has ended.
+pub(super) fn outage_row(outage: Option<RecordedOutage>) -> Option<(&'static str, String)> {
+    Some(("Write outage", format!("{} ms", outage?.milliseconds?)))
 }

@@ -25,6 +25,7 @@ use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
 use bloodraven_types::{Group, RunId, SiteName, Timestamp, annotation};
 
 use self::record::{end_run, illegal_input};
+use crate::status::outage;
 use crate::status::summary::with_summary;
 use crate::step::Verdict;
 
@@ -44,8 +45,9 @@ pub use starting::missing_lease_wait;
 /// # Errors
 /// [`IllegalInput`] for an input that does not belong to the record's phase.
 pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
-    let now = now.whole_seconds();
-    apply_input(group, input, now).map(|verdict| with_summary(group, verdict, now))
+    let verdict = apply_input(group, input, now.whole_seconds())?;
+    let verdict = with_summary(group, verdict, now.whole_seconds());
+    Ok(outage::record_emergency(group, verdict, now))
 }
 
 fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {

@@ -72,6 +72,7 @@ fn new_run(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailov
         relay: None,
         promotion: None,
         dns: None,
+        write_outage: None,
         result: None,
         message: String::new(),
     }

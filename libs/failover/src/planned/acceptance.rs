@@ -38,6 +38,7 @@ pub(super) fn new_run(
         promotion: None,
         dns: None,
         rollback: None,
+        write_outage: None,
         result: None,
         message: String::new(),
     }

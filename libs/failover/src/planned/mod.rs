@@ -31,6 +31,7 @@ use bloodraven_types::enums::DeferReason;
 use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp};
 
 use crate::ownership::{automation_hold, claim};
+use crate::status::outage;
 use crate::status::summary::with_summary;
 use crate::step::{Effect, IllegalInput, Input, Step, Verdict, Write, illegal_input};
 
@@ -49,7 +50,10 @@ pub use stage::{PromotionStage, promotion_stage};
 /// # Errors
 /// [`IllegalInput`] for an input that does not belong to the record's phase.
 pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
-    let now = now.whole_seconds();
+    apply_input(group, input, now.whole_seconds()).map(|verdict| outage::record_planned(group, verdict, now))
+}
+
+fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
     if let Input::Requested { run_id, value } = &input {
         let verdict = request::handle_request(group, *run_id, value, now);
         return Ok(admitting::record_overwritten_request(group, verdict));

@@ -1,10 +1,12 @@
-//! Computes the write outage of a run from its record, for dashboards (X-OBS-01).
+//! The write outage of a run: recorded in its status, and computed from its record for dashboards (X-OBS-01).
 
 use std::time::Duration;
 
 use bloodraven_types::enums::EmergencyOutcome;
-use bloodraven_types::record::PlannedFailover;
-use bloodraven_types::{EmergencyFailover, Outcome};
+use bloodraven_types::record::{PlannedFailover, RecordedOutage};
+use bloodraven_types::{EmergencyFailover, Group, Outcome, Phase, Timestamp};
+
+use crate::step::{Step, Verdict, Write};
 
 /// The durations of a planned failover that affect applications.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,4 +46,52 @@ pub fn of_emergency(run: &EmergencyFailover) -> Option<Duration> {
     let promoted = run.result.as_ref()?.outcome == EmergencyOutcome::Promoted;
     let confirmed = run.promotion.as_ref()?.confirmation_time.filter(|_| promoted)?;
     Some(confirmed.since(run.start_time))
+}
+
+/// Begins or ends a planned failover's outage in the status write that takes the claim or finds a primary again. `now`
+/// must not be truncated to seconds.
+pub(crate) fn record_planned(group: &Group, mut verdict: Verdict, now: Timestamp) -> Verdict {
+    if let Verdict::Write(Step {
+        write: Write::Status(status),
+        ..
+    }) = &mut verdict
+        && let (Some(before), Some(run)) = (group.run(), &mut status.planned_failover)
+    {
+        let is_rolled_back = run
+            .result
+            .as_ref()
+            .is_some_and(|result| result.outcome == Outcome::RolledBack);
+        if (before.phase, run.phase) == (Phase::Admitting, Phase::Fencing) {
+            run.write_outage = Some(RecordedOutage::begin(now));
+        } else if let Some(outage) = &mut run.write_outage
+            && matches!(
+                (before.phase, run.phase, is_rolled_back),
+                (Phase::Promoting, Phase::Publishing, _) | (Phase::RollingBack, _, true)
+            )
+        {
+            outage.end(now);
+        }
+    }
+    verdict
+}
+
+/// Begins or ends an emergency failover's outage in its first and its last status write. `now` must not be truncated
+/// to seconds.
+pub(crate) fn record_emergency(group: &Group, mut verdict: Verdict, now: Timestamp) -> Verdict {
+    if let Verdict::Write(Step {
+        write: Write::Status(status),
+        ..
+    }) = &mut verdict
+        && let Some(run) = &mut status.emergency
+    {
+        let before = group.status.emergency.as_ref();
+        if before.is_none_or(|before| before.run_id != run.run_id) {
+            run.write_outage = Some(RecordedOutage::begin(now));
+        } else if let (Some(outage), Some(result)) = (&mut run.write_outage, &run.result)
+            && result.outcome == EmergencyOutcome::Promoted
+        {
+            outage.end(now);
+        }
+    }
+    verdict
 }

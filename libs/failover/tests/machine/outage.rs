@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bloodraven_failover::status::outage::{OutageTimes, of_emergency, of_planned};
+use bloodraven_failover::{Verdict, step};
+use bloodraven_types::fact::UnfenceObstacle;
 use bloodraven_types::{EmergencyFailover, Outcome, Phase, StepState};
 
-use crate::kit::{IAD, PDX, World, at, server};
+use crate::kit::{IAD, PDX, World, at, facts, server};
 
 /// The outage runs from the proven fence to the confirmed promotion or the end of a successful rollback; a run that
 /// never fenced, or ended without a known writer, reports none. spec: X-OBS-01
@@ -59,4 +61,38 @@ fn an_emergencys_outage_begins_with_the_loss() {
     for outcome in ["NotNeeded", "Superseded", "SiteWritable"] {
         assert_eq!(of_emergency(&run(outcome)), None, "{outcome}");
     }
+}
+
+/// A planned failover records its outage to the millisecond, from the claim until the publication.
+#[test]
+fn a_planned_failover_records_its_outage() {
+    let mut world = World::at_phase(Phase::Admitting);
+    assert_eq!(world.run().write_outage, None);
+    let deliver_at = |world: &mut World, fact, milliseconds| {
+        let now = at(0).after(Duration::from_millis(milliseconds));
+        let Ok(Verdict::Write(step)) = step(&world.group, world.input_of(fact), now) else {
+            panic!("nothing was written");
+        };
+        world.apply_step(step);
+    };
+    deliver_at(&mut world, facts::granted(), 900);
+    world.deliver_all([facts::fenced(), facts::drained(), facts::caught_up(), facts::promoted()]);
+    // The first write releases the claim, and the second enters `Publishing`.
+    deliver_at(&mut world, facts::published(), 1_020);
+    assert_eq!(world.run().write_outage.unwrap().milliseconds, None);
+    deliver_at(&mut world, facts::published(), 1_025);
+    world.tick_after(3);
+    assert_eq!(world.phase(), Phase::Succeeded);
+    assert_eq!(world.run().write_outage.unwrap().milliseconds, Some(125));
+}
+
+/// A rollback ends the outage only if the source accepts writes again.
+#[test]
+fn a_source_left_fenced_has_no_end_of_its_outage() {
+    let mut world = World::at_phase(Phase::RollingBack);
+    world.advance_clock(2);
+    world.deliver(facts::unfenced());
+    assert_eq!(world.run().write_outage.unwrap().milliseconds, Some(2_000));
+    let fenced = World::left_fenced(UnfenceObstacle::TargetUnreadable);
+    assert_eq!(fenced.run().write_outage.unwrap().milliseconds, None);
 }

@@ -224,6 +224,7 @@ fn emergency(phase: EmergencyPhase) -> EmergencyFailover {
             attempt_time: at(17),
             last_error: Some("refused".to_owned()),
         }),
+        write_outage: None,
         result: Some(EmergencyResult {
             outcome: EmergencyOutcome::Promoted,
             completion_time: at(18),

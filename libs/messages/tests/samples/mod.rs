@@ -355,6 +355,7 @@ fn bare_run(phase: Phase) -> PlannedFailover {
         promotion: None,
         dns: None,
         rollback: None,
+        write_outage: None,
         result: None,
         message: String::new(),
     }

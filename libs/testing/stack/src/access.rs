@@ -58,6 +58,16 @@ impl Stack {
         Ok(asked)
     }
 
+    /// Like [`Stack::request_failover`], but without kubectl, whose start disturbs a measurement on a small machine.
+    ///
+    /// # Errors
+    /// If an API request fails.
+    pub async fn request_failover_by_api(&self, value: &str) -> Result<FailoverRequest, StackError> {
+        let asked = self.prepare_request().await?;
+        self.group.annotate(PLANNED_FAILOVER, value).await?;
+        Ok(asked)
+    }
+
     /// Records the latest run. Call this before requesting a failover by other means than [`Stack::request_failover`].
     ///
     /// # Errors

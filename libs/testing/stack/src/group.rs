@@ -8,7 +8,7 @@ use bloodraven_lab::{Lab, MysqlNode, SiteRole};
 use bloodraven_types::annotation::TERMINAL;
 use bloodraven_types::{Group, PlannedFailover, RunId};
 use futures::StreamExt;
-use kube::api::{ApiResource, DynamicObject, PostParams};
+use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client};
 use serde_json::{Value, json};
@@ -98,6 +98,15 @@ impl GroupObject {
         let object = self.api.get(&self.name).await;
         let object = object.map_err(|error| StackError::kube(format!("reading group {}", self.name), error))?;
         Ok(object.read()?)
+    }
+
+    /// Sets an annotation.
+    pub(crate) async fn annotate(&self, key: &str, value: &str) -> Result<(), StackError> {
+        let patch = Patch::Merge(json!({ "metadata": { "annotations": { key: value } } }));
+        let patched = self.api.patch(&self.name, &PatchParams::default(), &patch).await;
+        patched
+            .map(drop)
+            .map_err(|error| StackError::kube(format!("annotating group {}", self.name), error))
     }
 
     /// Watches until the condition holds, and returns the group that satisfied it.

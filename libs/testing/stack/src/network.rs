@@ -106,6 +106,24 @@ impl Network {
             .apply([rule_to_relays(relays.collect(), LinkFault::Delay(delay))])
     }
 
+    /// Puts the sites `round_trip` apart, with the controllers and the API server at the site `home`.
+    pub fn spread_sites(&self, home: &str, round_trip: Duration) -> LinkHandle {
+        let delay = LinkFault::Delay(round_trip / 2);
+        let remote = || self.sites.keys().filter(|site| *site != home);
+        // Only other sites connect to the client and sidecar ports during a failover.
+        let between_sites = self
+            .sites
+            .keys()
+            .flat_map(|site| [client_relay(site), sidecar_relay(site)]);
+        let relays = between_sites.chain(remote().map(|site| admin_relay(site)));
+        let to_api_server = remote().map(|site| LinkRule {
+            relays: vec![API_SERVER_RELAY.to_owned()],
+            ..rule_from_caller(lines::configuration_name(site), delay)
+        });
+        self.relays
+            .apply(to_api_server.chain([rule_to_relays(relays.collect(), delay)]))
+    }
+
     /// Writes a copy of the sidecars' kubeconfig file that points at the relay.
     pub(crate) fn kubeconfig(&self, lab: &Lab, original: &Path, dir: &Path) -> Result<PathBuf, StackError> {
         let text = std::fs::read_to_string(original).map_err(|source| StackError::io("read", original, source))?;

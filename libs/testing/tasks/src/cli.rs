@@ -50,6 +50,8 @@ pub enum Verb {
     Test(Test),
     /// Demonstrate planned and emergency failovers on real servers under write load, and verify the writes.
     Demo(Demo),
+    /// Measure write outages on real servers.
+    Bench(crate::bench::Bench),
     /// Build the production image, and the tools image for the compose file and the chaos suite.
     Images(Images),
     /// Package the kubectl plugin with its shell completion, and write its Krew manifest.

@@ -8,6 +8,7 @@
 //!
 //! All three binaries parse the same command line, so usage errors are reported before the other two are built.
 
+pub mod bench;
 mod binaries;
 pub mod cli;
 mod long;

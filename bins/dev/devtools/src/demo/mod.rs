@@ -59,7 +59,7 @@ fn write(outcome: &Outcome, path: &Path) -> anyhow::Result<()> {
 }
 
 /// Completes at Ctrl-C or SIGTERM.
-async fn interruption() -> anyhow::Result<()> {
+pub(crate) async fn interruption() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     tokio::select! {
         interrupt = tokio::signal::ctrl_c() => interrupt.context("listening for Ctrl-C"),

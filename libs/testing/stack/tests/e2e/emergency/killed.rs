@@ -113,6 +113,8 @@ async fn assert_promotion_recorded(stack: &Stack) -> TestResult {
     let group = stack
         .wait_until("the new active site", CONVERGENCE_TIMEOUT, named)
         .await?;
+    let outage = group.status.emergency.as_ref().and_then(|run| run.write_outage);
+    assert!(outage.and_then(|outage| outage.milliseconds) > Some(0), "{outage:?}");
     let last = group.status.last_failover.clone().ok_or("no lastFailover")?;
     assert_eq!(last.target.as_str(), SECOND);
     let watermark = last.promotion_gtid_executed.ok_or("no promotionGtidExecuted")?;

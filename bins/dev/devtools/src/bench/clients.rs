@@ -1,0 +1,131 @@
+//! The applications of a benchmark: idle sessions, the write load, and the probes that time an outage.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use bloodraven_lab::{Lab, MysqlAccount};
+use bloodraven_stack::ledger_report::Options;
+use futures::{StreamExt, TryStreamExt};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Opts};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// A probe's pause after an acknowledged write.
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+/// A probe's pause after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
+/// How many writes of a probe show that a server is steady, before and after a failover.
+const STEADY_WRITES: usize = 20;
+/// How long to wait for those writes.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The rate that one writer of the load is expected to reach.
+const INSERTS_PER_WRITER: u32 = 250;
+const CONCURRENT_LOGINS: usize = 8;
+
+/// An application that inserts rows as fast as the intervals allow, and records when each is acknowledged.
+pub(super) struct Probe {
+    acknowledged: watch::Receiver<Vec<Instant>>,
+    /// Dropping the set stops the clients.
+    _clients: JoinSet<()>,
+}
+
+impl Probe {
+    /// Keeps a connection to each address, and returns when writes are steady. The probe's table must exist.
+    pub(super) async fn start(lab: &Lab, addresses: &[SocketAddr]) -> anyhow::Result<Self> {
+        let (sender, acknowledged) = watch::channel(Vec::new());
+        let mut clients = JoinSet::new();
+        for address in addresses {
+            clients.spawn(write(lab.mysql_opts_at(*address, MysqlAccount::App), sender.clone()));
+        }
+        let mut probe = Self {
+            acknowledged,
+            _clients: clients,
+        };
+        probe.wait_for_steady_writes().await?;
+        Ok(probe)
+    }
+
+    /// Waits until writes are steady again, and returns the longest gap between two of them since `start`.
+    pub(super) async fn longest_gap_since(mut self, start: Instant) -> anyhow::Result<Duration> {
+        self.wait_for_steady_writes().await?;
+        longest_gap(&self.acknowledged.borrow(), start).context("no write was acknowledged")
+    }
+
+    async fn wait_for_steady_writes(&mut self) -> anyhow::Result<()> {
+        let wanted = self.acknowledged.borrow().len() + STEADY_WRITES;
+        let wait = self.acknowledged.wait_for(|times| times.len() >= wanted);
+        let is_steady = tokio::time::timeout(WRITE_TIMEOUT, wait).await.is_ok();
+        ensure!(is_steady, "writes did not resume within {WRITE_TIMEOUT:?}");
+        Ok(())
+    }
+}
+
+fn longest_gap(times: &[Instant], start: Instant) -> Option<Duration> {
+    let gaps = times.iter().zip(times.iter().skip(1));
+    gaps.filter(|(_, end)| **end > start)
+        .map(|(begin, end)| *end - *begin)
+        .max()
+}
+
+async fn write(options: Opts, acknowledged: watch::Sender<Vec<Instant>>) {
+    loop {
+        if let Ok(mut connection) = Conn::new(options.clone()).await {
+            loop {
+                let pause = match connection.query_drop("INSERT INTO app.probe VALUES ()").await {
+                    Ok(()) => {
+                        acknowledged.send_modify(|times| times.push(Instant::now()));
+                        WRITE_INTERVAL
+                    }
+                    // The server is read-only. A session that it has killed fails at the next write.
+                    Err(mysql_async::Error::Server(_)) => RETRY_INTERVAL,
+                    Err(_) => break,
+                };
+                tokio::time::sleep(pause).await;
+            }
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Creates the probes' table on the primary.
+pub(super) async fn create_probe_table(lab: &Lab, primary: &str) -> anyhow::Result<()> {
+    let create = "CREATE TABLE app.probe (id BIGINT AUTO_INCREMENT PRIMARY KEY)";
+    Ok(lab.mysql(primary).await?.query_drop(create).await?)
+}
+
+/// Opens sessions that do nothing, like the spare connections of a pool.
+pub(super) async fn open_idle_sessions(lab: &Lab, site: &str, count: u32) -> anyhow::Result<Vec<Conn>> {
+    let options = lab.mysql_opts(site, MysqlAccount::App)?;
+    let logins = futures::stream::iter(0..count).map(|_| Conn::new(options.clone()));
+    let sessions = logins.buffer_unordered(CONCURRENT_LOGINS).try_collect().await;
+    sessions.context("opening idle sessions")
+}
+
+/// The ledger's options for a load of `inserts_per_s` on whichever address accepts writes.
+pub(super) fn load_options(lab: &Lab, addresses: &[SocketAddr], inserts_per_s: u32) -> Options {
+    let account = lab.mysql_account(MysqlAccount::App);
+    let endpoints = addresses.iter().map(ToString::to_string).collect();
+    let writers = inserts_per_s.div_ceil(INSERTS_PER_WRITER).max(4);
+    Options {
+        writers: writers as usize,
+        tick: Duration::from_secs(writers.into()) / inserts_per_s,
+        ..Options::new(endpoints, account.user.clone(), account.password.clone().into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A gap counts in full if it ends after the start, and not at all otherwise.
+    #[test]
+    fn the_longest_gap_may_begin_before_the_start() {
+        let zero = Instant::now();
+        let at = |ms| zero + Duration::from_millis(ms);
+        let times = [0, 500, 505, 600, 610].map(at);
+        assert_eq!(longest_gap(&times, at(510)), Some(Duration::from_millis(95)));
+        assert_eq!(longest_gap(&times, at(610)), None);
+    }
+}

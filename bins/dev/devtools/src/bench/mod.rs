@@ -1,0 +1,79 @@
+//! `cargo xtask bench switchover`: measures the write outage of planned failovers on real servers.
+//!
+//! ```text
+//! for each setup: start a stack and the floor's servers ─► (failover ─► floor) × runs ─► ledger ─► table, JSON, chart
+//! ```
+
+mod chart;
+mod clients;
+mod floor;
+mod results;
+mod switchover;
+
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use bloodraven_tasks::Workspace;
+use bloodraven_tasks::bench::{BenchCache, Switchover};
+use bloodraven_tasks::pulse::Pulse;
+
+use self::results::{Results, Setup};
+use crate::demo::interruption;
+
+/// Measures every case and prints the results. Fails if a write was lost or two sites accepted writes at once.
+pub(crate) fn run(workspace: &Workspace, options: &Switchover) -> anyhow::Result<()> {
+    let setups = list_setups(options);
+    ensure!(!setups.is_empty(), "a cache is only measured with --rtt 0");
+    let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
+    let mut results = Results::default();
+    for setup in setups {
+        let _pulse = Pulse::begin("measuring failovers");
+        eprintln!("measuring {setup}");
+        // Dropping the future stops everything that it started.
+        let cases = runtime.block_on(async {
+            tokio::select! {
+                cases = Box::pin(switchover::measure(workspace, setup, options.runs)) => cases,
+                signal = interruption() => signal.and(Err(anyhow::anyhow!("interrupted; all processes were stopped"))),
+            }
+        });
+        results
+            .cases
+            .extend(cases.with_context(|| format!("measuring {setup}"))?);
+    }
+    println!("{results}");
+    if let Some(path) = &options.json {
+        write(path, &(serde_json::to_string_pretty(&results)? + "\n"))?;
+    }
+    if let Some(path) = &options.svg {
+        write(path, &chart::draw(&results))?;
+    }
+    ensure!(
+        results.is_safe(),
+        "a write was lost, or two sites accepted writes at once"
+    );
+    Ok(())
+}
+
+fn list_setups(options: &Switchover) -> Vec<Setup> {
+    let mut setups = Vec::new();
+    for &rtt_ms in &options.rtt {
+        // The lab cannot delay the links between caches.
+        let caches = options.cache.iter().map(|cache| *cache != BenchCache::None);
+        for cache in caches.filter(|cache| rtt_ms == 0 || !cache) {
+            for &sessions in &options.sessions {
+                setups.extend(options.inserts.iter().map(|&inserts_per_s| Setup {
+                    rtt_ms,
+                    sessions,
+                    inserts_per_s,
+                    cache,
+                    semi_sync: options.semi_sync,
+                }));
+            }
+        }
+    }
+    setups
+}
+
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
+}

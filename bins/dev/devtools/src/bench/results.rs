@@ -1,0 +1,193 @@
+//! The results of a benchmark, as JSON and as a table.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use bloodraven_stack::ledger_report::Report;
+use comfy_table::{Table, presets};
+use serde::Serialize;
+
+/// The conditions of a measurement.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Setup {
+    pub(super) rtt_ms: u32,
+    pub(super) sessions: u32,
+    pub(super) inserts_per_s: u32,
+    pub(super) cache: bool,
+    pub(super) semi_sync: bool,
+}
+
+/// Which of a failover's two sites the controllers are next to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Controllers {
+    Both,
+    Source,
+    Target,
+}
+
+/// The write outages of one failover and of the floor that followed it.
+pub(super) struct Sample {
+    pub(super) floor: Duration,
+    pub(super) direct: Duration,
+    pub(super) service: Duration,
+    /// When each message was sent, counted from the command to fence.
+    pub(super) steps: BTreeMap<&'static str, Duration>,
+}
+
+/// Nearest-rank percentiles in milliseconds. With up to 99 samples, `p99` is the maximum.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub(super) struct Percentiles {
+    pub(super) p50: f64,
+    pub(super) p99: f64,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Case {
+    #[serde(flatten)]
+    setup: Setup,
+    controllers: Controllers,
+    runs: usize,
+    pub(super) floor_ms: Percentiles,
+    pub(super) direct_ms: Percentiles,
+    pub(super) service_ms: Percentiles,
+    gone: u64,
+    stolen: u64,
+    overlap_ms: f64,
+    /// The median time of each message, in order.
+    steps_ms: Vec<(&'static str, f64)>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Results {
+    pub(super) cases: Vec<Case>,
+}
+
+impl Setup {
+    pub(super) fn round_trip(self) -> Duration {
+        Duration::from_millis(self.rtt_ms.into())
+    }
+}
+
+impl Percentiles {
+    fn of(durations: impl Iterator<Item = Duration>) -> Self {
+        let mut sorted: Vec<Duration> = durations.collect();
+        sorted.sort_unstable();
+        let percentile = |percent: usize| {
+            let rank = (sorted.len() * percent).div_ceil(100);
+            let duration = sorted.get(rank.saturating_sub(1)).copied().unwrap_or_default();
+            (duration.as_secs_f64() * 10_000.0).round() / 10.0
+        };
+        Self {
+            p50: percentile(50),
+            p99: percentile(99),
+        }
+    }
+}
+
+impl Case {
+    /// `report` covers all failovers of the setup.
+    pub(super) fn new(setup: Setup, controllers: Controllers, samples: &[Sample], report: &Report) -> Self {
+        let mut steps: BTreeMap<&str, Vec<Duration>> = BTreeMap::new();
+        for (name, time) in samples.iter().flat_map(|sample| &sample.steps) {
+            steps.entry(name).or_default().push(*time);
+        }
+        let usual = steps.into_iter().filter(|(_, times)| times.len() * 2 > samples.len());
+        let mut steps_ms: Vec<_> = usual
+            .map(|(name, times)| (name, Percentiles::of(times.into_iter()).p50))
+            .collect();
+        steps_ms.sort_by(|a, b| a.1.total_cmp(&b.1));
+        let percentiles = |outage: fn(&Sample) -> Duration| Percentiles::of(samples.iter().map(outage));
+        Self {
+            setup,
+            controllers,
+            runs: samples.len(),
+            floor_ms: percentiles(|sample| sample.floor),
+            direct_ms: percentiles(|sample| sample.direct),
+            service_ms: percentiles(|sample| sample.service),
+            gone: report.gone,
+            stolen: report.stolen,
+            overlap_ms: report.overlap_ms,
+            steps_ms,
+        }
+    }
+
+    pub(super) fn label(&self) -> String {
+        match self.controllers {
+            Controllers::Both => self.setup.to_string(),
+            Controllers::Source => format!("{}, controllers at the source", self.setup),
+            Controllers::Target => format!("{}, controllers at the target", self.setup),
+        }
+    }
+}
+
+impl Results {
+    pub(super) fn is_safe(&self) -> bool {
+        let mut cases = self.cases.iter();
+        cases.all(|case| case.gone + case.stolen == 0 && case.overlap_ms <= 0.0)
+    }
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} ms apart, {} sessions, {} inserts/s",
+            self.rtt_ms, self.sessions, self.inserts_per_s
+        )?;
+        f.write_str(if self.cache { ", Valkey" } else { "" })?;
+        f.write_str(if self.semi_sync { ", SemiSync" } else { "" })
+    }
+}
+
+impl fmt::Display for Percentiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.0} / {:.0}", self.p50, self.p99)
+    }
+}
+
+impl fmt::Display for Results {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "Median time of each message, in milliseconds after the command to fence"
+        )?;
+        for case in &self.cases {
+            let steps: Vec<String> = case
+                .steps_ms
+                .iter()
+                .map(|(name, ms)| format!("{name} {ms:.0}"))
+                .collect();
+            writeln!(f, "  {}:\n    {}", case.label(), steps.join(", "))?;
+        }
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_header(["CASE", "RUNS", "FLOOR", "DIRECT", "SERVICE", "GONE", "STOLEN"]);
+        for case in &self.cases {
+            let outages = [case.floor_ms, case.direct_ms, case.service_ms].map(|outage| outage.to_string());
+            let losses = [case.gone, case.stolen].map(|count| count.to_string());
+            table.add_row(
+                [case.label(), case.runs.to_string()]
+                    .into_iter()
+                    .chain(outages)
+                    .chain(losses),
+            );
+        }
+        write!(f, "\nWrite outage in milliseconds, p50 / p99\n{}", table.trim_fmt())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Percentiles are values that were measured, and the 99th of a small sample is its maximum.
+    #[test]
+    fn percentiles_use_the_nearest_rank() {
+        let of = |count| Percentiles::of((1..=count).rev().map(Duration::from_millis));
+        assert_eq!(of(1), Percentiles { p50: 1.0, p99: 1.0 });
+        assert_eq!(of(30), Percentiles { p50: 15.0, p99: 30.0 });
+        assert_eq!(of(200), Percentiles { p50: 100.0, p99: 198.0 });
+    }
+}

@@ -1,0 +1,69 @@
+//! The command line of `cargo xtask bench`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+/// The options of `cargo xtask bench`.
+#[derive(Debug, Args)]
+pub struct Bench {
+    /// What to measure.
+    #[command(subcommand)]
+    pub kind: BenchKind,
+    /// Use development builds, which are slower but compile sooner.
+    #[arg(long, global = true)]
+    pub dev: bool,
+}
+
+/// The benchmarks.
+#[derive(Debug, Subcommand)]
+pub enum BenchKind {
+    /// Measure the write outage of planned failovers, alternating with the floor: the same SQL, sent without any checks.
+    /// Every combination of the listed values is a case.
+    Switchover(Switchover),
+    /// Measure the write outage after the primary is killed or isolated, and print it as JSON.
+    Emergency {
+        /// How many times to kill mysqld.
+        #[arg(long, default_value_t = 10)]
+        runs: usize,
+    },
+}
+
+/// The options of `cargo xtask bench switchover`.
+#[derive(Debug, Args)]
+pub struct Switchover {
+    /// Failovers for each case.
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
+    pub runs: u32,
+    /// Round-trip times between the sites, in milliseconds. Above 0, the controllers are measured at both ends, and the
+    /// cache is left out.
+    #[arg(long, value_delimiter = ',', default_value = "0,70", value_parser = clap::value_parser!(u32).range(..=500))]
+    pub rtt: Vec<u32>,
+    /// Numbers of idle application sessions on the source.
+    #[arg(long, value_delimiter = ',', default_value = "10", value_parser = clap::value_parser!(u32).range(..=5_000))]
+    pub sessions: Vec<u32>,
+    /// Rates of inserts per second.
+    #[arg(long, value_delimiter = ',', default_value = "200", value_parser = clap::value_parser!(u32).range(10..=20_000))]
+    pub inserts: Vec<u32>,
+    /// Caches to fail over together with MySQL.
+    #[arg(long, value_delimiter = ',', value_enum, default_value = "none,valkey")]
+    pub cache: Vec<BenchCache>,
+    /// Use `spec.durability: SemiSync`. The floor stays asynchronous.
+    #[arg(long)]
+    pub semi_sync: bool,
+    /// Write the results to this file.
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
+    /// Write a chart to this file.
+    #[arg(long, value_name = "FILE")]
+    pub svg: Option<PathBuf>,
+}
+
+/// The cache of a benchmark case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum BenchCache {
+    /// No cache.
+    None,
+    /// Valkey.
+    Valkey,
+}
