@@ -27,9 +27,9 @@ pub struct Finding {
     pub site: Option<SiteName>,
     /// A description of the problem.
     pub detail: String,
-    /// The command, statement or setting that fixes the problem.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mend: Option<String>,
+    /// The command, statement or setting that fixes the problem. The released JSON key is `mend`.
+    #[serde(rename = "mend", skip_serializing_if = "Option::is_none")]
+    pub fix: Option<String>,
 }
 
 impl Severity {
@@ -56,7 +56,7 @@ impl Finding {
             severity,
             site: None,
             detail: detail.into(),
-            mend: None,
+            fix: None,
         }
     }
 
@@ -86,9 +86,9 @@ impl Finding {
 
     /// Adds the suggested fix.
     #[must_use]
-    pub fn with_fix(self, mend: impl Into<String>) -> Self {
+    pub fn with_fix(self, fix: impl Into<String>) -> Self {
         Self {
-            mend: Some(mend.into()),
+            fix: Some(fix.into()),
             ..self
         }
     }

@@ -15,7 +15,7 @@ pub(crate) fn findings(found: &[Finding]) -> String {
             finding.severity.as_str(),
             finding.detail
         ));
-        if let Some(fix) = &finding.mend {
+        if let Some(fix) = &finding.fix {
             text.push_str(&format!("         fix: {fix}\n"));
         }
     }

@@ -233,7 +233,7 @@ mod tests {
                 &Refusal { code, detail },
             );
             assert!(
-                found.mend.as_ref().is_some_and(|fix| fix.contains(command)),
+                found.fix.as_ref().is_some_and(|fix| fix.contains(command)),
                 "{found:?}"
             );
         }

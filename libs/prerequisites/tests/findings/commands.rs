@@ -20,8 +20,8 @@ const COMMAND_PREFIXES: [&str; 11] = [
 /// Asserts that the fix of every error and warning contains a command.
 pub(crate) fn assert_fixes_have_commands<'a>(findings: impl IntoIterator<Item = &'a Finding>) {
     for finding in findings.into_iter().filter(|found| found.severity != Severity::Note) {
-        let mend = finding.mend.as_deref().unwrap_or_default();
-        let names_one = COMMAND_PREFIXES.iter().any(|prefix| mend.contains(prefix));
+        let fix = finding.fix.as_deref().unwrap_or_default();
+        let names_one = COMMAND_PREFIXES.iter().any(|prefix| fix.contains(prefix));
         assert!(names_one, "the fix contains no command: {finding:#?}");
     }
 }

@@ -149,7 +149,7 @@ fn each_flaw_is_found() {
             "",
         ),
     ];
-    for (change, severity, detail, mend) in cases {
+    for (change, severity, detail, fix) in cases {
         let mut objects = healthy();
         let group = group(|stored| change(stored, &mut objects));
         let found = run_group_checks(&group, &objects, now());
@@ -158,7 +158,7 @@ fn each_flaw_is_found() {
         };
         assert_eq!(finding.severity, severity, "{finding:?}");
         assert!(finding.detail.contains(detail), "{finding:?}");
-        assert!(finding.mend.clone().unwrap_or_default().contains(mend), "{finding:?}");
+        assert!(finding.fix.clone().unwrap_or_default().contains(fix), "{finding:?}");
     }
 }
 
@@ -180,7 +180,7 @@ fn commands_name_the_controllers_own_namespace() {
         let found = run_group_checks(&group(|_| ()), &objects, now());
         found
             .into_iter()
-            .map(|finding| finding.mend.unwrap())
+            .map(|finding| finding.fix.unwrap())
             .collect::<Vec<_>>()
     };
     for (controllers, shown) in [
@@ -308,7 +308,7 @@ fn invisible_locks_are_fixed_in_the_option_file() {
     objects.dry_run = Some(dry_run(finding));
     let found = run_group_checks(&group(|_| {}), &objects, now());
     assert!(
-        found[0].mend.as_ref().unwrap().contains("performance_schema = ON"),
+        found[0].fix.as_ref().unwrap().contains("performance_schema = ON"),
         "{found:#?}"
     );
 }

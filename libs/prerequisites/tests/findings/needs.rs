@@ -151,7 +151,7 @@ fn what_is_left_to_people() {
             "admin_address",
         ),
     ];
-    for (name, change, detail, mend) in cases {
+    for (name, change, detail, fix) in cases {
         let mut world = World::with_default_servers();
         change(&mut world);
         let all = world.needs();
@@ -159,7 +159,7 @@ fn what_is_left_to_people() {
         let need = need.unwrap_or_else(|| panic!("{name}: {}", details(&all)));
         assert_eq!(need.steps, [], "{name}");
         assert!(
-            need.finding.mend.as_ref().unwrap().contains(mend),
+            need.finding.fix.as_ref().unwrap().contains(fix),
             "{name}: {:?}",
             need.finding
         );
@@ -333,8 +333,8 @@ fn the_sidecars_account_is_for_its_own_machine() {
 #[test]
 fn a_sidecar_may_come_from_elsewhere() {
     let output = |world: &World| {
-        let mends = world.needs().into_iter().filter_map(|need| need.finding.mend);
-        mends.collect::<String>()
+        let fixes = world.needs().into_iter().filter_map(|need| need.finding.fix);
+        fixes.collect::<String>()
     };
     let advice = "prepare orders --from sidecar=ADDRESS";
     let mut world = World::with_default_servers();
@@ -490,7 +490,7 @@ fn a_replica_with_a_sidecar_is_not_unfenced() {
         .find(|need| need.finding.detail.contains("plugin clone"))
         .unwrap();
     assert!(
-        clone.finding.mend.as_ref().unwrap().contains("stop the sidecar of pdx"),
+        clone.finding.fix.as_ref().unwrap().contains("stop the sidecar of pdx"),
         "{clone:?}"
     );
 }

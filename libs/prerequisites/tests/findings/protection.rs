@@ -42,7 +42,7 @@ fn a_certificate_that_programs_show_is_no_flaw() {
         };
         let before = found(&world);
         assert_eq!(before.severity, Severity::Warning, "{before:?}");
-        assert!(!before.mend.as_ref().unwrap().contains("REQUIRE SSL"), "{before:?}");
+        assert!(!before.fix.as_ref().unwrap().contains("REQUIRE SSL"), "{before:?}");
         log_in(&mut world);
         let after = found(&world);
         assert_eq!(after.severity, Severity::Note, "{after:?}");
