@@ -11,7 +11,7 @@ use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reaso
 
 use crate::common::{assert_took, ending};
 use crate::durability::{SECOND, annotation_writes, event_times, run_with_restarts};
-use crate::story::{run_scenario, wait_for, wait_for_end, wait_for_phase};
+use crate::scenario::{run_scenario, wait_for, wait_for_end, wait_for_phase};
 
 /// Restart intervals of the status writer: never, and periodically.
 const RESTART_INTERVALS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(37))];
@@ -46,8 +46,8 @@ fn a_hold_is_reported_until_it_is_acknowledged() {
             world.group()
         });
         let journal = world.journal();
-        let told = event_times(&journal, EventReason::PlannedFailoverHoldPersisted);
-        let minutes: Vec<u64> = told.iter().map(|at| at.as_secs() / 60).collect();
+        let emitted = event_times(&journal, EventReason::PlannedFailoverHoldPersisted);
+        let minutes: Vec<u64> = emitted.iter().map(|at| at.as_secs() / 60).collect();
         let in_time = minutes.iter().all(|minute| minute.is_multiple_of(10));
         assert!(!minutes.is_empty() && in_time, "{minutes:?}");
         assert!(every.is_some() || minutes == [10, 20, 30, 40, 50], "{minutes:?}");
@@ -144,8 +144,8 @@ fn a_run_without_its_manager_ends() {
             world.group()
         });
         let journal = world.journal();
-        let told = event_times(&journal, EventReason::PlannedFailoverStalledManagerAbsent).len();
-        assert!(every.is_some() || told == 1, "{told}");
+        let emitted = event_times(&journal, EventReason::PlannedFailoverStalledManagerAbsent).len();
+        assert!(every.is_some() || emitted == 1, "{emitted}");
         let expected = (Outcome::SourceLeftFenced, Some(Reason::ManagerUnavailable));
         assert_eq!(ending(&group), expected, "{}", journal.text());
         let ended = annotation_writes(&journal, annotation::MANAGER_ABSENT_SINCE);

@@ -16,7 +16,7 @@ use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, PlannedFailover, Reason, Revision, RunRef, SiteName};
 
 use crate::common::ending;
-use crate::story::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};
+use crate::scenario::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};
 
 const INTERLEAVINGS: u64 = 1_000;
 
@@ -34,7 +34,7 @@ fn run_until_settled(world: &World, user: impl Future<Output = ()>) -> Group {
 /// A value written while the previous one is being removed survives, is evaluated next, and is rejected because a run
 /// is in progress. spec: PF-REQ-08, PF-REQ-06; report: B59
 #[test]
-fn a_value_written_meanwhile_survives() {
+fn a_concurrently_written_value_survives() {
     let world = WorldBuilder::new(1).build();
     // The run's first write starts it, and the second removes the annotation.
     world.at_occurrence(FaultPoint::BeforeWrite, WRITES_AT_START + 1, |state| {
@@ -43,23 +43,23 @@ fn a_value_written_meanwhile_survives() {
     let group = run_until_settled(&world, async { world.state().annotate(Some(TARGET)) });
     let journal = world.journal();
     assert_eq!(ending(&group), (Outcome::Succeeded, None));
-    let told = |value: &str| {
+    let position_of = |value: &str| {
         let fact = Fact::Requested(Requested {
             value: value.to_owned(),
         });
-        journal.position(|event| matches!(event, Event::FactPublished(_, told) if *told == fact))
+        journal.position(|event| matches!(event, Event::FactPublished(_, published) if *published == fact))
     };
-    assert!(told(PEER) > told(TARGET));
+    assert!(position_of(PEER) > position_of(TARGET));
     let rejected = journal.position(|event| {
         matches!(event, Event::Emitted(EventReason::PlannedFailoverRejected, message) if message.contains("still running"))
     });
-    assert!(rejected > told(PEER), "{}", journal.text());
+    assert!(rejected > position_of(PEER), "{}", journal.text());
 }
 
 /// A huge annotation, of characters that grow sixfold in a message, is rejected and removed immediately, with an Event
 /// that explains why.
 #[test]
-fn a_huge_value_is_refused_at_once() {
+fn a_huge_value_is_rejected_immediately() {
     let world = WorldBuilder::new(4).build();
     let huge = "\u{1}".repeat(200 * 1024);
     let group = run_scenario(&world, async {
@@ -73,15 +73,16 @@ fn a_huge_value_is_refused_at_once() {
         matches!(event, Event::Emitted(EventReason::PlannedFailoverRejected, message) if message.contains("512 bytes"))
     });
     assert!(refused.is_some());
-    let told = journal
-        .position(|event| matches!(event, Event::FactPublished(_, Fact::Requested(told)) if told.value.len() > 1024));
-    assert_eq!(told, None);
+    let oversized = journal.position(
+        |event| matches!(event, Event::FactPublished(_, Fact::Requested(request)) if request.value.len() > 1024),
+    );
+    assert_eq!(oversized, None);
 }
 
 /// Repeating a request after it succeeded removes the annotation with an Event and starts no second run.
 /// spec: PF-REQ-05; report: B59
 #[test]
-fn a_request_that_is_met_is_skipped() {
+fn an_already_satisfied_request_is_skipped() {
     let world = WorldBuilder::new(2).build();
     let group = run_until_settled(&world, async {
         world.state().annotate(Some(TARGET));
@@ -124,7 +125,7 @@ fn a_deferred_request_is_cancelled() {
 /// While a user edits the annotation concurrently, the record writer removes only the value that it evaluated or a
 /// duplicate of the run's own, and every value is eventually handled. spec: PF-REQ-08, PF-REQ-06; report: B59
 #[test]
-fn a_thousand_interleavings() {
+fn concurrent_edits_lose_no_request() {
     for seed in 0..INTERLEAVINGS {
         let world = WorldBuilder::new(seed).build();
         let mut random = Random::new(seed);
@@ -143,11 +144,11 @@ fn a_thousand_interleavings() {
                 }
             })
             .unwrap();
-        let (group, told) = (world.group(), world.journal().text());
+        let (group, journal_text) = (world.group(), world.journal().text());
         assert_eq!(
             group.annotation(annotation::PLANNED_FAILOVER),
             None,
-            "seed {seed}: {told}"
+            "seed {seed}: {journal_text}"
         );
     }
 }
@@ -178,10 +179,10 @@ async fn evaluate_once(world: &World, writer: &mut SimRecordWriter, random: &mut
     let journal = world.journal();
     for removed in removals(&journal.entries()[before..]) {
         let copy = world.group().run().is_some_and(|run| is_duplicate(run, removed));
-        let told = journal.text();
+        let journal_text = journal.text();
         assert!(
             *removed == value || copy,
-            "{removed:?} went while {value:?} was judged\n{told}"
+            "{removed:?} was removed while {value:?} was evaluated\n{journal_text}"
         );
     }
 }
@@ -213,12 +214,12 @@ fn is_duplicate(run: &PlannedFailover, value: &str) -> bool {
 /// With a full deployment and concurrent edits during whole runs, every request is handled and no invariant is
 /// violated. spec: PF-REQ-08, PF-REQ-06; report: B59
 #[test]
-fn a_user_beside_whole_runs() {
+fn edits_during_runs_violate_no_invariant() {
     for seed in 0..50 {
         let world = WorldBuilder::new(seed).build();
         let group = run_until_settled(&world, change_annotation_randomly(&world, Random::new(seed)));
-        let (left, told) = (group.annotation(annotation::PLANNED_FAILOVER), world.journal().text());
-        assert_eq!(left, None, "seed {seed}: {told}");
+        let (left, journal_text) = (group.annotation(annotation::PLANNED_FAILOVER), world.journal().text());
+        assert_eq!(left, None, "seed {seed}: {journal_text}");
         assert_eq!(world.violations(), Vec::<String>::new(), "seed {seed}");
     }
 }

@@ -120,13 +120,13 @@ impl CacheFixture {
 
     /// A run advanced to its takeover, and the process that captured the offset.
     fn about_to_take_over() -> (Self, Promoter) {
-        let scene = Self::new(Proceed);
-        scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
-        let promoter = scene.promoter();
-        let captured = scene.execute(&promoter);
-        let group = apply_fact(&scene.world, captured);
+        let fixture = Self::new(Proceed);
+        fixture.world.advance_to_phase(Phase::WaitingForDragonflySync);
+        let promoter = fixture.promoter();
+        let captured = fixture.execute(&promoter);
+        let group = apply_fact(&fixture.world, captured);
         assert_eq!(group.run().unwrap().phase, Phase::PromotingDragonfly);
-        (scene, promoter)
+        (fixture, promoter)
     }
 
     fn change(&self, site: &str, change: impl FnOnce(&mut SimCacheServer)) {
@@ -161,23 +161,27 @@ impl CacheFixture {
 #[test]
 fn a_takeover_survives_every_crash() {
     for awaits in 0..200 {
-        let (scene, promoter) = CacheFixture::about_to_take_over();
-        let heard = scene.execute_until_killed(&promoter, true, awaits);
-        let is_over = heard.is_some();
-        let fact = heard.unwrap_or_else(|| scene.execute_until_killed(&scene.promoter(), false, u64::MAX).unwrap());
+        let (fixture, promoter) = CacheFixture::about_to_take_over();
+        let received = fixture.execute_until_killed(&promoter, true, awaits);
+        let is_over = received.is_some();
+        let fact = received.unwrap_or_else(|| {
+            fixture
+                .execute_until_killed(&fixture.promoter(), false, u64::MAX)
+                .unwrap()
+        });
         if let Fact::CacheFailed(failed) = &fact {
             assert_eq!(failed.reason, Reason::DragonflyPromotionFailed);
         }
         assert_eq!(matches!(fact, Fact::CacheTakenOver(_)), is_over, "{awaits}: {fact:?}");
-        let run = apply_fact(&scene.world, fact).run().unwrap().clone();
+        let run = apply_fact(&fixture.world, fact).run().unwrap().clone();
         assert_eq!(
             run.dragonfly.unwrap().sessions,
             is_over.then_some(Sessions::Preserved),
             "{awaits}"
         );
-        assert_eq!(scene.caches.violations(), Vec::<String>::new(), "{awaits}");
-        assert!(scene.takeover_count() <= 1, "{awaits}");
-        let caches = scene.caches.state();
+        assert_eq!(fixture.caches.violations(), Vec::<String>::new(), "{awaits}");
+        assert!(fixture.takeover_count() <= 1, "{awaits}");
+        let caches = fixture.caches.state();
         if is_over {
             let target = &caches.servers[&SiteName::new(TARGET)];
             assert!(target.replica_of.is_none() && target.offset == caches.acknowledged);
@@ -197,55 +201,60 @@ fn a_takeover_survives_every_crash() {
 /// spec: PF-DFY-01, PF-DFY-02
 #[test]
 fn the_offset_is_captured_and_waited_for() {
-    let scene = CacheFixture::new(Fail);
-    scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
-    scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
-    let fact = scene.execute(&scene.promoter());
-    let run = apply_fact(&scene.world, fact).run().unwrap().clone();
+    let fixture = CacheFixture::new(Fail);
+    fixture.world.advance_to_phase(Phase::WaitingForDragonflySync);
+    fixture.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
+    let fact = fixture.execute(&fixture.promoter());
+    let run = apply_fact(&fixture.world, fact).run().unwrap().clone();
     assert_eq!(run.phase, Phase::RollingBack);
-    let told = run.dragonfly.unwrap().source_offset_state;
-    assert_eq!(told, Some(OffsetState::Unavailable));
+    let offset_state = run.dragonfly.unwrap().source_offset_state;
+    assert_eq!(offset_state, Some(OffsetState::Unavailable));
 
-    let scene = CacheFixture::new(Fail);
-    scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
-    scene.change(TARGET, |server| server.offset = 3);
-    let promoter = scene.promoter();
+    let fixture = CacheFixture::new(Fail);
+    fixture.world.advance_to_phase(Phase::WaitingForDragonflySync);
+    fixture.change(TARGET, |server| server.offset = 3);
+    let promoter = fixture.promoter();
     for expected in ["cache-offset", "cache-failed"] {
-        let fact = scene.execute(&promoter);
+        let fact = fixture.execute(&promoter);
         assert_eq!(fact.name(), expected);
-        apply_fact(&scene.world, fact);
+        apply_fact(&fixture.world, fact);
     }
-    let run = scene.world.group().run().unwrap().clone();
+    let run = fixture.world.group().run().unwrap().clone();
     assert_eq!(run.rollback.unwrap().reason, Reason::DragonflySyncTimeout);
 }
 
 /// No cache failure after admission delays MySQL by more than two seconds. spec: PF-DFY-01, PF-DFY-03
 #[test]
-fn a_sick_cache_adds_two_seconds_at_most() {
+fn a_failing_cache_adds_at_most_two_seconds() {
     type InjectFault = fn(&CacheFixture);
-    let troubles: [InjectFault; 7] = [
-        |scene| scene.change(TARGET, |server| server.reachability = CacheReachability::Gone),
-        |scene| scene.change(TARGET, |server| server.reachability = CacheReachability::Unresponsive),
-        |scene| scene.change(SOURCE, |server| server.reachability = CacheReachability::Gone),
-        |scene| scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive),
-        |scene| scene.change(TARGET, |server| server.offset = 3),
-        |scene| scene.caches.state().takeover = Some(TakeoverFault::Never),
-        |scene| scene.caches.state().takeover = Some(TakeoverFault::Late(Duration::from_secs(20))),
+    let faults: [InjectFault; 7] = [
+        |fixture| fixture.change(TARGET, |server| server.reachability = CacheReachability::Gone),
+        |fixture| fixture.change(TARGET, |server| server.reachability = CacheReachability::Unresponsive),
+        |fixture| fixture.change(SOURCE, |server| server.reachability = CacheReachability::Gone),
+        |fixture| fixture.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive),
+        |fixture| fixture.change(TARGET, |server| server.offset = 3),
+        |fixture| fixture.caches.state().takeover = Some(TakeoverFault::Never),
+        |fixture| fixture.caches.state().takeover = Some(TakeoverFault::Late(Duration::from_secs(20))),
     ];
-    for (number, trouble) in troubles.into_iter().enumerate() {
+    for (number, fault) in faults.into_iter().enumerate() {
         for steps_before in [0, 1] {
-            let scene = CacheFixture::new(Proceed);
-            scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
-            let (promoter, began) = (scene.promoter(), scene.world.wall_clock());
+            let fixture = CacheFixture::new(Proceed);
+            fixture.world.advance_to_phase(Phase::WaitingForDragonflySync);
+            let (promoter, began) = (fixture.promoter(), fixture.world.wall_clock());
             for step in 0.. {
                 if step == steps_before {
-                    trouble(&scene);
+                    fault(&fixture);
                 }
-                if apply_fact(&scene.world, scene.execute(&promoter)).run().unwrap().phase == Phase::Promoting {
+                if apply_fact(&fixture.world, fixture.execute(&promoter))
+                    .run()
+                    .unwrap()
+                    .phase
+                    == Phase::Promoting
+                {
                     break;
                 }
             }
-            let added = scene.world.wall_clock().since(began);
+            let added = fixture.world.wall_clock().since(began);
             assert!(
                 added <= Duration::from_secs(2),
                 "trouble {number} after {steps_before} steps: {added:?}"
@@ -257,19 +266,19 @@ fn a_sick_cache_adds_two_seconds_at_most() {
 /// A target that keeps making progress is waited for well beyond the timeout for a stalled one. spec: PF-DFY-01
 #[test]
 fn a_target_that_makes_progress_is_waited_for() {
-    let scene = CacheFixture::new(Fail);
-    scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
-    scene.change(TARGET, |server| server.offset = 0);
-    let promoter = scene.promoter();
-    apply_fact(&scene.world, scene.execute(&promoter));
+    let fixture = CacheFixture::new(Fail);
+    fixture.world.advance_to_phase(Phase::WaitingForDragonflySync);
+    fixture.change(TARGET, |server| server.offset = 0);
+    let promoter = fixture.promoter();
+    apply_fact(&fixture.world, fixture.execute(&promoter));
     let applying = async {
         for _ in 0..10 {
-            scene.world.time.sleep(Duration::from_millis(700)).await;
-            scene.change(TARGET, |server| server.offset += 1);
+            fixture.world.time.sleep(Duration::from_millis(700)).await;
+            fixture.change(TARGET, |server| server.offset += 1);
         }
     };
-    let waiting = promoter.execute(first_hand_command(&scene.world), CancelFlag::default());
-    let (fact, ()) = scene.world.run(async { futures::join!(waiting, applying) }).unwrap();
+    let waiting = promoter.execute(first_hand_command(&fixture.world), CancelFlag::default());
+    let (fact, ()) = fixture.world.run(async { futures::join!(waiting, applying) }).unwrap();
     assert_eq!(fact.unwrap().name(), "cache-synced");
 }
 
@@ -281,13 +290,13 @@ fn sessions_are_lost_only_on_evidence() {
         (CacheReachability::Unresponsive, None),
         (CacheReachability::Gone, Some(Sessions::Lost)),
     ] {
-        let scene = CacheFixture::new(Proceed);
-        scene.world.advance_to_phase(Phase::WaitingForDragonflySync);
-        scene.change(TARGET, |server| server.offset = 3);
-        let promoter = scene.promoter();
-        apply_fact(&scene.world, scene.execute(&promoter));
-        scene.change(SOURCE, |server| server.reachability = source);
-        let run = apply_fact(&scene.world, scene.execute(&promoter))
+        let fixture = CacheFixture::new(Proceed);
+        fixture.world.advance_to_phase(Phase::WaitingForDragonflySync);
+        fixture.change(TARGET, |server| server.offset = 3);
+        let promoter = fixture.promoter();
+        apply_fact(&fixture.world, fixture.execute(&promoter));
+        fixture.change(SOURCE, |server| server.reachability = source);
+        let run = apply_fact(&fixture.world, fixture.execute(&promoter))
             .run()
             .unwrap()
             .clone();
@@ -303,27 +312,27 @@ fn sessions_are_lost_only_on_evidence() {
 #[test]
 fn another_master_is_not_taken_over() {
     type InjectFault = fn(&CacheFixture);
-    let follow: InjectFault = |scene| scene.change(SOURCE, |source| source.replica_of = Some(SiteName::new(PEER)));
-    let lead: InjectFault = |scene| scene.change(TARGET, |target| target.replica_of = None);
+    let follow: InjectFault = |fixture| fixture.change(SOURCE, |source| source.replica_of = Some(SiteName::new(PEER)));
+    let lead: InjectFault = |fixture| fixture.change(TARGET, |target| target.replica_of = None);
     let cases = [
         ("no master", follow, ""),
         ("no replica", lead, ""),
         ("restarted", restart_caches, "not the server whose offset was captured"),
     ];
-    for (name, trouble, detail) in cases {
-        let (scene, promoter) = CacheFixture::about_to_take_over();
-        trouble(&scene);
-        let Fact::CacheFailed(failed) = scene.execute(&promoter) else {
+    for (name, fault, detail) in cases {
+        let (fixture, promoter) = CacheFixture::about_to_take_over();
+        fault(&fixture);
+        let Fact::CacheFailed(failed) = fixture.execute(&promoter) else {
             panic!("{name}")
         };
         assert!(failed.detail.contains(detail), "{name}: {failed:?}");
-        assert_eq!(scene.takeover_count(), 0, "{name}");
+        assert_eq!(fixture.takeover_count(), 0, "{name}");
     }
 }
 
-fn restart_caches(scene: &CacheFixture) {
+fn restart_caches(fixture: &CacheFixture) {
     for site in [SOURCE, TARGET] {
-        scene.change(site, |server| (server.replication_id, server.offset) = (99, 5_000));
+        fixture.change(site, |server| (server.replication_id, server.offset) = (99, 5_000));
     }
 }
 
@@ -331,27 +340,27 @@ fn restart_caches(scene: &CacheFixture) {
 /// or the same one later, may not, because it cannot know whether the takeover was already requested.
 /// spec: PF-DFY-04, report: B64
 #[test]
-fn the_copy_of_the_command_does_not_matter_to_the_process_that_synchronised() {
+fn the_process_that_synchronized_accepts_a_redelivered_command() {
     for (seconds, same, asks) in [(0, true, true), (5, true, false), (0, false, false)] {
-        let (scene, promoter) = CacheFixture::about_to_take_over();
-        scene.wait(seconds);
-        let promoter = if same { promoter } else { scene.promoter() };
-        let fact = scene.execute_until_killed(&promoter, false, u64::MAX).unwrap();
+        let (fixture, promoter) = CacheFixture::about_to_take_over();
+        fixture.wait(seconds);
+        let promoter = if same { promoter } else { fixture.promoter() };
+        let fact = fixture.execute_until_killed(&promoter, false, u64::MAX).unwrap();
         let case = format!("after {seconds} s, the same process: {same}: {fact:?}");
         assert_eq!(matches!(fact, Fact::CacheTakenOver(_)), asks, "{case}");
-        assert_eq!(scene.takeover_count(), u32::from(asks), "{case}");
+        assert_eq!(fixture.takeover_count(), u32::from(asks), "{case}");
     }
 }
 
 /// A takeover that could not finish within its phase is not started, because the cache would move after the run had
 /// continued without it. spec: PF-DFY-07
 #[test]
-fn no_takeover_is_begun_that_cannot_end_in_time() {
+fn a_takeover_that_cannot_finish_in_time_is_not_started() {
     for (seconds, begun) in [(67, true), (70, false)] {
-        let (scene, promoter) = CacheFixture::about_to_take_over();
-        scene.wait(seconds);
-        let fact = scene.execute(&promoter);
-        assert_eq!(scene.takeover_count(), u32::from(begun), "{seconds} s");
+        let (fixture, promoter) = CacheFixture::about_to_take_over();
+        fixture.wait(seconds);
+        let fact = fixture.execute(&promoter);
+        assert_eq!(fixture.takeover_count(), u32::from(begun), "{seconds} s");
         match fact {
             Fact::CacheTakenOver(_) => assert!(begun, "{seconds} s"),
             Fact::CacheFailed(failed) => assert!(failed.deferred && !begun, "{failed:?}"),
@@ -363,17 +372,17 @@ fn no_takeover_is_begun_that_cannot_end_in_time() {
 /// The Service ends up pointing only to the target, even if removing the source's label failed earlier, because the
 /// source may restart with stale data. spec: PF-DFY-03, report: B67
 #[test]
-fn the_old_master_loses_its_clients_for_good() {
-    let (scene, promoter) = CacheFixture::about_to_take_over();
+fn the_old_master_is_removed_from_the_service() {
+    let (fixture, promoter) = CacheFixture::about_to_take_over();
     let shown = CacheLabels {
         role: CacheSiteRole::Master,
         traffic: true,
     };
     let source = SiteName::new(SOURCE);
-    scene.caches.state().labels.insert(source.clone(), shown);
-    scene.labels.lost.store(1, Ordering::Relaxed);
-    assert_eq!(scene.execute(&promoter).name(), "cache-taken-over");
-    let caches = scene.caches.state();
+    fixture.caches.state().labels.insert(source.clone(), shown);
+    fixture.labels.lost.store(1, Ordering::Relaxed);
+    assert_eq!(fixture.execute(&promoter).name(), "cache-taken-over");
+    let caches = fixture.caches.state();
     assert!(!caches.labels[&source].traffic && caches.labels[&SiteName::new(TARGET)].traffic);
 }
 
@@ -383,31 +392,31 @@ fn the_old_master_loses_its_clients_for_good() {
 fn a_later_runs_labels_are_left_alone() {
     let slow = Some(TakeoverFault::Slow(Duration::from_secs(5)));
     for (takeover, stands_still) in [(None, 1), (slow, 0)] {
-        let (scene, promoter) = CacheFixture::about_to_take_over();
-        scene.caches.state().takeover = takeover;
-        let given = first_hand_command(&scene.world);
+        let (fixture, promoter) = CacheFixture::about_to_take_over();
+        fixture.caches.state().takeover = takeover;
+        let given = first_hand_command(&fixture.world);
         let about = given.about.clone();
         let taken = promoter.execute(given, CancelFlag::default());
-        let fact = scene.world.run(taken).unwrap().unwrap();
+        let fact = fixture.world.run(taken).unwrap().unwrap();
         assert_eq!(fact.name(), "cache-taken-over");
-        let before = scene.caches.state().labels.clone();
-        scene.wait(stands_still);
-        scene.world.state().edit(|group| group.status.planned_failover = None);
-        scene.world.run(promoter.follow_up(&about, &fact)).unwrap();
-        assert_eq!(scene.caches.state().labels, before);
+        let before = fixture.caches.state().labels.clone();
+        fixture.wait(stands_still);
+        fixture.world.state().edit(|group| group.status.planned_failover = None);
+        fixture.world.run(promoter.follow_up(&about, &fact)).unwrap();
+        assert_eq!(fixture.caches.state().labels, before);
     }
 }
 
 /// A run that moved the cache but not MySQL ends with a warning. spec: PF-DFY-09, PF-OBS-02
 #[test]
-fn a_cache_that_moved_alone_is_reported() {
-    let (scene, promoter) = CacheFixture::about_to_take_over();
-    let moved = scene.execute(&promoter);
-    assert_eq!(apply_fact(&scene.world, moved).run().unwrap().phase, Phase::Promoting);
-    make_unresponsive(&scene.world, PEER);
-    let result = run_to_completion(&scene.world);
+fn a_cache_that_moved_without_mysql_is_reported() {
+    let (fixture, promoter) = CacheFixture::about_to_take_over();
+    let moved = fixture.execute(&promoter);
+    assert_eq!(apply_fact(&fixture.world, moved).run().unwrap().phase, Phase::Promoting);
+    make_unresponsive(&fixture.world, PEER);
+    let result = run_to_completion(&fixture.world);
     assert_eq!(
-        ending(&scene.world.group()),
+        ending(&fixture.world.group()),
         (Outcome::RolledBack, Some(Reason::PeerUnreadable))
     );
     assert!(result.warnings.contains(&Warning::DragonflySessionsLost), "{result:?}");

@@ -58,7 +58,7 @@ fn the_target_catches_up() {
 /// that is unresponsive or does not report its identity fails after ten seconds, even if the target has caught up
 /// meanwhile. spec: PF-LAG-01, PF-LAG-02, PF-LAG-03, PF-LOS-01, PF-LOS-02, PF-PRO-03; report: B32
 #[test]
-fn what_ends_the_wait() {
+fn each_failure_ends_the_wait_with_its_reason() {
     let cases: [(&str, u64, InjectFault, Reason, Seconds); 14] = [
         ("slow target", 3_000, |_| {}, LagTimeout, TIMEOUT_SECONDS),
         ("stopped applier", 3_000, stop_applier, LagTimeout, TIMEOUT_SECONDS),
@@ -85,7 +85,7 @@ fn what_ends_the_wait() {
             IMMEDIATE_SECONDS,
         ),
         (
-            "opened source",
+            "unfenced source",
             60,
             make_source_writable,
             SourceUnfenced,
@@ -93,7 +93,7 @@ fn what_ends_the_wait() {
         ),
         ("replaced source", 60, replace_source, SourceUnfenced, IMMEDIATE_SECONDS),
         (
-            "silent target",
+            "unresponsive target",
             60,
             |world| make_unresponsive(world, TARGET),
             TargetLost,
@@ -121,7 +121,7 @@ fn what_ends_the_wait() {
             LOSS_WINDOW_SECONDS,
         ),
         (
-            "silent source",
+            "unresponsive source",
             60,
             |world| make_unresponsive(world, SOURCE),
             SourceLost,
@@ -135,9 +135,9 @@ fn what_ends_the_wait() {
             LOSS_WINDOW_SECONDS,
         ),
     ];
-    for ((name, lag, trouble, reason, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence) {
+    for ((name, lag, fault, reason, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence) {
         let world = world_waiting_for_lag(lag, 1);
-        trouble(&world);
+        fault(&world);
         let (fact, took) = timed(&world, || execute(&world));
         assert_eq!(failure(&fact).0, reason, "{name}");
         assert_took(took, seconds, name);
@@ -181,7 +181,7 @@ fn a_hung_site_is_lost_after_ten_seconds() {
 
 /// A shorter interruption of the target or the source does not end the wait. spec: PF-LAG-03, PF-LOS-01
 #[test]
-fn a_short_silence_is_waited_out() {
+fn a_brief_interruption_is_tolerated() {
     let world = world_waiting_for_lag(20, 1);
     world.inject_faults(TARGET, None, 3, 3, Fault::Unreachable);
     assert!(matches!(execute(&world), Fact::CaughtUp(_)));

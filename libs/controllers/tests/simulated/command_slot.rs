@@ -32,7 +32,7 @@ fn expect_started(take: Decision) -> (ReceivedCommand<Command>, CancelFlag) {
 /// A command is first-hand only if the process was already watching its run and the copy is not a redelivery.
 /// spec: PF-FEN-05
 #[test]
-fn only_a_watched_runs_first_copy_is_first_hand() {
+fn only_the_first_delivery_in_a_watched_run_is_first_hand() {
     let (about, command) = fencing();
     for (watched, repeated, expected) in [(true, false, true), (false, false, false), (true, true, false)] {
         let mut slot = CommandSlot::default();
@@ -74,33 +74,33 @@ fn a_duplicate_is_not_executed_concurrently() {
 #[test]
 fn a_completed_command_reports_its_result_again() {
     let (about, command) = fencing();
-    let told = Fact::FenceFailed(StepFailed {
+    let result = Fact::FenceFailed(StepFailed {
         reason: Reason::FenceFailed,
         detail: "as the test wants it".to_owned(),
         sent: false,
     });
     let mut slot = CommandSlot::default();
     expect_started(slot.handle_command(&about, command.clone(), false));
-    slot.record_result(&about, command.name(), Some(told.clone()));
+    slot.record_result(&about, command.name(), Some(result.clone()));
     match slot.handle_command(&about, command.clone(), true) {
-        Decision::Completed(fact) => assert_eq!(*fact, told),
+        Decision::Completed(fact) => assert_eq!(*fact, result),
         other => panic!("{other:?}"),
     }
     expect_started(slot.handle_command(&next_revision(&about), command.clone(), false));
 
-    let looked = Fact::Lagging(Lagging {
+    let probed = Fact::Lagging(Lagging {
         missing_transactions: 3,
     });
     let mut slot = CommandSlot::default();
     expect_started(slot.handle_command(&about, command.clone(), false));
-    slot.record_result(&about, command.name(), Some(looked));
+    slot.record_result(&about, command.name(), Some(probed));
     expect_started(slot.handle_command(&about, command, true));
 }
 
 /// A stale command is not started, and a running one is canceled when a newer record or command arrives or the run
 /// ends. report: B30
 #[test]
-fn the_record_leaves_commands_behind() {
+fn a_newer_record_supersedes_commands() {
     let (about, command) = fencing();
     let mut slot = CommandSlot::default();
     let (_, cancel) = expect_started(slot.handle_command(&about, command.clone(), false));
@@ -144,7 +144,7 @@ fn only_a_newer_record_cancels_a_command() {
 /// Late records and commands of a finished run do not cancel the next run's command, in a long-running or a newly
 /// started process. spec: X-ORD-01
 #[test]
-fn an_ended_runs_last_words_do_not_stop_the_next_run() {
+fn late_messages_of_a_finished_run_do_not_cancel_the_next() {
     let (before, command) = fencing();
     let next = RunRef {
         run_id: run_id(2),

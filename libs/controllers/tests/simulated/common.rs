@@ -220,8 +220,8 @@ pub(crate) fn demote_target(state: &mut WorldState) {
 
 /// Makes the target report an unparsable GTID set.
 pub(crate) fn report_invalid_gtid_set(world: &World) {
-    let tell = |server: &mut Server| server.gtid_set_override = Some("no set".to_owned());
-    world.state().change(TARGET, tell);
+    let corrupt = |server: &mut Server| server.gtid_set_override = Some("no set".to_owned());
+    world.state().change(TARGET, corrupt);
 }
 
 /// Makes the recorded fenced set unparsable.

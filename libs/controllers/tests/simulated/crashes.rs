@@ -28,10 +28,10 @@ fn crash_at_every_await(prepare: fn(u64) -> World, is_whole: fn(&World, &Fact) -
             polls,
             processes::execute(&world, &ctx, first_hand_command(&world), &cancel),
         );
-        let told = world.run(first).unwrap().map(Result::unwrap);
+        let reported = world.run(first).unwrap().map(Result::unwrap);
         drop(ctx);
-        let is_over = told.is_some();
-        let fact = told.unwrap_or_else(|| execute_command(&world, redelivered_command(&world)).unwrap());
+        let is_over = reported.is_some();
+        let fact = reported.unwrap_or_else(|| execute_command(&world, redelivered_command(&world)).unwrap());
         let case = format!("ended at await {polls}, {fact:?}\n{}", world.journal().text());
         assert!(is_whole(&world, &fact), "{case}");
         assert_eq!(world.violations(), Vec::<String>::new(), "{case}");
@@ -114,7 +114,7 @@ fn world_rolling_back(seed: u64) -> World {
 
 /// After a crash at any point, the restored target ends up fenced and replicating. spec: PF-RBK-03, PF-RBK-07
 #[test]
-fn a_restoration_survives_every_crash() {
+fn restoring_the_target_survives_every_crash() {
     crash_at_every_await(world_rolling_back, |world, fact| {
         matches!(fact, Fact::TargetRestored(target) if target.replicating && target.super_read_only)
             && is_fenced(world, TARGET)
@@ -131,7 +131,7 @@ fn an_unfence_survives_every_crash() {
         world
     };
     crash_at_every_await(restored, |world, fact| {
-        let takes_writes = world.state().server(SOURCE).unwrap().accepts_writes();
-        matches!(fact, Fact::Unfenced(_)) && takes_writes && is_fenced(world, TARGET)
+        let accepts_writes = world.state().server(SOURCE).unwrap().accepts_writes();
+        matches!(fact, Fact::Unfenced(_)) && accepts_writes && is_fenced(world, TARGET)
     });
 }

@@ -14,7 +14,7 @@ use bloodraven_types::group::ClaimKind;
 use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, WaitReason};
 
 use crate::common::ending;
-use crate::story::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};
+use crate::scenario::{WRITES_AT_START, run_scenario, wait_until_cleaned_up};
 
 fn deferral(world: &World) -> Option<DeferReason> {
     let group = world.group();
@@ -67,11 +67,11 @@ fn a_held_request_succeeds_once_the_hold_is_lifted() {
 #[test]
 fn no_claim_is_granted_under_a_hold() {
     for number in 0..4 {
-        for moment in [FaultPoint::BeforeWrite, FaultPoint::AfterWrite] {
-            let case = format!("{moment:?} {number}");
+        for point in [FaultPoint::BeforeWrite, FaultPoint::AfterWrite] {
+            let case = format!("{point:?} {number}");
             let world = WorldBuilder::new(43).build();
             let group = world.group();
-            world.at_occurrence(moment, WRITES_AT_START + number, move |state| {
+            world.at_occurrence(point, WRITES_AT_START + number, move |state| {
                 state.api.holds = vec![hold(&group, "1")]
             });
             let group = run_scenario(&world, async {
@@ -95,7 +95,7 @@ fn no_claim_is_granted_under_a_hold() {
 
 /// A run does not start until the holds can be listed. spec: PF-ADM-03
 #[test]
-fn unknown_holds_are_no_free_way() {
+fn a_run_waits_until_holds_can_be_listed() {
     let world = WorldBuilder::new(47).build();
     world.state().api.lists_holds = false;
     let group = run_scenario(&world, async {
@@ -113,11 +113,11 @@ fn unknown_holds_are_no_free_way() {
 #[test]
 fn another_claimant_and_a_run_never_both_hold_the_claim() {
     for number in 0..5 {
-        for moment in [FaultPoint::BeforeWrite, FaultPoint::AfterWrite] {
-            let case = format!("{moment:?} {number}");
+        for point in [FaultPoint::BeforeWrite, FaultPoint::AfterWrite] {
+            let case = format!("{point:?} {number}");
             let world = WorldBuilder::new(53).build();
             let now = world.wall_clock();
-            world.at_occurrence(moment, WRITES_AT_START + number, move |state| {
+            world.at_occurrence(point, WRITES_AT_START + number, move |state| {
                 state.edit(|group| {
                     if let Ok(taken) = claimant::take(group, &updater(), now) {
                         group.status = taken.status;
@@ -146,7 +146,7 @@ fn another_claimant_and_a_run_never_both_hold_the_claim() {
 /// A claim with a time to live lasts while it is renewed and then expires without any other activity, which lets the
 /// waiting run proceed; a renewal that races with the expiry wins. spec: PF-CLM-01; report: B42
 #[test]
-fn a_claim_that_is_not_renewed_lapses() {
+fn a_claim_that_is_not_renewed_expires() {
     let world = WorldBuilder::new(59).build();
     let lasting = Claimant {
         ttl: Some(ConfigDuration::seconds(10)),
@@ -209,7 +209,7 @@ pub(crate) fn updater() -> Claimant {
 /// When four tools pass the claim a thousand times, with lost and late API server responses, their work never overlaps
 /// and each acquisition has its own epoch. report: B46; spec: PF-CLM-01
 #[test]
-fn a_thousand_holders_follow_one_another() {
+fn claim_holders_never_overlap() {
     let world = WorldBuilder::new(67).build();
     world.state().api.misfortune = 100;
     let worked = std::cell::RefCell::new(Vec::<(u64, usize, Duration)>::new());

@@ -46,7 +46,7 @@ fn expect_drained(fact: &Fact) -> &Drained {
 /// kills and queries on a responding source are retried at least once per second until the timeout. Any remaining
 /// sessions are recorded, the fence stays in effect, and the run continues. spec: PF-DRN-01, PF-DRN-02
 #[test]
-fn what_is_left_does_not_stop_the_run() {
+fn remaining_sessions_do_not_stop_the_run() {
     const IMMEDIATE_SECONDS: Seconds = 0.0..=1.0;
     const TIMEOUT_SECONDS: Seconds = 30.0..=39.0;
     // Expected message, killable sessions, fault, remaining sessions, killed sessions and duration.
@@ -78,21 +78,24 @@ fn what_is_left_does_not_stop_the_run() {
             TIMEOUT_SECONDS,
         ),
     ];
-    for (message, killable, trouble, remaining, killed, seconds) in cases {
+    for (message, killable, fault, remaining, killed, seconds) in cases {
         let sessions = [1, 2, 3].map(|id| (1_000 + id, id <= killable));
         let world = world_draining(&sessions);
-        trouble(&world);
+        fault(&world);
         let (fact, took) = timed(&world, || execute_command(&world, redelivered_command(&world)).unwrap());
-        let told = expect_drained(&fact).clone();
-        assert_eq!(told.remaining_connections, remaining, "{message}");
-        assert_eq!(told.killed, killed, "{message}");
+        let drained = expect_drained(&fact).clone();
+        assert_eq!(drained.remaining_connections, remaining, "{message}");
+        assert_eq!(drained.killed, killed, "{message}");
         let expected = sessions.iter().filter(|(_, killable)| !killable).map(|(id, _)| *id);
-        let protected = told.protected_sessions.iter().map(|session| session.id);
-        assert!(protected.eq(expected), "{told:?}");
-        let named = told.error.is_some_and(|error| error.contains("1227"));
+        let protected = drained.protected_sessions.iter().map(|session| session.id);
+        assert!(protected.eq(expected), "{drained:?}");
+        let named = drained.error.is_some_and(|error| error.contains("1227"));
         assert_eq!(named, remaining.is_none(), "{message}");
-        let looks = world.journal().count_applied(SOURCE, Kind::Observe);
-        assert!(*seconds.start() < 30.0 || looks >= 30, "{message}: {looks} looks");
+        let probe_count = world.journal().count_applied(SOURCE, Kind::Observe);
+        assert!(
+            *seconds.start() < 30.0 || probe_count >= 30,
+            "{message}: {probe_count} probes"
+        );
         assert_took(took, seconds, message);
         assert!(world.state().server(SOURCE).unwrap().super_read_only);
         let run = apply_fact(&world, fact).run().unwrap().clone();
@@ -114,16 +117,16 @@ fn fail_session_query(world: &World) {
 
 /// A client that reconnects faster than the fencer can list the sessions does not prolong the drain. spec: PF-DRN-01
 #[test]
-fn a_client_that_always_comes_back_is_not_waited_for() {
+fn a_reconnecting_client_does_not_prolong_the_drain() {
     let world = world_draining(&[(1_001, true)]);
-    let come_back = async {
+    let reconnect = async {
         for id in 1_002..=40_000 {
             world.time.sleep(Duration::from_millis(1)).await;
             let come = |server: &mut Server| server.applications = vec![application(id, true)];
             world.state().change(SOURCE, come);
         }
     };
-    let (fact, took) = timed(&world, || execute_concurrently(&world, come_back));
+    let (fact, took) = timed(&world, || execute_concurrently(&world, reconnect));
     assert_eq!(expect_drained(&fact).remaining_connections, Some(0));
     assert_took(took, 0.0..=0.05, "two passes");
 }
@@ -137,12 +140,12 @@ fn a_slow_probe_is_not_abandoned() {
     world.inject_faults(SOURCE, Some(Kind::Observe), 0, 1, Fault::Slow(Duration::from_secs(1)));
     let (fact, took) = timed(&world, || execute_in(&world, &ctx));
     assert_eq!(expect_drained(&fact).remaining_connections, Some(0));
-    assert_took(took, 1.0..=5.0, "only another look can be over before");
+    assert_took(took, 1.0..=5.0, "only another probe can complete earlier");
 }
 
 /// Several hung idle sessions cost only one statement timeout before a new session is opened. spec: PF-DRN-01
 #[test]
-fn idle_sessions_that_hang_are_not_asked_in_turn() {
+fn hung_idle_sessions_cost_one_timeout() {
     let world = world_draining(&[]);
     let ctx = world.step_context();
     let idle = async {
@@ -195,20 +198,20 @@ fn an_unresponsive_source_is_lost_after_ten_seconds() {
 /// A source that stops responding shortly before the drain timeout is lost ten seconds after it stopped, without the
 /// timer restarting; if it responds again in time, the drain completes. spec: PF-LOS-01
 #[test]
-fn a_silence_at_the_end_of_the_drain_counts_on() {
+fn the_loss_window_continues_past_the_drain_timeout() {
     for (back_after, lost, seconds) in [(3600, true, 35.0..=40.0), (8, false, 33.0..=38.0)] {
         let world = world_draining(&[(1_001, true)]);
         world.inject_faults(SOURCE, Some(Kind::Kill), 0, u32::MAX, Fault::Refuse(1105));
-        let falls_silent = async {
+        let stop_responding = async {
             world.time.sleep(Duration::from_secs(25)).await;
             make_unresponsive(&world, SOURCE);
             world.time.sleep(Duration::from_secs(back_after)).await;
             world.state().change(SOURCE, resume_server);
         };
-        let (fact, took) = timed(&world, || execute_concurrently(&world, falls_silent));
+        let (fact, took) = timed(&world, || execute_concurrently(&world, stop_responding));
         let is_lost = matches!(&fact, Fact::DrainFailed(failed) if failed.reason == Reason::SourceLost);
         assert_eq!(is_lost, lost, "{fact:?}");
-        assert_took(took, seconds, "after it fell silent");
+        assert_took(took, seconds, "after it stopped responding");
     }
 }
 

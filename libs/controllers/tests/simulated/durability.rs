@@ -14,18 +14,18 @@ use bloodraven_types::{EventReason, Fact, Group, Outcome, Phase, Reason, SiteNam
 use futures::future::{Either, select};
 
 use crate::common::{assert_took, before, ending};
-use crate::story::{run_scenario, wait_for, wait_for_end, wait_for_phase};
+use crate::scenario::{run_scenario, wait_for, wait_for_end, wait_for_phase};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// Restart intervals of the status writer: never, and periodically.
 const RESTART_INTERVALS: [Option<Duration>; 2] = [None, Some(Duration::from_secs(9))];
 
-/// Runs `story` against a full deployment, restarting the status writer at the interval `every` until `until`.
+/// Runs `scenario` against a full deployment, restarting the status writer at the interval `every` until `until`.
 pub(crate) fn run_with_restarts<T>(
     world: &World,
     every: Option<Duration>,
     until: Duration,
-    story: impl Future<Output = T>,
+    scenario: impl Future<Output = T>,
 ) -> T {
     let ends = async {
         while let Some(every) = every.filter(|_| world.time.now() < until) {
@@ -36,9 +36,9 @@ pub(crate) fn run_with_restarts<T>(
         std::future::pending::<()>().await;
     };
     run_scenario(world, async {
-        match select(Box::pin(story), Box::pin(ends)).await {
+        match select(Box::pin(scenario), Box::pin(ends)).await {
             Either::Left((output, _)) => output,
-            Either::Right(((), _)) => unreachable!("it never ends by itself"),
+            Either::Right(((), _)) => unreachable!("the deployment never exits"),
         }
     })
 }
@@ -148,11 +148,11 @@ fn a_stalled_run_without_a_fence_is_rolled_back() {
             world.state().api.forbids_status = None;
             wait_for_end(&world, 30).await
         });
-        let told = world.journal().text();
+        let journal_text = world.journal().text();
         assert_eq!(
             ending(&group),
             (Outcome::RolledBack, Some(Reason::StatusStalled)),
-            "{every:?}\n{told}"
+            "{every:?}\n{journal_text}"
         );
         assert!(world.journal().role_changes(SOURCE).is_empty());
     }
@@ -184,7 +184,7 @@ fn three_conflicts_in_a_pass_are_a_failure() {
         }
         let refused = Fact::Refused(Refused {
             reason: Reason::TargetUnhealthy,
-            detail: "as told".to_owned(),
+            detail: "injected".to_owned(),
         });
         let input = Input::from_fact(world.group().run().unwrap().run_id, refused).unwrap();
         world.run(world.writer().handle_input(input)).unwrap();
@@ -227,9 +227,9 @@ fn the_marker_fences_late_status_writes() {
 /// anything is writable again, and its terminal record is then retried every ten seconds, not at every poll.
 /// spec: PF-DUR-04, PF-DUR-07, PF-OBS-04
 #[test]
-fn nothing_can_be_written_at_all() {
+fn a_run_keeps_its_claim_while_every_write_fails() {
     let world = WorldBuilder::new(44).build();
-    let story = async {
+    let scenario = async {
         world.state().annotate(Some(TARGET));
         wait_for_phase(&world, Phase::Draining).await;
         world.state().api.forbids_status = Some(403);
@@ -238,19 +238,19 @@ fn nothing_can_be_written_at_all() {
         let run_id = world.group().run().unwrap().run_id;
         assert_eq!(holder(&world.group()), Claim::Planned { run_id });
         let journal = world.journal();
-        let said = journal.entries().iter().filter(|entry| {
-            let words = "the operator cannot write MysqlFailoverGroup default/orders";
-            matches!(&entry.event, Event::Emitted(EventReason::PlannedFailoverStatusStalled, said) if said == words)
+        let emitted = journal.entries().iter().filter(|entry| {
+            let expected_text = "the operator cannot write MysqlFailoverGroup default/orders";
+            matches!(&entry.event, Event::Emitted(EventReason::PlannedFailoverStatusStalled, message) if message == expected_text)
         });
-        let said = said.count();
-        assert!((5..=25).contains(&said), "{said}");
+        let emitted = emitted.count();
+        assert!((5..=25).contains(&emitted), "{emitted}");
         world.state().api.forbids_annotations = None;
         wait_for(&world, 200, |group| TerminalMarker::of(group).is_some()).await;
         let before = world.state().api.writes();
         world.time.sleep(100 * SECOND).await;
         world.state().api.writes() - before
     };
-    let attempts = run_scenario(&world, story);
+    let attempts = run_scenario(&world, scenario);
     // The group's conditions are refused too, and are retried at the same rate.
     assert!((18..=22).contains(&attempts), "{attempts}");
 }

@@ -19,7 +19,7 @@ use bloodraven_types::{
 };
 
 use crate::common::assert_took;
-use crate::story::{run_scenario, run_scenario_with_repairs, wait_for};
+use crate::scenario::{run_scenario, run_scenario_with_repairs, wait_for};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Longer than any scenario here.
@@ -103,7 +103,7 @@ async fn cut_power(world: &World) {
 /// A candidate with every committed transaction accepts writes again within the lease duration plus 15 s, whatever
 /// happened to the other sites. spec: X-NOW-01
 #[test]
-fn a_group_without_a_writer_gets_one() {
+fn a_write_outage_ends_within_its_limit() {
     type Loss = for<'a> fn(&'a World) -> futures::future::LocalBoxFuture<'a, ()>;
     let cases: [(&str, Loss, u32); 3] = [
         ("a lost sidecar", |world| Box::pin(lose_sidecar(world)), 25),
@@ -146,7 +146,7 @@ fn a_group_without_a_writer_gets_one() {
 /// If a new group's first primary is unreachable before it was ever writable, the emergency failover has no lease to
 /// revoke. Once the site responds, the run releases the claim so that the site can be made writable. spec: X-NOW-01
 #[test]
-fn an_emergency_of_a_group_that_was_never_opened_ends() {
+fn an_emergency_failover_of_a_never_writable_group_ends() {
     let world = world_with_lease(5);
     crash_server(&world, SOURCE);
     record_recent_failover(&world);
@@ -193,7 +193,7 @@ fn an_emergency_of_a_group_that_was_never_opened_ends() {
 /// If a new group's primary restarts before a write lease exists, the topology manager creates the lease and makes the
 /// site writable, and the sidecar keeps renewing it. spec: PF-HEA-02, X-NOW-01
 #[test]
-fn a_primary_that_never_had_a_lease_is_opened_again() {
+fn a_primary_that_never_had_a_lease_is_made_writable_again() {
     for seed in 0..5 {
         let world = world_with_lease(seed);
         world.state().change(SOURCE, |server| server.restart(Duration::ZERO));
@@ -237,7 +237,7 @@ fn a_primary_that_hangs_in_the_cooldown_is_replaced() {
 /// A prepared XA transaction on a former primary that still responds is reported and delays the failover by no more
 /// than the grace period. spec: X-FEN-04, X-NOW-01
 #[test]
-fn a_prepared_transaction_is_named_and_not_waited_for() {
+fn a_prepared_transaction_is_reported_and_not_waited_for() {
     let world = world_with_lease(5);
     run_scenario(&world, async {
         lease(&world).await;
@@ -258,7 +258,7 @@ fn a_prepared_transaction_is_named_and_not_waited_for() {
 /// state.
 fn report_false_loss(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) -> Epoch) -> (World, LeaseState) {
     let world = world_with_lease(200);
-    let story = async {
+    let scenario = async {
         lease(&world).await;
         world.time.sleep(5 * SECOND).await;
         let before = lease(&world).await;
@@ -281,7 +281,7 @@ fn report_false_loss(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) 
             source_server_uuid: source.map(|(_, server)| server),
             source_gtid_set: None,
             lease: LeaseSight::Lapsed,
-            detail: "another client says so".to_owned(),
+            detail: "another client reports the loss".to_owned(),
             commits_blocked: false,
         };
         world.bus().report_fact(&about, Fact::PrimaryLost(lost)).await.unwrap();
@@ -295,7 +295,7 @@ fn report_false_loss(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) 
         );
         after.state
     };
-    let state = run_scenario(&world, story);
+    let state = run_scenario(&world, scenario);
     (world, state)
 }
 
@@ -303,7 +303,7 @@ fn report_false_loss(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) 
 /// stays writable, whoever sends the report and whichever site it names. A redelivered report from an earlier claim
 /// epoch starts nothing. spec: X-SEC-03
 #[test]
-fn a_loss_that_is_not_true_costs_nothing() {
+fn a_false_loss_report_causes_no_outage() {
     for source in [None, Some(SOURCE), Some(TARGET), Some("sjc")] {
         let (world, state) = report_false_loss(source.map(|site| (site, uuid_of(site))), Group::epoch);
         assert_eq!(state, LeaseState::Held, "{source:?}");
@@ -319,7 +319,7 @@ fn a_loss_that_is_not_true_costs_nothing() {
 /// emergency failover and the run history is not flooded. After the acknowledgement that run promotes a site, and the
 /// next loss gets a new ID.
 #[test]
-fn a_lasting_loss_is_one_emergency() {
+fn a_persistent_loss_is_one_emergency_failover() {
     let world = world_with_lease(300);
     let ended = run_scenario(&world, async {
         lease(&world).await;
@@ -351,27 +351,27 @@ fn a_lasting_loss_is_one_emergency() {
         first
     });
     let journal = world.journal();
-    let mut told: Vec<(RunId, &PrimaryLost)> = Vec::new();
+    let mut reported: Vec<(RunId, &PrimaryLost)> = Vec::new();
     let mut times = 0;
     for entry in journal.entries() {
         let Event::FactPublished(about, Fact::PrimaryLost(lost)) = &entry.event else {
             continue;
         };
         times += 1;
-        if told.last() != Some(&(about.run_id, lost)) {
-            told.push((about.run_id, lost));
+        if reported.last() != Some(&(about.run_id, lost)) {
+            reported.push((about.run_id, lost));
         }
     }
-    let ids: BTreeSet<RunId> = told.iter().map(|(id, _)| *id).collect();
-    assert!(ids.contains(&ended) && ids.len() == 2, "{told:#?}");
-    assert!(times > 30 && told.len() < 10, "{times} times: {told:#?}");
+    let ids: BTreeSet<RunId> = reported.iter().map(|(id, _)| *id).collect();
+    assert!(ids.contains(&ended) && ids.len() == 2, "{reported:#?}");
+    assert!(times > 30 && reported.len() < 10, "{times} times: {reported:#?}");
 }
 
 /// An isolated primary that one replica still hears counts as alive until its lease expires. The failover then does not
 /// wait out the lease a second time, even if the API server was briefly unreachable or acknowledges writes only after
 /// the next lease read. spec: X-LEASE-01, X-NOW-01
 #[test]
-fn a_lease_that_has_run_out_is_not_waited_for_again() {
+fn an_expired_lease_is_not_waited_for_again() {
     for seed in 0..10 {
         for (was_silent, answers_late) in [(false, false), (true, false), (false, true)] {
             let world = world_with_lease(seed);
@@ -385,12 +385,12 @@ fn a_lease_that_has_run_out_is_not_waited_for_again() {
                 }
                 if was_silent {
                     world.time.sleep(7 * SECOND).await;
-                    for program in ["prober", "topology-manager"] {
-                        world.state().network.cut(Node::Process(program), Node::Api);
+                    for component in ["prober", "topology-manager"] {
+                        world.state().network.cut(Node::Process(component), Node::Api);
                     }
                     world.time.sleep(SECOND).await;
-                    for program in ["prober", "topology-manager"] {
-                        world.state().network.restore(Node::Process(program), Node::Api);
+                    for component in ["prober", "topology-manager"] {
+                        world.state().network.restore(Node::Process(component), Node::Api);
                     }
                 }
                 wait_for(&world, 60, |_| world.state().server(TARGET).unwrap().accepts_writes()).await;
@@ -445,7 +445,7 @@ fn isolate_except_one_replica(world: &World) {
     let sidecar = Node::Process("sidecar-iad");
     let controllers = ["prober", "promoter", "topology-manager", "lag-watcher"];
     let mut ways: Vec<(Node, Node)> = controllers
-        .map(|program| (Node::Process(program), site.clone()))
+        .map(|component| (Node::Process(component), site.clone()))
         .to_vec();
     ways.push((sidecar.clone(), Node::Api));
     ways.push((sidecar, Node::Process("sidecar-pdx")));
@@ -460,7 +460,7 @@ fn isolate_except_one_replica(world: &World) {
 /// A target that the promoter cannot reach and has not made writable is abandoned after three seconds so that an equal
 /// site can be tried, because the usual ten seconds are too long during a write outage. spec: X-NOW-01
 #[test]
-fn an_unopened_target_is_given_up_soon() {
+fn an_unreachable_read_only_target_is_abandoned_quickly() {
     let world = world_with_lease(70);
     let took = run_scenario(&world, async {
         lease(&world).await;
@@ -479,7 +479,7 @@ fn an_unopened_target_is_given_up_soon() {
         .await;
         world.time.now() - began
     });
-    assert_took(took, 3.0..=7.0, "until it is given up");
+    assert_took(took, 3.0..=7.0, "until the target is abandoned");
 }
 
 /// A lost primary that returns during a promotion and sends its extra transactions leaves no replica ahead of the new
@@ -514,7 +514,7 @@ fn a_returning_primary_makes_no_replica_diverge() {
 /// A candidate that gave up its data for an unfinished clone does not delay the promotion of another site.
 /// spec: X-NOW-01
 #[test]
-fn a_site_without_data_holds_no_promotion_up() {
+fn a_site_without_data_does_not_delay_a_promotion() {
     let lease_of_group = WorldBuilder::new(500).with_lease(SidecarSpec::default());
     let world = lease_of_group.with_three_candidates().build();
     run_scenario(&world, async {

@@ -16,7 +16,7 @@ use crate::common::{
     redelivered_command, replace_source, resume_server, run_to_completion, statements, timed, with_and_without_unfence,
     world_in_phase,
 };
-use crate::story::run_planned_failover;
+use crate::scenario::run_planned_failover;
 
 fn world_fencing() -> World {
     world_in_phase(Phase::Fencing)
@@ -32,7 +32,7 @@ fn expect_fenced(fact: Fact) -> Fenced {
 /// One session takes the role lock, probes, fences and reads back the GTID set; the peers are probed only after the
 /// fence. spec: PF-FEN-02, PF-FEN-04
 #[test]
-fn the_statements_come_in_order() {
+fn statements_are_sent_in_order() {
     let world = world_fencing();
     let fenced = expect_fenced(execute(&world));
     assert_eq!(fenced.source_server_uuid, uuid_of(SOURCE));
@@ -51,8 +51,8 @@ fn the_statements_come_in_order() {
     );
     let journal = world.journal();
     let place = |at: &'static str, wanted: Kind| {
-        let is_it = |event: &Event| matches!(event, Event::Statement { site, kind, .. } if site.as_str() == at && *kind == wanted);
-        journal.position(is_it).unwrap()
+        let is_match = |event: &Event| matches!(event, Event::Statement { site, kind, .. } if site.as_str() == at && *kind == wanted);
+        journal.position(is_match).unwrap()
     };
     for peer in [TARGET, PEER, READER] {
         assert!(
@@ -86,7 +86,7 @@ fn the_set_is_read_after_the_fence() {
 /// An XA transaction prepared after admission rolls the run back and is named, because no fence stops `XA COMMIT`; one
 /// that commits within the grace period is included in the fenced set. spec: X-FEN-04; report: B18, B25
 #[test]
-fn a_prepared_transaction_turns_the_run_back() {
+fn a_prepared_transaction_rolls_the_run_back() {
     let prepare = |state: &mut WorldState| {
         let prepared = Some(vec!["order-9".to_owned()]);
         state.change(SOURCE, |server| server.examination.prepared = prepared);
@@ -144,7 +144,7 @@ fn a_stale_grant_is_rechecked() {
 /// unresponsive source after ten seconds; a failing statement or an unresponsive peer after thirty.
 /// spec: PF-FEN-02, PF-FEN-03, PF-FEN-05, PF-LOS-01; report: B18
 #[test]
-fn what_fails_a_fence() {
+fn each_fence_failure_rolls_the_run_back() {
     let cases: [(&str, InjectFault, Reason, Seconds); 8] = [
         ("read-only", fence_source, AuthorityChanged, 0.0..=1.0),
         ("replaced", replace_source, AuthorityChanged, 0.0..=1.0),
@@ -156,7 +156,7 @@ fn what_fails_a_fence() {
         ),
         ("refusing", refuse_fences, FenceFailed, 28.0..=30.0),
         (
-            "silent peer",
+            "unresponsive peer",
             |world| make_unresponsive(world, PEER),
             FenceFailed,
             28.0..=34.0,
@@ -180,9 +180,9 @@ fn what_fails_a_fence() {
             0.0..=5.0,
         ),
     ];
-    for ((name, trouble, reason, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence) {
+    for ((name, fault, reason, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence) {
         let world = world_fencing();
-        trouble(&world);
+        fault(&world);
         let (fact, took) = timed(&world, || execute(&world));
         let sent = matches!(reason, FenceFailed | ForeignWritable);
         assert_eq!(failure(&fact), (reason, sent), "{name}");
@@ -206,8 +206,8 @@ fn a_source_that_was_restarted_is_fenced_like_any_other() {
         world.state().server(SOURCE).unwrap().super_read_only,
         "it boots read-only"
     );
-    let told = expect_fenced(execute(&world));
-    assert_eq!(told.source_server_uuid, uuid_of(SOURCE));
+    let reported = expect_fenced(execute(&world));
+    assert_eq!(reported.source_server_uuid, uuid_of(SOURCE));
 }
 
 /// With a write lease, a read-only source counts as fenced by its own guard (as after losing its sidecar) and the run
@@ -243,8 +243,8 @@ fn a_fence_is_sent_until_it_is_proven() {
     let fence = Some(Kind::SetSuperReadOnly);
     let cases = [
         ("two timeouts", fence, Fault::Refuse(1205), 2, 3),
-        ("a lost answer", fence, Fault::Killed { applied: true }, 1, 1),
-        ("a short silence", None, Fault::Unreachable, 3, 1),
+        ("a lost response", fence, Fault::Killed { applied: true }, 1, 1),
+        ("a brief interruption", None, Fault::Unreachable, 3, 1),
     ];
     for (name, kind, fault, faults, sent) in cases {
         let world = world_fencing();
@@ -264,7 +264,7 @@ fn a_fence_is_sent_until_it_is_proven() {
 /// A process that takes over after a crash recognizes and verifies the run's own fence without resending it.
 /// spec: PF-FEN-05, PF-FEN-02; report: B26
 #[test]
-fn an_earlier_processes_fence_is_recognised() {
+fn a_predecessors_fence_is_recognized() {
     let world = world_fencing();
     fence_source(&world);
     expect_fenced(execute_command(&world, redelivered_command(&world)).unwrap());
@@ -275,7 +275,7 @@ fn an_earlier_processes_fence_is_recognised() {
 /// warm sessions adds two seconds to the outage, not a statement timeout plus a connection timeout.
 /// spec: PF-FEN-02, PF-FEN-03; report: B34
 #[test]
-fn a_silence_beside_the_fence_is_a_warning() {
+fn an_unresponsive_peer_during_the_fence_is_a_warning() {
     let world = world_fencing();
     make_unresponsive(&world, PEER);
     world.at_occurrence(after(TARGET, Kind::Observe), 2, |state| {
@@ -304,7 +304,7 @@ fn a_silence_beside_the_fence_is_a_warning() {
 #[test]
 fn an_earlier_role_lock_holder_is_killed() {
     let world = world_fencing();
-    let story = async {
+    let scenario = async {
         let group = world.group();
         let address = ServerAddress::administrative(group.site(&SiteName::new(SOURCE)).unwrap());
         let mut old = world.database().open(&address).await.unwrap();
@@ -314,7 +314,7 @@ fn an_earlier_role_lock_holder_is_killed() {
         expect_fenced(fact.unwrap());
         old.make_writable().await.unwrap_err();
     };
-    world.run(story).unwrap();
+    world.run(scenario).unwrap();
     assert!(world.state().server(SOURCE).unwrap().super_read_only);
     assert_eq!(world.violations(), Vec::<String>::new());
 }
@@ -342,16 +342,19 @@ fn warm_sessions_are_used_and_replaced() {
 /// A session that blocks the fence is killed after the grace period and recorded; if the account may not kill it, the
 /// fence fails at its deadline and names the session. spec: X-FEN-01; report: B16
 #[test]
-fn what_holds_the_fence_up_is_ended_after_its_grace() {
+fn a_blocker_is_killed_after_the_grace_period() {
     let world = world_fencing();
     add_blocker(&world, BlockerKind::Statement, true);
     world.inject_faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, 30, Fault::Refuse(1205));
     let (fact, took) = timed(&world, || execute(&world));
     assert_took(took, 2.0..=5.0, "the grace");
-    let told = expect_fenced(fact.clone());
-    assert_eq!(told.ended_sessions[0].to_string(), "session 77 of batch: UPDATE orders");
+    let reported = expect_fenced(fact.clone());
+    assert_eq!(
+        reported.ended_sessions[0].to_string(),
+        "session 77 of batch: UPDATE orders"
+    );
     let fence = apply_fact(&world, fact).run().unwrap().fence.clone().unwrap();
-    assert_eq!(fence.ended_sessions, told.ended_sessions);
+    assert_eq!(fence.ended_sessions, reported.ended_sessions);
     assert_eq!(fence.warnings, [Warning::FenceBlockersEnded]);
 
     let world = world_fencing();
@@ -360,10 +363,10 @@ fn what_holds_the_fence_up_is_ended_after_its_grace() {
     let (fact, took) = timed(&world, || execute(&world));
     assert_took(took, 0.0..=31.0, "the deadline");
     assert_eq!(failure(&fact).0, FenceFailed);
-    let told = format!("{fact:?}");
+    let reported = format!("{fact:?}");
     assert!(
-        told.contains("not killable by the controllers' account: session 77 of batch"),
-        "{told}"
+        reported.contains("not killable by the controllers' account: session 77 of batch"),
+        "{reported}"
     );
     assert!(!world.state().server(SOURCE).unwrap().super_read_only);
 }
@@ -371,15 +374,15 @@ fn what_holds_the_fence_up_is_ended_after_its_grace() {
 /// A commit that waits for an acknowledgement is released by temporarily disabling semi-sync; its client is
 /// disconnected first so that it is never told that the commit is durable. spec: X-FEN-01; report: B19
 #[test]
-fn a_commit_without_acknowledgement_is_let_go() {
+fn an_unacknowledged_commit_is_released() {
     let world = world_fencing();
     add_blocker(&world, BlockerKind::SemiSyncAck, true);
     world.inject_faults(SOURCE, Some(Kind::SetSuperReadOnly), 0, 30, Fault::Refuse(1205));
     world
         .state()
         .change(SOURCE, |server| server.examination.semi_sync = Some(UNACKNOWLEDGED));
-    let told = expect_fenced(execute(&world));
-    assert_eq!(told.ended_sessions.len(), 1);
+    let reported = expect_fenced(execute(&world));
+    assert_eq!(reported.ended_sessions.len(), 1);
     let journal = world.journal();
     assert!(journal.count_applied(SOURCE, Kind::Kill) >= 1);
     assert!(journal.count_applied(SOURCE, Kind::FenceUnacknowledged) >= 1);
@@ -390,7 +393,7 @@ fn a_commit_without_acknowledgement_is_let_go() {
 /// A fence that releases waiting commits locks clients out first. If the server refuses the rest and the fencer dies,
 /// its successor lets the clients back in, so that the former primary can serve reads. spec: X-OFF-01
 #[test]
-fn clients_that_were_shut_out_are_let_in_again() {
+fn a_successor_clears_offline_mode() {
     let world = WorldBuilder::new(91).build();
     world.at(before(SOURCE, Kind::SetSuperReadOnly), |state| {
         state.begin_work(SOURCE, Work::AdminWrites, Duration::from_secs(60));
@@ -408,15 +411,15 @@ fn clients_that_were_shut_out_are_let_in_again() {
         state.crash_process(processes::FENCER, 0);
     });
     let group = run_planned_failover(&world);
-    let told = world.journal().text();
-    assert_eq!(ending(&group), (Outcome::Succeeded, None), "{told}");
+    let reported = world.journal().text();
+    assert_eq!(ending(&group), (Outcome::Succeeded, None), "{reported}");
     assert_eq!(
         world.journal().count_applied(SOURCE, Kind::DisableOfflineMode),
         1,
-        "{told}"
+        "{reported}"
     );
-    assert!(!world.state().server(SOURCE).unwrap().offline_mode, "{told}");
-    assert_eq!(world.violations(), Vec::<String>::new(), "{told}");
+    assert!(!world.state().server(SOURCE).unwrap().offline_mode, "{reported}");
+    assert_eq!(world.violations(), Vec::<String>::new(), "{reported}");
 }
 
 /// A semi-sync source whose commits wait for an acknowledgement that no site sends.

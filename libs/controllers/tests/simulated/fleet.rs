@@ -7,7 +7,7 @@ use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address};
 use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::group::SidecarSpec;
 
-use crate::story::{run_scenario_with_repairs, wait_for};
+use crate::scenario::{run_scenario_with_repairs, wait_for};
 
 const DELAY: Duration = Duration::from_secs(3_600);
 

@@ -24,7 +24,7 @@ use crate::promote::{expect_failed, expect_promoted, reason};
 /// A target that was replaced, or lacks or exceeds the fenced set, is left unchanged, and is not even queried if the
 /// recorded set is unparsable. spec: PF-PRO-02, PF-PRO-06, PF-LAG-02; report: B08
 #[test]
-fn another_target_is_not_touched() {
+fn a_changed_target_is_not_touched() {
     let cases: [(&str, InjectFault, Reason); 5] = [
         ("replaced", replace_target, TargetChanged),
         ("behind", record_extra_transaction, TargetChanged),
@@ -32,9 +32,9 @@ fn another_target_is_not_touched() {
         ("unreadable", report_invalid_gtid_set, InvalidGTID),
         ("unreadable record", record_invalid_gtid_set, InvalidGTID),
     ];
-    for (name, trouble, expected) in cases {
+    for (name, fault, expected) in cases {
         let world = world_in_phase(Phase::Promoting);
-        trouble(&world);
+        fault(&world);
         let fact = execute(&world);
         assert_eq!(reason(&fact), (expected, NothingWritten), "{name}");
         let journal = world.journal();
@@ -56,18 +56,18 @@ fn record_extra_transaction(world: &World) {
 /// gate. spec: PF-PRO-05; report: B61
 #[test]
 fn a_role_change_stops_the_promotion() {
-    for (moment, touched) in [
+    for (point, touched) in [
         (before(TARGET, Kind::AcquireRoleLock), false),
         (after(TARGET, Kind::AcquireRoleLock), false),
         (after(TARGET, Kind::ResetReplicaAll), true),
     ] {
         let world = world_in_phase(Phase::Promoting);
-        world.at(moment.clone(), demote_target);
+        world.at(point.clone(), demote_target);
         let fact = execute(&world);
-        assert_eq!(reason(&fact), (TargetNotPromotable, NothingWritten), "{moment:?}");
+        assert_eq!(reason(&fact), (TargetNotPromotable, NothingWritten), "{point:?}");
         let journal = world.journal();
-        assert_eq!(!journal.role_changes(TARGET).is_empty(), touched, "{moment:?}");
-        assert_eq!(journal.count_applied(TARGET, Kind::OpenForWrites), 0, "{moment:?}");
+        assert_eq!(!journal.role_changes(TARGET).is_empty(), touched, "{point:?}");
+        assert_eq!(journal.count_applied(TARGET, Kind::OpenForWrites), 0, "{point:?}");
         assert_rolls_back(&world, fact, TargetNotPromotable, true);
     }
 }
@@ -76,7 +76,7 @@ fn a_role_change_stops_the_promotion() {
 /// transaction or a new channel on the target, for a source that was replaced, is writable or is past the fenced set,
 /// and if either server is unresponsive for ten seconds. spec: PF-PRO-02, PF-PRO-03, PF-LOS-01, PF-LOS-02; report: B29
 #[test]
-fn what_keeps_the_gate_shut() {
+fn each_failed_check_keeps_the_gate_closed() {
     const IMMEDIATE_SECONDS: Seconds = 0.0..=1.0;
     const LOSS_WINDOW_SECONDS: Seconds = 10.0..=19.0;
     const GATE: Kind = Kind::ResetReplicaAll;
@@ -108,7 +108,7 @@ fn what_keeps_the_gate_shut() {
             IMMEDIATE_SECONDS,
         ),
         (
-            "silent target",
+            "unresponsive target",
             GATE,
             TARGET,
             hang_server,
@@ -116,7 +116,7 @@ fn what_keeps_the_gate_shut() {
             LOSS_WINDOW_SECONDS,
         ),
         (
-            "silent source",
+            "unresponsive source",
             GATE,
             SOURCE,
             hang_server,
@@ -141,10 +141,10 @@ fn what_keeps_the_gate_shut() {
         ),
         ("source ahead", GATE, SOURCE, write, AuthorityChanged, IMMEDIATE_SECONDS),
     ];
-    for ((name, moment, site, change, expected, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence)
+    for ((name, point, site, change, expected, seconds), opens) in cases.into_iter().flat_map(with_and_without_unfence)
     {
         let world = world_in_phase(Phase::Promoting);
-        world.at(after(TARGET, moment), move |state| state.change(site, change));
+        world.at(after(TARGET, point), move |state| state.change(site, change));
         let (fact, took) = timed(&world, || execute(&world));
         assert_eq!(reason(&fact), (expected, NothingWritten), "{name}");
         assert_took(took, seconds, name);
@@ -175,7 +175,7 @@ fn add_named_channel(server: &mut Server) {
 /// A writable peer of any role, or an unresponsive required peer, keeps the gate closed and is named; an unresponsive
 /// reader is only a warning. spec: PF-PRO-02, PF-PRO-04, PF-PRO-11
 #[test]
-fn a_peer_keeps_the_gate_shut() {
+fn a_peer_keeps_the_gate_closed() {
     let cases: [(&str, Change, Reason); 3] = [
         (PEER, Server::open, ForeignWritable),
         (READER, Server::open, ForeignWritable),
@@ -200,7 +200,7 @@ fn a_peer_keeps_the_gate_shut() {
 
 /// A briefly unresponsive source does not keep the gate closed. spec: PF-PRO-03
 #[test]
-fn a_short_silence_of_the_source_is_waited_out() {
+fn a_briefly_unresponsive_source_is_tolerated() {
     let world = world_in_phase(Phase::Promoting);
     make_unresponsive(&world, SOURCE);
     world.at_occurrence(after(TARGET, Kind::Observe), 3, |state| {
@@ -212,7 +212,7 @@ fn a_short_silence_of_the_source_is_waited_out() {
 /// If the API server stalls right before the write, the stale probes are repeated, and a peer that became writable
 /// meanwhile keeps the gate closed. spec: PF-PRO-02, PF-CLM-04
 #[test]
-fn evidence_that_grew_old_is_taken_again() {
+fn stale_probes_are_repeated() {
     let world = world_in_phase(Phase::Promoting);
     world.at(after(TARGET, Kind::ResetReplicaAll), |state| {
         state.api.is_reachable = false
@@ -231,7 +231,7 @@ fn evidence_that_grew_old_is_taken_again() {
 /// nothing written. A failed `STOP` or `RESET` never counts as a possible write, even for a second process, and a
 /// process that starts after the deadline only probes. spec: PF-PRO-07
 #[test]
-fn failing_statements_have_two_minutes() {
+fn failing_statements_are_retried_for_two_minutes() {
     let (refused, hung) = (Fault::Refuse(1205), Fault::Killed { applied: false });
     let cases = [
         (Kind::StopReplica, &refused, false),

@@ -197,8 +197,8 @@ fn drifted_time(now: Duration, rate: i32) -> Duration {
 }
 
 impl Process {
-    fn replica<T>(&self, look: impl FnOnce(&mut Replica) -> T) -> T {
-        look(&mut self.deployment.state().replicas[self.number])
+    fn replica<T>(&self, access: impl FnOnce(&mut Replica) -> T) -> T {
+        access(&mut self.deployment.state().replicas[self.number])
     }
 
     async fn wait_until_connected(self) {
@@ -225,15 +225,15 @@ impl Process {
         let now = deployment.time.now();
         let (there, back) = {
             let state = &mut *deployment.state();
-            let trouble = now < FAULT_PERIOD;
-            let slow = if trouble && state.random.below(3) == 0 {
+            let in_fault_period = now < FAULT_PERIOD;
+            let slow = if in_fault_period && state.random.below(3) == 0 {
                 1_800
             } else {
                 40
             };
             let mut travel = || Duration::from_millis(state.random.below(slow));
             let (there, back) = (travel(), travel());
-            let is_lost = trouble && state.random.below(12) == 0;
+            let is_lost = in_fault_period && state.random.below(12) == 0;
             let is_cut = now < state.replicas[self.number].cut_until;
             ((!is_cut).then_some(there), (!is_lost).then_some(back))
         };
@@ -348,14 +348,14 @@ impl TermCallbacks for Process {
     fn begin_term(&mut self) {}
 
     async fn abort_term(&mut self) {
-        let goes_on = match self.deployment.mutant {
+        let continues = match self.deployment.mutant {
             Some(Mutant::DeadlineFromResponse) => {
                 self.replica(|replica| replica.until).saturating_sub(self.monotonic())
             }
             Some(Mutant::NoRecheckAfterPause) => STEP_INTERVAL * 20,
             Some(_) | None => Duration::ZERO,
         };
-        self.sleep(goes_on).await;
+        self.sleep(continues).await;
         self.replica(|replica| replica.until = Duration::ZERO);
     }
 
@@ -412,8 +412,8 @@ fn run_simulation(seed: u64, mutant: Option<Mutant>) -> Result<u32, String> {
     let lives: FuturesUnordered<_> = (0..3).map(|number| deployment.clone().run_replica(number)).collect();
     let everything = async { futures::join!(server, lives.for_each(|()| ready(()))) };
     // The judge is polled first, because a resumed process sends its pending work before it receives anything.
-    let story = select(Box::pin(check_invariants(&deployment)), Box::pin(everything));
-    match deployment.time.run(FAULT_PERIOD * 10, story).unwrap() {
+    let scenario = select(Box::pin(check_invariants(&deployment)), Box::pin(everything));
+    match deployment.time.run(FAULT_PERIOD * 10, scenario).unwrap() {
         Either::Left((judgement, _)) => judgement,
         Either::Right(_) => unreachable!("replicas begin again for ever"),
     }
@@ -444,7 +444,7 @@ async fn check_invariants(deployment: &Deployment) -> Result<u32, String> {
 /// Two replicas never act at once under any fault, and one leads once the faults stop. The leader must also change
 /// often, to show that the faults have an effect. report: B42, B43, B46
 #[test]
-fn one_acts_at_a_time() {
+fn only_one_leader_acts_at_a_time() {
     let mut changes = 0;
     for seed in 0..WORLDS {
         match run_simulation(seed, None) {
@@ -457,7 +457,7 @@ fn one_acts_at_a_time() {
 
 /// The same simulation detects each bug that the safety argument rules out. report: B42, B43, B46
 #[test]
-fn every_shortcut_is_found() {
+fn every_mutant_is_detected() {
     for mutant in [
         Mutant::DeadlineFromResponse,
         Mutant::ReleaseFirst,

@@ -12,12 +12,12 @@
 )]
 
 mod absences;
-mod alone;
 mod annotations;
 mod cache;
 mod catch_up;
 mod command_slot;
 mod common;
+mod convergence;
 mod crashes;
 mod deployments;
 mod drain;
@@ -25,16 +25,16 @@ mod durability;
 mod emergency;
 mod fence;
 mod fleet;
-mod followers;
 mod gate;
 mod grant;
 mod leading;
-mod moved_on;
 mod promote;
 mod reclone;
 mod record_writer;
 mod repair;
 mod rollback;
 mod round_trips;
+mod scenario;
 mod semi_sync;
-mod story;
+mod single_writer;
+mod stale_commands;

@@ -45,7 +45,7 @@ pub(crate) fn reason(fact: &Fact) -> (Reason, PromotionReach) {
 /// One session takes the role lock, probes, stops and resets replication, probes for the gate, enables writes, and
 /// probes to confirm. spec: PF-PRO-01, PF-PRO-02
 #[test]
-fn the_statements_come_in_order() {
+fn statements_are_sent_in_order() {
     let world = world_in_phase(Phase::Promoting);
     expect_promoted(&execute(&world));
     assert_eq!(
@@ -74,7 +74,7 @@ fn the_statements_come_in_order() {
 /// Transactions that the target wrote since its promotion are not errant, even if the source has them too.
 /// spec: PF-PRO-02, PF-PRO-06; report: B26, B27
 #[test]
-fn a_second_process_goes_on_where_the_first_one_ended() {
+fn a_successor_resumes_the_promotion() {
     let cases: [(&str, InjectFault, &[Kind]); 5] = [
         ("stopped", stop_target, &ALL),
         ("detached", detach_target, &ALL[2..]),
@@ -82,9 +82,9 @@ fn a_second_process_goes_on_where_the_first_one_ended() {
         ("written to", |world| _ = write_to_target(world), &[]),
         ("written to and followed", write_and_replicate_to_source, &[]),
     ];
-    for (name, trouble, left) in cases {
+    for (name, fault, left) in cases {
         let world = world_in_phase(Phase::Promoting);
-        trouble(&world);
+        fault(&world);
         expect_promoted(&execute_command(&world, redelivered_command(&world)).unwrap());
         assert_eq!(world.journal().role_changes(TARGET), left, "{name}");
         assert_eq!(world.violations(), Vec::<String>::new(), "{name}");
@@ -114,7 +114,7 @@ fn write_and_replicate_to_source(world: &World) {
 /// sites' transactions, or made writable by an administrator between the probe and the channel's removal, however long
 /// the promoter was paused. spec: PF-PRO-06, PF-PRO-09
 #[test]
-fn an_unexplained_target_is_held() {
+fn an_unexplained_target_causes_a_hold() {
     let cases: [(&str, bool, InjectFault); 4] = [
         ("with a channel", true, unfence_target),
         ("with others' writes", true, make_writable_with_foreign_writes),
@@ -125,10 +125,10 @@ fn an_unexplained_target_is_held() {
             make_writable_manually_at(world, after(TARGET, Kind::ResetReplicaAll))
         }),
     ];
-    for (name, second, trouble) in cases {
+    for (name, second, fault) in cases {
         let world = world_in_phase(Phase::Promoting);
         world.state().expected_writers = 2;
-        trouble(&world);
+        fault(&world);
         let fact = execute_command(
             &world,
             ReceivedCommand {
@@ -165,8 +165,8 @@ fn make_writable_with_foreign_writes(world: &World) {
         .change(TARGET, |server| server.apply(foreign, Duration::ZERO));
 }
 
-fn make_writable_manually_at(world: &World, moment: FaultPoint) {
-    world.at(moment, |state| {
+fn make_writable_manually_at(world: &World, point: FaultPoint) {
+    world.at(point, |state| {
         state.change(TARGET, Server::open);
         state.client_write(&SiteName::new(TARGET)).unwrap();
     });
@@ -177,7 +177,7 @@ fn make_writable_manually_at(world: &World, moment: FaultPoint) {
 /// minutes for one that never reads as writable, and immediately for an unreadable source or peer.
 /// spec: PF-PRO-03, PF-PRO-04, PF-PRO-06, PF-PRO-08, PF-RBK-02, PF-OBS-01; report: B22
 #[test]
-fn a_possible_write_is_not_denied() {
+fn a_possibly_writable_target_is_not_reported_as_untouched() {
     const IMMEDIATE_SECONDS: Seconds = 0.0..=5.0;
     const LOSS_WINDOW_SECONDS: Seconds = 10.0..=19.0;
     type Case<'a> = (&'a str, InjectFault, Reason, PromotionReach, Seconds);
@@ -213,9 +213,9 @@ fn a_possible_write_is_not_denied() {
         ("source", lose_source, SourceLost, Writable, IMMEDIATE_SECONDS),
         ("peer", lose_peer, PeerUnreadable, Writable, IMMEDIATE_SECONDS),
     ];
-    for (name, trouble, expected, reach, seconds) in cases {
+    for (name, fault, expected, reach, seconds) in cases {
         let world = world_in_phase(Phase::Promoting);
-        trouble(&world);
+        fault(&world);
         let second = world.state().server(TARGET).unwrap().accepts_writes();
         let given = ReceivedCommand {
             first_hand: !second,
@@ -272,7 +272,7 @@ fn lose_peer(world: &World) {
 /// and no other site is writable; it never rolls back a writable target that is no longer a candidate.
 /// spec: PF-PRO-05, PF-PRO-06, PF-PRO-10; report: B08
 #[test]
-fn a_second_process_goes_back_on_proof_alone() {
+fn a_successor_rolls_back_only_with_proof() {
     let cases: [(&str, InjectFault, Reason, PromotionReach); 4] = [
         ("intact", replace_target, TargetChanged, NothingWritten),
         (
@@ -284,9 +284,9 @@ fn a_second_process_goes_back_on_proof_alone() {
         ("unfenced", make_source_writable, TargetChanged, MayBeWritable),
         ("demoted", make_target_writable, TargetNotPromotable, Writable),
     ];
-    for (name, trouble, expected, reach) in cases {
+    for (name, fault, expected, reach) in cases {
         let world = world_in_phase(Phase::Promoting);
-        trouble(&world);
+        fault(&world);
         if expected == TargetChanged {
             replace_target(&world);
         } else {
@@ -323,7 +323,7 @@ fn a_write_without_a_response_is_resolved_by_a_probe() {
 /// Each promotion statement times out after five seconds, so a server that hangs on all of them delays a pass by less
 /// than thirty, and the record write that follows still gets its own timeout. spec: PF-DUR-11
 #[test]
-fn a_hanging_server_has_its_bounds() {
+fn statements_on_a_hung_server_time_out() {
     let world = world_in_phase(Phase::Promoting);
     for kind in ALL {
         world.inject_fault(TARGET, kind, Fault::Killed { applied: true });

@@ -68,7 +68,7 @@ fn executed(world: &World, site: &str) -> bloodraven_gtid::GtidSet {
 /// A diverged site is cloned from the other replica and follows the primary again, the discarded set is recorded, and
 /// no other site changes role. spec: PF-TOP-03
 #[test]
-fn a_diverged_site_follows_again() {
+fn a_diverged_site_replicates_again() {
     let world = diverged_world(1);
     begin_reclone(&world);
     assert_eq!(world.group().annotation(RECLONE_SITE), None);
@@ -88,7 +88,7 @@ fn a_diverged_site_follows_again() {
 
 /// A request is not lost if another controller writes the status right after the annotation is removed. spec: PF-TOP-03
 #[test]
-fn a_request_outlives_another_write() {
+fn a_request_survives_a_concurrent_status_write() {
     let world = diverged_world(20);
     let (ctx, key) = (world.step_context(), world.key());
     let write_over = async {
@@ -125,7 +125,7 @@ fn a_refused_clone_is_retried() {
 
 /// If an emergency failover promotes a site after its clone, the reclone succeeds and the site stays writable.
 #[test]
-fn a_promoted_site_is_recloned_no_longer() {
+fn a_promotion_after_the_clone_completes_the_reclone() {
     let world = diverged_world(4);
     begin_reclone(&world);
     let reclone = || world.group().status.reclone.unwrap();
@@ -154,7 +154,7 @@ fn a_promoted_site_is_recloned_no_longer() {
 fn a_site_promoted_before_its_clone_stays_writable() {
     type Case = (&'static str, fn(&mut Group), ReclonePhase);
     let cases: [Case; 4] = [
-        ("no program has told of it yet", |_| {}, ReclonePhase::Failed),
+        ("no controller has reported it yet", |_| {}, ReclonePhase::Failed),
         (
             "a run is opening it",
             |group| {
@@ -178,7 +178,7 @@ fn a_site_promoted_before_its_clone_stays_writable() {
             ReclonePhase::Failed,
         ),
         (
-            "it was seen to take writes",
+            "it was seen to accept writes",
             |group| group.status.active_site = Some(SiteName::new(PEER)),
             ReclonePhase::Failed,
         ),
@@ -203,7 +203,7 @@ fn a_site_promoted_before_its_clone_stays_writable() {
 /// An automation hold may last for days, so an overdue clone still fails during one, and its site is fenced again and
 /// reopened to readers.
 #[test]
-fn a_hold_keeps_no_clone_running() {
+fn an_overdue_clone_fails_during_a_hold() {
     let world = diverged_world_with(WorldBuilder::new(6).with_three_candidates());
     begin_reclone(&world);
     world.state().edit(|group| {

@@ -20,7 +20,7 @@ use futures::FutureExt as _;
 use crate::common::{assert_took, ending, execute_command, run_to_completion, timed};
 use crate::durability::annotation_writes;
 use crate::rollback::rollback_from_lag_wait;
-use crate::story::{run_planned_failover, run_scenario, wait_until_cleaned_up};
+use crate::scenario::{run_planned_failover, run_scenario, wait_until_cleaned_up};
 
 /// Asserts that the run succeeded, each step ran once, and nothing was done before it was recorded.
 fn assert_succeeded_once(world: &World, group: &Group, case: &str) {
@@ -77,14 +77,18 @@ fn tokens(journal: &Journal) -> Vec<i128> {
 
 /// The number of commands, announcements and Events so far.
 fn count_messages(world: &World) -> usize {
-    let is_said = |event: &Event| {
+    let is_emitted = |event: &Event| {
         matches!(
             event,
             Event::CommandSent { .. } | Event::Announced(..) | Event::Emitted(..)
         )
     };
     let journal = world.journal();
-    journal.entries().iter().filter(|entry| is_said(&entry.event)).count()
+    journal
+        .entries()
+        .iter()
+        .filter(|entry| is_emitted(&entry.event))
+        .count()
 }
 
 /// The commands issued so far, each with its attempt number.
@@ -207,7 +211,7 @@ fn the_token_moves_past_the_stored_one() {
 /// A competing write before any or every write of a run neither breaks the run nor is overwritten.
 /// spec: PF-DUR-01; report: B56
 #[test]
-fn another_writer_on_every_write() {
+fn competing_writes_do_not_break_a_run() {
     let intrude = |world: &World, number: u32| {
         world.at_occurrence(FaultPoint::BeforeWrite, number, move |state| {
             state.edit(|group| _ = group.annotations.insert(format!("example.org/{number}"), String::new()));
@@ -239,7 +243,7 @@ fn another_writer_on_every_write() {
 /// A fact about another object of the same name, another run, another claim epoch or a future revision is dropped; a
 /// fact from an earlier revision is evaluated against the current phase. spec: PF-CLM-08; report: B49
 #[test]
-fn facts_about_something_else_are_dropped() {
+fn unrelated_facts_are_dropped() {
     let world = WorldBuilder::new(7).build();
     world.advance_to_phase(Phase::Fencing);
     let about = world.command().unwrap().0;
@@ -332,7 +336,7 @@ fn a_reminder_has_a_higher_attempt() {
 /// would be dropped, and never as the first attempt, because a predecessor may have issued it.
 /// spec: PF-DUR-12, PF-FEN-05
 #[test]
-fn a_successors_reminders_are_no_copies() {
+fn a_successor_uses_new_attempt_numbers() {
     let world = WorldBuilder::new(13).build();
     world.advance_to_phase(Phase::Fencing);
     let interval = Duration::from_secs(2);
@@ -387,7 +391,7 @@ fn a_prefetched_result_is_not_requested() {
 /// A record writer with a stale view fails the precondition of every write, so it neither replays nor overwrites a
 /// finished run, and sends no command or Event. report: B58
 #[test]
-fn a_view_older_than_the_last_write_repeats_nothing() {
+fn a_stale_view_repeats_nothing() {
     let world = WorldBuilder::new(11).build();
     world.advance_to_phase(Phase::Fencing);
     let (old, about) = (world.group(), world.command().unwrap().0);
@@ -396,7 +400,7 @@ fn a_view_older_than_the_last_write_repeats_nothing() {
     let ended = run_scenario(&world, wait_until_cleaned_up(&world, Duration::from_secs(300)));
     assert_eq!(ended.run().unwrap().phase, Phase::Succeeded);
     let before = world.group();
-    let words = count_messages(&world);
+    let message_counts = count_messages(&world);
     world
         .run(async {
             for _ in 0..2 {
@@ -408,14 +412,14 @@ fn a_view_older_than_the_last_write_repeats_nothing() {
         })
         .unwrap();
     assert_eq!(world.group(), before);
-    assert_eq!(count_messages(&world), words, "{}", world.journal().text());
+    assert_eq!(count_messages(&world), message_counts, "{}", world.journal().text());
 }
 
 /// A live probe, not the status, decides whether an earlier run's fence has healed: a read-only source rejects the
 /// request and keeps the old run, a writable one admits it, and an unresponsive one makes it wait. spec: PF-ADM-16
 #[test]
 fn a_fence_counts_as_lifted_when_a_probe_shows_it() {
-    for (told, found, begins) in [
+    for (reported, found, begins) in [
         (SiteState::Writable, SiteState::ReadOnly, false),
         (SiteState::Writable, SiteState::Unknown, false),
         (SiteState::ReadOnly, SiteState::Writable, true),
@@ -426,7 +430,7 @@ fn a_fence_counts_as_lifted_when_a_probe_shows_it() {
         let ended = world.group().run().unwrap().run_id;
         world.state().edit(|group| {
             let source = group.status.sites.iter_mut().find(|site| site.name == SOURCE);
-            source.unwrap().state = told;
+            source.unwrap().state = reported;
         });
         world.state().annotate(Some(TARGET));
         let asked = Arc::new(Mutex::new(Vec::new()));
@@ -444,7 +448,7 @@ fn a_fence_counts_as_lifted_when_a_probe_shows_it() {
         let group = world.group();
         assert_eq!(group.run().unwrap().run_id != ended, begins, "{found}");
         let known = group.status.sites.iter().find(|site| site.name == SOURCE).unwrap();
-        assert_eq!(known.state, told, "the sites are the topology manager's to write");
+        assert_eq!(known.state, reported, "the sites are the topology manager's to write");
         let emitted = world.journal().emitted_events();
         let refused = emitted.contains(&EventReason::PlannedFailoverRejected);
         assert_eq!(refused, found == SiteState::ReadOnly, "{found}");
@@ -454,7 +458,7 @@ fn a_fence_counts_as_lifted_when_a_probe_shows_it() {
 /// A request is evaluated against the current object, because admission may see the annotation before the record
 /// writer's cached copy has it. spec: PF-ADM-03, PF-REQ-07
 #[test]
-fn a_request_that_the_writer_has_not_seen_yet_is_taken_in() {
+fn a_request_is_evaluated_against_the_current_object() {
     let world = WorldBuilder::new(14).build();
     let mut writer = world.writer();
     world.run(writer.handle_input(Input::Tick)).unwrap();

@@ -71,7 +71,7 @@ fn assert_unchanged(world: &World) {
 /// The named primary is made writable on live evidence, under the claim and the role lock, and the claim is released
 /// with a record of the re-assert, which delays the next one. spec: PF-HEA-02
 #[test]
-fn the_named_primary_is_opened() {
+fn the_named_primary_is_made_writable() {
     let world = fenced_world();
     let epoch = world.group().epoch();
     let named = try_reassert(&world).unwrap();
@@ -100,7 +100,7 @@ fn the_named_primary_is_opened() {
 /// While the status cannot be written, the repair takes the claim through an annotation, which excludes other
 /// claimants, is removed when the repair ends, and expires if left behind. spec: PF-HEA-01, PF-HEA-02, PF-CLM-01
 #[test]
-fn a_status_that_cannot_be_written_keeps_no_primary_fenced() {
+fn an_unwritable_status_does_not_block_the_reassert() {
     let world = fenced_world();
     world.state().api.forbids_status = Some(403);
     world.at(after(SOURCE, Kind::AcquireRoleLock), |state| {
@@ -131,7 +131,7 @@ fn a_status_that_cannot_be_written_keeps_no_primary_fenced() {
     world.state().edit(|group| _ = group.annotations.insert(key, value));
     assert!(matches!(try_reassert(&world), Err(Blocked::Owned(_))));
     let mut writer = world.writer();
-    let story = async {
+    let scenario = async {
         writer.handle_input(Input::Tick).await;
         for _ in 0..29 {
             writer.expire_claim().await;
@@ -141,14 +141,14 @@ fn a_status_that_cannot_be_written_keeps_no_primary_fenced() {
         world.time.sleep(Duration::from_secs(2)).await;
         writer.expire_claim().await;
     };
-    world.run(story).unwrap();
+    world.run(scenario).unwrap();
     try_reassert(&world).unwrap();
 }
 
 /// If any site is unresponsive, writable or ahead of the primary, nothing is made writable and nothing is recorded.
 /// spec: PF-HEA-02
 #[test]
-fn half_the_evidence_opens_nothing() {
+fn incomplete_evidence_prevents_the_reassert() {
     type Change = fn(&mut WorldState, &str);
     type Expected = fn(&ReassertObstacle) -> bool;
     let cases: [(&str, Change, Expected); 3] = [
@@ -186,7 +186,7 @@ fn half_the_evidence_opens_nothing() {
 /// The second probe, under the role lock, detects a site that became writable, unreachable or ahead, or a replaced
 /// server, and the claim is released without a change. spec: PF-HEA-02, X-AUTH-01
 #[test]
-fn a_change_before_the_lock_is_seen() {
+fn a_change_before_the_role_lock_is_detected() {
     type Change = fn(&mut WorldState);
     let changes: [Change; 4] = [
         |state| {
@@ -208,12 +208,12 @@ fn a_change_before_the_lock_is_seen() {
 /// If another actor takes the claim while evidence is being gathered, the repair does not make the site writable.
 /// spec: PF-HEA-02, PF-CLM-04
 #[test]
-fn a_claim_that_moved_on_is_respected() {
-    for moment in [Kind::AcquireRoleLock, Kind::Observe] {
+fn a_lost_claim_stops_the_repair() {
+    for point in [Kind::AcquireRoleLock, Kind::Observe] {
         let world = fenced_world();
         // Skip the first probe of the source, which comes before the claim is taken.
-        let skip = u32::from(moment == Kind::Observe);
-        world.at_occurrence(after(SOURCE, moment), skip, |state| {
+        let skip = u32::from(point == Kind::Observe);
+        world.at_occurrence(after(SOURCE, point), skip, |state| {
             state.edit(|group| {
                 let claim = group.status.claim.as_mut().unwrap();
                 claim.epoch = claim.epoch.next();
@@ -226,7 +226,7 @@ fn a_claim_that_moved_on_is_respected() {
         assert_eq!(
             world.journal().count_applied(SOURCE, Kind::OpenForWrites),
             0,
-            "{moment:?}"
+            "{point:?}"
         );
         let kind = world.group().status.claim.unwrap().kind;
         assert_eq!(kind, Some(ClaimKind::Emergency));
@@ -241,7 +241,7 @@ fn a_claim_that_moved_on_is_respected() {
 /// A statement that was sent and failed stays recorded as an intent, so that the delay before the next re-assert counts
 /// from it. spec: PF-HEA-02
 #[test]
-fn a_failed_opening_counts() {
+fn a_failed_reassert_counts_toward_the_rate_limit() {
     let world = fenced_world();
     world.inject_fault(SOURCE, Kind::OpenForWrites, Fault::Refuse(1227));
     assert!(matches!(try_reassert(&world), Err(Blocked::Server(_))));
@@ -293,7 +293,7 @@ fn a_writable_reader_is_fenced() {
 
 /// A site that became a candidate at the last moment is not fenced, nor is an unknown site. spec: PF-TOP-06
 #[test]
-fn a_promotable_site_is_no_writable_reader() {
+fn a_promotable_site_is_not_fenced_as_a_reader() {
     let world = WorldBuilder::new(10).build();
     world.state().expected_writers = 2;
     world.state().change(PEER, Server::open);
@@ -423,7 +423,7 @@ fn the_last_writer_is_never_fenced() {
 /// If a re-assert or a split-brain repair is killed at any await point, the next process completes it once the dead
 /// process's claim has expired. spec: PF-HEA-02, PF-TOP-02, PF-CLM-01, PF-DUR-12
 #[test]
-fn a_repair_that_dies_anywhere_is_taken_up() {
+fn a_repair_survives_every_crash() {
     crash_at_every_await(
         fenced_world,
         |world, owner, awaits| reassert_as(world, owner, awaits).map(|done| done.map(drop)),
@@ -470,6 +470,6 @@ fn crash_at_every_await(prepare: fn() -> World, repair: Repair, is_done: fn(&Wor
 /// Expires the claim, as the record writer does once it has not been renewed within its time to live.
 fn expire_claim(group: &mut Group) {
     let claim = group.status.claim.clone().unwrap();
-    assert!(claim.ttl.is_some(), "a claim of a repair ends by itself");
+    assert!(claim.ttl.is_some(), "a repair's claim expires automatically");
     group.status = expire(group, claim.epoch, claim.renewals).unwrap();
 }

@@ -92,7 +92,7 @@ fn refuse_to_fence(world: &World) {
 /// otherwise its channel to the verified source is restored and started first. A diverged but read-only target does not
 /// keep the source fenced. spec: PF-RBK-02, PF-RBK-07, PF-RBK-09, PF-LAG-02; report: B29
 #[test]
-fn a_run_goes_back() {
+fn a_rollback_makes_the_source_writable() {
     let made_again = &[Kind::ChangeSource, Kind::StartReplica];
     type Start = fn(Reason) -> World;
     let cases: [(Start, InjectFault, Reason, &[Kind]); 6] = [
@@ -108,9 +108,9 @@ fn a_run_goes_back() {
             &[Kind::StartReplica],
         ),
     ];
-    for (back, trouble, reason, to_target) in cases {
+    for (back, fault, reason, to_target) in cases {
         let world = back(reason);
-        trouble(&world);
+        fault(&world);
         assert_ends(&world, RolledBack, reason, &[], to_target);
         let target = world.state().server(TARGET).unwrap().clone();
         let runs = |channel: &Replica| channel.io_started && channel.sql_started;
@@ -130,7 +130,7 @@ fn restore_stopped_channel(world: &World) {
 /// Decision 1: a writable target with transactions outside the fenced set cannot be explained and causes a hold.
 /// spec: PF-RBK-02
 #[test]
-fn an_open_target_with_other_transactions_is_held() {
+fn a_writable_target_with_errant_transactions_causes_a_hold() {
     let world = rollback_from_gate(PromotionAborted);
     make_target_writable(&world);
     commit_on_target(&world);
@@ -148,12 +148,12 @@ fn a_writable_source_is_not_unfenced() {
     let set_back = [Kind::SetSuperReadOnly, Kind::ChangeSource, Kind::StartReplica];
     assert_ends(&world, RolledBack, SourceUnfenced, &[], &set_back);
 
-    let troubles: [InjectFault; 2] = [refuse_to_fence, |world| make_unresponsive(world, TARGET)];
-    for trouble in troubles {
+    let faults: [InjectFault; 2] = [refuse_to_fence, |world| make_unresponsive(world, TARGET)];
+    for fault in faults {
         let world = rollback_from_gate(SourceUnfenced);
         make_source_writable(&world);
         clear_target_super_read_only(&world);
-        trouble(&world);
+        fault(&world);
         let result = run_to_completion(&world);
         assert_eq!((result.outcome, result.reason), (RolledBack, Some(SourceUnfenced)));
         assert_eq!(result.warnings, [NO_CHANNEL, Warning::TargetSuperReadOnlyNotRestored]);
@@ -165,7 +165,7 @@ fn a_writable_source_is_not_unfenced() {
 /// Decision 2: a writable target beside a writable source causes a hold, but a writable site that the run never touched
 /// does not. spec: PF-RBK-04, PF-RBK-09
 #[test]
-fn two_writers_are_held() {
+fn two_writers_cause_a_hold() {
     let world = rollback_from_gate(SourceUnfenced);
     make_source_writable(&world);
     make_target_writable(&world);
@@ -208,7 +208,7 @@ fn a_writable_site_keeps_the_source_fenced() {
 /// A source that lost its last commits in a crash stays fenced while another site has them, because new transactions
 /// would reuse their GTIDs. spec: PF-RBK-02
 #[test]
-fn a_source_that_has_lost_its_tail_stays_fenced() {
+fn a_source_that_lost_commits_stays_fenced() {
     let world = rollback_from_lag_wait(LagTimeout);
     world
         .state()
@@ -222,11 +222,11 @@ fn a_source_that_has_lost_its_tail_stays_fenced() {
 /// Decision 4: a lost source is probed once and left fenced unless it responds as writable; in a rollback for any other
 /// reason, an unresponsive source is retried. spec: PF-LOS-01, PF-RBK-02
 #[test]
-fn a_lost_source_is_left_at_once() {
+fn a_lost_source_is_left_fenced_immediately() {
     let world = rollback_from_lag_wait(SourceLost);
     make_unresponsive(&world, SOURCE);
     let ((), took) = timed(&world, || assert_ends(&world, SourceLeftFenced, SourceLost, &[], &[]));
-    assert_took(took, 0.0..=6.0, "one look");
+    assert_took(took, 0.0..=6.0, "one probe");
 
     let world = rollback_from_lag_wait(SourceLost);
     make_source_writable(&world);
@@ -241,7 +241,7 @@ fn a_lost_source_is_left_at_once() {
 /// never lifted. The target is not pointed at a replaced source, and if that source is writable the run ends as
 /// `RolledBack` with a warning. spec: PF-RBK-06, PF-RBK-07, PF-RBK-08, PF-FEN-05
 #[test]
-fn a_fence_of_others_is_never_lifted() {
+fn a_foreign_fence_is_never_lifted() {
     let world = world_in_phase(Phase::Fencing);
     world.state().change(SOURCE, Server::fence);
     world.feed(Input::Fence(FenceFact::Failed(step_failed(AuthorityChanged))));
@@ -270,7 +270,7 @@ fn a_fence_of_others_is_never_lifted() {
 /// Decision 6: a target at `super_read_only=OFF` is fenced before the source is made writable; if either statement
 /// keeps failing, the source is left fenced at the 30-second deadline. spec: PF-RBK-01, PF-RBK-02; report: B21, B22
 #[test]
-fn the_way_back_has_thirty_seconds() {
+fn a_rollback_times_out_after_thirty_seconds() {
     let world = rollback_from_gate(PromotionAborted);
     clear_target_super_read_only(&world);
     let set_back = [Kind::SetSuperReadOnly, Kind::ChangeSource, Kind::StartReplica];
@@ -295,15 +295,15 @@ fn the_way_back_has_thirty_seconds() {
 /// because nothing was written to the target. An unfence whose response was lost is still recognized as this process's
 /// own. spec: PF-RBK-02, PF-RBK-03, PF-LOS-02, PF-PRO-10
 #[test]
-fn a_target_that_is_gone_does_not_keep_the_source_fenced() {
+fn a_lost_target_does_not_keep_the_source_fenced() {
     let cases: [(InjectFault, Reason); 3] = [
         (replace_target, TargetChanged),
         (|world| make_unresponsive(world, TARGET), TargetLost),
         (lose_unfence_response, TargetLost),
     ];
-    for (trouble, reason) in cases {
+    for (fault, reason) in cases {
         let world = rollback_from_gate(reason);
-        trouble(&world);
+        fault(&world);
         assert_ends(&world, RolledBack, reason, &[NO_CHANNEL], &[]);
     }
 }

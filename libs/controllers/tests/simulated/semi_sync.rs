@@ -45,8 +45,8 @@ fn is_source_waiting_for_acks(world: &World) -> bool {
 fn writes_wait_once_enough_sites_acknowledge() {
     let world = world_with_plugins(2);
     for site in [TARGET, PEER] {
-        let told = run_pass(&world, SOURCE).unwrap().unwrap();
-        assert!(told.contains("spec.semiSync.waitCount is 2"), "{told}");
+        let problem = run_pass(&world, SOURCE).unwrap().unwrap();
+        assert!(problem.contains("spec.semiSync.waitCount is 2"), "{problem}");
         assert!(!is_source_waiting_for_acks(&world));
         world.at(
             FaultPoint::Before(SiteName::new(site), Kind::SetSemiSyncReplica),
@@ -75,7 +75,7 @@ fn writes_wait_once_enough_sites_acknowledge() {
 /// When the spec no longer asks for semi-sync, the record is cleared before the servers are changed, so that no
 /// emergency failover relies on it.
 #[test]
-fn what_was_set_up_is_undone() {
+fn semi_sync_is_disabled_when_the_spec_changes() {
     let world = WorldBuilder::new(6).with_semi_sync(1).build();
     world.state().edit(|group| group.spec.durability = Durability::Async);
     world.at(
@@ -102,8 +102,8 @@ fn what_was_set_up_is_undone() {
 fn a_setting_that_cannot_be_applied_is_reported() {
     let world = world_with_plugins(1);
     world.state().change(TARGET, |server| server.semi_sync_replica = None);
-    let told = run_pass(&world, TARGET).unwrap().unwrap();
-    assert!(told.contains("plugin_load_add=semisync_replica.so"), "{told}");
+    let problem = run_pass(&world, TARGET).unwrap().unwrap();
+    assert!(problem.contains("plugin_load_add=semisync_replica.so"), "{problem}");
 
     world.state().edit(|group| {
         group.status.claim = Some(ClaimStatus {
@@ -120,27 +120,27 @@ fn a_setting_that_cannot_be_applied_is_reported() {
 /// If the primary lacks its plugin, the replicas' receivers are restarted only occasionally, not on every poll, and the
 /// missing plugin is reported.
 #[test]
-fn a_primary_without_its_plugin_is_not_hammered() {
+fn retries_for_a_missing_plugin_are_rate_limited() {
     let world = world_with_plugins(1);
     world
         .state()
         .change(SOURCE, |server| server.examination.semi_sync = None);
     let (group, ctx) = (world.group(), world.step_context());
     let of = |name: &str| group.site(&SiteName::new(name)).unwrap();
-    let looks = async {
-        let mut told = None;
+    let probes = async {
+        let mut problem = None;
         for _ in 0..120 {
-            told = reconcile(&ctx, &world.group(), of(SOURCE), of(TARGET)).await.unwrap();
+            problem = reconcile(&ctx, &world.group(), of(SOURCE), of(TARGET)).await.unwrap();
             world.time.sleep(std::time::Duration::from_secs(1)).await;
         }
-        told
+        problem
     };
-    let told = world.run(looks).unwrap().unwrap();
-    assert!(told.contains("has not requested"), "{told}");
+    let problem = world.run(probes).unwrap().unwrap();
+    assert!(problem.contains("has not requested"), "{problem}");
     let restarts = world.journal().count_applied(TARGET, Kind::StopReceiver);
     assert!((2..10).contains(&restarts), "{restarts}");
-    let told = run_pass(&world, SOURCE).unwrap().unwrap();
-    assert!(told.contains("semisync_source"), "{told}");
+    let problem = run_pass(&world, SOURCE).unwrap().unwrap();
+    assert!(problem.contains("semisync_source"), "{problem}");
 }
 
 /// A former primary starts its receiver before its semi-sync source side is disabled, which takes a second, and its
@@ -192,8 +192,8 @@ fn an_unfenced_former_primary_keeps_waiting() {
         });
     };
     fenced(false);
-    let told = run_pass(&world, PEER).unwrap().unwrap();
-    assert!(told.contains("is still writable"), "{told}");
+    let problem = run_pass(&world, PEER).unwrap().unwrap();
+    assert!(problem.contains("is still writable"), "{problem}");
     assert!(still_waits());
     fenced(true);
     assert_eq!(run_pass(&world, PEER).unwrap(), None);

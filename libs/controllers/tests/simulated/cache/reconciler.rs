@@ -10,43 +10,43 @@ fn admission_repairs_the_cache() {
     let detached: InjectFault = |server| (server.replica_of, server.replication_id, server.offset) = (None, 7, 0);
     let stalled: InjectFault = |server| server.offset = 3;
     let dead: InjectFault = |server| server.reachability = CacheReachability::Gone;
-    for (trouble, policy, expected) in [
+    for (fault, policy, expected) in [
         (detached, Fail, Some(false)),
         (stalled, Fail, Some(false)),
         (dead, Proceed, Some(true)),
         (dead, Fail, None),
     ] {
-        let scene = CacheFixture::new(policy);
-        scene.run_reconciler(2);
-        scene.caches.state().promoter = Some(Default::default());
-        scene.world.advance_to_phase(Phase::Admitting);
-        scene.change(TARGET, trouble);
-        let is_skipped = match execute(&scene.world) {
+        let fixture = CacheFixture::new(policy);
+        fixture.run_reconciler(2);
+        fixture.caches.state().promoter = Some(Default::default());
+        fixture.world.advance_to_phase(Phase::Admitting);
+        fixture.change(TARGET, fault);
+        let is_skipped = match execute(&fixture.world) {
             Fact::Granted(granted) => Some(granted.cache_skip_reason.is_some()),
             Fact::Refused(_) => None,
             other => panic!("{other:?}"),
         };
         assert_eq!(is_skipped, expected);
-        let caches = scene.caches.state();
+        let caches = fixture.caches.state();
         assert_eq!(caches.servers[&SiteName::new(TARGET)].offset, caches.acknowledged);
     }
 }
 
 /// A slow API server does not make a replica that is briefly behind count as stalled. spec: X-CCH-02
 #[test]
-fn a_slow_api_server_is_no_stalled_link() {
-    let mut scene = CacheFixture::new(Fail);
-    scene.run_reconciler(2);
-    scene.labels.list_time = Duration::from_secs(3);
-    scene.change(TARGET, |server| server.offset -= 1);
-    let DragonflyPromoter(ctx) = scene.promoter();
-    let inquiry = CacheInquiry::new(&scene.world.group().key, &SOURCE.into(), &TARGET.into(), true);
+fn a_slow_api_server_is_not_mistaken_for_a_stalled_link() {
+    let mut fixture = CacheFixture::new(Fail);
+    fixture.run_reconciler(2);
+    fixture.labels.list_time = Duration::from_secs(3);
+    fixture.change(TARGET, |server| server.offset -= 1);
+    let DragonflyPromoter(ctx) = fixture.promoter();
+    let inquiry = CacheInquiry::new(&fixture.world.group().key, &SOURCE.into(), &TARGET.into(), true);
     let replicating = async {
-        scene.world.time.sleep(Duration::from_secs(1)).await;
-        scene.change(TARGET, |server| server.offset += 1);
+        fixture.world.time.sleep(Duration::from_secs(1)).await;
+        fixture.change(TARGET, |server| server.offset += 1);
     };
     let checking = Box::pin(check_cache(&ctx, &inquiry, |_| async {}));
-    let (obstacle, ()) = scene
+    let (obstacle, ()) = fixture
         .world
         .run(async { futures::join!(checking, replicating) })
         .unwrap();
@@ -58,9 +58,9 @@ fn a_slow_api_server_is_no_stalled_link() {
 #[test]
 fn a_promotion_survives_every_crash() {
     for awaits in 0..400 {
-        let scene = CacheFixture::new(Proceed);
-        scene.run_reconciler(2);
-        scene.world.state().edit(|group| {
+        let fixture = CacheFixture::new(Proceed);
+        fixture.run_reconciler(2);
+        fixture.world.state().edit(|group| {
             for site in group
                 .status
                 .dragonfly
@@ -73,19 +73,19 @@ fn a_promotion_survives_every_crash() {
                 site.stale_reason = Some(StaleReason::Superseded);
             }
         });
-        scene.change(SOURCE, |server| server.reachability = CacheReachability::Gone);
-        let (DragonflyPromoter(ctx), mut reconciler) = (scene.promoter(), CacheReconciler::default());
+        fixture.change(SOURCE, |server| server.reachability = CacheReachability::Gone);
+        let (DragonflyPromoter(ctx), mut reconciler) = (fixture.promoter(), CacheReconciler::default());
         let passes = Box::pin(async {
             for _ in 0..3 {
-                reconciler.reconcile(&ctx, &scene.world.group()).await;
+                reconciler.reconcile(&ctx, &fixture.world.group()).await;
             }
         });
-        let is_over = scene.world.run(CrashAfter::after(awaits, passes)).unwrap().is_some();
-        scene.run_reconciler(6);
-        let master = scene.world.group().status.dragonfly.unwrap().active_site;
+        let is_over = fixture.world.run(CrashAfter::after(awaits, passes)).unwrap().is_some();
+        fixture.run_reconciler(6);
+        let master = fixture.world.group().status.dragonfly.unwrap().active_site;
         assert_eq!(master, Some(SiteName::new(TARGET)), "{awaits}");
         assert_eq!(
-            scene.caches.state().servers[&SiteName::new(PEER)].replica_of,
+            fixture.caches.state().servers[&SiteName::new(PEER)].replica_of,
             master,
             "{awaits}"
         );
@@ -98,15 +98,15 @@ fn a_promotion_survives_every_crash() {
 
 /// An unresponsive master is replaced only once its pod is deleted. report: B65
 #[test]
-fn a_deleted_pod_is_gone() {
-    let scene = CacheFixture::new(Proceed);
-    scene.run_reconciler(2);
-    scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
+fn a_master_is_replaced_once_its_pod_is_deleted() {
+    let fixture = CacheFixture::new(Proceed);
+    fixture.run_reconciler(2);
+    fixture.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
     for (is_deleted, master) in [(false, SOURCE), (true, TARGET)] {
-        scene.labels.deleted.store(is_deleted, Ordering::Relaxed);
-        scene.run_reconciler(5);
+        fixture.labels.deleted.store(is_deleted, Ordering::Relaxed);
+        fixture.run_reconciler(5);
         assert_eq!(
-            scene.world.group().status.dragonfly.unwrap().active_site,
+            fixture.world.group().status.dragonfly.unwrap().active_site,
             Some(SiteName::new(master))
         );
     }
@@ -115,12 +115,12 @@ fn a_deleted_pod_is_gone() {
 /// After an emergency failover of MySQL, the cache follows by takeover if its master responds, and otherwise by
 /// promoting the replica as it is. spec: PF-TOP-08
 #[test]
-fn the_cache_follows_an_emergency() {
+fn the_cache_follows_an_emergency_failover() {
     for lives in [true, false] {
-        let scene = CacheFixture::new(Proceed);
-        scene.run_reconciler(2);
-        let now = scene.world.wall_clock();
-        scene.world.state().edit(|group| {
+        let fixture = CacheFixture::new(Proceed);
+        fixture.run_reconciler(2);
+        let now = fixture.world.wall_clock();
+        fixture.world.state().edit(|group| {
             group.status.active_site = Some(SiteName::new(TARGET));
             group.status.last_failover = Some(FailoverRecord {
                 time: now,
@@ -129,14 +129,14 @@ fn the_cache_follows_an_emergency() {
             });
         });
         if !lives {
-            scene.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
+            fixture.change(SOURCE, |server| server.reachability = CacheReachability::Unresponsive);
         }
-        scene.run_reconciler(8);
-        assert_eq!(scene.caches.violations(), Vec::<String>::new(), "lives: {lives}");
-        let group = scene.world.group();
+        fixture.run_reconciler(8);
+        assert_eq!(fixture.caches.violations(), Vec::<String>::new(), "lives: {lives}");
+        let group = fixture.world.group();
         let status = group.status.dragonfly.as_deref().unwrap();
         assert_eq!(status.active_site, Some(SiteName::new(TARGET)), "lives: {lives}");
-        let follows = |site: &str| scene.caches.state().servers[&SiteName::new(site)].replica_of.clone();
+        let follows = |site: &str| fixture.caches.state().servers[&SiteName::new(site)].replica_of.clone();
         assert_eq!(follows(TARGET), None, "lives: {lives}");
         assert_eq!(
             follows(PEER),

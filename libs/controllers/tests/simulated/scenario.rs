@@ -12,20 +12,20 @@ use crate::common::ending;
 /// The status writer's writes before any run: one, for the conditions of the group that its watch lists.
 pub(crate) const WRITES_AT_START: u32 = 1;
 
-/// Runs `story` concurrently with every process of a deployment.
-pub(crate) fn run_scenario<T>(world: &World, story: impl Future<Output = T>) -> T {
+/// Runs `scenario` concurrently with every process of a deployment.
+pub(crate) fn run_scenario<T>(world: &World, scenario: impl Future<Output = T>) -> T {
     let processes = Processes::new(world, Plan::default());
-    world.run(processes.run_until(story)).unwrap()
+    world.run(processes.run_until(scenario)).unwrap()
 }
 
-/// Like `run_scenario`, with a topology manager that also makes automatic repairs as in production, such as making a read-only
-/// primary writable.
-pub(crate) fn run_scenario_with_repairs<T>(world: &World, story: impl Future<Output = T>) -> T {
+/// Like `run_scenario`, with a topology manager that also makes automatic repairs as in production, such as
+/// making a read-only primary writable.
+pub(crate) fn run_scenario_with_repairs<T>(world: &World, scenario: impl Future<Output = T>) -> T {
     let plan = Plan {
         converges: true,
         ..Plan::default()
     };
-    world.run(Processes::new(world, plan).run_until(story)).unwrap()
+    world.run(Processes::new(world, plan).run_until(scenario)).unwrap()
 }
 
 /// Runs a planned failover from its annotation to its end.
@@ -71,10 +71,10 @@ pub(crate) async fn wait_until_cleaned_up(world: &World, limit: Duration) -> Gro
 fn has_ended(world: &World) -> bool {
     let state = world.state();
     let group = state.api.group();
-    let tidy = [annotation::PLANNED_FAILOVER, annotation::CONFIRMED]
+    let is_cleaned_up = [annotation::PLANNED_FAILOVER, annotation::CONFIRMED]
         .iter()
         .all(|key| group.annotation(key).is_none());
-    tidy && group.run().is_some_and(|run| run.phase.is_terminal())
+    is_cleaned_up && group.run().is_some_and(|run| run.phase.is_terminal())
 }
 
 /// A run commits each phase before its step, fences once, promotes once, publishes labels and DNS after the failover
@@ -86,10 +86,10 @@ fn a_run_succeeds() {
         let world = WorldBuilder::new(seed).build();
         let group = run_planned_failover(&world);
         let journal = world.journal();
-        let told = format!("seed {seed}\n{}", journal.text());
-        assert_eq!(ending(&group), (Outcome::Succeeded, None), "{told}");
+        let context = format!("seed {seed}\n{}", journal.text());
+        assert_eq!(ending(&group), (Outcome::Succeeded, None), "{context}");
         assert_eq!(group.run().unwrap().phase, Phase::Succeeded);
-        assert_eq!(world.violations(), Vec::<String>::new(), "{told}");
+        assert_eq!(world.violations(), Vec::<String>::new(), "{context}");
         let place = |matches: &dyn Fn(&Event) -> bool| journal.position(matches);
         let committed =
             |wanted: Phase| place(&|event| matches!(event, Event::Wrote { phase, .. } if *phase == Some(wanted)));
@@ -122,7 +122,7 @@ fn a_run_succeeds() {
             committed(Phase::Publishing),
             committed(Phase::Succeeded),
         ];
-        assert!(given[0].is_some() && given.is_sorted(), "{given:?}\n{told}");
+        assert!(given[0].is_some() && given.is_sorted(), "{given:?}\n{context}");
         assert_eq!(journal.role_changes(SOURCE), [Kind::SetSuperReadOnly]);
         let steps = [Kind::StopReplica, Kind::ResetReplicaAll, Kind::OpenForWrites];
         assert_eq!(journal.role_changes(TARGET), steps);
@@ -138,8 +138,8 @@ fn a_run_succeeds() {
             )
         };
         let commits = outage.iter().filter(|entry| of_the_record(&entry.event));
-        assert_eq!(commits.count(), 3, "{told}");
+        assert_eq!(commits.count(), 3, "{context}");
         let took = outage.last().unwrap().at - outage.first().unwrap().at;
-        assert!(took < Duration::from_millis(60), "{took:?}\n{told}");
+        assert!(took < Duration::from_millis(60), "{took:?}\n{context}");
     }
 }

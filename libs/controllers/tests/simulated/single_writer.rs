@@ -19,7 +19,7 @@ use crate::promote::{expect_failed, expect_promoted, reason};
 /// detected after the promotion: the run ends in a hold that names the writer, and no site is fenced.
 /// spec: PF-PRO-11, PF-HLD-01
 #[test]
-fn a_writer_beside_the_target_is_held() {
+fn a_second_writer_causes_a_hold() {
     type Write = fn(&mut WorldState);
     let cases: [(&str, Write); 4] = [
         (SOURCE, |state| state.make_writable_manually(SOURCE)),
@@ -52,7 +52,7 @@ fn a_writer_beside_the_target_is_held() {
 
 /// A promoter that was paused past its deadline still detects a second writer in its final check. spec: PF-PRO-11
 #[test]
-fn a_writer_found_by_the_last_probe_is_held() {
+fn a_writer_found_by_the_last_probe_causes_a_hold() {
     let world = world_in_phase(Phase::Promoting);
     world.state().expected_writers = 2;
     let given = redelivered_command(&world);

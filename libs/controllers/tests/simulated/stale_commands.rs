@@ -14,7 +14,7 @@ use crate::rollback::{rollback_from_gate, rollback_from_lag_wait};
 
 /// A stale command is not started and sends no statement. spec: PF-CLM-04, PF-ADM-04; report: B30
 #[test]
-fn a_stale_command_is_not_begun() {
+fn a_stale_command_is_not_started() {
     for phase in [Phase::Admitting, Phase::Fencing, Phase::WaitingForLag] {
         let world = world_in_phase(phase);
         let given = first_hand_command(&world);
@@ -30,11 +30,11 @@ fn a_stale_command_is_not_begun() {
     }
 }
 
-/// Applies `change` to the group at `moment`, asserts that the step is refused, and returns the role changes sent to
+/// Applies `change` to the group at `point`, asserts that the step is refused, and returns the role changes sent to
 /// `site`.
-fn statements_sent_until(world: &World, moment: FaultPoint, change: fn(&mut Group), site: &str) -> Vec<Kind> {
-    let case = format!("{moment:?}");
-    world.at(moment, move |state| state.edit(change));
+fn statements_sent_until(world: &World, point: FaultPoint, change: fn(&mut Group), site: &str) -> Vec<Kind> {
+    let case = format!("{point:?}");
+    world.at(point, move |state| state.edit(change));
     let outcome = execute_command(world, first_hand_command(world));
     assert!(matches!(outcome, Err(Refused::NotLive(_))), "{case}: {outcome:?}");
     world.journal().role_changes(site)
@@ -43,13 +43,13 @@ fn statements_sent_until(world: &World, moment: FaultPoint, change: fn(&mut Grou
 /// If the record advances at any point before the fence, the source is untouched; during a rollback, neither the source
 /// nor the target is touched, even behind a slow site. spec: PF-CLM-04, X-AUTH-01; report: B30
 #[test]
-fn the_source_is_neither_fenced_nor_opened() {
-    for moment in [
+fn the_source_is_neither_fenced_nor_unfenced() {
+    for point in [
         before(SOURCE, Kind::AcquireRoleLock),
         after(SOURCE, Kind::AcquireRoleLock),
     ] {
         let world = world_in_phase(Phase::Fencing);
-        assert_eq!(statements_sent_until(&world, moment, advance_revision, SOURCE), []);
+        assert_eq!(statements_sent_until(&world, point, advance_revision, SOURCE), []);
     }
     for (site, kind) in [
         (SOURCE, Kind::AcquireRoleLock),
@@ -74,17 +74,17 @@ fn the_source_is_neither_fenced_nor_opened() {
 /// gate), another failover is recorded, the claim is released or the group is recreated.
 /// spec: PF-CLM-04, PF-CLM-05, PF-CLM-08; report: B30
 #[test]
-fn the_target_is_not_opened() {
+fn the_target_stays_read_only() {
     let others: [fn(&mut Group); 4] = [advance_revision, record_a_failover, release_the_claim, recreate_group];
     for other in others {
-        for moment in [
+        for point in [
             before(TARGET, Kind::AcquireRoleLock),
             after(TARGET, Kind::AcquireRoleLock),
             after(TARGET, Kind::StopReplica),
             after(TARGET, Kind::ResetReplicaAll),
         ] {
             let world = world_in_phase(Phase::Promoting);
-            let sent = statements_sent_until(&world, moment, other, TARGET);
+            let sent = statements_sent_until(&world, point, other, TARGET);
             assert!(!sent.contains(&Kind::OpenForWrites), "{sent:?}");
         }
     }

@@ -13,7 +13,7 @@ use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Epoch, EventReason, Group, Outcome, Phase, Revision, RunRef, SiteName, StepState, Warning};
 
 use crate::common::{after, before, hang_server};
-use crate::story::{run_planned_failover, run_scenario, wait_for, wait_until_cleaned_up};
+use crate::scenario::{run_planned_failover, run_scenario, wait_for, wait_until_cleaned_up};
 
 /// A world in which the peer replicates from the target instead of the primary.
 fn world_with_chained_replica() -> World {
@@ -85,7 +85,7 @@ fn a_replica_is_repointed() {
 /// Right after an emergency failover, every replica is repointed regardless of durability, so that a returning primary
 /// cannot send it transactions that no other site has. spec: PF-TOP-04
 #[test]
-fn an_emergency_leaves_no_replica_at_the_lost_primary() {
+fn an_emergency_failover_repoints_every_replica() {
     let world = WorldBuilder::new(1).build();
     let run_id = run_id(9);
     world.state().change(SOURCE, |server| server.link = Link::Refusing);
@@ -116,7 +116,7 @@ fn an_emergency_leaves_no_replica_at_the_lost_primary() {
 /// A replica with a partial transaction from a lost source first receives from the primary, because stopping it would
 /// otherwise block for a minute. spec: PF-TOP-04
 #[test]
-fn half_a_transaction_is_forgotten_first() {
+fn a_partial_transaction_is_discarded_first() {
     let world = world_with_chained_replica();
     world.state().half_sent = true;
     world.state().change(TARGET, |server| server.link = Link::Refusing);
@@ -130,7 +130,7 @@ fn half_a_transaction_is_forgotten_first() {
 /// A recurring replication error is reported on every pass, and the threads are restarted with backoff, because each
 /// start clears the error.
 #[test]
-fn an_error_that_comes_back_stays_visible() {
+fn a_recurring_error_stays_visible() {
     let world = WorldBuilder::new(16).build();
     let (group, ctx) = (world.group(), world.step_context());
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
@@ -155,7 +155,7 @@ fn an_error_that_comes_back_stays_visible() {
 /// A receiver that takes longer than one pass to connect is not restarted on each pass, or it would never connect over
 /// a slow link. spec: PF-TOP-04
 #[test]
-fn a_slow_connection_comes_about() {
+fn a_slow_receiver_is_not_restarted() {
     let world = world_with_chained_replica();
     let (group, ctx) = (world.group(), world.step_context());
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
@@ -207,7 +207,7 @@ fn a_divergent_replica_is_left_alone() {
 /// A replica that missed a promotion and alone received some transactions is not repointed, which would discard its
 /// relay log. The set is reported and applied, because a restart would lose it. spec: X-LAST-01
 #[test]
-fn what_only_a_replica_has_received_is_kept() {
+fn a_relay_log_with_unique_transactions_is_kept() {
     let world = world_with_chained_replica();
     let only = format!("{}:1-3", uuid_of("lost"));
     let received = only.parse().unwrap();
@@ -228,7 +228,7 @@ fn what_only_a_replica_has_received_is_kept() {
 /// can get a transaction before its source shows it as executed, the check waits for the primary to commit its own.
 /// report: B10
 #[test]
-fn a_transaction_on_its_way_is_no_divergence() {
+fn an_in_flight_transaction_is_not_divergence() {
     for seed in 0..50 {
         let world = WorldBuilder::new(seed).lag(Duration::ZERO).build();
         let busy = async {
@@ -256,7 +256,7 @@ fn a_transaction_on_its_way_is_no_divergence() {
 /// A replica is left alone while a run holds the claim, or if the primary changes, even after the role lock was taken.
 /// spec: PF-CLM-02, PF-CLM-04
 #[test]
-fn a_claim_leaves_the_replicas_alone() {
+fn replicas_are_not_repointed_during_a_claim() {
     let world = world_with_chained_replica();
     world.advance_to_phase(Phase::Fencing);
     assert_eq!(run_pass(&world), None);
@@ -297,7 +297,7 @@ fn a_replica_that_cannot_be_repointed_reports_why() {
 /// A failed DNS update is a warning on a successful run, and reconciliation repairs the record later.
 /// spec: PF-PUB-02; report: B62
 #[test]
-fn a_failed_record_is_a_warning() {
+fn a_failed_dns_update_is_a_warning() {
     let world = WorldBuilder::new(9).build();
     world.state().published.dns_fails = true;
     let group = run_planned_failover(&world);
@@ -329,21 +329,21 @@ fn reconcile_dns(world: &World, group: &Group) -> Result<Option<SiteName>, Publi
 
 /// A publisher that was paused during a run does not point the DNS record back to the old primary. spec: PF-CLM-02
 #[test]
-fn an_old_decision_points_no_record() {
+fn a_stale_publisher_does_not_update_dns() {
     let world = WorldBuilder::new(11).build();
     let before = world.group();
     world.advance_to_phase(Phase::Publishing);
     world.state().published.dns = Some(SiteName::new(TARGET));
-    let told = reconcile_dns(&world, &before).unwrap_err().to_string();
+    let error = reconcile_dns(&world, &before).unwrap_err().to_string();
     let expected = StaleDecision::GroupChanged(SiteName::new(SOURCE));
-    assert!(told.contains(&expected.to_string()), "{told}");
+    assert!(error.contains(&expected.to_string()), "{error}");
     assert_eq!(world.state().published.dns, Some(SiteName::new(TARGET)));
 }
 
 /// A failed label update does not fail the run and is repaired later by reconciliation; a group without DNS gets no DNS
 /// status. spec: PF-PUB-01; report: B62
 #[test]
-fn failed_labels_are_moved_later() {
+fn a_failed_label_update_is_repaired_later() {
     let world = WorldBuilder::new(10).without_dns().build();
     world.state().published.labels_fail = true;
     let group = run_scenario(&world, async {
@@ -373,7 +373,7 @@ fn replicas_are_repointed_without_waiting_for_a_poll() {
             ..Plan::default()
         };
         let processes = Processes::new(&world, plan);
-        let story = async {
+        let scenario = async {
             world.state().annotate(Some(TARGET));
             let free = |group: &Group| {
                 group.status.active_site == Some(SiteName::new(TARGET)) && claim::holder(group) == Claim::Free
@@ -383,7 +383,7 @@ fn replicas_are_repointed_without_waiting_for_a_poll() {
             wait_for(&world, 60, |_| source_of_peer(&world) == address(TARGET)).await;
             world.time.now() - named
         };
-        let took = world.run(processes.run_until(story)).unwrap();
+        let took = world.run(processes.run_until(scenario)).unwrap();
         assert!(took < Duration::from_millis(300), "seed {seed}: {took:?}");
     }
 }
