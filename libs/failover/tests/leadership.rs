@@ -57,12 +57,12 @@ fn an_untaken_lease_is_resumed() {
     let at = Duration::from_millis;
     let mut ask = |one: &mut Candidate, now, answered: bool| {
         let request = one.next_request(now).expect("something is to be asked");
-        let heard = if answered {
+        let received = if answered {
             store.serve(&request)
         } else {
             LeaseResponse::Failed
         };
-        one.handle_response(now, now, heard);
+        one.handle_response(now, now, received);
     };
     ask(&mut one, at(0), true);
     ask(&mut one, at(0), true);
@@ -95,20 +95,20 @@ fn a_restarted_replica_does_not_wait_for_itself() {
         version: ResourceVersion::new("7"),
         content,
     };
-    let look = |name, process| {
+    let check = |name, process| {
         let mut candidate = Candidate::new(identity(name, process), duration);
         assert_eq!(candidate.next_request(Duration::ZERO), Some(Request::Read));
         candidate.handle_response(Duration::ZERO, Duration::ZERO, LeaseResponse::Read(Some(lease.clone())));
         candidate
     };
     assert_eq!(
-        look(1, 1).other_leader(Duration::ZERO),
+        check(1, 1).other_leader(Duration::ZERO),
         None,
         "a dead process is no leader"
     );
-    let taken = look(1, 1).next_request(Duration::ZERO);
+    let taken = check(1, 1).next_request(Duration::ZERO);
     assert!(matches!(taken, Some(Request::Write { content, .. }) if content.transitions == 4));
-    let mut other = look(2, 0);
+    let mut other = check(2, 0);
     assert_eq!(other.other_leader(Duration::ZERO), Some(&identity(1, 0)));
     assert_eq!(other.next_request(Duration::ZERO), None);
     assert_eq!(other.next_request(Duration::from_millis(4_999)), Some(Request::Read));

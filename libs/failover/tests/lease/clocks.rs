@@ -61,13 +61,14 @@ fn earliest_writable_time(waiter: u64, peer: u64, held: &WriteLease, promised: O
         ..held.clone()
     };
     let mut waiting = Waiter::from_revocation(lease, clock_reading(waiter, 0));
-    let mut book = Promises::load(PromiseRecord::default(), clock_reading(peer, 0));
+    let mut promises = Promises::load(PromiseRecord::default(), clock_reading(peer, 0));
     let asked = promised.unwrap_or_default();
     if promised.is_some() {
-        book.promise(clock_reading(peer, asked), held.epoch, held.duration)
+        promises
+            .promise(clock_reading(peer, asked), held.epoch, held.duration)
             .unwrap();
     }
-    let consented = book.consent(clock_reading(peer, asked), epoch);
+    let consented = promises.consent(clock_reading(peer, asked), epoch);
     let candidate = identity(OTHER);
     waiting.record_consent(&candidate.site, consented, clock_reading(waiter, asked));
     let opens = |now: &u64| {
@@ -76,7 +77,10 @@ fn earliest_writable_time(waiter: u64, peer: u64, held: &WriteLease, promised: O
             Verdict::MakeWritable(_)
         )
     };
-    (asked..200_000).step_by(STEP_MILLIS).find(opens).expect("it is opened")
+    (asked..200_000)
+        .step_by(STEP_MILLIS)
+        .find(opens)
+        .expect("the server becomes writable")
 }
 
 /// At any clock speeds, the old primary stops writing before another server may become writable, even if it renewed

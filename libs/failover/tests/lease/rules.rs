@@ -18,7 +18,7 @@ fn writable_holder() -> Holder {
     holder
 }
 
-/// Like `opened`, with an accepted renewal that was sent at 300 ms.
+/// Like `writable_holder`, with an accepted renewal that was sent at 300 ms.
 fn renewed_holder() -> Holder {
     let mut holder = writable_holder();
     let read = holder.handle(at(300), Input::Read(Some(lease("2", 5, ME))));
@@ -65,7 +65,7 @@ fn is_proven(holder: &Holder) -> bool {
 /// X-LEASE-01: a server that became writable while the lease named another holder is fenced only after an uncached
 /// read, and stays writable if that read shows it as the holder.
 #[test]
-fn a_promotion_may_be_a_second_old() {
+fn a_newly_writable_server_is_fenced_only_after_a_fresh_read() {
     let fenced = writable_holder().handle(at(300), Input::Read(Some(lease("1", 4, OTHER))));
     assert!(is_not_ours(&fenced), "{fenced:?}");
     assert!(is_proven(&renewed_holder()));
@@ -74,7 +74,7 @@ fn a_promotion_may_be_a_second_old() {
 /// X-LEASE-01: a renewal conflict triggers an immediate read, and a newer epoch (another holder's, or a revocation)
 /// fences the server without asking the peers.
 #[test]
-fn a_newer_epoch_fences_at_once() {
+fn a_newer_epoch_fences_immediately() {
     let content = change::revoke_lease(&lease("3", 5, ME));
     let revoked = WriteLease {
         state: content.state,
@@ -96,7 +96,7 @@ fn a_newer_epoch_fences_at_once() {
 /// semi-synchronous replication is on, the server is fenced.
 #[test]
 fn a_manually_unfenced_server_reacquires_its_lease() {
-    let given_back = |holder| {
+    let released = |holder| {
         let state = LeaseState::Released;
         Input::Read(Some(WriteLease {
             state,
@@ -104,7 +104,7 @@ fn a_manually_unfenced_server_reacquires_its_lease() {
         }))
     };
     let mut holder = writable_holder();
-    let taken = holder.handle(at(300), given_back(ME));
+    let taken = holder.handle(at(300), released(ME));
     let (over, content) = find_lease_write(&taken).unwrap_or_else(|| panic!("{taken:?}"));
     let over = over.as_ref().unwrap();
     assert_eq!((over.version.as_str(), content.epoch), ("7", LeaseEpoch::new(6)));
@@ -118,11 +118,11 @@ fn a_manually_unfenced_server_reacquires_its_lease() {
     assert_eq!(holder.handle(at(310), Input::Written { sent: at(300), lease }), []);
     assert!(is_proven(&holder));
 
-    let fenced = writable_holder().handle(at(300), given_back(OTHER));
+    let fenced = writable_holder().handle(at(300), released(OTHER));
     assert!(fence_cause(&fenced).is_some(), "{fenced:?}");
     let mut holder = writable_holder();
     holder.handle(at(290), settings_input(|settings| settings.semi_sync = true));
-    let fenced = holder.handle(at(300), given_back(ME));
+    let fenced = holder.handle(at(300), released(ME));
     assert!(
         fence_cause(&fenced).is_some(),
         "its commits may wait for no acker: {fenced:?}"
@@ -147,7 +147,7 @@ fn promised(of_sjc: PeerAnswer) -> Input {
 /// promise do not extend it. A shorter duration applies as soon as it is sent, because the response may be lost.
 /// X-LEASE-01, X-LEASE-02; B43, B44, B45
 #[test]
-fn writes_go_on_until_the_deadline() {
+fn writes_continue_until_the_deadline() {
     let errors = (2_310..9_790).step_by(10).map(|now| (now, Input::RequestFailed));
     let only_read = (2_310..9_800).step_by(500).flat_map(|now| {
         let read = Input::Read(Some(lease("3", 5, ME)));
@@ -165,13 +165,13 @@ fn writes_go_on_until_the_deadline() {
             ..lease("3", 5, ME)
         },
     };
-    let stories = [
+    let scenarios = [
         (
             "all promise that came after the renewal",
             vec![(2_305, without_peers), (2_400, promised(PeerAnswer::Promised))],
             300 + 9_500,
         ),
-        ("a late answer", vec![(9_000, renewed(2_300, "4"))], 2_300 + 9_500),
+        ("a late response", vec![(9_000, renewed(2_300, "4"))], 2_300 + 9_500),
         ("errors for long", errors.collect(), 300 + 9_500),
         ("read and not written", only_read.collect(), 300 + 9_500),
         (
@@ -180,16 +180,16 @@ fn writes_go_on_until_the_deadline() {
             2_310 + 9_500,
         ),
         (
-            "one is silent",
+            "one is unresponsive",
             vec![(2_400, promised(PeerAnswer::NotPromised))],
             300 + 9_500,
         ),
         ("a shorter duration is sent", shorter, 2_810 + 2_500),
     ];
-    for (what, story, deadline) in stories {
+    for (what, scenario, deadline) in scenarios {
         let mut holder = renewed_holder();
         holder.handle(at(2_300), Input::Tick);
-        for (now, input) in story {
+        for (now, input) in scenario {
             holder.handle(at(now), input);
         }
         holder.handle(at(deadline - 1), Input::Tick);
@@ -236,14 +236,14 @@ fn a_paused_sidecar_fences_first() {
     }
 }
 
-/// The time of the first fence within a minute, if probes return `look` from 1 s on. The API server accepts every
+/// The time of the first fence within a minute, if probes return `probe` from 1 s on. The API server accepts every
 /// renewal.
-fn first_fence_time(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Option<u64> {
+fn first_fence_time(settings: HolderSettings, probe: impl Fn(u64) -> Input) -> Option<u64> {
     let mut holder = renewed_holder();
     holder.handle(at(400), Input::Settings(settings));
     let mut requests = Vec::new();
     for now in (1_000..60_000).step_by(250) {
-        let mut actions = holder.handle(at(now), look(now));
+        let mut actions = holder.handle(at(now), probe(now));
         actions.extend(holder.handle(at(now), Input::Tick));
         let answers: Vec<Input> = actions
             .iter()
@@ -273,7 +273,7 @@ fn first_fence_time(settings: HolderSettings, look: impl Fn(u64) -> Input) -> Op
 /// the write outage. The server keeps the lease if it pauses for only 1.5 lease durations, if no other site could take
 /// over, or if it responds to every probe with an error. X-LEASE-01, X-LEASE-05, X-NOW-01
 #[test]
-fn a_server_that_hangs_for_good_gets_no_more_time() {
+fn a_permanently_hung_server_loses_its_lease() {
     let hangs = |now| Input::Unresponsive { sent: at(now - 250) };
     let fenced = first_fence_time(settings(10), hangs).expect("the lease runs out");
     assert!((15_000..=21_000).contains(&fenced), "{fenced}");
@@ -292,7 +292,7 @@ fn a_server_that_hangs_for_good_gets_no_more_time() {
 /// second before it was last seen read-only, because its grant cannot be older. The same applies to a server that was
 /// granted the lease and hangs before it is seen writable, but not to a server without a grant.
 #[test]
-fn a_server_that_may_have_been_opened_is_bounded() {
+fn a_server_with_an_unreadable_lease_is_fenced_in_time() {
     let opened = [Input::RequestFailed, probed(5_250, true)];
     let hangs = |holder| {
         [
@@ -321,7 +321,7 @@ fn a_server_that_may_have_been_opened_is_bounded() {
 
 /// X-LEASE-01: the holder does not release the lease merely because it assumed that a hung server was writable.
 #[test]
-fn an_assumption_gives_no_lease_back() {
+fn the_lease_is_not_released_on_an_assumption() {
     let mut holder = Holder::new(settings(10), at(0));
     holder.handle(at(0), probed(0, false));
     holder.handle(at(10), Input::Read(Some(lease("2", 5, ME))));
@@ -329,7 +329,7 @@ fn an_assumption_gives_no_lease_back() {
     holder.handle(at(1_320), renewed(1_310, "3"));
     assert_eq!(holder.epoch_held(), None);
     let actions = holder.handle(at(1_500), probed(1_490, false));
-    assert_eq!(find_lease_write(&actions), None, "it may still be about to be opened");
+    assert_eq!(find_lease_write(&actions), None, "it may be about to become writable");
 }
 
 /// X-LEASE-01: an unconfirmed fence escalates: it locks applications out and, if allowed, kills mysqld at the time
@@ -341,8 +341,8 @@ fn a_fence_escalates() {
         holder.handle(at(400), settings_input(|settings| settings.may_kill = may_kill));
         let mut seen = Vec::new();
         for now in (9_800..=10_300).step_by(10) {
-            let sharper = |action: &Action| matches!(action, Action::EnableOfflineMode | Action::Kill);
-            let actions = holder.handle(at(now), Input::Tick).into_iter().filter(sharper);
+            let escalation = |action: &Action| matches!(action, Action::EnableOfflineMode | Action::Kill);
+            let actions = holder.handle(at(now), Input::Tick).into_iter().filter(escalation);
             seen.extend(actions.map(|action| (now, action)));
         }
         let mut expected = vec![(9_930, Action::EnableOfflineMode)];
@@ -356,7 +356,7 @@ fn a_fence_escalates() {
 /// X-LEASE-01, B46: the lease is released only after the server is seen read-only or gone, and not right after a grant,
 /// when the server may be about to become writable.
 #[test]
-fn released_after_the_server_stopped() {
+fn the_lease_is_released_after_writes_stop() {
     for ended in [probed(3_000, false), Input::Exited { sent: at(3_000) }] {
         let actions = renewed_holder().handle(at(3_010), ended);
         let (_, released) = find_lease_write(&actions).unwrap_or_else(|| panic!("{actions:?}"));
@@ -379,7 +379,7 @@ fn released_after_the_server_stopped() {
 
 /// X-LEASE-01: a site that is not a `PrimaryCandidate` creates no lease, and its server is fenced if writable.
 #[test]
-fn a_reader_makes_no_lease() {
+fn a_reader_creates_no_lease() {
     for is_candidate in [true, false] {
         let mut holder = Holder::new(
             HolderSettings {
@@ -402,7 +402,7 @@ fn a_reader_makes_no_lease() {
 /// X-LEASE-03: a sidecar that starts beside a writable server leaves the guard alone until its own renewal is accepted,
 /// so the guard armed by its predecessor stays in effect.
 #[test]
-fn the_guard_is_taken_only_with_proof() {
+fn the_guard_lock_is_taken_only_after_a_renewal() {
     let mut holder = Holder::new(settings(10), at(0));
     assert_eq!(holder.guard_timeout(at(0)), GuardTimeout::Unchanged);
     holder.handle(at(0), probed(0, true));

@@ -98,11 +98,11 @@ fn a_rejected_login_is_reported_as_such() {
         at(2),
         Event::Probed(at(1), Err(ServerProbeError::Refused(refusal.clone()))),
     );
-    let told = sidecar.problems(at(3));
-    assert!(told.contains(&refusal), "{told:?}");
+    let problems = sidecar.problems(at(3));
+    assert!(problems.contains(&refusal), "{problems:?}");
     assert!(
-        !told.iter().any(|problem| problem.contains("is not responding")),
-        "{told:?}"
+        !problems.iter().any(|problem| problem.contains("is not responding")),
+        "{problems:?}"
     );
     sidecar.handle(at(5), probed(4, false, false));
     assert!(!sidecar.problems(at(6)).contains(&refusal));
@@ -113,19 +113,19 @@ fn a_rejected_login_is_reported_as_such() {
 fn a_fence_cause_is_described() {
     let mut sidecar = renewed_sidecar();
     sidecar.handle(at(20_000), probed(19_999, true, false));
-    let told = sidecar.problems(at(20_001)).join("; ");
+    let problems = sidecar.problems(at(20_001)).join("; ");
     assert!(
-        told.contains("being fenced: its write lease was not renewed in time"),
-        "{told}"
+        problems.contains("being fenced: its write lease was not renewed in time"),
+        "{problems}"
     );
     sidecar.handle(
         at(20_010),
         Event::Probed(at(20_005), Err(ServerProbeError::Unresponsive)),
     );
-    let told = sidecar.problems(at(20_011)).join("; ");
+    let problems = sidecar.problems(at(20_011)).join("; ");
     assert!(
-        told.contains("the sidecar's MySQL server is not responding") && !told.contains("being fenced"),
-        "{told}"
+        problems.contains("the sidecar's MySQL server is not responding") && !problems.contains("being fenced"),
+        "{problems}"
     );
 }
 
@@ -160,7 +160,7 @@ fn a_promise_is_persisted_before_it_is_sent() {
 /// The sidecar holds the guard's lock only after an accepted renewal, and an unconfirmed fence locks applications out
 /// until the fence is confirmed. X-LEASE-01, X-LEASE-03
 #[test]
-fn the_guard_and_the_fence() {
+fn the_guard_lock_and_offline_mode_follow_the_lease() {
     let mut found_open = start_sidecar(PersistedState::default());
     found_open.handle(at(1), probed(0, true, false));
     assert!(!has_guard_lock_request(&found_open.handle(at(2), Event::Tick)));
@@ -173,8 +173,8 @@ fn the_guard_and_the_fence() {
         [Work::Report(Notice::FenceStarted(_)), Work::Fence, ..]
     ));
     assert!(!has_guard_lock_request(&paused), "{paused:?}");
-    let sharper = sidecar.handle(at(61_100), Event::Tick);
-    assert!(sharper.contains(&Work::EnableOfflineMode), "{sharper:?}");
+    let escalation = sidecar.handle(at(61_100), Event::Tick);
+    assert!(escalation.contains(&Work::EnableOfflineMode), "{escalation:?}");
     let proven = sidecar.handle(at(61_200), probed(61_150, false, true));
     assert!(proven.contains(&Work::Report(Notice::FenceProven)), "{proven:?}");
     assert!(proven.contains(&Work::DisableOfflineMode), "{proven:?}");
@@ -255,18 +255,18 @@ fn the_guard_waits_for_a_restarted_sidecar() {
 /// X-LEASE-05
 #[test]
 fn a_fence_by_the_guard_is_reported() {
-    let is_told = |sidecar: &mut Sidecar, now| {
+    let is_reported = |sidecar: &mut Sidecar, now| {
         let guard = GuardProbe {
             is_running: true,
             has_fenced: true,
         };
-        let fenced = probe_result(false, false).map(|look| ServerProbe { guard, ..look });
+        let fenced = probe_result(false, false).map(|probe| ServerProbe { guard, ..probe });
         let work = sidecar.handle(at(now), Event::Probed(at(now - 10), fenced));
         work.contains(&Work::Report(Notice::GuardFenced))
     };
     let mut sidecar = renewed_sidecar();
-    assert!(is_told(&mut sidecar, 900));
-    assert!(!is_told(&mut sidecar, 1_200));
+    assert!(is_reported(&mut sidecar, 900));
+    assert!(!is_reported(&mut sidecar, 1_200));
 
     let mut sidecar = renewed_sidecar();
     sidecar.handle(at(60_000), Event::Tick);
@@ -275,12 +275,12 @@ fn a_fence_by_the_guard_is_reported() {
             .handle(at(61_100), Event::Tick)
             .contains(&Work::EnableOfflineMode)
     );
-    assert!(!is_told(&mut sidecar, 61_300));
+    assert!(!is_reported(&mut sidecar, 61_300));
 }
 
 /// Applications locked out for a fence that never completed are let back in only once the lease is held again. X-OFF-01
 #[test]
-fn shut_out_is_never_for_good() {
+fn offline_mode_is_cleared_once_the_lease_is_held() {
     let mut sidecar = start_sidecar(PersistedState {
         enabled_offline_mode: true,
         ..PersistedState::default()
@@ -306,11 +306,11 @@ fn an_epoch_regression_is_reported() {
     let mut peer = start_sidecar(PersistedState::default());
     assert!(consent(&mut peer, 1).is_some());
     peer.handle(at(2), Event::Lease(Input::Read(Some(older))));
-    let went_back = |one: &Work| matches!(one, Work::Report(Notice::EpochRegressed { .. }));
+    let is_regression = |one: &Work| matches!(one, Work::Report(Notice::EpochRegressed { .. }));
     let work = (250..30_000)
         .step_by(250)
         .flat_map(|now| peer.handle(at(now), Event::Tick));
-    assert_eq!(work.filter(went_back).count(), 1);
+    assert_eq!(work.filter(is_regression).count(), 1);
 }
 
 /// A sidecar without a record of earlier promises makes none for one lease duration, and tells a candidate how long to
@@ -343,7 +343,7 @@ fn a_missing_record_is_waited_for() {
 /// server restored from a backup may have granted the lease twice, and the first holder must then stop within one lease
 /// duration. X-LEASE-01, X-LEASE-02
 #[test]
-fn no_writer_promises_to_another() {
+fn a_writable_site_refuses_promises() {
     let mut sidecar = renewed_sidecar();
     let before = consent(&mut sidecar, 50);
     assert!(matches!(

@@ -51,13 +51,17 @@ fn a_run_without_a_manager_ends_after_five_minutes() {
         assert_eq!(world.group.annotation(MANAGER_ABSENT_SINCE), None);
         let named = follow_up::fenced_source(&world.group).is_some();
         assert_eq!(named, phase != Phase::Promoting, "{phase}: named once a manager starts");
-        assert_eq!(follow_up::unconfirmed_target(&world.group), None, "no program looked");
+        assert_eq!(
+            follow_up::unconfirmed_target(&world.group),
+            None,
+            "no controller probed the target"
+        );
     }
 }
 
 /// A manager that returns in time resets the absence timer. spec: PF-DUR-09
 #[test]
-fn a_manager_that_comes_back_ends_the_count() {
+fn a_returning_manager_resets_the_timer() {
     for back in [ManagerLiveness::Ready, ManagerLiveness::NotReady] {
         let mut world = World::at_phase(Phase::WaitingForLag);
         world.report_manager_for(ManagerLiveness::Absent, 200);
@@ -74,7 +78,7 @@ fn a_manager_that_comes_back_ends_the_count() {
 fn a_confirmed_promotion_succeeds_without_a_manager() {
     let mut world = World::at_phase(Phase::Promoting);
     world.deliver(facts::promoted_at(9));
-    let mut rivalled = world.clone();
+    let mut contested = world.clone();
     world.report_manager_for(ManagerLiveness::Absent, 300);
     assert_eq!(world.ending(), (Outcome::Succeeded, None));
     assert_eq!(
@@ -88,9 +92,9 @@ fn a_confirmed_promotion_succeeds_without_a_manager() {
         (at(9), Some(facts::fenced_set()))
     );
     assert_eq!(world.run().dns, None);
-    groups::annotate_failover(&mut rivalled.group, &at(20).to_string(), FRA);
-    rivalled.report_manager_for(ManagerLiveness::Absent, 300);
-    rivalled.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
+    groups::annotate_failover(&mut contested.group, &at(20).to_string(), FRA);
+    contested.report_manager_for(ManagerLiveness::Absent, 300);
+    contested.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
 }
 
 /// A run without the claim never times out on manager absence: an admitting run reports each wait reason once until the
@@ -114,7 +118,7 @@ fn a_run_without_the_claim_waits_for_its_manager() {
     assert_eq!(world.run().admission.wait_reason, None);
     world.deliver(facts::waiting(WaitReason::ManagerRetiring, "it ends"));
     world.report_manager_for(ManagerLiveness::Ready, 0);
-    assert_eq!(world.run().admission.wait_reason, None, "its successor answers");
+    assert_eq!(world.run().admission.wait_reason, None, "its successor responds");
     world.deliver(facts::waiting(WaitReason::PeerUnreadable, "fra"));
     world.report_manager_for(ManagerLiveness::Ready, 0);
     assert_eq!(world.run().admission.wait_reason, Some(WaitReason::PeerUnreadable));

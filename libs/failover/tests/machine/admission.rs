@@ -165,7 +165,7 @@ fn an_ungranted_request_ends_after_two_minutes() {
 /// A grant that is stale, or comes from a clock that is ahead, is requested again before fencing and reported once; a
 /// fresh grant is accepted. spec: PF-ADM-11
 #[test]
-fn an_old_grant_is_asked_for_again() {
+fn a_stale_grant_is_requested_again() {
     for wrong in [-6, 6] {
         let mut world = World::at_phase(Phase::Admitting);
         world.advance_clock(40);
@@ -188,7 +188,7 @@ fn an_old_grant_is_asked_for_again() {
 /// A waiting run adopts `endBlockers` from a second request for the same target, which is removed as a duplicate; once
 /// the run is fencing, such a request is rejected. spec: X-BUSY-01, PF-REQ-06
 #[test]
-fn a_waiting_run_stops_waiting_when_asked_again() {
+fn a_waiting_run_adopts_end_blockers() {
     let mut world = World::at_phase(Phase::Admitting);
     let run_id = world.run().run_id;
     world.deliver(facts::waiting(WaitReason::FenceWouldBlock, "session 7 of app: DELETE"));
@@ -240,7 +240,7 @@ fn a_cooldown_rejects() {
 /// A cooldown rejection points to a wrong clock only if the failover record is dated well into the future.
 /// spec: PF-ADM-05
 #[test]
-fn a_record_from_the_future_names_the_clock() {
+fn a_future_dated_record_reports_clock_skew() {
     for (seconds, is_named) in [(600, true), (1, false), (-100, false)] {
         let mut world = World::orders();
         groups::record_failover(&mut world.group, IAD, seconds);
@@ -314,7 +314,7 @@ fn a_cooldown_found_while_waiting_defers_only_before_the_validation() {
 /// A failover in flight moves a deferred run to `Admitting`, where it waits with a new two-minute deadline.
 /// spec: PF-ADM-10
 #[test]
-fn a_failover_in_flight_moves_a_deferred_run_on() {
+fn a_failover_in_flight_moves_a_deferred_run_to_admitting() {
     let mut world = World::at_phase(Phase::Deferred);
     world.group.status.active_site = None;
     world.tick_after(10);
@@ -346,7 +346,7 @@ fn a_wait_is_written_only_when_it_changes() {
 
 /// The recorded wait reason does not flap between a reason from the object and one from the probes. spec: PF-ADM-12
 #[test]
-fn two_reasons_to_wait_are_no_quarrel() {
+fn the_wait_reason_does_not_flap() {
     let mut world = World::at_phase(Phase::Admitting);
     world.group.status.active_site = None;
     for _ in 0..20 {
@@ -382,7 +382,7 @@ fn only_a_validated_run_asks_for_the_claim() {
 
 /// A grant is rechecked against the object, so changes since the probes ran are taken into account. spec: PF-ADM-03
 #[test]
-fn a_grant_is_judged_against_the_object() {
+fn a_grant_is_rechecked_against_the_object() {
     let mut world = World::at_phase(Phase::Admitting);
     world.group.status.active_site = None;
     world.deliver(facts::granted());
@@ -401,7 +401,7 @@ fn a_grant_is_judged_against_the_object() {
 /// While the previous run's fence has not healed, a new request is rejected with only an Event, and the previous run's
 /// status is kept. spec: PF-ADM-16
 #[test]
-fn an_unhealed_fence_refuses_the_next_request() {
+fn a_leftover_fence_rejects_the_next_request() {
     let mut world = left_fenced();
     let (old, run_id) = (world.run().clone(), world.run().run_id);
     world.annotate(PDX);
@@ -419,7 +419,7 @@ fn an_unhealed_fence_refuses_the_next_request() {
 /// A request is admitted once the source or another primary is seen writable, a later failover is recorded, or the
 /// fence was not the previous run's. spec: PF-ADM-16
 #[test]
-fn a_healed_fence_refuses_nothing() {
+fn a_lifted_fence_does_not_reject_requests() {
     let mut opened = left_fenced();
     groups::status_of(&mut opened.group, IAD).state = SiteState::Writable;
     let mut others = World::left_fenced(UnfenceObstacle::FenceNotAttributable);
@@ -475,7 +475,7 @@ fn an_edit_of_the_spec_does_not_change_a_run() {
 
 /// The public `validate` function applies the state machine's validation rules.
 #[test]
-fn validate_is_the_machines_own_judgement() {
+fn validate_applies_the_state_machines_rules() {
     let mut group = groups::orders();
     assert_eq!(planned::validate(&group, &site(PDX), at(0)), Ok(()));
     groups::record_failover(&mut group, IAD, 0);
@@ -493,7 +493,7 @@ fn validate_is_the_machines_own_judgement() {
 
 /// A tick without a run, or a request whose annotation was removed, changes nothing.
 #[test]
-fn nothing_comes_of_nothing() {
+fn an_input_without_a_run_or_request_changes_nothing() {
     let mut world = World::orders();
     world.tick();
     world.write_request(PDX);

@@ -38,7 +38,7 @@ fn no_statement_is_sent_after_another_failover() {
 /// If authority changes before the promotion intent, the run rolls back and may no longer lift the fence.
 /// spec: PF-CLM-05, PF-RBK-06
 #[test]
-fn before_the_promotion_the_run_goes_back() {
+fn a_change_before_the_promotion_rolls_the_run_back() {
     for phase in [
         Phase::Fencing,
         Phase::Draining,
@@ -69,7 +69,7 @@ fn before_the_promotion_the_run_goes_back() {
 /// If authority changes after the promotion intent, the run ends with `ManualRecoveryRequired`.
 /// spec: PF-CLM-05, PF-PRO-09
 #[test]
-fn after_the_intent_it_is_held() {
+fn a_change_after_the_promotion_intent_causes_a_hold() {
     let mut world = World::at_phase(Phase::Promoting);
     record_other_failover(&mut world);
     world.deliver(facts::promoted());
@@ -84,7 +84,7 @@ fn after_the_intent_it_is_held() {
 /// The run's own failover record is not an authority change, but a foreign record that replaces it before the release
 /// is. spec: PF-CLM-05, PF-CLM-06
 #[test]
-fn the_own_record_is_no_foreign_one() {
+fn the_runs_own_record_is_not_an_authority_change() {
     let mut world = World::at_phase(Phase::Promoting);
     world.deliver(facts::promoted());
     assert!(history::has_no_other_failover(&world.group, world.run()));
@@ -98,13 +98,13 @@ fn the_own_record_is_no_foreign_one() {
 /// After an authority change, a rollback that has already checked the target leaves it alone, and one that has not
 /// requires manual recovery. spec: PF-CLM-05, PF-PRO-09
 #[test]
-fn a_run_that_goes_back_leaves_the_target_alone() {
-    let going_back = || {
+fn a_rollback_leaves_a_checked_target_alone() {
+    let rolling_back = || {
         let mut world = World::at_phase(Phase::Promoting);
         world.deliver(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
         world
     };
-    let mut world = going_back();
+    let mut world = rolling_back();
     world.deliver(facts::restored());
     let before = world.run_ref();
     record_other_failover(&mut world);
@@ -114,7 +114,7 @@ fn a_run_that_goes_back_leaves_the_target_alone() {
     assert!(!command.attributable);
     assert_eq!(command.target_server_uuid, None);
 
-    let mut world = going_back();
+    let mut world = rolling_back();
     record_other_failover(&mut world);
     world.tick();
     world.assert_ended(Outcome::ManualRecoveryRequired, Reason::AuthorityChanged);
@@ -122,23 +122,23 @@ fn a_run_that_goes_back_leaves_the_target_alone() {
 
 /// Removing the target site before the rollback has checked it leaves the promotion unconfirmed. spec: PF-CLM-07
 #[test]
-fn an_unlooked_target_is_unconfirmed() {
+fn an_unchecked_target_is_unconfirmed() {
     let mut world = World::at_phase(Phase::Promoting);
     world.deliver(facts::promotion_failed(Reason::PeerUnreadable, NothingWritten));
-    let mut looked_at = world.clone();
+    let mut checked = world.clone();
     world.drop_site(PDX);
     world.tick();
     world.assert_ended(Outcome::PromotedUnconfirmed, Reason::UnknownSite);
-    looked_at.deliver(facts::restored());
-    looked_at.drop_site(PDX);
-    looked_at.tick();
-    looked_at.assert_ended(Outcome::SourceLeftFenced, Reason::UnknownSite);
+    checked.deliver(facts::restored());
+    checked.drop_site(PDX);
+    checked.tick();
+    checked.assert_ended(Outcome::SourceLeftFenced, Reason::UnknownSite);
 }
 
 /// An invalid copy of the failover record is ignored while the valid copy is unchanged; with no valid copy, the check
 /// fails closed. spec: PF-CLM-05
 #[test]
-fn an_invalid_copy_beside_a_valid_one_is_no_change() {
+fn an_invalid_copy_is_ignored_if_a_valid_one_exists() {
     let fencing = || {
         let mut world = World::orders();
         groups::record_failover(&mut world.group, IAD, -5000);
@@ -163,7 +163,7 @@ fn an_invalid_copy_beside_a_valid_one_is_no_change() {
 
 /// A failover record with fractional seconds still matches after a serialization round trip. spec: PF-CLM-05
 #[test]
-fn a_fraction_of_a_second_is_no_change() {
+fn fractional_seconds_survive_a_round_trip() {
     let mut world = World::orders();
     groups::annotate_failover(&mut world.group, "2026-04-19T09:10:44.731Z", IAD);
     world.annotate(PDX);

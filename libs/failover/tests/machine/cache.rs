@@ -26,7 +26,7 @@ fn world_taking_over_cache(policy: bloodraven_types::enums::OnSyncTimeout) -> Wo
 /// The source offset is recorded before the wait for the target, and the takeover intent before the takeover command.
 /// spec: PF-DFY-01, PF-DFY-03
 #[test]
-fn a_cache_that_follows_is_taken_over() {
+fn a_synced_cache_is_taken_over() {
     let mut world = world_syncing_cache(Proceed);
     let offset_of = |world: &World| {
         let Command::SyncCache(command) = world.command() else {
@@ -120,7 +120,7 @@ fn without_a_cache_there_are_no_cache_phases() {
 
 /// An unreadable source offset counts as a failed sync, and is no evidence of lost sessions. spec: PF-DFY-02, PF-DFY-08
 #[test]
-fn an_offset_that_cannot_be_read_is_no_sync() {
+fn an_unreadable_offset_fails_the_sync() {
     let mut world = world_syncing_cache(Proceed);
     world.deliver(facts::cache_offset(None));
     assert_eq!(world.phase(), Phase::Promoting);
@@ -137,7 +137,7 @@ fn an_offset_that_cannot_be_read_is_no_sync() {
 
 /// The cache is synced only once the target reaches the recorded offset.
 #[test]
-fn a_sync_without_the_recorded_offset_is_none() {
+fn a_sync_requires_the_recorded_offset() {
     let mut world = world_syncing_cache(Proceed);
     world.deliver(facts::cache_synced(81_723));
     assert_eq!(world.phase(), Phase::WaitingForDragonflySync, "no offset on the record");
@@ -154,7 +154,7 @@ fn a_sync_without_the_recorded_offset_is_none() {
 #[test]
 fn the_policy_decides_when_the_cache_fails() {
     type Cause = fn(&mut World);
-    let told: Cause = |world| {
+    let reported: Cause = |world| {
         let syncs = world.phase() == Phase::WaitingForDragonflySync;
         world.deliver(facts::cache_failed(if syncs {
             Reason::DragonflySyncTimeout
@@ -163,7 +163,7 @@ fn the_policy_decides_when_the_cache_fails() {
         }));
     };
     let late: Cause = |world| world.tick_after(200);
-    for cause in [told, late] {
+    for cause in [reported, late] {
         for (begin, reason) in [
             (
                 world_syncing_cache as fn(bloodraven_types::enums::OnSyncTimeout) -> World,
@@ -200,7 +200,7 @@ fn the_policy_decides_when_the_cache_fails() {
 /// The takeover phase times out no earlier than 40 seconds, plus the budget, plus 12 seconds for the reply, after its
 /// intent. spec: PF-DFY-07
 #[test]
-fn the_takeover_has_its_time() {
+fn the_takeover_phase_does_not_time_out_early() {
     let mut world = world_taking_over_cache(Proceed);
     world.tick_after(84);
     assert_eq!(world.phase(), Phase::PromotingDragonfly);
@@ -235,7 +235,7 @@ fn a_recorded_takeover_is_final() {
 
 /// A run that moved the cache but not MySQL ends with a warning; a successful run has none. spec: PF-DFY-09
 #[test]
-fn a_cache_that_moved_alone_is_a_warning() {
+fn a_cache_that_moved_without_mysql_is_a_warning() {
     use bloodraven_types::fact::PromotionReach::{MayBeWritable, NothingWritten};
     let promoting = || {
         let mut world = world_taking_over_cache(Proceed);
@@ -305,7 +305,7 @@ fn the_cache_result_is_reported_once() {
 /// If the target already has the source's offset at the first probe, one write records the offset, the sync and the
 /// takeover method. spec: PF-DFY-01, X-VK-01
 #[test]
-fn a_capture_that_is_reached_at_once_is_one_write() {
+fn an_already_synced_target_needs_one_write() {
     use bloodraven_types::Fact;
     use bloodraven_types::fact::CacheSynced;
     let mut world = world_syncing_cache(Proceed);

@@ -19,10 +19,10 @@ use crate::kit::caches::{
 use crate::kit::{FRA, IAD, PDX, facts, groups, site};
 
 /// The master has restarted, and its replicas have kept their data.
-fn after_restart(look: CacheProbe) -> Caches {
+fn after_restart(probe: CacheProbe) -> Caches {
     let kept = || replica(IAD, false, "one", 100);
     Caches::settled()
-        .set_probe(IAD, restarted(look))
+        .set_probe(IAD, restarted(probe))
         .set_probe(PDX, kept())
         .set_probe(FRA, kept())
 }
@@ -30,7 +30,7 @@ fn after_restart(look: CacheProbe) -> Caches {
 /// The sampled keys decide whether a restarted master keeps its role, never its offset or its number of keys.
 /// spec: X-CCH-01; report: B66
 #[test]
-fn a_restarted_master_is_judged_by_its_keys() {
+fn sampled_keys_decide_the_role_of_a_restarted_master() {
     let sampled = |keys, offset, has_keys| {
         with_report(master(keys, "new", offset), |seen| {
             seen.has_replica_keys = Some(has_keys)
@@ -196,17 +196,17 @@ fn obstacles_are_distinguished() {
         Pairing::Linked { .. } | Pairing::Attachable => None,
     };
     assert!(matches!(judge(&Caches::settled(), IAD, PDX), Pairing::Linked { .. }));
-    for look in [
+    for probe in [
         replica(IAD, false, "one", 90),
         replica(FRA, true, "one", 100),
         restarted(master(9, "b", 0)),
     ] {
         assert_eq!(
-            judge(&Caches::settled().set_probe(PDX, look), IAD, PDX),
+            judge(&Caches::settled().set_probe(PDX, probe), IAD, PDX),
             Pairing::Attachable
         );
     }
-    for (name, look, expected) in [
+    for (name, probe, expected) in [
         (PDX, Gone, Lasting),
         (PDX, unresponsive(), Lasting),
         (PDX, Loading, Temporary),
@@ -215,9 +215,9 @@ fn obstacles_are_distinguished() {
         (IAD, restarted(master(0, "new", 0)), Temporary),
     ] {
         assert_eq!(
-            kind(judge(&Caches::settled().set_probe(name, look.clone()), IAD, PDX)),
+            kind(judge(&Caches::settled().set_probe(name, probe.clone()), IAD, PDX)),
             Some(expected),
-            "{name}: {look:?}"
+            "{name}: {probe:?}"
         );
     }
     assert_eq!(kind(judge(&Caches::settled(), PDX, IAD)), Some(AtTarget));
@@ -252,9 +252,9 @@ fn the_condition_is_not_frozen_by_a_hold() {
 /// A master that only the controller cannot reach, or that refuses its password, stays behind the Service. report: B65
 #[test]
 fn an_unreadable_master_keeps_its_clients() {
-    for look in [unresponsive(), CacheProbe::Refused("WRONGPASS".to_owned())] {
+    for probe in [unresponsive(), CacheProbe::Refused("WRONGPASS".to_owned())] {
         assert_eq!(
-            Caches::sites_with_traffic(&Caches::settled().set_probe(IAD, look).poll_times(5)),
+            Caches::sites_with_traffic(&Caches::settled().set_probe(IAD, probe).poll_times(5)),
             [IAD]
         );
     }
@@ -266,8 +266,8 @@ fn a_cache_that_cannot_replicate_degrades_the_status() {
     let other_engine = with_report(replica(IAD, true, "one", 100), |seen| {
         seen.observation.engine = CacheEngine::Redis
     });
-    for (look, cause) in [(other_engine, "engine"), (restarted(master(0, "b", 0)), "password")] {
-        let mut caches = Caches::settled().set_probe(PDX, look);
+    for (probe, cause) in [(other_engine, "engine"), (restarted(master(0, "b", 0)), "password")] {
+        let mut caches = Caches::settled().set_probe(PDX, probe);
         let status = (0..40).map(|_| caches.poll().status).last().unwrap();
         assert_eq!(status.phase, CachePhase::Degraded, "{status:?}");
         assert!(status.message.contains(cause), "{status:?}");

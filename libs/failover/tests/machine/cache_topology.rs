@@ -15,7 +15,7 @@ use crate::kit::{FRA, IAD, PDX, World, facts, groups, site};
 
 /// With one master, attached replicas and the Service pointing to the master, no action is taken.
 #[test]
-fn a_sound_group_is_left_alone() {
+fn a_healthy_group_is_left_alone() {
     let plan = Caches::new().assert_stable(CachePhase::Ready);
     assert_eq!(Caches::role(&plan, IAD), CacheSiteRole::Master);
     assert_eq!(Caches::role(&plan, PDX), CacheSiteRole::Replica);
@@ -61,10 +61,10 @@ fn an_empty_master_wipes_no_data() {
 /// A replica that lost its master, or follows another one, is reattached. spec: PF-TOP-08
 #[test]
 fn replicas_are_attached_again() {
-    for look in [replica(PDX, true, "other", 3), replica(IAD, false, "one", 90)] {
+    for probe in [replica(PDX, true, "other", 3), replica(IAD, false, "one", 90)] {
         let (site, master) = (site(FRA), site(IAD));
         assert_eq!(
-            Caches::new().set_probe(FRA, look).poll_times(2).action,
+            Caches::new().set_probe(FRA, probe).poll_times(2).action,
             Some(CacheAction::Attach { site, master })
         );
     }
@@ -73,7 +73,7 @@ fn replicas_are_attached_again() {
 /// After a switchover, traffic moves to the new master and the old master's clients are disconnected.
 /// spec: PF-TOP-08, report: B67
 #[test]
-fn a_switch_is_followed() {
+fn traffic_follows_a_switchover() {
     let mut caches = Caches::new().record_mysql_failover();
     caches.poll();
     let mut caches = caches
@@ -99,14 +99,14 @@ fn a_switch_is_followed() {
 /// its replica immediately. spec: PF-TOP-08 report: B66
 #[test]
 fn a_lost_master_is_replaced() {
-    let left = |look, offset| {
+    let left = |probe, offset| {
         // A disaster recovery site is never promoted, even if it has the most data.
         let caches = Caches::new()
-            .set_probe(IAD, look)
+            .set_probe(IAD, probe)
             .set_probe(PDX, replica(IAD, false, "one", offset));
         caches.set_probe(FRA, replica(IAD, false, "one", 100))
     };
-    for (mut caches, looks, cause) in [
+    for (mut caches, probes, cause) in [
         (left(Gone, 90), 3, CachePromotionCause::Gone),
         (
             Caches::new().record_mysql_failover().set_probe(IAD, unresponsive()),
@@ -119,7 +119,7 @@ fn a_lost_master_is_replaced() {
             CachePromotionCause::RestartedWithDataLoss,
         ),
     ] {
-        let plan = caches.poll_times(looks);
+        let plan = caches.poll_times(probes);
         assert_eq!(plan.action, promote_action(IAD, PDX, cause));
         if cause != CachePromotionCause::SiteFenced {
             assert_eq!(
@@ -142,13 +142,13 @@ fn a_lost_master_is_replaced() {
 #[test]
 fn an_unresponsive_master_keeps_the_role() {
     // One that is loading refuses commands, and may have restarted with old data, so it gets no clients.
-    for (look, served) in [
+    for (probe, served) in [
         (unresponsive(), &[IAD][..]),
         (Loading, &[]),
         (Refused("NOAUTH".to_owned()), &[IAD]),
     ] {
-        let mut caches = Caches::new().set_probe(IAD, look);
-        let mut told = 0;
+        let mut caches = Caches::new().set_probe(IAD, probe);
+        let mut reported = 0;
         for _ in 0..100 {
             let plan = caches.poll();
             assert_eq!(plan.action, None);
@@ -156,10 +156,10 @@ fn an_unresponsive_master_keeps_the_role() {
                 .events
                 .iter()
                 .filter(|(reason, _)| *reason == EventReason::DragonflyPromotionDeferred);
-            told += deferred.count();
+            reported += deferred.count();
             assert_eq!(Caches::sites_with_traffic(&plan), served);
         }
-        assert_eq!(told, 1);
+        assert_eq!(reported, 1);
     }
 }
 
@@ -176,7 +176,7 @@ fn the_cache_follows_the_primary() {
     };
     assert_eq!(caches.poll_times(3).action, Some(take_over(1)));
     // The failover was at -5: the attempts are at 3, 25 and 57.
-    for (state, looks) in [(StepState::Intended, 22), (StepState::Failed, 32)] {
+    for (state, probes) in [(StepState::Intended, 22), (StepState::Failed, 32)] {
         caches.group.status.dragonfly.as_mut().unwrap().promotion = Some(CachePromotion {
             source: Some(site(IAD)),
             target: site(PDX),
@@ -185,14 +185,14 @@ fn the_cache_follows_the_primary() {
             intent_time: caches.now(),
             detail: String::new(),
         });
-        assert_eq!(caches.poll_times(looks).action, Some(take_over(5)));
+        assert_eq!(caches.poll_times(probes).action, Some(take_over(5)));
     }
 }
 
 /// A cache left behind by a planned failover follows the primary once the failed takeover can no longer be in progress.
 /// spec: PF-DFY-04, PF-TOP-08
 #[test]
-fn what_a_run_left_behind_follows_later() {
+fn a_cache_left_behind_by_a_run_moves_later() {
     let mut caches = Caches::settled().record_planned_failover(facts::cache_failed(Reason::DragonflyPromotionFailed));
     let plan = caches.assert_stable(CachePhase::Ready);
     assert!(plan.status.message.contains("will be retried at"), "{plan:?}");
@@ -228,7 +228,7 @@ fn an_empty_master_wipes_no_earlier_history() {
 /// whether the run's record or only its data shows the takeover. A non-promotable site never becomes master.
 /// report: B66
 #[test]
-fn an_old_master_that_is_back_at_once_changes_nothing() {
+fn a_quickly_restarted_old_master_changes_nothing() {
     let old = replica(IAD, false, "one", 100);
     let caches = Caches::new()
         .set_probe(IAD, master(0, "fresh", 0))
@@ -249,7 +249,7 @@ fn an_old_master_that_is_back_at_once_changes_nothing() {
 
 /// A master that restarts with all the data its replicas have keeps its role.
 #[test]
-fn a_restart_with_nothing_to_lose_is_followed() {
+fn a_master_that_restarts_with_its_data_keeps_its_role() {
     let follows = || replica(IAD, true, "fresh", 200);
     let mut caches = Caches::new()
         .set_probe(IAD, master(10, "fresh", 200))
@@ -263,13 +263,13 @@ fn a_restart_with_nothing_to_lose_is_followed() {
 /// A second master with data is left to an administrator: it is reported once, loses its clients and traffic, and keeps
 /// its data.
 #[test]
-fn a_stale_master_is_left_to_people() {
+fn a_stale_master_is_left_to_an_administrator() {
     let mut caches = Caches::settled().set_probe(PDX, master(4, "old", 40));
     let plan = caches.poll_times(2);
     assert_eq!(Caches::role(&plan, PDX), CacheSiteRole::StaleMaster);
     assert_eq!(plan.disconnect_sites, [site(PDX)]);
-    let told = |(reason, _): &(EventReason, String)| *reason == EventReason::DragonflyStaleMasterDetected;
-    assert!(plan.events.iter().any(told));
+    let reported = |(reason, _): &(EventReason, String)| *reason == EventReason::DragonflyStaleMasterDetected;
+    assert!(plan.events.iter().any(reported));
     for _ in 0..10 {
         let plan = caches.poll();
         assert_eq!(
@@ -282,7 +282,7 @@ fn a_stale_master_is_left_to_people() {
     assert_eq!(
         Caches::sites_with_traffic(&caches.poll_times(5)),
         [IAD],
-        "it does not replace a silent master"
+        "an unresponsive master is not replaced"
     );
     let mut caches = caches.set_probe(IAD, replica(PDX, true, "old", 40));
     assert_eq!(
@@ -322,8 +322,8 @@ fn nothing_is_done_while_a_run_or_another_controller_owns_the_group() {
 /// A cache that has not rejoined after a switchover is reported once, with the fix. A cache that reports loading may be
 /// permanently stuck in a takeover. report: B65
 #[test]
-fn a_cache_that_does_not_come_back_is_named() {
-    for (look, advice) in [
+fn a_cache_that_does_not_rejoin_is_reported() {
+    for (probe, advice) in [
         (Loading, "stuck in a takeover, so restart it"),
         (Gone, "start it"),
         (unresponsive(), "restart it"),
@@ -332,9 +332,9 @@ fn a_cache_that_does_not_come_back_is_named() {
         let mut caches = Caches::new()
             .record_mysql_failover()
             .set_probe(PDX, master(10, "two", 101))
-            .set_probe(IAD, look);
+            .set_probe(IAD, probe);
         caches = caches.set_probe(FRA, replica(PDX, true, "two", 101));
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         for number in 1..=90 {
             let plan = caches.poll();
             assert_eq!(plan.status.active_site, Some(site(PDX)));
@@ -342,10 +342,10 @@ fn a_cache_that_does_not_come_back_is_named() {
                 .events
                 .into_iter()
                 .filter(|(reason, _)| *reason == EventReason::CacheNotRejoined);
-            told.extend(named.map(|(_, message)| (number, message)));
+            reported.extend(named.map(|(_, message)| (number, message)));
         }
-        let [(30, message)] = told.as_slice() else {
-            panic!("{advice}: {told:?}")
+        let [(30, message)] = reported.as_slice() else {
+            panic!("{advice}: {reported:?}")
         };
         assert!(message.contains(advice) && message.contains(IAD), "{message}");
     }
@@ -402,15 +402,15 @@ fn a_ring_of_replicas_gets_a_master() {
     let mut caches = ring();
     caches.group.status.dragonfly = None;
     assert!(matches!(caches.poll_times(3).action, Some(CacheAction::Promote { target, .. }) if target == site(IAD)));
-    for look in [unresponsive(), Loading, replica("elsewhere", true, "theirs", 7)] {
-        assert_eq!(ring().set_probe(FRA, look).poll_times(10).action, None);
+    for probe in [unresponsive(), Loading, replica("elsewhere", true, "theirs", 7)] {
+        assert_eq!(ring().set_probe(FRA, probe).poll_times(10).action, None);
     }
 }
 
 /// Without a known history, the cache with the most keys is promoted, unless a non-promotable site may have more.
 /// spec: X-CCH-01
 #[test]
-fn no_ring_is_ended_at_the_cost_of_data() {
+fn breaking_a_ring_loses_no_data() {
     for (at_fra, leads) in [(Some(10), true), (Some(11), false), (None, false), (Some(0), true)] {
         let mut caches = Caches::new()
             .set_probe(IAD, with_keys(replica(PDX, false, "a", 1), Some(10)))
@@ -424,8 +424,8 @@ fn no_ring_is_ended_at_the_cost_of_data() {
             Some(target.as_str())
         });
         assert_eq!(target, leads.then_some(IAD), "{at_fra:?}");
-        let told: usize = plans.iter().map(|plan| plan.events.len()).sum();
-        assert_eq!(told, usize::from(!leads));
+        let reported: usize = plans.iter().map(|plan| plan.events.len()).sum();
+        assert_eq!(reported, usize::from(!leads));
     }
 }
 
@@ -448,9 +448,9 @@ fn no_cache_is_attached_to_a_smaller_one() {
             attached,
             "{history} {keys:?}"
         );
-        let mut told = plans.iter().flat_map(|plan| &plan.events);
+        let mut reported = plans.iter().flat_map(|plan| &plan.events);
         assert_eq!(
-            told.any(|(_, message)| message.contains("lacks")),
+            reported.any(|(_, message)| message.contains("lacks")),
             !attached,
             "{history} {keys:?}"
         );

@@ -35,29 +35,29 @@ fn select_with_override(sites: Vec<SurveyedSite>, named: Option<&SiteName>) -> S
     choose_target(&group, &Surveyed { sites }, false, named)
 }
 
-fn promoted_site(weighed: &Selection) -> &str {
-    match &weighed.choice {
+fn promoted_site(selection: &Selection) -> &str {
+    match &selection.choice {
         Choice::Promote { site, .. } => site.as_str(),
-        Choice::Wait(told) => panic!("{told:?}"),
+        Choice::Wait(waiting) => panic!("{waiting:?}"),
     }
 }
 
-fn wait_reason(weighed: &Selection) -> (EmergencyWaitReason, &str) {
-    match &weighed.choice {
+fn wait_reason(selection: &Selection) -> (EmergencyWaitReason, &str) {
+    match &selection.choice {
         Choice::Promote { site, .. } => panic!("{site}"),
-        Choice::Wait(told) => (told.reason, &told.detail),
+        Choice::Wait(waiting) => (waiting.reason, &waiting.detail),
     }
 }
 
 /// PF-TOP-01: the most complete candidate wins regardless of order, counting received and tagged transactions too.
 #[test]
 fn the_most_complete_candidate_wins() {
-    let weighed = select(vec![
+    let selection = select(vec![
         surveyed_site(PDX, &gtids(IAD, "1-90")),
         servers::surveyed(SEA, &gtids(IAD, "1-80"), &gtids(IAD, "1-95")),
     ]);
-    assert_eq!(promoted_site(&weighed), SEA);
-    let Choice::Promote { goal, applied, .. } = &weighed.choice else {
+    assert_eq!(promoted_site(&selection), SEA);
+    let Choice::Promote { goal, applied, .. } = &selection.choice else {
         panic!()
     };
     assert_eq!((goal.to_string(), *applied), (gtids(IAD, "1-95"), false));
@@ -83,15 +83,15 @@ fn ties_are_broken_by_priority_then_spec_order() {
     assert_eq!(promoted_site(&select(both())), PDX);
     let mut group = groups::orders();
     group.spec.split_brain_policy.site_priorities = vec![site(SEA)];
-    let weighed = choose_target(&group, &Surveyed { sites: both() }, false, None);
-    assert_eq!(promoted_site(&weighed), SEA);
-    assert_eq!(weighed.candidates[1].reason, Some(Unpromotable::LessPreferred));
+    let selection = choose_target(&group, &Surveyed { sites: both() }, false, None);
+    assert_eq!(promoted_site(&selection), SEA);
+    assert_eq!(selection.candidates[1].reason, Some(Unpromotable::LessPreferred));
 }
 
 /// A site whose applier has stopped ranks below an equal site that has applied everything, and is promoted if there is
 /// no other. report: B14
 #[test]
-fn a_broken_applier_comes_last() {
+fn a_broken_applier_ranks_last() {
     let mut broken = servers::surveyed(PDX, &gtids(IAD, "1-80"), &gtids(IAD, "1-90"));
     if let SurveyAnswer::Answered { applier_error, .. } = &mut broken.answer {
         *applier_error = Some("1062: duplicate entry".to_owned());
@@ -106,7 +106,7 @@ fn a_broken_applier_comes_last() {
 /// A site that needs a reclone may lack days of data, so it is promoted only if an administrator names it, and never
 /// blocks another candidate. report: B14
 #[test]
-fn an_outdated_site_has_to_be_named() {
+fn an_outdated_site_needs_an_administrators_choice() {
     let mut group = groups::orders();
     let mut third = group.spec.sites[1].clone();
     third.name = site(SEA);
@@ -139,13 +139,13 @@ fn a_lone_candidate_with_its_own_old_transactions_is_promoted() {
 /// B11: with two diverged candidates and a third behind both, each is listed with its unique transactions, and the
 /// lagging one is not promoted automatically.
 #[test]
-fn diverged_histories_are_all_named() {
-    let weighed = select(vec![
+fn diverged_histories_are_all_reported() {
+    let selection = select(vec![
         surveyed_site(IAD, &gtids(IAD, "1-105")),
         surveyed_site(PDX, &format!("{},{}:1-3", gtids(IAD, "1-100"), server(PDX))),
         surveyed_site(SEA, &gtids(IAD, "1-80")),
     ]);
-    let (reason, detail) = wait_reason(&weighed);
+    let (reason, detail) = wait_reason(&selection);
     assert_eq!(reason, EmergencyWaitReason::IncomparableCandidates);
     for part in [
         format!("only \"iad\" has 5 transactions ({})", gtids(IAD, "101-105")),
@@ -154,27 +154,27 @@ fn diverged_histories_are_all_named() {
     ] {
         assert!(detail.contains(&part), "{detail}");
     }
-    let extra: Vec<_> = weighed
+    let extra: Vec<_> = selection
         .candidates
         .iter()
         .map(|site| site.extra_transaction_count)
         .collect();
     assert_eq!(extra, [Some(5), Some(3), None]);
     let named = site(SEA);
-    let weighed = select_with_override(
+    let selection = select_with_override(
         vec![
             surveyed_site(IAD, &gtids(IAD, "1-105")),
             surveyed_site(SEA, &gtids(IAD, "1-80")),
         ],
         Some(&named),
     );
-    assert_eq!(promoted_site(&weighed), SEA, "a human may choose the one that lags");
+    assert_eq!(promoted_site(&selection), SEA, "a human may choose the one that lags");
 }
 
 /// A candidate whose sidecar does not consent cannot be promoted, even if an administrator names it, and a candidate
 /// behind it is not promoted instead, because that would lose data.
 #[test]
-fn no_consent_no_promotion() {
+fn a_promotion_requires_the_sidecars_consent() {
     let alone = select(vec![without_consent(surveyed_site(PDX, &gtids(IAD, "1-90")))]);
     assert_eq!(wait_reason(&alone).0, EmergencyWaitReason::ConsentMissing);
     let named = site(PDX);
@@ -203,7 +203,7 @@ fn no_consent_no_promotion() {
 /// X-LEASE-02: a site with an unexpired promise to the old primary is not promoted, unless the old primary is proven
 /// stopped by more than elapsed time.
 #[test]
-fn a_running_promise_is_waited_for() {
+fn an_unexpired_promise_is_waited_for() {
     let promised = SurveyedSite {
         consent: Consent::Given {
             promise_left: ConfigDuration::seconds(4),
@@ -223,36 +223,36 @@ fn a_running_promise_is_waited_for() {
 /// No site is promoted while another is writable, and transactions that only a disaster recovery site has are reported
 /// as left behind.
 #[test]
-fn writable_sites_and_what_cannot_be_had() {
+fn writable_sites_block_and_unavailable_transactions_are_reported() {
     let mut writable = surveyed_site(IAD, &gtids(IAD, "1-100"));
     if let SurveyAnswer::Answered { writable, .. } = &mut writable.answer {
         *writable = true;
     }
-    let weighed = select(vec![writable, surveyed_site(PDX, &gtids(IAD, "1-100"))]);
-    assert_eq!(wait_reason(&weighed).0, EmergencyWaitReason::SiteWritable);
-    let weighed = select(vec![
+    let selection = select(vec![writable, surveyed_site(PDX, &gtids(IAD, "1-100"))]);
+    assert_eq!(wait_reason(&selection).0, EmergencyWaitReason::SiteWritable);
+    let selection = select(vec![
         surveyed_site(PDX, &gtids(IAD, "1-90")),
         surveyed_site(FRA, &gtids(IAD, "1-92")),
     ]);
-    assert_eq!(promoted_site(&weighed), PDX);
-    let Choice::Promote { left_behind, .. } = &weighed.choice else {
+    assert_eq!(promoted_site(&selection), PDX);
+    let Choice::Promote { left_behind, .. } = &selection.choice else {
         panic!()
     };
     assert_eq!(left_behind.to_string(), gtids(IAD, "91-92"));
-    assert_eq!(weighed.candidates[1].reason, Some(Unpromotable::Role));
+    assert_eq!(selection.candidates[1].reason, Some(Unpromotable::Role));
 }
 
 /// An unparsable GTID set causes a wait instead of being skipped, and without a candidate the wait explains why each
 /// site was ruled out.
 #[test]
-fn unreadable_sets_and_no_candidate() {
-    let weighed = select(vec![
+fn an_unreadable_set_or_a_missing_candidate_causes_a_wait() {
+    let selection = select(vec![
         surveyed_site(PDX, "nonsense"),
         surveyed_site(SEA, &gtids(IAD, "1-80")),
     ]);
-    assert_eq!(wait_reason(&weighed).0, EmergencyWaitReason::InvalidGTID);
-    let weighed = select(vec![servers::unreachable_site(PDX)]);
-    let (reason, detail) = wait_reason(&weighed);
+    assert_eq!(wait_reason(&selection).0, EmergencyWaitReason::InvalidGTID);
+    let selection = select(vec![servers::unreachable_site(PDX)]);
+    let (reason, detail) = wait_reason(&selection);
     assert_eq!(reason, EmergencyWaitReason::NoCandidate);
     assert!(detail.contains("no route"), "{detail}");
 }

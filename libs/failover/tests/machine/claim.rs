@@ -74,7 +74,7 @@ fn a_released_run_publishes_without_the_claim() {
 /// Removing the source or target from the spec ends the run on the next input, without a command, as `SourceLeftFenced`
 /// or `PromotedUnconfirmed`. spec: PF-CLM-07
 #[test]
-fn a_removed_site_ends_the_run_at_once() {
+fn a_removed_site_ends_the_run_immediately() {
     use bloodraven_types::Outcome::{PromotedUnconfirmed, SourceLeftFenced};
     for phase in Phase::ALL.iter().copied().filter(|phase| phase.needs_claim()) {
         for name in [IAD, PDX] {
@@ -101,7 +101,7 @@ fn a_removed_site_ends_the_run_at_once() {
 
 /// A hold owns the claim regardless of the latest run's phase. spec: PF-HLD-01, PF-HLD-02
 #[test]
-fn a_hold_holds_the_claim() {
+fn a_hold_owns_the_claim() {
     let run_id = RunId::new(Uuid::from_u128(5));
     for phase in Phase::ALL.iter().copied() {
         let mut world = World::at_phase(phase);
@@ -139,7 +139,7 @@ fn the_claim_slot_shows_other_actors() {
 /// A command is valid only for its own object, run, revision and epoch, and only until its deadline.
 /// spec: PF-CLM-04, PF-CLM-08 report: B52
 #[test]
-fn a_command_is_live_for_exactly_its_record() {
+fn a_command_is_valid_only_for_its_record() {
     let world = World::at_phase(Phase::Draining);
     let about = world.run_ref();
     let check = |group: &Group, about: &RunRef| check_claimed(group, about, Some(at(30)), at(29));

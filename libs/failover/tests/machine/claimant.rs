@@ -27,7 +27,7 @@ fn claimed_group(group: &Group, kind: ClaimKind, owner: &str) -> Group {
 /// The claim is exclusive: other kinds and owners are refused with the holder's name and start time, and each
 /// acquisition increments the epoch. spec: PF-CLM-01
 #[test]
-fn there_is_one_slot() {
+fn the_claim_is_exclusive() {
     for kind in groups::OTHER_CLAIM_KINDS {
         let free = groups::orders();
         let held = claimed_group(&free, kind, "updater");
@@ -100,7 +100,7 @@ fn only_the_holder_releases() {
 /// A planned run excludes other actors only while it holds the claim, not while it waits for admission.
 /// spec: PF-CLM-01, PF-CLM-03
 #[test]
-fn a_run_keeps_others_out_while_it_owns_the_claim() {
+fn a_run_excludes_others_while_it_owns_the_claim() {
     for phase in Phase::ALL.iter().copied() {
         let world = World::at_phase(phase);
         let result = take(&world.group, &claimant(ClaimKind::Update, "updater"), at(5));
@@ -226,7 +226,7 @@ fn a_rotation_of_the_target_is_not_waited_for() {
 /// A renewal keeps the claim's epoch and start time, increments the renewal count, and keeps the time to live unless it
 /// sets a new one. spec: PF-CLM-01
 #[test]
-fn a_renewal_is_no_new_taking() {
+fn a_renewal_keeps_the_epoch() {
     let lasting = Claimant {
         ttl: Some(ConfigDuration::seconds(30)),
         ..claimant(ClaimKind::Restore, "restorer")
@@ -252,7 +252,7 @@ fn a_renewal_is_no_new_taking() {
 /// A claim expires only if it is unchanged since it was observed, and not if it was renewed, reacquired or has no time
 /// to live. report: B42, B49; spec: PF-CLM-01
 #[test]
-fn a_claim_lapses_only_as_it_was_watched() {
+fn a_claim_expires_only_if_unchanged() {
     let lasting = Claimant {
         ttl: Some(ConfigDuration::seconds(30)),
         ..claimant(ClaimKind::Update, "updater")

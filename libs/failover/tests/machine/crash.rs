@@ -139,11 +139,11 @@ enum Successor {
 }
 
 /// Runs a scenario. The process is killed after `kill_after` writes in total, which drops its pending follow-up input.
-fn run_scenario(mut world: World, story: &[Event], kill_after: Option<u32>, successor: Successor) -> World {
+fn run_scenario(mut world: World, scenario: &[Event], kill_after: Option<u32>, successor: Successor) -> World {
     let mut killed = false;
-    for event in story {
-        let told = world.apply_event(event);
-        let mut next = Some(told.clone());
+    for event in scenario {
+        let observed = world.apply_event(event);
+        let mut next = Some(observed.clone());
         while let Some(input) = next.take() {
             let writes = world.writes;
             next = world.apply_first_write(input).unwrap_or(None);
@@ -152,7 +152,7 @@ fn run_scenario(mut world: World, story: &[Event], kill_after: Option<u32>, succ
                 if successor == Successor::TicksFirst {
                     world.tick();
                 }
-                next = Some(told.clone());
+                next = Some(observed.clone());
             }
         }
     }
@@ -168,16 +168,16 @@ fn run_scenario(mut world: World, story: &[Event], kill_after: Option<u32>, succ
 /// After a kill following any write of any scenario, the successor ends with the same record, annotations and claim.
 /// spec: PF-DUR-12, PF-DUR-01
 #[test]
-fn killed_after_any_write_the_run_ends_the_same() {
-    for (name, world, story) in scenarios() {
-        let undisturbed = run_scenario(world.clone(), &story, None, Successor::ReceivesAgain);
+fn a_kill_after_any_write_does_not_change_the_outcome() {
+    for (name, world, scenario) in scenarios() {
+        let undisturbed = run_scenario(world.clone(), &scenario, None, Successor::ReceivesAgain);
         for kill_after in 1..=undisturbed.writes {
             for successor in [Successor::ReceivesAgain, Successor::TicksFirst] {
-                let killed = run_scenario(world.clone(), &story, Some(kill_after), successor);
-                let told = |group: &Group| (group.status.clone(), group.annotations.clone());
+                let killed = run_scenario(world.clone(), &scenario, Some(kill_after), successor);
+                let observed = |group: &Group| (group.status.clone(), group.annotations.clone());
                 assert_eq!(
-                    told(&killed.group),
-                    told(&undisturbed.group),
+                    observed(&killed.group),
+                    observed(&undisturbed.group),
                     "{name}, killed after write {kill_after}"
                 );
             }
@@ -189,14 +189,14 @@ fn killed_after_any_write_the_run_ends_the_same() {
 /// spec: PF-DUR-12 report: B52
 #[test]
 fn a_fact_may_be_redelivered_at_any_point() {
-    for (name, mut world, story) in scenarios() {
-        let mut told = Vec::new();
-        for event in &story {
+    for (name, mut world, scenario) in scenarios() {
+        let mut observed = Vec::new();
+        for event in &scenario {
             let input = world.apply_event(event);
-            told.push(input.clone());
+            observed.push(input.clone());
             let _placed = world.input(input);
             let (group, writes) = (world.group.clone(), world.writes);
-            for again in told.iter().chain(told.iter().rev()).chain(&told) {
+            for again in observed.iter().chain(observed.iter().rev()).chain(&observed) {
                 let _dropped = world.input(again.clone());
             }
             assert_eq!((world.writes, &world.group), (writes, &group), "{name}");

@@ -35,7 +35,7 @@ fn set_claim(world: &mut World, kind: ClaimKind) {
 /// A hold defers a request regardless of `onCooldown`, names the operation and instance, and is retried at the earliest
 /// expiry. spec: PF-ADM-07, PF-OBS-03
 #[test]
-fn a_hold_defers_whatever_on_cooldown_says() {
+fn a_hold_defers_regardless_of_on_cooldown() {
     for on_cooldown in [OnCooldown::Reject, OnCooldown::Defer] {
         let mut world = World::orders();
         world.group.spec.planned_failover.on_cooldown = on_cooldown;
@@ -48,9 +48,9 @@ fn a_hold_defers_whatever_on_cooldown_says() {
         assert_eq!(world.run().admission.deadline_time, None);
         assert!(world.has_request(), "the annotation is kept");
         assert_eq!(holder(&world.group), Claim::Free, "it owns nothing");
-        let said = world.last_event_message(EventReason::PlannedFailoverDeferred);
+        let message = world.last_event_message(EventReason::PlannedFailoverDeferred);
         for part in ["\"deploy\"", "\"web\"", "\"api\"", "ci"] {
-            assert!(said.contains(part), "{said}");
+            assert!(message.contains(part), "{message}");
         }
         let counted = Effect::Deferred {
             reason: DeferReason::DeploymentHold,
@@ -94,7 +94,7 @@ fn a_lifted_hold_is_not_waited_out() {
     assert_eq!(world.run().revision, revision);
     world.group.holds.clear();
     world.tick_after(5);
-    assert_eq!(world.phase(), Phase::Deferred, "admission has not told of it yet");
+    assert_eq!(world.phase(), Phase::Deferred, "admission has not reported it yet");
     world.input(world.request()).unwrap();
     assert_eq!(world.phase(), Phase::Admitting);
     assert!(!world.has_request(), "validated");
@@ -110,7 +110,7 @@ fn a_cooldown_is_waited_out() {
 
 /// A hold does not bypass validation: an invalid request is still rejected once the hold is over. spec: PF-ADM-07
 #[test]
-fn a_hold_relaxes_nothing() {
+fn a_hold_does_not_bypass_validation() {
     let mut world = world_with_hold(30);
     groups::status_of(&mut world.group, PDX).divergent_gtid = Some("x:1".to_owned());
     world.group.holds.clear();
@@ -287,7 +287,7 @@ fn lease(version: &str, duration: u64) -> DeploymentHold {
 /// A hold expires once this process has observed the same version for the full duration on its monotonic clock,
 /// regardless of the wall clock; a renewal or a watcher restart resets the timer. report: B42
 #[test]
-fn expiry_is_watched_and_never_read() {
+fn expiry_uses_the_monotonic_clock() {
     let seconds = Duration::from_secs;
     let mut watch = HoldWatch::default();
     assert_eq!(watch.remaining_time(&lease("7", 30), seconds(100), at(0)), seconds(30));
@@ -323,7 +323,7 @@ fn expiry_is_watched_and_never_read() {
 
 /// A hold's duration is clamped to a minimum and a maximum, whatever its Lease specifies. spec: PF-TOP-07
 #[test]
-fn a_durations_bounds_are_ours() {
+fn a_holds_duration_is_clamped() {
     let mut watch = HoldWatch::default();
     let mut left = |duration| {
         watch.retain([]);
@@ -407,6 +407,6 @@ fn deployments_get_the_reason_a_group_is_unstable() {
 
 /// Without a hold there is nothing to wait for.
 #[test]
-fn nothing_holds_an_unheld_group() {
+fn a_group_without_holds_does_not_wait() {
     assert_eq!(summarize_holds(&groups::orders()), None);
 }

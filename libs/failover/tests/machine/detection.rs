@@ -42,7 +42,7 @@ impl Watch {
     fn poll_times(&mut self, count: u32, but: &[(&str, ProbeOutcome)]) {
         for _ in 0..count {
             self.poll(|name| match but.iter().find(|(site, _)| *site == name) {
-                Some((_, look)) => look.clone(),
+                Some((_, probe)) => probe.clone(),
                 None if name == IAD => responded(servers::primary(IAD)),
                 None => responded(servers::replica(name)),
             });
@@ -50,12 +50,12 @@ impl Watch {
     }
 
     /// Advances the clock by one second and probes each site.
-    fn poll(&mut self, look: impl Fn(&str) -> ProbeOutcome) {
+    fn poll(&mut self, probe: impl Fn(&str) -> ProbeOutcome) {
         self.now += Duration::from_secs(1);
         for site in &self.group.spec.sites {
             let detector = self.detectors.get_mut(&site.name).unwrap();
-            let look = look(site.name.as_str());
-            detector.record_probe(&self.group.spec, site, &look, at(0), self.now);
+            let probe = probe(site.name.as_str());
+            detector.record_probe(&self.group.spec, site, &probe, at(0), self.now);
         }
     }
 
@@ -72,14 +72,14 @@ impl Watch {
     }
 
     /// The number of polls until the primary is reported lost.
-    fn polls_until_lost(&mut self, look: impl Fn(&str) -> ProbeOutcome) -> usize {
+    fn polls_until_lost(&mut self, probe: impl Fn(&str) -> ProbeOutcome) -> usize {
         for polls in 1..100 {
-            self.poll(&look);
+            self.poll(&probe);
             if matches!(self.primary_state(LeaseSight::Renewed), PrimaryState::Lost(_)) {
                 return polls;
             }
         }
-        panic!("the loss is never told")
+        panic!("the loss is never reported")
     }
 }
 
@@ -101,7 +101,7 @@ fn replica_with_last_contact(name: &str, milliseconds: u64) -> ProbeOutcome {
 /// PF-TOP-01: a primary is lost after exactly `failureThreshold` failed probes, and one successful probe is not enough
 /// to recover (`recoveryThreshold`).
 #[test]
-fn the_debounce_is_the_specs() {
+fn the_debounce_uses_the_specs_thresholds() {
     let mut watch = Watch::healthy();
     assert_eq!(
         watch.primary_state(LeaseSight::Renewed),
@@ -121,7 +121,7 @@ fn the_debounce_is_the_specs() {
         (Some(site(IAD)), Some(server(IAD)))
     );
     watch.poll_times(1, &[]);
-    assert_eq!(watch.state(IAD), SiteState::Unreachable, "one look is not enough");
+    assert_eq!(watch.state(IAD), SiteState::Unreachable, "one probe is not enough");
     watch.poll_times(1, &[]);
     assert_eq!(
         watch.primary_state(LeaseSight::Renewed),
@@ -159,13 +159,13 @@ fn heartbeats_count_and_thread_flags_do_not() {
     assert!(detail.contains("was recently in contact with it"), "{detail}");
     assert!(
         matches!(watch.primary_state(LeaseSight::Lapsed), PrimaryState::Lost(_)),
-        "a primary that does not renew takes no writes, whatever its dump threads send"
+        "a primary that does not renew accepts no writes, whatever its dump threads send"
     );
 }
 
 /// B38: a site that has been down for ten minutes does not slow the detection of a lost primary.
 #[test]
-fn a_second_fault_is_seen_as_fast_as_the_first() {
+fn a_second_fault_is_detected_as_fast_as_the_first() {
     let one = Watch::healthy().polls_until_lost(|name| {
         if name == IAD {
             unresponsive()
@@ -233,12 +233,12 @@ fn an_exit_reported_by_the_sidecar_needs_no_debounce() {
 /// These are not a lost primary: all sites read-only, all unreachable, two writable sites, a writable non-promotable
 /// site, and no candidate to take over.
 #[test]
-fn what_is_no_loss() {
+fn other_states_are_not_a_lost_primary() {
     use PrimaryState::{ForeignWritable, NoPrimary, SplitBrain, TotalLoss};
     let read_only = || responded(servers::replica(IAD));
     let writable = |name| responded(servers::primary(name));
     let none_but_a_reader = vec![(IAD, unresponsive()), (PDX, unresponsive()), (FRA, unresponsive())];
-    for (polls, looks, sight) in [
+    for (polls, probes, state) in [
         (1, vec![(IAD, read_only())], NoPrimary),
         (5, none_but_a_reader, TotalLoss),
         (3, vec![(PDX, writable(PDX))], SplitBrain(vec![site(IAD), site(PDX)])),
@@ -248,15 +248,15 @@ fn what_is_no_loss() {
         (5, vec![(IAD, unresponsive()), (PDX, unresponsive())], NoPrimary),
     ] {
         let mut watch = Watch::healthy();
-        watch.poll_times(polls, &looks);
-        assert_eq!(watch.primary_state(LeaseSight::Renewed), sight, "{looks:?}");
+        watch.poll_times(polls, &probes);
+        assert_eq!(watch.primary_state(LeaseSight::Renewed), state, "{probes:?}");
     }
 }
 
 /// X-OFF-01: a primary in offline mode does not count as serving, so that it is reopened; a site that must never accept
 /// writes still counts as writable, so that it is fenced.
 #[test]
-fn a_server_that_is_shut_serves_no_application() {
+fn a_server_in_offline_mode_is_not_serving() {
     let mut watch = Watch::healthy();
     let shut = |name: &str| {
         let mut observation = servers::primary(name);
@@ -271,7 +271,7 @@ fn a_server_that_is_shut_serves_no_application() {
 /// X-NOW-01: a server that only administrators can write to does not count as the primary, so that it is reopened;
 /// beside a real primary it counts as a second writer.
 #[test]
-fn a_primary_that_applications_cannot_write_to_is_none() {
+fn a_server_that_refuses_application_writes_is_not_the_primary() {
     let read_only = |name: &str| {
         let mut observation = servers::primary(name);
         observation.read_only = true;
@@ -282,8 +282,8 @@ fn a_primary_that_applications_cannot_write_to_is_none() {
     assert_eq!(watch.state(IAD), SiteState::ReadOnly);
     assert_eq!(watch.primary_state(LeaseSight::Renewed), PrimaryState::NoPrimary);
     watch.poll_times(3, &[(PDX, read_only(PDX))]);
-    let sight = watch.primary_state(LeaseSight::Renewed);
-    assert!(matches!(sight, PrimaryState::SplitBrain(_)), "{sight:?}");
+    let state = watch.primary_state(LeaseSight::Renewed);
+    assert!(matches!(state, PrimaryState::SplitBrain(_)), "{state:?}");
 }
 
 /// A server without `gtid_mode=ON` is reported outside any run, by name and with the fix, regardless of its role.
@@ -303,16 +303,21 @@ fn a_server_without_gtids_is_reported_in_steady_state() {
             ..healthy
         };
         watch.poll_times(1, &[(name, responded(permissive))]);
-        let told = watch.detectors[&site(name)]
+        let reported = watch.detectors[&site(name)]
             .status()
             .message
             .clone()
             .unwrap_or_default();
         assert!(
-            told.contains(&format!("ON_PERMISSIVE on \"{name}\"")) && told.contains("SET PERSIST gtid_mode = ON"),
-            "{told}"
+            reported.contains(&format!("ON_PERMISSIVE on \"{name}\""))
+                && reported.contains("SET PERSIST gtid_mode = ON"),
+            "{reported}"
         );
         watch.poll_times(1, &[]);
-        assert_eq!(watch.detectors[&site(name)].status().message, None, "it was mended");
+        assert_eq!(
+            watch.detectors[&site(name)].status().message,
+            None,
+            "the setting was fixed"
+        );
     }
 }

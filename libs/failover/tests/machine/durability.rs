@@ -29,7 +29,7 @@ fn semi_sync_group(wait_count: u32) -> Group {
 /// All but `waitCount − 1` ackers must be stopped, excluding the primary and using the smaller of the applied and the
 /// requested count. spec: X-LEASE-01
 #[test]
-fn enough_ackers_are_all_but_the_spared_ones() {
+fn the_ackers_to_stop_depend_on_the_wait_count() {
     let needed = |group: &Group| quorum(group, &site(IAD)).map(|quorum| (quorum.ackers.len(), quorum.needed));
     assert_eq!(needed(&semi_sync_group(1)), Some((2, 2)));
     assert_eq!(needed(&semi_sync_group(2)), Some((2, 1)));
@@ -60,7 +60,7 @@ fn enough_ackers_are_all_but_the_spared_ones() {
 
 /// Stopping the ackers only stops the server whose commits were seen to wait for them. spec: X-LEASE-01
 #[test]
-fn another_server_is_not_stopped_by_them() {
+fn stopping_ackers_does_not_stop_another_server() {
     let group = semi_sync_group(1);
     assert!(ackers_to_stop(&group, &site(IAD), server(IAD)).is_some());
     assert_eq!(
@@ -100,23 +100,23 @@ fn survey(wait_count: u32, answers: &[(&str, u64)]) -> (Group, Surveyed) {
 fn choose_site(group: &Group, surveyed: &Surveyed, by_name: Option<&str>) -> Result<SiteName, EmergencyWaiting> {
     match choose_target(group, surveyed, true, by_name.map(site).as_ref()).choice {
         Choice::Promote { site, .. } => Ok(site),
-        Choice::Wait(told) => Err(told),
+        Choice::Wait(waiting) => Err(waiting),
     }
 }
 
 /// Asserts that the failover waits for an acker that may have missing transactions, unless an administrator names a
 /// site.
-fn assert_waits_for_ackers(group: &Group, surveyed: &Surveyed, says: &str) {
-    let told = choose_site(group, surveyed, None).unwrap_err();
-    assert_eq!(told.reason, EmergencyWaitReason::AckersSilent);
-    assert!(told.detail.contains(says), "{}", told.detail);
+fn assert_waits_for_ackers(group: &Group, surveyed: &Surveyed, expected_text: &str) {
+    let waiting = choose_site(group, surveyed, None).unwrap_err();
+    assert_eq!(waiting.reason, EmergencyWaitReason::AckersSilent);
+    assert!(waiting.detail.contains(expected_text), "{}", waiting.detail);
     assert_eq!(choose_site(group, surveyed, Some(PDX)), Ok(site(PDX)));
 }
 
 /// Transactions that only a non-promotable site acknowledged are fetched to the target before the promotion.
 /// spec: SB-05
 #[test]
-fn the_target_gets_what_another_acker_has() {
+fn the_target_fetches_transactions_from_another_acker() {
     let (group, surveyed) = survey(1, &[(PDX, 99), (FRA, 101)]);
     let Choice::Promote {
         site: target,
@@ -137,7 +137,7 @@ fn the_target_gets_what_another_acker_has() {
 /// With asynchronous replication, the lost primary's transactions that only a disaster recovery site has are fetched
 /// too, unless that already failed, the site has diverged, or it has transactions of another origin.
 #[test]
-fn what_survives_anywhere_is_fetched() {
+fn surviving_transactions_are_fetched_from_any_site() {
     let fetched = |change: &dyn Fn(&mut Group, &mut Surveyed)| {
         let (mut group, mut surveyed) = survey(1, &[(PDX, 90), (FRA, 90)]);
         group.spec.durability = Durability::Async;
@@ -145,7 +145,7 @@ fn what_survives_anywhere_is_fetched() {
         change(&mut group, &mut surveyed);
         match choose_target(&group, &surveyed, true, None).choice {
             Choice::Promote { from, left_behind, .. } => (from, left_behind.to_string()),
-            Choice::Wait(told) => panic!("{told:?}"),
+            Choice::Wait(waiting) => panic!("{waiting:?}"),
         }
     };
     let left = gtids(IAD, "91-92");
@@ -154,11 +154,11 @@ fn what_survives_anywhere_is_fetched() {
         group.status.emergency.as_mut().unwrap().wait_reason = Some(EmergencyWaitReason::RelayNotApplied);
     };
     assert_eq!(fetched(&tried), (None, left.clone()));
-    let parted = |group: &mut Group, _: &mut Surveyed| {
+    let diverged = |group: &mut Group, _: &mut Surveyed| {
         let known = group.status.sites.iter_mut().find(|known| known.name == FRA);
         known.unwrap().divergent_gtid = Some(left.clone());
     };
-    assert_eq!(fetched(&parted), (None, left.clone()));
+    assert_eq!(fetched(&diverged), (None, left.clone()));
     let own = format!("{}:1-92,{}:1", server(IAD), server(FRA));
     let (from, left_behind) = fetched(&|_, surveyed| set_executed(surveyed, FRA, &own));
     assert_eq!((from, left_behind.contains(&server(FRA).to_string())), (None, true));
@@ -226,7 +226,7 @@ fn a_restarted_acker_proves_nothing() {
 /// is promoted. The transaction was acknowledged, so an acker must have restarted, reconnected and still been fetching.
 /// spec: X-ACK-01
 #[test]
-fn what_the_primary_had_committed_must_be_there() {
+fn a_missing_committed_transaction_blocks_the_promotion() {
     let (mut group, mut surveyed) = survey(1, &[(PDX, 90), (FRA, 80)]);
     group.status.emergency.as_mut().unwrap().source_gtid_set = Some(gtids(IAD, "1-95"));
     assert_waits_for_ackers(&group, &surveyed, &gtids(IAD, "91-95"));
@@ -237,7 +237,7 @@ fn what_the_primary_had_committed_must_be_there() {
 /// Among equal candidates, a primary that is merely read-only keeps its role, and the site that the promoter just
 /// failed to reach ranks last. spec: X-NOW-01
 #[test]
-fn a_site_that_the_promoter_cannot_reach_comes_last() {
+fn a_site_that_the_promoter_cannot_reach_ranks_last() {
     for cause in [EmergencyCause::NoWriter, EmergencyCause::PrimaryGone] {
         let (mut group, surveyed) = survey(1, &[(IAD, 99), (PDX, 99)]);
         group.status.emergency.as_mut().unwrap().cause = cause;
@@ -254,7 +254,7 @@ fn a_site_that_the_promoter_cannot_reach_comes_last() {
 /// A site that was promoted by an emergency failover and lost its lease within a minute ranks below its equals, unlike
 /// one that was promoted by a planned failover or kept the role for longer. spec: X-NOW-01
 #[test]
-fn a_site_that_could_not_keep_the_lease_comes_later() {
+fn a_site_that_could_not_keep_the_lease_ranks_lower() {
     let (mut group, surveyed) = survey(1, &[(IAD, 99), (PDX, 99)]);
     let run = group.status.emergency.as_mut().unwrap();
     run.cause = EmergencyCause::NoWriter;
@@ -272,7 +272,7 @@ fn a_site_that_could_not_keep_the_lease_comes_later() {
 /// Received transactions seen by a survey are recorded. If a later survey lacks them, no site is promoted and the
 /// missing set is reported, until a site has applied them or shows them again. spec: X-ACK-01
 #[test]
-fn what_was_received_once_must_not_be_missing() {
+fn a_missing_received_transaction_blocks_the_promotion() {
     let (mut group, surveyed) = survey(1, &[(PDX, 99), (FRA, 90)]);
     let first = choose_target(&group, &surveyed, true, None);
     assert!(matches!(first.choice, Choice::Promote { .. }));
@@ -282,9 +282,9 @@ fn what_was_received_once_must_not_be_missing() {
 
     let mut again = surveyed.clone();
     restart_server(&mut again, PDX);
-    let weighed = choose_target(&group, &again, true, None);
+    let selection = choose_target(&group, &again, true, None);
     assert_waits_for_ackers(&group, &again, &gtids(IAD, "91-99"));
-    group.status.emergency.as_mut().unwrap().candidates = weighed.candidates;
+    group.status.emergency.as_mut().unwrap().candidates = selection.candidates;
     assert!(choose_site(&group, &again, None).is_err(), "it is not forgotten");
     let Choice::Promote { left_behind, .. } = choose_target(&group, &again, true, Some(&site(PDX))).choice else {
         panic!("a human has chosen");

@@ -27,7 +27,7 @@ fn accepted_facts(phase: Phase) -> &'static [&'static str] {
 
 /// Each phase accepts only its own facts, at any time, and without a run only a request is accepted. spec: PF-DUR-12
 #[test]
-fn each_phase_takes_its_own_facts_and_no_others() {
+fn each_phase_accepts_only_its_own_facts() {
     for phase in Phase::ALL.iter().copied() {
         let world = World::at_phase(phase);
         for fact in facts::one_of_each() {
@@ -93,7 +93,7 @@ fn an_ended_run_ignores_every_fact() {
 /// A record that lacks the data its phase depends on ends with `InternalError` and yields no promotion command.
 /// spec: PF-OBS-01
 #[test]
-fn a_record_that_contradicts_itself_ends() {
+fn an_inconsistent_record_ends_the_run() {
     type CorruptRecord = fn(&mut PlannedFailover);
     let breaks: [(Phase, CorruptRecord); 8] = [
         (Phase::Fencing, |run| run.fence = None),

@@ -52,7 +52,7 @@ fn one_write_takes_the_claim_and_announces_the_fence() {
 
 /// The fenced GTID set is recorded before any command that depends on it is issued. spec: PF-FEN-04, PF-DRN-01
 #[test]
-fn the_fenced_set_is_on_the_record_before_anything_rests_on_it() {
+fn the_fenced_set_is_recorded_before_it_is_used() {
     let mut world = World::at_phase(Phase::Fencing);
     world.advance_clock(2);
     world.deliver(facts::fenced());
@@ -64,12 +64,12 @@ fn the_fenced_set_is_on_the_record_before_anything_rests_on_it() {
     assert_eq!(world.run().drain.as_ref().unwrap().start_time, at(2));
     assert_eq!(world.count_events(EventReason::PlannedFailoverDrainStarted), 1);
     let commands = world.commands();
-    let [Command::Drain(command), Command::AwaitCatchUp(look)] = commands.as_slice() else {
+    let [Command::Drain(command), Command::AwaitCatchUp(catch_up)] = commands.as_slice() else {
         panic!("{commands:?}")
     };
     assert_eq!(command.deadline, at(32));
     assert_eq!(command.source_server_uuid, server(IAD));
-    assert_eq!(look.gtid_set, facts::fenced_set());
+    assert_eq!(catch_up.gtid_set, facts::fenced_set());
 }
 
 /// An empty fenced set is valid: a target with an empty set has caught up, and one with any transaction has diverged.
@@ -89,7 +89,7 @@ fn an_empty_fenced_set_is_valid() {
 
 /// A fence reported by a server other than the intended one does not count as the run's fence. spec: PF-FEN-05
 #[test]
-fn a_fence_of_another_server_is_no_fence() {
+fn a_fence_of_another_server_does_not_count() {
     let mut world = World::at_phase(Phase::Fencing);
     world.deliver(facts::fenced_with_change(|fence| {
         fence.source_server_uuid = server("other")
@@ -129,7 +129,7 @@ fn a_fence_that_is_not_proven_fails() {
 /// The drain completes whether or not connections remain and records their count; an unreadable count is left unset and
 /// reported. spec: PF-DRN-01, PF-DRN-02
 #[test]
-fn the_drain_ends_either_way() {
+fn the_drain_completes_even_if_sessions_remain() {
     let ways = [
         (Some(0), None, "apply the fenced GTID set"),
         (Some(4), None, "4 connections remain on \"iad\""),
@@ -172,7 +172,7 @@ fn an_unreported_drain_does_not_block_the_run() {
 /// Peers that were unreachable at the grant or right after the fence produce a warning in every outcome.
 /// spec: PF-ADM-13
 #[test]
-fn unresponsive_peers_are_a_warning_of_every_end() {
+fn unresponsive_peers_are_a_warning_in_every_outcome() {
     let mut fenced = World::at_phase(Phase::Fencing);
     fenced.deliver(facts::fenced_with_change(|fence| {
         fence.unreachable_peers = vec![site(FRA)]

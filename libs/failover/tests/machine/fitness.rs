@@ -166,7 +166,7 @@ fn an_unused_filter_is_forgotten() {
 
 /// After a reset of the primary, its replicas stay unfit even once the primary passes its old transaction number.
 #[test]
-fn a_reset_of_the_primary_outlasts_its_old_number() {
+fn a_reset_is_remembered_after_the_primary_passes_its_old_gtids() {
     let mut monitor = Monitor::new();
     monitor.poll_healthy(IAD, 300);
     monitor.poll_healthy(PDX, 300);
@@ -179,7 +179,7 @@ fn a_reset_of_the_primary_outlasts_its_old_number() {
 
 /// A replica that stays ahead of the primary's own GTIDs is remembered, but one that appears ahead only once is not.
 #[test]
-fn only_a_lasting_lead_is_remembered() {
+fn only_a_replica_that_stays_ahead_is_remembered() {
     for (primary, is_remembered) in [([5, 9], false), ([5, 6], true)] {
         let mut monitor = Monitor::new();
         monitor.poll_healthy(PDX, 9);
@@ -245,7 +245,7 @@ fn a_replica_that_receives_nothing_becomes_stale() {
 /// A waiting commit leads to a failover only if no commit completes for the whole limit, and never under a global read
 /// lock.
 #[test]
-fn only_a_lasting_stall_leads_to_a_failover() {
+fn only_a_persistent_stall_leads_to_a_failover() {
     for (cause, progress, is_due) in [
         (CommitWait::Storage, 0, true),
         (CommitWait::Acknowledgement, 0, true),
@@ -269,7 +269,7 @@ fn only_a_lasting_stall_leads_to_a_failover() {
 
 /// A reclone is refused when its only donor is a primary whose commits hang, since the clone would wait for them.
 #[test]
-fn a_blocked_primary_is_no_donor() {
+fn a_blocked_primary_cannot_be_a_donor() {
     let mut monitor = Monitor::new();
     for seconds in [0, 2] {
         monitor.seconds = seconds;

@@ -46,7 +46,7 @@ fn state(target: &ServerObservation) -> TargetState {
 /// The gate opens for the recorded, detached target that has exactly the fenced set, if the source is fenced and the
 /// peers are read-only. spec: PF-PRO-02
 #[test]
-fn the_gate_opens_when_every_line_holds() {
+fn the_gate_opens_when_every_check_passes() {
     assert_eq!(
         check_gate(&detached(PDX), &fenced(), &facts::fenced_set()),
         Ok(Peers::default())
@@ -88,7 +88,7 @@ fn the_gate_compares_sets_as_sets() {
 
 /// An unparsable GTID set on the source or the target keeps the gate closed. report: B04
 #[test]
-fn an_unreadable_set_keeps_the_gate_shut() {
+fn an_unreadable_set_keeps_the_gate_closed() {
     let refused = gate_refusal(|target, _| target.gtid_executed = "mysqlsh".to_owned());
     assert_eq!(refused.reason, Reason::InvalidGTID);
     let refused = gate_refusal(|_, answers| observation_mut(answers, IAD).gtid_executed = "mysqlsh".to_owned());
@@ -133,7 +133,7 @@ fn a_target_that_changed_since_is_refused() {
 /// The source must be the same server, still fenced, with nothing beyond the fenced set; only unreachability is a
 /// transient refusal. spec: PF-PRO-02, PF-PRO-03 report: B21 report: B22
 #[test]
-fn the_source_must_still_hold() {
+fn the_source_must_still_be_fenced() {
     let refused = gate_refusal(|_, answers| observation_mut(answers, IAD).super_read_only = false);
     assert_eq!(
         (refused.reason, refused.transient),
@@ -171,7 +171,7 @@ fn the_targets_own_writes_on_the_source_do_not_count() {
 /// Any other site with `super_read_only` off, even a reader, counts as writable and closes the gate.
 /// spec: PF-PRO-02, PF-ADM-13 report: B21
 #[test]
-fn another_writable_site_shuts_the_gate() {
+fn another_writable_site_closes_the_gate() {
     for name in [FRA, AMS] {
         let refused = gate_refusal(|_, answers| observation_mut(answers, name).super_read_only = false);
         assert_eq!((refused.reason, refused.transient), (Reason::ForeignWritable, false));
@@ -231,7 +231,7 @@ fn a_rerun_detects_its_earlier_progress() {
     assert_eq!(
         state(&half_open),
         TargetState::Writable,
-        "the first statement alone opens it"
+        "the first statement alone makes it writable"
     );
     let mut wrote = primary(PDX);
     wrote.gtid_executed = format!("{},{}:1-9", facts::fenced_set(), server(PDX));
@@ -240,7 +240,7 @@ fn a_rerun_detects_its_earlier_progress() {
 
 /// A writable target in a state that the run cannot have produced is `UnexpectedlyWritable` and refused. spec: PF-PRO-09
 #[test]
-fn a_writable_target_of_another_making_is_not_explained() {
+fn an_unexpectedly_writable_target_is_refused() {
     let mut with_channel = replica(PDX);
     with_channel.super_read_only = false;
     let mut short = primary(PDX);
@@ -261,7 +261,7 @@ fn a_writable_target_of_another_making_is_not_explained() {
 
 /// Peers are classified by their responses, leaving out the named sites.
 #[test]
-fn peers_are_sorted_by_their_answer() {
+fn peers_are_classified_by_their_response() {
     let mut answers = fenced();
     make_unreachable(&mut answers, AMS);
     answers.remove(&site(FRA));
@@ -275,7 +275,7 @@ fn peers_are_sorted_by_their_answer() {
 /// A former primary's own transactions are not errant at any promotion step as long as the source has them too, but one
 /// more is. report: B09
 #[test]
-fn the_own_history_of_a_former_primary_is_not_errant() {
+fn a_former_primarys_own_transactions_are_not_errant() {
     let set = |own: u64| format!("{}:1-50,{}:1-{own}", server(IAD), server(PDX));
     let fenced_set: GtidSet = set(7).parse().unwrap();
     let holding = |mut target: ServerObservation, own: u64| {

@@ -212,7 +212,7 @@ fn a_duplicate_server_uuid_waits() {
 
 /// The wait detail names three of 300 blocking sessions and still lists the other blockers. spec: PF-ADM-12
 #[test]
-fn a_wait_stays_short() {
+fn the_wait_detail_is_truncated() {
     let session = |id: u64| {
         Finding::blocks(Check::FenceWouldBlock, "DELETE")
             .at(&site(IAD))

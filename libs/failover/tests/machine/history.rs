@@ -32,7 +32,7 @@ fn the_newest_copy_wins() {
 /// A copy that cannot be parsed or names no known site is ignored; without a valid copy the result is an error, never
 /// "no failover". spec: PF-ADM-02, PF-CLM-05
 #[test]
-fn an_invalid_copy_is_no_copy() {
+fn an_invalid_copy_is_ignored() {
     let later = at(500).to_string();
     for (time, name) in [("junk", IAD), ("", IAD), (later.as_str(), "gone")] {
         let mut group = groups::orders();
@@ -61,7 +61,7 @@ fn an_invalid_copy_is_no_copy() {
 
 /// A record is the run's own only if its target, watermark and time all match. spec: PF-CLM-06
 #[test]
-fn a_record_is_known_by_its_content() {
+fn a_record_is_identified_by_its_content() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let early = world.run().clone();
     world.advance_clock(5);

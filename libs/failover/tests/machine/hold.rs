@@ -19,7 +19,7 @@ fn world_with_hold() -> World {
 
 /// The terminal write includes the hold and its condition, and does not release the claim. spec: PF-HLD-01
 #[test]
-fn the_hold_comes_in_the_same_write() {
+fn the_terminal_write_includes_the_hold() {
     let mut world = World::at_phase(Phase::Promoting);
     world.group.status.conditions = vec![condition("Ready"), condition("AutomaticFailoverHeld")];
     let (writes, run_id) = (world.writes, world.run().run_id);
@@ -164,7 +164,7 @@ fn other_acknowledgements_are_ignored() {
     for phase in Phase::ALL.iter().copied() {
         worlds.push((World::at_phase(phase), none.clone()));
     }
-    for (mut world, says) in worlds {
+    for (mut world, expected_text) in worlds {
         let (claim, hold) = (holder(&world.group), world.group.status.planned_failover_hold.clone());
         acknowledge(&mut world, other);
         world.tick();
@@ -174,7 +174,7 @@ fn other_acknowledgements_are_ignored() {
             1
         );
         let event = world.last_event_message(EventReason::PlannedFailoverHoldAcknowledgmentIgnored);
-        assert!(event.contains(&says), "{event}");
+        assert!(event.contains(&expected_text), "{event}");
         assert_eq!(world.group.status.planned_failover_hold, hold);
         if claim != Claim::Free {
             assert_eq!(holder(&world.group), claim);
@@ -230,7 +230,7 @@ fn world_with_marker_hold() -> World {
 /// A hold recorded only in the terminal marker rejects requests and can be acknowledged, which writes the terminal
 /// record and removes the marker. spec: PF-HLD-03, PF-HLD-04
 #[test]
-fn a_hold_on_the_marker_alone_holds() {
+fn a_hold_in_the_marker_alone_is_in_effect() {
     let world = world_with_marker_hold();
     let run_id = world.run().run_id;
     assert_eq!(holder(&world.group), Claim::Held { run_id: Some(run_id) });
@@ -257,7 +257,7 @@ fn a_hold_on_the_marker_alone_holds() {
 /// A `True` condition without a hold record is a hold that names no run, so only clearing the condition ends it, not an
 /// acknowledgement. spec: PF-HLD-03
 #[test]
-fn a_condition_alone_holds_and_cannot_be_acknowledged() {
+fn a_hold_in_the_condition_alone_cannot_be_acknowledged() {
     let mut world = World::orders();
     let mut held = condition("AutomaticFailoverHeld");
     held.status = "True".to_owned();
@@ -280,7 +280,7 @@ fn a_condition_alone_holds_and_cannot_be_acknowledged() {
 /// A hold that outlives its run's status rejects a new request and records it as a `NotStarted` run.
 /// spec: PF-HLD-02, PF-ADM-15
 #[test]
-fn a_hold_of_an_older_block_refuses_with_a_block() {
+fn a_hold_without_its_run_records_the_rejection() {
     let run_id = RunId::new(Uuid::from_u128(5));
     let mut world = World::orders();
     world.group.status.planned_failover_hold = Some(groups::hold(run_id));
@@ -294,13 +294,13 @@ fn a_hold_of_an_older_block_refuses_with_a_block() {
 #[test]
 fn reminders_are_due_every_ten_minutes() {
     let world = world_with_hold();
-    let standing = bloodraven_failover::ownership::automation_hold::active_hold(&world.group).unwrap();
+    let active = bloodraven_failover::ownership::automation_hold::active_hold(&world.group).unwrap();
     let due =
-        |seconds: i64| bloodraven_failover::ownership::automation_hold::due_reminder_count(standing, at(9 + seconds));
+        |seconds: i64| bloodraven_failover::ownership::automation_hold::due_reminder_count(active, at(9 + seconds));
     assert_eq!([0, 599, 600, 1199, 1200, 36_000].map(due), [0, 0, 1, 1, 2, 60]);
     assert_eq!(due(-100), 0, "a clock that went back");
     let Effect::Event { reason, message } =
-        bloodraven_failover::ownership::automation_hold::reminder_event(&world.group, standing)
+        bloodraven_failover::ownership::automation_hold::reminder_event(&world.group, active)
     else {
         panic!("an Event")
     };

@@ -22,7 +22,7 @@ fn samples(world: &World) -> Vec<Duration> {
 /// Once the target has exactly the fenced set, the run records a promotion intent that names the target's server.
 /// spec: PF-LAG-01, PF-PRO-01
 #[test]
-fn a_target_that_holds_the_fenced_set_is_promoted_next() {
+fn a_target_with_the_fenced_set_is_promoted_next() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let Command::AwaitCatchUp(command) = world.command() else {
         panic!("{:?}", world.command())
@@ -75,7 +75,7 @@ fn sets_are_compared_as_sets() {
 
 /// An errant transaction on the target, outside the fenced set, rolls the run back. spec: PF-LAG-02
 #[test]
-fn a_transaction_outside_the_fenced_set_turns_the_run_back() {
+fn a_transaction_outside_the_fenced_set_rolls_the_run_back() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let extra = format!("{}:1-100,{}:1", server(IAD), server(PDX));
     world.deliver(facts::caught_up_with(&extra));
@@ -88,7 +88,7 @@ fn a_transaction_outside_the_fenced_set_turns_the_run_back() {
 /// An unparsable GTID set rolls the run back immediately, with the fence recorded as the run's own so that it can be
 /// lifted. spec: PF-LAG-02 report: B04
 #[test]
-fn an_unreadable_fenced_set_turns_the_run_back_at_once() {
+fn an_unreadable_fenced_set_rolls_the_run_back_immediately() {
     let mut world = World::at_phase(Phase::Fencing);
     world.deliver(facts::fenced_with("mysqlsh"));
     assert_eq!(world.phase(), Phase::RollingBack);
@@ -104,7 +104,7 @@ fn an_unreadable_fenced_set_turns_the_run_back_at_once() {
 
 /// A target that does not catch up within the run's `maxLagWait` rolls the run back. spec: PF-LAG-01
 #[test]
-fn a_target_that_does_not_catch_up_in_time_turns_the_run_back() {
+fn a_lag_timeout_rolls_the_run_back() {
     let mut world = World::orders();
     world.annotate("pdx:maxLagWait=30s");
     world.deliver_all([facts::granted(), facts::fenced(), facts::drained()]);
@@ -116,7 +116,7 @@ fn a_target_that_does_not_catch_up_in_time_turns_the_run_back() {
 
 /// A lag report is informational and causes no write.
 #[test]
-fn lag_changes_nothing() {
+fn a_lag_report_changes_nothing() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let writes = world.writes;
     world.deliver(Fact::Lagging(bloodraven_types::fact::Lagging {
@@ -161,7 +161,7 @@ fn the_lag_wait_is_measured_once_whichever_way_it_ends() {
 
 /// The fence's warning about unreachable peers carries over to the promotion intent. spec: PF-ADM-13
 #[test]
-fn the_promotion_takes_the_fences_warnings_over() {
+fn the_promotion_inherits_the_fences_warnings() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let run = world.run_mut();
     run.fence.as_mut().unwrap().warnings = vec![Warning::UnreachablePeers];

@@ -19,7 +19,7 @@ fn world_with_legacy_run(phase: &str) -> World {
 /// A legacy run ends with the outcome and advice that the contract specifies for its phase, without a command, a claim
 /// or a recorded source. spec: PF-DUR-10, PF-OBS-01
 #[test]
-fn an_older_block_is_refused() {
+fn a_legacy_run_is_refused() {
     let advice = "check which site is writable; if none is, unfence the site with the most complete GTID set by hand (confirm no \
                   other site is writable first); re-annotate only once a site is writable";
     let fenced = format!(": {advice}");
@@ -72,7 +72,7 @@ fn an_older_block_is_refused() {
 /// The request of a deferred legacy run is kept and runs as a new one; that of any other unstarted legacy run is
 /// removed. spec: PF-DUR-10
 #[test]
-fn a_deferred_request_of_an_older_block_runs_again() {
+fn a_deferred_legacy_request_runs_again() {
     for (phase, runs) in [("Deferred", true), ("Pending", false)] {
         let mut world = world_with_legacy_run(phase);
         world.write_request(PDX);
@@ -83,16 +83,19 @@ fn a_deferred_request_of_an_older_block_runs_again() {
             assert_eq!(world.phase(), Phase::Admitting);
         }
     }
-    let mut told_first = world_with_legacy_run("Deferred");
-    told_first.annotate(PDX);
-    assert_eq!(told_first.phase(), Phase::Admitting);
-    assert_eq!(told_first.count_events(EventReason::PlannedFailoverLegacyRunRefused), 1);
+    let mut reported_first = world_with_legacy_run("Deferred");
+    reported_first.annotate(PDX);
+    assert_eq!(reported_first.phase(), Phase::Admitting);
+    assert_eq!(
+        reported_first.count_events(EventReason::PlannedFailoverLegacyRunRefused),
+        1
+    );
 }
 
 /// A finished run from any other release blocks nothing: other actors can take the claim, and a new run replaces it.
 /// spec: PF-DUR-10, PF-REQ-09
 #[test]
-fn an_ended_older_block_is_replaced() {
+fn a_finished_legacy_run_is_replaced() {
     let mut newer = world_with_legacy_run("AndThenSomething");
     newer.group.status.legacy_run.as_mut().unwrap()["result"] =
         json!({ "outcome": "Odd", "reason": "OfANewerRelease" });
@@ -110,7 +113,7 @@ fn an_ended_older_block_is_replaced() {
             site: None,
             ttl: None,
         };
-        let taken = take(&world.group, &claimant, at(0)).expect("it is in no program's way");
+        let taken = take(&world.group, &claimant, at(0)).expect("the finished run blocks no claimant");
         assert!(taken.status.legacy_run.is_some(), "and stays as it was");
         world.annotate(PDX);
         assert_eq!(

@@ -104,8 +104,8 @@ fn a_stalled_run_ends_by_its_marker() {
         assert!(check_live(&world.group, &world.run_ref(), None, at(0)).is_err());
         assert!(needs_ticks(&world.group) && is_terminal_record_pending(&world.group));
         assert_eq!(world.count_events(EventReason::PlannedFailoverStatusStalled), 1);
-        let told = |line: &&&LogLine| matches!(line, LogLine::StatusStalled { .. });
-        assert_eq!(world.log_lines().iter().filter(told).count(), 1);
+        let is_stall_line = |line: &&&LogLine| matches!(line, LogLine::StatusStalled { .. });
+        assert_eq!(world.log_lines().iter().filter(is_stall_line).count(), 1);
         let released = !matches!(phase, Phase::Admitting | Phase::Publishing);
         assert_eq!(world.release_reasons().contains(&"terminalMarker"), released, "{phase}");
         assert_eq!(world.counted_outcomes().len(), 1, "{phase}");
@@ -114,7 +114,7 @@ fn a_stalled_run_ends_by_its_marker() {
 
 /// A stalled run stays active until the full two minutes have passed. spec: PF-DUR-04
 #[test]
-fn a_stall_is_given_its_whole_time() {
+fn a_stall_does_not_time_out_early() {
     let mut world = World::at_phase(Phase::Draining);
     world.stall_for(&facts::drained(), 119);
     assert_eq!(world.group.annotation(TERMINAL), None);
@@ -150,7 +150,7 @@ fn success_needs_a_durable_failover_record() {
     fence.gtid_set = Some(large);
     world.remove_annotation(bloodraven_types::annotation::LAST_FAILOVER_WATERMARK);
     world.stall_for(&facts::published(), 200);
-    assert_eq!(world.group.annotation(TERMINAL), None, "no marker can stand for it");
+    assert_eq!(world.group.annotation(TERMINAL), None, "no marker can represent it");
     assert!(world.log_lines().contains(&&LogLine::FailoverRecordNotDurable));
     assert!(live_run(&world.group).is_some());
 }
@@ -162,7 +162,7 @@ fn a_fence_that_was_never_sent_is_rolled_back() {
         let mut world = World::at_phase(Phase::Fencing);
         let fact = Fact::FenceFailed(StepFailed {
             reason: Reason::SourceLost,
-            detail: "as told".to_owned(),
+            detail: "injected".to_owned(),
             sent,
         });
         world.stall_for(&fact, 121);
@@ -208,14 +208,14 @@ fn the_record_follows_the_marker() {
         }
         let mut world = stalled_world(phase);
         world.set_annotation(STATUS_FENCE, "17");
-        let (told, ended_at) = (world.effects.len(), world.now);
+        let (is_stall_line, ended_at) = (world.effects.len(), world.now);
         let outcome = marker(&world)["outcome"].as_str().unwrap().to_owned();
         world.advance_clock(300);
         world.tick();
         assert_eq!(world.ending().0.to_string(), outcome, "{phase}");
         assert!(world.warnings().contains(&Warning::StatusStalled), "{phase}");
         assert!(world.run().result.as_ref().unwrap().completion_time <= at(ended_at));
-        assert_eq!(world.effects.len(), told, "{phase}: {:?}", world.effects);
+        assert_eq!(world.effects.len(), is_stall_line, "{phase}: {:?}", world.effects);
         for key in [TERMINAL, ENDED, STALL_SINCE, CONFIRMED, STATUS_FENCE] {
             assert_eq!(world.group.annotation(key), None, "{phase}: {key}");
         }
@@ -245,10 +245,10 @@ fn a_marked_success_records_its_failover() {
     assert_eq!(world.run().promotion.as_ref().unwrap().confirmation_time, Some(at(9)));
 }
 
-/// Removing the marker by hand does not revive the run: no command is valid, no fact is accepted, and the same record
+/// Removing the marker manually does not revive the run: no command is valid, no fact is accepted, and the same record
 /// is written. spec: PF-DUR-07
 #[test]
-fn a_marker_removed_by_hand_changes_nothing() {
+fn a_manually_removed_marker_changes_nothing() {
     for phase in [
         Phase::Fencing,
         Phase::WaitingForLag,
@@ -276,7 +276,7 @@ fn a_marker_removed_by_hand_changes_nothing() {
 
 /// A value that is not a version 1 marker ends no run, and is overwritten when a run has to end. spec: PF-DUR-06
 #[test]
-fn a_marker_of_another_form_proves_nothing() {
+fn a_marker_in_another_format_is_ignored() {
     let mut world = World::at_phase(Phase::Draining);
     let run_id = world.run().run_id;
     let good =
@@ -302,7 +302,7 @@ fn a_marker_of_another_form_proves_nothing() {
 /// Another run's hold marker is evidence and is never replaced, so the stalled run keeps its claim and logs why; a
 /// marker with any other outcome is replaced. spec: PF-DUR-06
 #[test]
-fn anothers_hold_marker_is_never_replaced() {
+fn another_runs_hold_marker_is_never_replaced() {
     let other = RunId::new(Uuid::from_u128(5));
     let of_another = |outcome: &str| {
         let mut world = World::at_phase(Phase::Draining);
@@ -325,7 +325,7 @@ fn anothers_hold_marker_is_never_replaced() {
 
 /// The marked run's record is written before a new request replaces it. spec: PF-DUR-06, PF-DUR-07
 #[test]
-fn a_request_lets_the_record_land_first() {
+fn the_marked_run_is_recorded_before_a_new_request() {
     let mut world = stalled_world(Phase::Promoting);
     let ended = world.run().run_id;
     world.write_request(PDX);
@@ -345,7 +345,7 @@ fn a_request_lets_the_record_land_first() {
 
 /// A request that stalls before taking the claim is removed when the run ends. spec: PF-DUR-04, PF-REQ-10
 #[test]
-fn a_stalled_request_goes() {
+fn a_stalled_request_is_removed() {
     let mut world = World::orders();
     world.group.status.active_site = None;
     world.annotate(PDX);

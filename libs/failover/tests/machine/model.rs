@@ -29,7 +29,7 @@ struct State {
     now: i64,
     source_fenced: bool,
     target_open: bool,
-    told: BTreeMap<String, (RunRef, Fact)>,
+    pending_facts: BTreeMap<String, (RunRef, Fact)>,
 }
 
 /// An actor's step: the new state of the source's fence, the new write state of the target, and the reported fact.
@@ -128,10 +128,10 @@ fn possible_steps(state: &State, command: &Command) -> Vec<ActorStep> {
 
 impl State {
     fn key(&self) -> String {
-        let told: Vec<&String> = self.told.keys().collect();
+        let pending_facts: Vec<&String> = self.pending_facts.keys().collect();
         let status = serde_json::to_string(&self.group.status).unwrap();
         format!(
-            "{status} {:?} {} {} {} {} {told:?}",
+            "{status} {:?} {} {} {} {} {pending_facts:?}",
             self.group.annotations,
             self.group.spec.sites.len(),
             self.now,
@@ -144,7 +144,7 @@ impl State {
     /// again.
     fn without_stale_facts(mut self) -> Self {
         let (group, now) = (self.group.clone(), at(self.now));
-        self.told.retain(|_, (about, fact)| {
+        self.pending_facts.retain(|_, (about, fact)| {
             step(&group, Input::from_fact(about.run_id, fact.clone()).unwrap(), now).is_ok()
         });
         self
@@ -153,7 +153,7 @@ impl State {
     /// All possible next states.
     fn successors(&self) -> Vec<Self> {
         let mut next: Vec<Self> = self.after_actor_steps().into_iter().map(|(state, _)| state).collect();
-        for (about, fact) in self.told.values() {
+        for (about, fact) in self.pending_facts.values() {
             let record = RunRef::of(&self.group);
             let belongs = record.is_some_and(|record| record.epoch == about.epoch && about.revision <= record.revision);
             if belongs {
@@ -197,7 +197,7 @@ impl State {
                 state.target_open = target_open.unwrap_or(self.target_open);
                 if let Some(fact) = tells.clone() {
                     let name = format!("{} {} {fact:?}", about.revision, fact.name());
-                    state.told.insert(name, (about.clone(), fact));
+                    state.pending_facts.insert(name, (about.clone(), fact));
                 }
                 next.push((state, tells));
             }
@@ -232,16 +232,16 @@ impl State {
                 assert_eq!(Some(&command.gtid_set), fence.unwrap().gtid_set.as_ref());
             }
             if let Command::Unfence(_) = &command {
-                let looked_at = run.rollback.as_ref().unwrap().target.is_some();
+                let checked = run.rollback.as_ref().unwrap().target.is_some();
                 assert!(
-                    run.promotion.is_none() || looked_at,
+                    run.promotion.is_none() || checked,
                     "the source before the target: {run:?}"
                 );
             }
         }
         assert!(
             self.source_fenced || !self.target_open,
-            "both sites take writes: {run:?}"
+            "both sites accept writes: {run:?}"
         );
         assert!(self.group.epoch().get() <= 1);
         if let Some(result) = &run.result {
@@ -287,7 +287,7 @@ fn search(cache: Option<OnSyncTimeout>) -> (usize, BTreeSet<Outcome>, BTreeSet<P
         now: 0,
         source_fenced: false,
         target_open: false,
-        told: BTreeMap::new(),
+        pending_facts: BTreeMap::new(),
     };
     let mut seen = BTreeSet::from([first.key()]);
     let mut open = VecDeque::from([first]);
@@ -319,7 +319,7 @@ fn the_old_writer_has_stopped_before_the_new_one_starts() {
 
 /// The same invariants hold with a cache, under either policy. spec: PF-DFY-08 report: B22
 #[test]
-fn a_cache_changes_nothing_about_it() {
+fn the_invariants_hold_with_a_cache() {
     for policy in [Proceed, Fail] {
         let (states, outcomes, phases) = search(Some(policy));
         assert!(states > 2000, "{states}");

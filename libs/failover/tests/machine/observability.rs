@@ -90,7 +90,7 @@ fn example(run_id: &str) -> Value {
 
 /// A successful run emits its Events in order, and none is a warning. spec: PF-OBS-04
 #[test]
-fn the_events_of_a_run_that_goes_well() {
+fn a_successful_run_emits_its_events_in_order() {
     let world = World::at_phase(Phase::Succeeded);
     let reasons: Vec<EventReason> = world.events().into_iter().map(|(reason, _)| reason).collect();
     assert_eq!(
@@ -138,7 +138,7 @@ fn each_event_has_its_documented_type() {
 
 /// Each outcome emits its Events and is counted and timed once. spec: PF-OBS-03, PF-OBS-04
 #[test]
-fn every_end_is_reported_and_counted_once() {
+fn every_outcome_is_reported_and_counted_once() {
     use EventReason::{
         PlannedFailoverFailed, PlannedFailoverManualRecoveryRequired, PlannedFailoverPromotionConfirmationFailed,
         PlannedFailoverRejected, PlannedFailoverSucceeded,
@@ -174,18 +174,18 @@ fn every_end_is_reported_and_counted_once() {
             &[PlannedFailoverManualRecoveryRequired],
         ),
     ];
-    for (phase, told, outcome, events) in ways {
+    for (phase, input, outcome, events) in ways {
         let mut world = World::at_phase(phase);
-        told.into_iter().for_each(|fact| world.deliver(fact));
+        input.into_iter().for_each(|fact| world.deliver(fact));
         assert_eq!(world.ending().0, outcome);
-        let said: Vec<EventReason> = world.events().into_iter().map(|(reason, _)| reason).collect();
-        assert!(said.ends_with(events), "{outcome}: {said:?}");
+        let emitted: Vec<EventReason> = world.events().into_iter().map(|(reason, _)| reason).collect();
+        assert!(emitted.ends_with(events), "{outcome}: {emitted:?}");
         assert_eq!(world.counted_outcomes(), [(PDX, outcome)]);
         let timed = |effect: &Effect| matches!(effect, Effect::Ended { duration: Some(_), .. });
         assert!(world.effects.iter().any(timed), "{outcome}");
         if let Some(reason) = world.ending().1 {
-            let said = world.events().last().unwrap().1.to_owned();
-            assert!(said.contains(&format!("{outcome} ({reason})")), "{said}");
+            let emitted = world.events().last().unwrap().1.to_owned();
+            assert!(emitted.contains(&format!("{outcome} ({reason})")), "{emitted}");
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::kit::{IAD, PDX, World, at, facts, server};
 /// The outage runs from the proven fence to the confirmed promotion or the end of a successful rollback; a run that
 /// never fenced, or ended without a known writer, reports none. spec: X-OBS-01
 #[test]
-fn the_outage_is_between_two_proofs() {
+fn the_outage_starts_at_the_proven_fence() {
     let mut run = World::at_phase(Phase::Succeeded).run().clone();
     let fence = run.fence.as_mut().unwrap();
     (fence.intent_time, fence.apply_time) = (at(10), Some(at(13)));
@@ -45,7 +45,7 @@ fn the_outage_is_between_two_proofs() {
 /// An emergency failover's outage runs from the loss report to the promotion; without a promotion, none is reported.
 /// spec: X-OBS-01
 #[test]
-fn an_emergencys_outage_begins_with_the_loss() {
+fn an_emergency_failovers_outage_starts_at_the_loss() {
     let run = |outcome: &str| -> EmergencyFailover {
         serde_json::from_value(serde_json::json!({
             "runID": uuid::Uuid::from_u128(9), "revision": 9, "epoch": 2, "phase": "Ended", "cause": "PrimaryUnreachable",

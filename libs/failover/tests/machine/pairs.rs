@@ -220,7 +220,7 @@ fn other_endings() -> Vec<World> {
 /// The causes here produce every documented pair and no other. `cargo xtask reference` checks that a controller really
 /// reports each fact used here. spec: PF-OBS-01
 #[test]
-fn every_pair_of_the_tables_is_made() {
+fn every_documented_outcome_and_reason_is_produced() {
     let wanted: BTreeSet<(Outcome, Reason)> = pairs().collect();
     let worlds = [not_started(), rolled_back_runs(), other_endings()];
     let made: BTreeSet<(Outcome, Reason)> = worlds

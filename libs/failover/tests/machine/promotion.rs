@@ -15,7 +15,7 @@ use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, server, site};
 /// The final steps happen in order (record, publish, release the claim, `Publishing`, `Succeeded`), and once the
 /// promotion is recorded it is never commanded again. spec: PF-PUB-01, PF-CLM-06, PF-PRO-06
 #[test]
-fn the_tail_goes_in_its_order() {
+fn the_final_steps_run_in_order() {
     let mut world = World::at_phase(Phase::Promoting);
     let run_id = world.run().run_id;
     let follows = world.apply_first_write(world.input_of(facts::promoted_at(9))).unwrap();
@@ -83,7 +83,7 @@ fn the_tail_goes_in_its_order() {
 /// A failed DNS update is recorded with its error as a warning on a successful run; a group without DNS gets no DNS
 /// status. spec: PF-PUB-01, PF-PUB-02, PF-OBS-04
 #[test]
-fn dns_that_does_not_follow_is_a_warning() {
+fn a_failed_dns_update_is_a_warning() {
     let mut world = World::at_phase(Phase::Promoting);
     world.deliver(facts::promoted());
     world.deliver(facts::published_dns(Some(StepState::Failed)));
@@ -104,7 +104,7 @@ fn dns_that_does_not_follow_is_a_warning() {
 /// Role labels that could not be updated are reported in the final record and Event, because clients may still be
 /// routed to the source. spec: PF-PUB-01, PF-PUB-02
 #[test]
-fn labels_that_are_left_are_named_at_the_end() {
+fn failed_label_updates_are_reported_at_the_end() {
     let mut world = World::at_phase(Phase::Promoting);
     world.deliver(facts::promoted());
     world.deliver(facts::published_with_change(|published| {
@@ -196,10 +196,10 @@ fn after_a_possible_write_nothing_is_guessed() {
         (AuthorityChanged, ManualRecoveryRequired, AuthorityChanged),
     ];
     for reached in [MayBeWritable, Writable] {
-        for (told, outcome, reason) in pairs {
+        for (fact, outcome, reason) in pairs {
             let mut world = World::at_phase(Phase::Promoting);
-            world.deliver(facts::promotion_failed(told, reached));
-            assert_eq!(world.ending(), (outcome, Some(reason)), "{told}");
+            world.deliver(facts::promotion_failed(fact, reached));
+            assert_eq!(world.ending(), (outcome, Some(reason)), "{fact}");
             assert_eq!(
                 world.group.status.planned_failover_hold.is_some(),
                 outcome == ManualRecoveryRequired
@@ -212,7 +212,7 @@ fn after_a_possible_write_nothing_is_guessed() {
 
 /// A promotion reported by a server other than the intended one requires manual recovery. spec: PF-PRO-09
 #[test]
-fn a_promotion_of_another_server_is_held() {
+fn a_promotion_of_another_server_causes_a_hold() {
     let mut world = World::at_phase(Phase::Promoting);
     world.deliver(facts::promoted_with_change(|promotion| {
         promotion.target_server_uuid = server("other")
@@ -252,7 +252,7 @@ fn a_recorded_promotion_is_final() {
 /// With all publishers down, the claim is released 45 s after the confirmation, with a DNS warning, so that it cannot
 /// block a failover from the new primary. spec: X-NOW-01, PF-PUB-02
 #[test]
-fn a_publication_that_never_comes_keeps_no_claim() {
+fn the_claim_is_released_if_publication_times_out() {
     let mut world = World::at_phase(Phase::Promoting);
     let hostname = "orders.example.org".to_owned();
     world.group.spec.dns = Some(DnsSpec {
@@ -273,7 +273,7 @@ fn a_publication_that_never_comes_keeps_no_claim() {
 /// A run that released its claim but lost the following status write still succeeds without a publisher.
 /// spec: PF-DUR-05
 #[test]
-fn a_promotion_that_gave_its_claim_back_ends_without_a_publisher() {
+fn a_run_that_released_its_claim_ends_without_a_publisher() {
     let mut world = World::at_phase(Phase::Promoting);
     world.apply_first_write(world.input_of(facts::promoted())).unwrap();
     world.apply_first_write(world.input_of(facts::published())).unwrap();
@@ -294,7 +294,7 @@ fn an_unrecorded_promotion_is_not_published() {
 
 /// The hold lists the ambiguous sites that the failing step reported. spec: PF-HLD-01
 #[test]
-fn the_hold_lists_what_the_failing_step_classified() {
+fn the_hold_lists_the_ambiguous_sites() {
     let mut world = World::at_phase(Phase::Promoting);
     world.deliver(Fact::PromotionFailed(PromotionFailed {
         reason: Reason::ForeignWritable,

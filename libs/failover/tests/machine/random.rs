@@ -21,7 +21,7 @@ use crate::pairs;
 /// them more likely.
 fn possible_facts(phase: Phase) -> Vec<Fact> {
     use Reason::{AuthorityChanged, FenceFailed, LagTimeout, SourceLost, SourceUnfenced, TargetLost};
-    let (goes_on, others) = match phase {
+    let (continues, others) = match phase {
         Phase::Admitting => {
             let waiting =
                 [WaitReason::PeerUnreadable, WaitReason::TargetNotReady].map(|reason| facts::waiting(reason, "fra"));
@@ -67,7 +67,7 @@ fn possible_facts(phase: Phase) -> Vec<Fact> {
             return [failed.to_vec(), vec![facts::restored()], vec![facts::unfenced(); 3]].concat();
         }
     };
-    [vec![goes_on; 8], others].concat()
+    [vec![continues; 8], others].concat()
 }
 
 const UNFENCE_OBSTACLES: [UnfenceObstacle; 7] = [
@@ -81,9 +81,9 @@ const UNFENCE_OBSTACLES: [UnfenceObstacle; 7] = [
 ];
 
 fn promotions() -> Vec<Fact> {
-    let mut words = vec![facts::promoted(); 8];
-    words.extend(vec![facts::published(); 8]);
-    words.extend([
+    let mut repeated_facts = vec![facts::promoted(); 8];
+    repeated_facts.extend(vec![facts::published(); 8]);
+    repeated_facts.extend([
         facts::published_dns(Some(StepState::Failed)),
         facts::promotion_failed(Reason::PromotionAborted, NothingWritten),
         facts::promotion_failed(Reason::PromotionUnconfirmed, MayBeWritable),
@@ -91,10 +91,10 @@ fn promotions() -> Vec<Fact> {
     ]);
     for reason in pairs::reasons_for(Outcome::RolledBack) {
         for reached in [NothingWritten, NothingWritten, MayBeWritable, Writable] {
-            words.push(facts::promotion_failed(reason, reached));
+            repeated_facts.push(facts::promotion_failed(reason, reached));
         }
     }
-    words
+    repeated_facts
 }
 
 /// The number of distinct choices for a step. Each encodes an action and its variant.
@@ -106,8 +106,8 @@ fn take_random_step(world: &mut World, choice: usize) {
     let phase = world.group.run().map(|run| run.phase);
     match what {
         0..=23 => {
-            let words = possible_facts(phase.unwrap_or(Phase::Deferred));
-            let input = world.input_of(words[how % words.len()].clone());
+            let repeated_facts = possible_facts(phase.unwrap_or(Phase::Deferred));
+            let input = world.input_of(repeated_facts[how % repeated_facts.len()].clone());
             let _placed = world.input(input);
         }
         24 => {
@@ -235,7 +235,7 @@ proptest! {
     /// replaces a finished run, and every ending is reported and documented.
     /// spec: PF-DUR-01, PF-CLM-01, PF-OBS-01 report: B37
     #[test]
-    fn any_walk_keeps_the_rules(begins in 0_usize..6, choices in prop::collection::vec(0_usize..CHOICES, 1..200)) {
+    fn random_walks_keep_the_invariants(begins in 0_usize..6, choices in prop::collection::vec(0_usize..CHOICES, 1..200)) {
         let mut world = initial_world(begins);
         let mut ended = BTreeSet::new();
         for choice in choices {
@@ -243,7 +243,7 @@ proptest! {
             assert_invariants(&world);
             ended.extend(world.group.run().filter(|run| run.result.is_some()).map(|run| run.run_id));
         }
-        let told = |effect: &&Effect| matches!(effect, Effect::Ended { duration: Some(_), .. });
-        prop_assert!(world.effects.iter().filter(told).count() >= ended.len());
+        let is_timed_end = |effect: &&Effect| matches!(effect, Effect::Ended { duration: Some(_), .. });
+        prop_assert!(world.effects.iter().filter(is_timed_end).count() >= ended.len());
     }
 }

@@ -12,7 +12,7 @@ use bloodraven_types::{
     SiteRole, SiteState, StepState, WriteLease,
 };
 
-use crate::kit::{AMS, FRA, IAD, PDX, World, at, dice::TestRng, facts, groups, gtids, server, servers, site};
+use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, rng::TestRng, server, servers, site};
 
 fn lease_of(name: &str, state: LeaseState) -> WriteLease {
     WriteLease {
@@ -46,7 +46,7 @@ fn iad() -> IdentifiedPrimary {
 /// the replicas' source; otherwise no site is named, and a non-promotable site never is.
 /// spec: PF-HEA-01, PF-HEA-02, PF-HEA-03
 #[test]
-fn the_most_specific_naming_counts() {
+fn the_most_specific_evidence_identifies_the_primary() {
     let group = groups::orders();
     assert_eq!(identify_primary(&group, None), None, "a start-up is for a human");
     for state in [LeaseState::Held, LeaseState::Revoked, LeaseState::Released] {
@@ -65,17 +65,17 @@ fn the_most_specific_naming_counts() {
 
     // A sidecar that never reached the API server created no lease, so the replicas' source identifies the primary.
     let mut followed = group.clone();
-    let followers = followed.status.sites.iter_mut().filter(|status| status.name != IAD);
-    followers.for_each(|status| status.source_host = Some("iad:3306".to_owned()));
+    let replicas = followed.status.sites.iter_mut().filter(|status| status.name != IAD);
+    replicas.for_each(|status| status.source_host = Some("iad:3306".to_owned()));
     assert_eq!(
         identify_primary(&followed, None),
         None,
         "without a lease an administrator has fenced it"
     );
     followed.spec.write_lease.enabled = true;
-    let by_followers = identify_primary(&followed, None).unwrap();
+    let by_replicas = identify_primary(&followed, None).unwrap();
     assert_eq!(
-        (by_followers.site, by_followers.evidence),
+        (by_replicas.site, by_replicas.evidence),
         (site(IAD), PrimaryEvidence::Replicas)
     );
 
@@ -94,11 +94,7 @@ fn the_most_specific_naming_counts() {
     );
     assert_eq!(other.gtid_set, Some(facts::fenced_set()));
     let same = identify_primary(&failed_over, Some(&lease_of(IAD, LeaseState::Released))).unwrap();
-    assert_eq!(
-        same.server_uuid,
-        Some(server(IAD)),
-        "the lease tells which server it was"
-    );
+    assert_eq!(same.server_uuid, Some(server(IAD)), "the lease identifies the server");
 
     let fenced = World::left_fenced(UnfenceObstacle::StatementsFailed).group;
     let run_id = fenced.run().unwrap().run_id;
@@ -130,7 +126,7 @@ fn an_unattributable_fence_is_lifted_by_no_controller() {
     assert_eq!(
         identify_primary(&group, Some(&lease)),
         None,
-        "a failover from before it says nothing"
+        "an earlier failover is irrelevant"
     );
     groups::record_failover(&mut group, IAD, 50_000);
     assert_eq!(
@@ -143,7 +139,7 @@ fn an_unattributable_fence_is_lifted_by_no_controller() {
 /// after a later request replaces the run's status. The protection ends once a site has been seen writable for a while,
 /// so that Bloodraven's own later fences are lifted again. spec: PF-HEA-01, PF-DUR-10
 #[test]
-fn what_is_left_to_people_outlives_its_block() {
+fn a_protected_fence_outlives_its_run_record() {
     let lease = lease_of(IAD, LeaseState::Released);
     let mut legacy = World::orders();
     legacy.group.status.legacy_run = Some(serde_json::json!({ "phase": "Draining", "targetSite": PDX }));
@@ -178,7 +174,7 @@ fn what_is_left_to_people_outlives_its_block() {
 /// The named server is made writable if every site responds read-only and the server lacks nothing; any single problem
 /// prevents that and is reported. spec: PF-HEA-02
 #[test]
-fn one_thing_amiss_keeps_it_shut() {
+fn any_failed_precondition_prevents_the_reassert() {
     let group = groups::orders();
     assert_eq!(
         check_preconditions(&group, &iad(), &all_sites_read_only()),
@@ -186,9 +182,9 @@ fn one_thing_amiss_keeps_it_shut() {
     );
 
     for name in [IAD, PDX, FRA, AMS] {
-        let mut silent = all_sites_read_only();
-        servers::make_unreachable(&mut silent, name);
-        let refused = check_preconditions(&group, &iad(), &silent).unwrap_err();
+        let mut unresponsive = all_sites_read_only();
+        servers::make_unreachable(&mut unresponsive, name);
+        let refused = check_preconditions(&group, &iad(), &unresponsive).unwrap_err();
         assert!(
             matches!(refused, ReassertObstacle::Unreachable { site: of, .. } if of == site(name)),
             "{name}"
@@ -205,26 +201,22 @@ fn one_thing_amiss_keeps_it_shut() {
 
         let mut writable = all_sites_read_only();
         servers::observation_mut(&mut writable, name).super_read_only = false;
-        let judged = check_preconditions(&group, &iad(), &writable);
+        let verdict = check_preconditions(&group, &iad(), &writable);
         let expected = if name == IAD {
-            // Only administrators can write to the named server, so it still needs to be opened to applications.
+            // Only administrators can write to the named server, so it still needs to accept application writes.
             Ok(server(IAD))
         } else {
             Err(ReassertObstacle::Writable { site: site(name) })
         };
-        assert_eq!(judged, expected, "read_only alone is no fence (report B21)");
+        assert_eq!(verdict, expected, "read_only alone is no fence (report B21)");
     }
 
     for (name, opened) in [(IAD, true), (PDX, false)] {
-        let mut shut_out = all_sites_read_only();
-        let answer = servers::observation_mut(&mut shut_out, name);
+        let mut offline = all_sites_read_only();
+        let answer = servers::observation_mut(&mut offline, name);
         (answer.read_only, answer.super_read_only, answer.offline_mode) = (false, false, true);
-        let judged = check_preconditions(&group, &iad(), &shut_out);
-        assert_eq!(
-            judged.is_ok(),
-            opened,
-            "applications are shut out of {name}: {judged:?}"
-        );
+        let verdict = check_preconditions(&group, &iad(), &offline);
+        assert_eq!(verdict.is_ok(), opened, "{name} is in offline mode: {verdict:?}");
     }
 
     let mut replaced = all_sites_read_only();
@@ -256,7 +248,7 @@ fn one_thing_amiss_keeps_it_shut() {
 /// The named server must have the recorded set and every transaction that another site executed or received; missing
 /// transactions are listed exactly, and an unparsable set proves nothing. spec: PF-HEA-02
 #[test]
-fn it_must_lack_nothing() {
+fn the_server_must_have_every_transaction() {
     let group = groups::orders();
     let more = gtids(IAD, "1-103");
     for name in [PDX, FRA, AMS] {
@@ -302,21 +294,21 @@ fn it_must_lack_nothing() {
 /// For any responses, a server is approved only if all sites responded read-only, it is the named server, and its set
 /// contains every other set. spec: PF-HEA-02
 #[test]
-fn no_answers_open_it_wrongly() {
+fn random_responses_never_approve_an_unsafe_reassert() {
     let group = groups::orders();
     let mut opened = 0;
     for seed in 0..20_000 {
-        let mut dice = TestRng::from_seed(seed);
+        let mut rng = TestRng::from_seed(seed);
         let mut answers = ProbeResults::new();
         for spec in &group.spec.sites {
-            let answer = if dice.one_in(12) {
+            let answer = if rng.one_in(12) {
                 Err(ProbeError::Failed("no answer".to_owned()))
             } else {
                 let mut answer = servers::detached(spec.name.as_str());
-                answer.super_read_only = !dice.one_in(12);
-                answer.read_only = answer.super_read_only || dice.one_in(2);
-                answer.gtid_executed = format!("{}:1-{}", server(IAD), 98 + dice.next_below(4));
-                if dice.one_in(12) {
+                answer.super_read_only = !rng.one_in(12);
+                answer.read_only = answer.super_read_only || rng.one_in(2);
+                answer.gtid_executed = format!("{}:1-{}", server(IAD), 98 + rng.next_below(4));
+                if rng.one_in(12) {
                     answer.server_uuid = server("elsewhere");
                 }
                 Ok(answer)
@@ -347,13 +339,13 @@ fn no_answers_open_it_wrongly() {
             "seed {seed}"
         );
     }
-    assert!(opened > 500, "only {opened} of the worlds could be helped");
+    assert!(opened > 500, "only {opened} of the cases allowed a re-assert");
 }
 
 /// The next re-assert may start ten seconds after the previous intent, whatever its result; the failover cooldown does
 /// not apply, because no role moves. spec: PF-HEA-02, X-NOW-01
 #[test]
-fn no_cooldown_keeps_a_group_without_its_writer() {
+fn the_cooldown_does_not_delay_a_reassert() {
     let mut group = groups::orders();
     assert_eq!(earliest_retry_time(&group, at(10)), None);
     for state in [StepState::Intended, StepState::Applied] {

@@ -29,9 +29,9 @@ fn decide(group: &Group, value: &str) -> RequestDecision {
     evaluate_request(group, &RecloneRequest::parse(value).unwrap(), OWNER)
 }
 
-fn assert_refused(group: &Group, value: &str, says: &str) {
+fn assert_refused(group: &Group, value: &str, expected_text: &str) {
     match decide(group, value) {
-        RequestDecision::Refuse(why) => assert!(why.contains(says), "{value}: {why}"),
+        RequestDecision::Refuse(why) => assert!(why.contains(expected_text), "{value}: {why}"),
         other @ (RequestDecision::Begin | RequestDecision::InProgress | RequestDecision::Wait(_)) => {
             panic!("{value}: {other:?}")
         }
@@ -79,7 +79,7 @@ fn only_confirmed_data_is_discarded() {
 
 /// A reclone is refused during another actor's work or another site's reclone, and waits for a brief repair.
 #[test]
-fn no_other_controllers_work_is_disturbed() {
+fn a_reclone_does_not_interrupt_another_actor() {
     let mut group = diverged_group();
     group.status.claim = Some(groups::other_claim(ClaimKind::Restore));
     assert_refused(&group, "fra:confirm=orders", "held for Restore by another-program");
@@ -110,7 +110,7 @@ fn replicas_are_preferred_as_donors() {
 
 /// Transactions that the site only received are discarded too, so they are part of the set to confirm. spec: X-LAST-01
 #[test]
-fn what_was_only_received_is_named_too() {
+fn received_transactions_must_be_confirmed_too() {
     let mut answers = servers::healthy();
     let more = gtids(IAD, "1-105");
     let answer = servers::observation_mut(&mut answers, PDX);
@@ -147,7 +147,7 @@ fn a_gtid_set_alone_does_not_prove_a_clone() {
 /// A site that has given up its data is neither a candidate nor a reason to wait in an emergency failover, whatever set
 /// it shows, and is not attached as a replica before it has data. A planned failover waits for the clone to finish.
 #[test]
-fn a_site_without_data_is_taken_for_none() {
+fn a_site_without_data_is_not_a_candidate() {
     let group = group_with_reclone(ReclonePhase::Cloning);
     let whole = gtids(IAD, "1-5").parse().unwrap();
     let given_up = format!("{}:1-5,{GIVEN_UP}:1", server(IAD)).parse().unwrap();
@@ -159,8 +159,8 @@ fn a_site_without_data_is_taken_for_none() {
     assert_eq!(replication_obstacle(&group, &site(FRA)), None);
 
     let surveyed = servers::surveyed(PDX, &gtids(IAD, "1-900"), "");
-    let weighed = choose_target(&group, &Surveyed { sites: vec![surveyed] }, true, Some(&site(PDX)));
-    assert_eq!(weighed.candidates[0].reason, Some(Unpromotable::Recloning));
+    let selection = choose_target(&group, &Surveyed { sites: vec![surveyed] }, true, Some(&site(PDX)));
+    assert_eq!(selection.candidates[0].reason, Some(Unpromotable::Recloning));
 
     let mut planned = group_with_reclone(ReclonePhase::Cloning);
     groups::status_of(&mut planned, PDX).divergent_gtid = None;

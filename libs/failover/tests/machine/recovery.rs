@@ -9,9 +9,9 @@ use bloodraven_types::{EmergencyFailover, EventReason, Group};
 
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
 
-/// A group in which an emergency failover replaced `iad` with `pdx`, heard from the ackers in `heard`, and left
+/// A group in which an emergency failover replaced `iad` with `pdx`, heard from the ackers in `responding`, and left
 /// `left_behind` behind.
-fn group_after_emergency(heard: &[&str], left_behind: &str) -> Group {
+fn group_after_emergency(responding: &[&str], left_behind: &str) -> Group {
     let mut group = groups::orders();
     let text = serde_json::json!({
         "runID": uuid::Uuid::from_u128(9), "revision": 9, "epoch": 2, "phase": "Ended", "cause": "PrimaryUnreachable",
@@ -24,8 +24,8 @@ fn group_after_emergency(heard: &[&str], left_behind: &str) -> Group {
         "result": { "outcome": "Promoted", "completionTime": at(9) },
     });
     let mut run: EmergencyFailover = serde_json::from_value(text).unwrap();
-    run.ackers_heard = (!heard.is_empty()).then(|| AckersHeard {
-        heard: heard.iter().map(|name| site(name)).collect(),
+    run.ackers_heard = (!responding.is_empty()).then(|| AckersHeard {
+        heard: responding.iter().map(|name| site(name)).collect(),
         ackers: 2,
         wait_count: 1,
     });
@@ -130,7 +130,7 @@ fn the_state_follows_from_the_convergence() {
 /// Each divergent set and each completed recovery is reported once, and a state already in the object is not reported
 /// again. spec: PF-TOP-03
 #[test]
-fn a_return_is_reported_once() {
+fn a_recovery_is_reported_once() {
     let diverged = |text: &str| SiteStatus {
         name: IAD.to_owned(),
         recovery_state: Some(RecoveryState::RecoveryBlocked),
@@ -149,29 +149,32 @@ fn a_return_is_reported_once() {
         source_convergence_state: Some(ConvergenceState::Converged),
         ..SiteStatus::default()
     };
-    let say = |before: Option<&SiteStatus>, now: &SiteStatus| recovery_event(before, now, &site(PDX));
+    let event_for = |before: Option<&SiteStatus>, now: &SiteStatus| recovery_event(before, now, &site(PDX));
     for before in [None, Some(&in_progress), Some(&converged), Some(&diverged("a:1-2"))] {
-        let (reason, message) = say(before, &diverged("a:1-3")).unwrap();
+        let (reason, message) = event_for(before, &diverged("a:1-3")).unwrap();
         assert_eq!(reason, EventReason::DataLossDetected);
         assert!(
             message.contains("3 transactions") && message.contains("never-acknowledged): a:1-3"),
             "{message}"
         );
     }
-    assert_eq!(say(Some(&diverged("a:1-3")), &diverged("a:1-3")), None);
+    assert_eq!(event_for(Some(&diverged("a:1-3")), &diverged("a:1-3")), None);
     for before in [&in_progress, &diverged("a:1-3")] {
-        assert_eq!(say(Some(before), &converged).unwrap().0, EventReason::RecoveryComplete);
+        assert_eq!(
+            event_for(Some(before), &converged).unwrap().0,
+            EventReason::RecoveryComplete
+        );
     }
-    assert_eq!(say(Some(&converged), &converged), None);
-    assert_eq!(say(None, &converged), None);
-    assert_eq!(say(Some(&converged), &in_progress), None);
+    assert_eq!(event_for(Some(&converged), &converged), None);
+    assert_eq!(event_for(None, &converged), None);
+    assert_eq!(event_for(Some(&converged), &in_progress), None);
     let unseen = SiteStatus {
         name: IAD.to_owned(),
         ..SiteStatus::default()
     };
     assert_eq!(
-        say(Some(&in_progress), &unseen),
+        event_for(Some(&in_progress), &unseen),
         None,
-        "a site that was not looked at is not back"
+        "a site that was not probed has not recovered"
     );
 }

@@ -17,9 +17,9 @@ use crate::kit::{AMS, FRA, IAD, PDX, World, at, groups, server, site};
 const OWNER: &str = "topology-manager 1";
 const LONG_DURATION: Duration = Duration::from_secs(60);
 
-fn decide_at(group: &Group, sight: &PrimaryState, lasting: Duration, now: Timestamp) -> RepairDecision {
+fn decide_at(group: &Group, state: &PrimaryState, lasting: Duration, now: Timestamp) -> RepairDecision {
     let seen = ObservedState {
-        primary_state: sight,
+        primary_state: state,
         duration: lasting,
         lease: None,
         owner: OWNER,
@@ -27,8 +27,8 @@ fn decide_at(group: &Group, sight: &PrimaryState, lasting: Duration, now: Timest
     choose_repair(group, &seen, now)
 }
 
-fn decide(group: &Group, sight: &PrimaryState) -> RepairDecision {
-    decide_at(group, sight, LONG_DURATION, at(1000))
+fn decide(group: &Group, state: &PrimaryState) -> RepairDecision {
+    decide_at(group, state, LONG_DURATION, at(1000))
 }
 
 fn split_brain() -> PrimaryState {
@@ -73,7 +73,7 @@ fn claimed_groups() -> Vec<Group> {
 fn the_history_names_the_writer_to_keep() {
     let mut group = groups::orders();
     let RepairDecision::UndecidedSplit(sites) = decide(&group, &split_brain()) else {
-        panic!("nothing tells")
+        panic!("no evidence")
     };
     assert_eq!(sites, [site(IAD), site(PDX)]);
     let (reason, message) = decide(&group, &split_brain()).to_event().unwrap();
@@ -118,13 +118,13 @@ fn the_history_names_the_writer_to_keep() {
 /// spec: PF-TOP-02, PF-TOP-06; report: B73
 #[test]
 fn one_address_for_two_sites_fences_nothing() {
-    for (twin, sight) in [(PDX, split_brain()), (AMS, foreign(&[AMS]))] {
+    for (twin, state) in [(PDX, split_brain()), (AMS, foreign(&[AMS]))] {
         let mut group = group_after_failover();
-        assert_ne!(decide(&group, &sight), RepairDecision::Nothing, "{twin}");
+        assert_ne!(decide(&group, &state), RepairDecision::Nothing, "{twin}");
         let of_iad = groups::spec_of(&mut group, IAD).clone();
         let spec = groups::spec_of(&mut group, twin);
         (spec.host, spec.port) = (of_iad.host.to_ascii_uppercase(), of_iad.port);
-        assert_eq!(decide(&group, &sight), RepairDecision::Nothing, "{twin}");
+        assert_eq!(decide(&group, &state), RepairDecision::Nothing, "{twin}");
     }
 }
 
@@ -154,10 +154,10 @@ fn all_but_one_are_fenced() {
 /// During a hold or another actor's claim, no second writer is fenced and no primary is made writable.
 /// spec: PF-TOP-02, PF-HEA-02, PF-CLM-02, PF-HLD-02
 #[test]
-fn never_under_a_claim_or_a_hold() {
+fn a_claim_or_a_hold_blocks_repairs() {
     for group in claimed_groups() {
-        for sight in [split_brain(), PrimaryState::NoPrimary] {
-            let found = decide(&group, &sight);
+        for state in [split_brain(), PrimaryState::NoPrimary] {
+            let found = decide(&group, &state);
             assert!(
                 matches!(found, RepairDecision::Deferred { .. }),
                 "{found:?} of {:?}",
@@ -182,7 +182,7 @@ fn never_under_a_claim_or_a_hold() {
 /// An emergency failover blocks repairs once it is past `Detected` and until it ends, including while it publishes
 /// without the claim. spec: PF-HEA-02
 #[test]
-fn an_emergency_under_way_goes_first() {
+fn an_emergency_failover_blocks_repairs() {
     for phase in EmergencyPhase::ALL.iter().copied() {
         let mut group = group_after_failover();
         group.status.emergency = Some(Box::new(emergency(phase)));
@@ -266,16 +266,16 @@ fn a_writable_reader_is_fenced_under_any_claim() {
 /// A state must persist before it is repaired, because its first probes may predate the end of a run; re-asserts are
 /// spaced apart, and a delayed or unnamed one is reported. spec: PF-HEA-02, X-NOW-01
 #[test]
-fn a_sight_has_to_last() {
+fn a_state_must_persist_before_it_is_repaired() {
     let mut group = group_after_failover();
     let poll = group.spec.poll_interval.get();
-    let moment = poll * group.spec.failure_threshold;
-    let just = |sight: &PrimaryState, lasting| decide_at(&group, sight, lasting, at(1000));
+    let debounce = poll * group.spec.failure_threshold;
+    let just = |primary_state: &PrimaryState, lasting| decide_at(&group, primary_state, lasting, at(1000));
     assert_eq!(
-        just(&PrimaryState::NoPrimary, moment - Duration::from_millis(1)),
+        just(&PrimaryState::NoPrimary, debounce - Duration::from_millis(1)),
         RepairDecision::Nothing
     );
-    let RepairDecision::Reassert(named) = just(&PrimaryState::NoPrimary, moment) else {
+    let RepairDecision::Reassert(named) = just(&PrimaryState::NoPrimary, debounce) else {
         panic!("it lasts")
     };
     assert_eq!((named.site, named.evidence), (site(IAD), PrimaryEvidence::LastFailover));
@@ -311,21 +311,21 @@ fn a_sight_has_to_last() {
 
 /// No other observed state triggers a repair. spec: PF-TOP-02
 #[test]
-fn other_sights_want_nothing() {
+fn other_states_trigger_no_repair() {
     let alive = PrimaryState::Alive {
         site: site(IAD),
         detail: "heard of".to_owned(),
     };
-    for sight in [
+    for state in [
         PrimaryState::Present(site(IAD)),
         PrimaryState::Undecided,
         alive,
         PrimaryState::TotalLoss,
     ] {
         assert_eq!(
-            decide(&group_after_failover(), &sight),
+            decide(&group_after_failover(), &state),
             RepairDecision::Nothing,
-            "{sight:?}"
+            "{state:?}"
         );
     }
 }

@@ -12,7 +12,7 @@ use crate::kit::{FRA, IAD, PDX, World, facts, groups, site};
 /// An annotation starts a run with the request's ID at revision 1, and is removed once it is accepted.
 /// spec: PF-REQ-01, PF-REQ-10
 #[test]
-fn an_annotation_begins_a_run() {
+fn an_annotation_starts_a_run() {
     let mut world = World::orders();
     world.write_request(PDX);
     let Input::Requested { run_id, .. } = world.request() else {
@@ -37,7 +37,7 @@ fn an_annotation_begins_a_run() {
 /// An override in the annotation applies to the run, and the other settings come from the spec.
 /// spec: PF-REQ-03, PF-SET-02
 #[test]
-fn an_override_binds_the_run() {
+fn an_override_applies_to_the_run() {
     let mut world = World::orders();
     world.group.spec.planned_failover.drain_timeout = ConfigDuration::seconds(7);
     world.annotate("pdx:maxLagWait=30s");
@@ -48,7 +48,7 @@ fn an_override_binds_the_run() {
 /// A malformed value is rejected with an Event, counted under the requested site and removed, without recording a run.
 /// spec: PF-REQ-03, PF-REQ-04
 #[test]
-fn a_malformed_value_leaves_no_block() {
+fn a_malformed_value_records_no_run() {
     let cases = [
         (":maxLagWait=5s", "invalid"),
         ("pdx:colour=red", "pdx"),
@@ -146,7 +146,7 @@ fn the_active_site_is_skipped() {
 
 /// In every active phase, a duplicate of the run's own request is removed silently. spec: PF-REQ-06
 #[test]
-fn a_copy_of_the_own_request_goes_silently() {
+fn a_duplicate_request_is_removed_silently() {
     for phase in live_phases() {
         for copy in ["pdx", "pdx:maxLagWait=5m"] {
             let mut world = World::at_phase(phase);
@@ -161,7 +161,7 @@ fn a_copy_of_the_own_request_goes_silently() {
 /// In every active phase, a different request is removed with a warning and does not affect the run.
 /// spec: PF-REQ-06, PF-REQ-09
 #[test]
-fn another_request_is_ignored_beside_a_live_run() {
+fn another_request_is_ignored_during_a_run() {
     for phase in live_phases() {
         for other in ["iad", "pdx:maxLagWait=30s", "fra", "nowhere"] {
             let mut world = World::at_phase(phase);
@@ -212,7 +212,7 @@ fn a_wait_before_the_validation_keeps_the_annotation() {
 
 /// A run that ends as `NotStarted` removes the annotation that it evaluated. spec: PF-REQ-10
 #[test]
-fn a_run_that_did_not_start_takes_its_annotation_along() {
+fn a_run_that_did_not_start_removes_its_annotation() {
     // Rejected immediately.
     let mut world = World::orders();
     groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
@@ -230,7 +230,7 @@ fn a_run_that_did_not_start_takes_its_annotation_along() {
 
 /// A value written while another was being evaluated is left for the next pass. spec: PF-REQ-08
 #[test]
-fn a_value_written_meanwhile_is_left() {
+fn a_concurrently_written_value_is_kept() {
     // The message refers to a value that has been replaced.
     let mut world = World::orders();
     world.write_request(PDX);
@@ -260,7 +260,7 @@ fn a_value_written_meanwhile_is_left() {
 
 /// A deferred run resumes with the annotation's current target and settings. spec: PF-REQ-07, PF-SET-02
 #[test]
-fn a_deferred_run_resumes_with_the_annotation_of_then() {
+fn a_deferred_run_resumes_with_the_current_annotation() {
     let mut world = World::at_phase(Phase::Deferred);
     let run_id = world.run().run_id;
     groups::spec_of(&mut world.group, FRA).role = bloodraven_types::SiteRole::PrimaryCandidate;
@@ -282,10 +282,10 @@ fn a_deferred_run_resumes_with_the_annotation_of_then() {
 /// spec: PF-REQ-07
 #[test]
 fn a_deferred_run_is_cancelled_by_removing_its_annotation() {
-    for told in [true, false] {
+    for reported in [true, false] {
         let mut world = World::at_phase(Phase::Deferred);
         world.remove_request();
-        if told {
+        if reported {
             world.deliver(Fact::Cancelled(bloodraven_types::fact::Cancelled {}));
         } else {
             world.tick();
@@ -300,8 +300,8 @@ fn a_deferred_run_is_cancelled_by_removing_its_annotation() {
 
 /// The cancel annotation ends a run in admission only if it names that run, and is removed afterwards.
 #[test]
-fn a_waiting_run_is_cancelled_by_its_name() {
-    for told in [None, Some(facts::granted())] {
+fn a_waiting_run_is_cancelled_by_its_id() {
+    for reported in [None, Some(facts::granted())] {
         let mut world = World::at_phase(Phase::Admitting);
         world.set_annotation(CANCEL, "another");
         world.tick();
@@ -309,7 +309,7 @@ fn a_waiting_run_is_cancelled_by_its_name() {
         let run_id = world.run().run_id.to_string();
         world.set_annotation(CANCEL, &run_id);
         // A grant already in flight does not override the cancellation.
-        match told {
+        match reported {
             Some(granted) => world.deliver(granted),
             None => world.tick(),
         }
@@ -371,7 +371,7 @@ fn a_malformed_value_ends_a_deferred_run() {
 
 /// Only a new request replaces a finished run's status. spec: PF-REQ-09
 #[test]
-fn a_new_request_replaces_an_ended_block() {
+fn a_new_request_replaces_a_finished_run() {
     for phase in [Phase::Succeeded, Phase::Failed] {
         let mut world = World::at_phase(phase);
         let old = world.run().run_id;

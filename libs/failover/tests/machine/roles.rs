@@ -27,7 +27,7 @@ fn roles(iad: PublishedRole, pdx: PublishedRole) -> Vec<(String, PublishedRole)>
 /// The source is labeled fenced from the fence intent on, and the target becomes primary only once its promotion is
 /// recorded. spec: PF-FEN-02, PF-PUB-01
 #[test]
-fn the_source_is_shed_at_once_and_the_target_leads_once_it_is_recorded() {
+fn roles_change_at_the_fence_intent_and_the_recorded_promotion() {
     for phase in [Phase::Admitting, Phase::Deferred, Phase::Failed] {
         assert_eq!(roles_of(&World::at_phase(phase)), roles(Primary, Replica), "{phase}");
     }
@@ -55,7 +55,7 @@ fn the_source_is_shed_at_once_and_the_target_leads_once_it_is_recorded() {
 /// After a rollback the source is primary again even before it is probed, unless a second writer is observed.
 /// spec: PF-RBK-07
 #[test]
-fn a_rollback_gives_the_role_back() {
+fn a_rollback_restores_the_primary_role() {
     let mut world = World::at_phase(Phase::RollingBack);
     world.group.status.active_site = None;
     world.deliver(facts::unfenced());
@@ -67,7 +67,7 @@ fn a_rollback_gives_the_role_back() {
 /// An observation from before a run ended never takes the role from the target, however late the next one comes; a
 /// newer observation always counts. spec: PF-PUB-01
 #[test]
-fn an_older_observation_takes_no_role_back() {
+fn an_older_observation_does_not_revert_the_roles() {
     let mut world = World::at_phase(Phase::Succeeded);
     let promoted = world.group.status.last_failover.clone().unwrap().time;
     assert_eq!(
@@ -96,7 +96,7 @@ fn an_older_observation_takes_no_role_back() {
 
 /// After a run, or without one, the roles follow the active site.
 #[test]
-fn at_rest_the_roles_follow_the_active_site() {
+fn between_runs_the_roles_follow_the_active_site() {
     let mut world = World::at_phase(Phase::Succeeded);
     world.group.status.active_site = Some(site(PDX));
     assert_eq!(roles_of(&world), roles(Replica, Primary));

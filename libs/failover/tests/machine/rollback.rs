@@ -17,7 +17,7 @@ fn rollback_from_promoting() -> World {
 /// The rollback's reason is recorded before any command, and the rollback has 30 seconds from then.
 /// spec: PF-RBK-01, PF-DUR-01
 #[test]
-fn the_intent_comes_first() {
+fn the_reason_is_recorded_before_any_command() {
     let mut world = World::at_phase(Phase::WaitingForLag);
     let writes = world.writes;
     world.advance_clock(10);
@@ -37,7 +37,7 @@ fn the_intent_comes_first() {
 /// cache. The target is restored first if a promotion was intended, and a lost source is probed only once.
 /// spec: PF-LOS-01, PF-LOS-02, PF-LAG-01, PF-PRO-03, PF-PRO-04, PF-PRO-05, PF-PRO-07, PF-PRO-10
 #[test]
-fn a_failure_turns_the_run_back_with_its_reason() {
+fn a_failure_rolls_the_run_back_with_its_reason() {
     type MakeFact = fn(Reason) -> Fact;
     let ways: [(Phase, MakeFact); 6] = [
         (Phase::Fencing, facts::fence_failed),
@@ -51,9 +51,9 @@ fn a_failure_turns_the_run_back_with_its_reason() {
     ];
     let of_the_cache = [Reason::DragonflySyncTimeout, Reason::DragonflyPromotionFailed];
     let reasons = pairs::reasons_for(Outcome::RolledBack).filter(|reason| !of_the_cache.contains(reason));
-    for (reason, (phase, tell)) in reasons.flat_map(|reason| ways.map(|way| (reason, way))) {
+    for (reason, (phase, report)) in reasons.flat_map(|reason| ways.map(|way| (reason, way))) {
         let mut world = World::at_phase(phase);
-        world.deliver(tell(reason));
+        world.deliver(report(reason));
         assert_eq!((world.phase(), world.rollback_reason()), (Phase::RollingBack, reason));
         assert!(world.group.status.planned_failover_hold.is_none());
         let cache = world.run().dragonfly.as_ref();
@@ -84,7 +84,7 @@ fn a_writable_source_ends_rolled_back() {
 /// After a promotion intent, the target is restored and its state recorded before the source is unfenced.
 /// spec: PF-RBK-02, PF-RBK-07
 #[test]
-fn the_target_comes_before_the_source() {
+fn the_target_is_restored_before_the_source_is_unfenced() {
     let mut world = rollback_from_promoting();
     let Command::RestoreTarget(command) = world.command() else {
         panic!("{:?}", world.command())
@@ -103,7 +103,7 @@ fn the_target_comes_before_the_source() {
 /// made the source writable, because Bloodraven never unfences beside such a target and a dead target accepts no
 /// writes. spec: PF-RBK-03, PF-OBS-02
 #[test]
-fn a_target_that_is_not_whole_is_a_warning() {
+fn an_incompletely_restored_target_is_a_warning() {
     use Warning::{TargetReplicationNotRestored, TargetSuperReadOnlyNotRestored};
     for target in [facts::target(true, false), facts::target(false, false)] {
         let mut world = rollback_from_promoting();
@@ -221,7 +221,7 @@ fn an_unattributable_fence_comes_with_advice() {
 
 /// Two writable sites after a promotion intent cause a hold that names both. spec: PF-RBK-04, PF-HLD-01
 #[test]
-fn two_writable_sites_are_held() {
+fn two_writable_sites_cause_a_hold() {
     let mut world = rollback_from_promoting();
     world.deliver(facts::restored());
     world.deliver(Fact::UnfenceFailed(UnfenceFailed {
@@ -245,7 +245,7 @@ fn two_writable_sites_are_held() {
 /// A rollback that gets no response within 30 seconds plus a grace period leaves the source fenced, or the promotion
 /// unconfirmed if it was intended and the target was not checked. spec: PF-RBK-01, PF-RBK-02
 #[test]
-fn silence_ends_the_way_back() {
+fn a_rollback_without_a_response_times_out() {
     let mut world = World::at_phase(Phase::RollingBack);
     world.tick_after(32);
     assert_eq!(world.phase(), Phase::RollingBack);
@@ -264,7 +264,7 @@ fn silence_ends_the_way_back() {
 
 /// A lost source is left fenced, unless it turns out to be writable. spec: PF-LOS-01
 #[test]
-fn a_lost_source_is_left_fenced_unless_it_answers_writable() {
+fn a_lost_source_is_left_fenced_unless_it_is_writable() {
     let mut world = World::at_phase(Phase::Draining);
     world.deliver(facts::drain_failed(Reason::SourceLost));
     let mut back = world.clone();
@@ -276,7 +276,7 @@ fn a_lost_source_is_left_fenced_unless_it_answers_writable() {
 
 /// A completed rollback releases the claim and reports why. spec: PF-CLM-01
 #[test]
-fn every_end_releases_the_claim() {
+fn every_outcome_releases_the_claim() {
     let mut world = World::at_phase(Phase::RollingBack);
     let epoch = world.group.epoch();
     world.deliver(facts::unfenced());

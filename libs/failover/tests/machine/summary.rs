@@ -36,12 +36,12 @@ fn summary_conditions(group: &Group, seconds: i64) -> [(String, String); 2] {
 /// `Ready`, which `kubectl wait` uses, requires one writer and every replica that a failover may need, but not the
 /// readers; each problem has its own reason.
 #[test]
-fn each_trouble_has_its_reason() {
+fn each_problem_has_its_reason() {
     type Change = fn(&mut Group);
     let cases: [(&str, Change, [&str; 3]); 11] = [
         ("nothing", |_| {}, ["True", "False", "Healthy"]),
         (
-            "a silent reader",
+            "an unresponsive reader",
             |group| groups::status_of(group, AMS).state = SiteState::Unreachable,
             ["True", "False", "Healthy"],
         ),
@@ -67,7 +67,7 @@ fn each_trouble_has_its_reason() {
             ["False", "True", "NoPrimary"],
         ),
         (
-            "no site answers",
+            "no site responds",
             |group| {
                 for site in &mut group.status.sites {
                     site.state = SiteState::Unreachable;
@@ -77,45 +77,46 @@ fn each_trouble_has_its_reason() {
             ["False", "True", "TotalLoss"],
         ),
         (
-            "a silent candidate",
+            "an unresponsive candidate",
             |group| groups::status_of(group, PDX).state = SiteState::Unreachable,
             ["False", "True", "Degraded"],
         ),
         (
-            "a stopped follower",
+            "a stopped replica",
             |group| groups::status_of(group, FRA).replicating = false,
             ["False", "True", "ReplicationBroken"],
         ),
         (
-            "a follower of another server",
+            "a replica of another server",
             |group| {
-                let follower = groups::status_of(group, PDX);
-                follower.source_convergence_state = Some(ConvergenceState::Pending);
-                follower.source_convergence_reason = Some(ConvergenceReason::SourceMismatch);
+                let replica = groups::status_of(group, PDX);
+                replica.source_convergence_state = Some(ConvergenceState::Pending);
+                replica.source_convergence_reason = Some(ConvergenceReason::SourceMismatch);
             },
             ["False", "True", "ReplicationSourceMismatch"],
         ),
         (
-            "a divergent follower",
+            "a diverged replica",
             |group| {
-                let follower = groups::status_of(group, PDX);
-                follower.source_convergence_state = Some(ConvergenceState::Blocked);
-                follower.source_convergence_reason = Some(ConvergenceReason::GTIDDiverged);
+                let replica = groups::status_of(group, PDX);
+                replica.source_convergence_state = Some(ConvergenceState::Blocked);
+                replica.source_convergence_reason = Some(ConvergenceReason::GTIDDiverged);
             },
             ["False", "True", "ReplicationError"],
         ),
         (
-            "a follower far behind",
+            "a lagging replica",
             |group| groups::status_of(group, PDX).seconds_behind_source = Some(301),
             ["True", "True", "ReplicationLagging"],
         ),
     ];
-    for (what, change, [ready, degraded, trouble]) in cases {
+    for (what, change, [ready, degraded, expected_reason]) in cases {
         let mut group = observed_group();
         change(&mut group);
         assert_eq!(
             summary_conditions(&group, 5),
-            [(ready, "TopologyPolled"), (degraded, trouble)].map(|(one, other)| (one.to_owned(), other.to_owned())),
+            [(ready, "TopologyPolled"), (degraded, expected_reason)]
+                .map(|(one, other)| (one.to_owned(), other.to_owned())),
             "{what}"
         );
     }
@@ -124,7 +125,7 @@ fn each_trouble_has_its_reason() {
 /// Conditions are written only when they change, keep the time of the last transition, and are not set before the first
 /// probe.
 #[test]
-fn a_group_at_rest_is_written_to_once() {
+fn unchanged_conditions_are_written_once() {
     let mut group = observed_group();
     group.status = updated_summary(&group, at(5)).unwrap();
     assert_eq!(updated_summary(&group, at(6)), None);
@@ -212,11 +213,15 @@ fn an_invalid_spec_is_reported_and_fences_nothing() {
         "{}",
         world.run().message
     );
-    assert_eq!(world.commands(), [], "no program is asked for the claim");
+    assert_eq!(world.commands(), [], "the claim is not requested");
     world.group.problems.clear();
     world.tick();
     world.deliver(facts::granted());
-    assert_eq!(world.phase(), Phase::Fencing, "once it is mended the request goes on");
+    assert_eq!(
+        world.phase(),
+        Phase::Fencing,
+        "the request continues once the spec is fixed"
+    );
 
     let mut unpublished = World::orders();
     unpublished.group.problems = vec![SpecProblem {

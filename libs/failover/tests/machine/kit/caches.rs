@@ -54,20 +54,20 @@ pub(crate) fn replica(of: &str, up: bool, history: &str, offset: u64) -> CachePr
 }
 
 /// The same cache with the given key count, or `None` if it reports none.
-pub(crate) fn with_keys(look: CacheProbe, keys: Option<u64>) -> CacheProbe {
-    with_report(look, |seen| seen.observation.keys = keys)
+pub(crate) fn with_keys(probe: CacheProbe, keys: Option<u64>) -> CacheProbe {
+    with_report(probe, |seen| seen.observation.keys = keys)
 }
 
 /// The same cache in a process that has just started.
-pub(crate) fn restarted(look: CacheProbe) -> CacheProbe {
-    with_report(look, |seen| seen.start_time = Some(at(0)))
+pub(crate) fn restarted(probe: CacheProbe) -> CacheProbe {
+    with_report(probe, |seen| seen.start_time = Some(at(0)))
 }
 
-pub(crate) fn with_report(mut look: CacheProbe, change: impl FnOnce(&mut CacheReport)) -> CacheProbe {
-    if let Responded(seen) = &mut look {
+pub(crate) fn with_report(mut probe: CacheProbe, change: impl FnOnce(&mut CacheReport)) -> CacheProbe {
+    if let Responded(seen) = &mut probe {
         change(seen);
     }
-    look
+    probe
 }
 
 /// The reasons of a plan's Events.
@@ -134,8 +134,8 @@ impl Caches {
         }));
     }
 
-    pub(crate) fn set_probe(mut self, name: &str, look: CacheProbe) -> Self {
-        self.probes.insert(site(name), look);
+    pub(crate) fn set_probe(mut self, name: &str, probe: CacheProbe) -> Self {
+        self.probes.insert(site(name), probe);
         self
     }
 

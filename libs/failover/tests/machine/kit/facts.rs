@@ -47,7 +47,7 @@ pub(crate) fn waiting(reason: WaitReason, detail: &str) -> Fact {
 pub(crate) fn refused(reason: Reason) -> Fact {
     Fact::Refused(Refused {
         reason,
-        detail: "as told".to_owned(),
+        detail: "injected".to_owned(),
     })
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn fenced_with_change(change: impl FnOnce(&mut Fenced)) -> Fact {
 fn step_failed(reason: Reason) -> StepFailed {
     StepFailed {
         reason,
-        detail: "as told".to_owned(),
+        detail: "injected".to_owned(),
         sent: false,
     }
 }
@@ -134,7 +134,7 @@ pub(crate) fn cache_taken_over() -> Fact {
 pub(crate) fn cache_failed(reason: Reason) -> Fact {
     Fact::CacheFailed(CacheFailed {
         reason,
-        detail: "as told".to_owned(),
+        detail: "injected".to_owned(),
         deferred: false,
         no_loss_found: false,
     })
@@ -161,7 +161,7 @@ pub(crate) fn promoted_with_change(change: impl FnOnce(&mut Promoted)) -> Fact {
 pub(crate) fn promotion_failed(reason: Reason, reached: PromotionReach) -> Fact {
     Fact::PromotionFailed(PromotionFailed {
         reason,
-        detail: "as told".to_owned(),
+        detail: "injected".to_owned(),
         reached,
         ambiguous_sites: Vec::new(),
     })
@@ -199,7 +199,7 @@ pub(crate) fn unfence_failed(cause: UnfenceObstacle) -> Fact {
 pub(crate) fn unfence_failed_with_change(cause: UnfenceObstacle, change: impl FnOnce(&mut UnfenceFailed)) -> Fact {
     let mut failed = UnfenceFailed {
         cause,
-        detail: "as told".to_owned(),
+        detail: "injected".to_owned(),
         target_replicating: true,
         ambiguous_sites: Vec::new(),
         source_server_uuid: None,

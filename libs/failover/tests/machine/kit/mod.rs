@@ -1,10 +1,10 @@
 //! The test kit: an initial group, a world that applies steps, and the facts of a successful run.
 
 pub(crate) mod caches;
-pub(crate) mod dice;
+pub(crate) mod emergency;
 pub(crate) mod facts;
 pub(crate) mod groups;
-pub(crate) mod scene;
+pub(crate) mod rng;
 pub(crate) mod servers;
 mod world;
 

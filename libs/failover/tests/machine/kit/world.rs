@@ -141,7 +141,7 @@ impl World {
 
     pub(crate) fn hold(&self) -> &PlannedFailoverHold {
         let hold = self.group.status.planned_failover_hold.as_ref();
-        hold.expect("a hold stands")
+        hold.expect("a hold is in effect")
     }
 
     pub(crate) fn warnings(&self) -> Vec<Warning> {
@@ -178,7 +178,7 @@ impl World {
     /// The reason for the rollback.
     pub(crate) fn rollback_reason(&self) -> Reason {
         let rollback = self.run().rollback.as_ref();
-        rollback.expect("the run goes back").reason
+        rollback.expect("the run is rolling back").reason
     }
 
     #[track_caller]
@@ -226,13 +226,13 @@ impl World {
         ends.collect()
     }
 
-    /// Sets an annotation by hand.
+    /// Sets an annotation manually.
     pub(crate) fn set_annotation(&mut self, key: &str, value: &str) {
         self.group.annotations.insert(key.to_owned(), value.to_owned());
         self.bump_resource_version();
     }
 
-    /// Removes an annotation by hand.
+    /// Removes an annotation manually.
     pub(crate) fn remove_annotation(&mut self, key: &str) {
         self.group.annotations.remove(key);
         self.bump_resource_version();
@@ -327,7 +327,7 @@ impl World {
         self.bump_resource_version();
     }
 
-    /// Removes the request annotation by hand.
+    /// Removes the request annotation manually.
     pub(crate) fn remove_request(&mut self) {
         self.group.annotations.remove(PLANNED_FAILOVER);
         self.bump_resource_version();
@@ -441,7 +441,7 @@ fn assert_changes_only_own_fields(before: &Group, after: &bloodraven_types::Grou
     assert_eq!(after.active_site, before.status.active_site);
     let owned = holder(before);
     if matches!(owned, Claim::Other { .. }) {
-        assert_eq!(after.claim, before.status.claim, "the claim is another program's");
+        assert_eq!(after.claim, before.status.claim, "another actor holds the claim");
     }
     assert!(after.legacy_run.is_none() || after.legacy_run == before.status.legacy_run);
     if after.planned_failover == before.status.planned_failover {

@@ -16,31 +16,31 @@ use crate::kit::{IAD, PDX, World, at, groups, server, servers, site};
 const SECOND: Duration = Duration::from_secs(1);
 const LONG_DURATION: Duration = Duration::from_secs(60);
 
-/// Detectors that last saw every site read-only, except the unreachable ones in `silent`.
-fn detectors(group: &Group, silent: &[&str]) -> BTreeMap<SiteName, SiteDetector> {
+/// Detectors that last saw every site read-only, except the unreachable ones in `unresponsive`.
+fn detectors(group: &Group, unresponsive: &[&str]) -> BTreeMap<SiteName, SiteDetector> {
     let detector = |spec: &bloodraven_types::group::SiteSpec| {
         let mut detector = SiteDetector::new(spec);
-        let look = if silent.contains(&spec.name.as_str()) {
+        let probe = if unresponsive.contains(&spec.name.as_str()) {
             ProbeOutcome::Unresponsive("no answer".to_owned())
         } else {
             ProbeOutcome::Responded(Box::new(servers::replica(spec.name.as_str())))
         };
         for second in 0..5 {
-            detector.record_probe(&group.spec, spec, &look, at(second), SECOND);
+            detector.record_probe(&group.spec, spec, &probe, at(second), SECOND);
         }
         (spec.name.clone(), detector)
     };
     group.spec.sites.iter().map(detector).collect()
 }
 
-fn reported_loss(group: &Group, silent: &[&str], lease: LeaseSight, lasting: Duration) -> Option<PrimaryLost> {
+fn reported_loss(group: &Group, unresponsive: &[&str], lease: LeaseSight, lasting: Duration) -> Option<PrimaryLost> {
     let last = LastPrimary {
         site: Some(site(IAD)),
         server_uuid: Some(server(IAD)),
     };
     detect_loss(
         group,
-        &detectors(group, silent),
+        &detectors(group, unresponsive),
         &last,
         &PrimaryState::NoPrimary,
         lease,
@@ -82,7 +82,7 @@ fn a_primary_that_left_the_group_is_not_waited_for() {
     assert_eq!(
         reported_loss(&group, &[], LeaseSight::Unknown, LONG_DURATION),
         None,
-        "it may still take writes"
+        "it may still accept writes"
     );
 }
 
@@ -102,32 +102,32 @@ fn an_unattributable_fence_is_respected() {
 /// The outage timer runs from the last sighting of a writer, through undecided polls, and restarts while another actor
 /// holds the claim, but not for the claim of a repeatedly failing re-assert. spec: X-NOW-01
 #[test]
-fn the_time_counts_from_the_last_writer() {
+fn the_outage_timer_starts_at_the_last_writer() {
     let mut group = groups::orders();
     let mut without = WriteOutage::default();
-    let mut look =
-        |group: &Group, sight: &PrimaryState, second: u32| without.record_primary_state(group, sight, SECOND * second);
+    let mut probe =
+        |group: &Group, state: &PrimaryState, second: u32| without.record_primary_state(group, state, SECOND * second);
     assert_eq!(
-        look(&group, &PrimaryState::Undecided, 10),
+        probe(&group, &PrimaryState::Undecided, 10),
         Duration::ZERO,
-        "looking has just begun"
+        "polling has just started"
     );
-    assert_eq!(look(&group, &PrimaryState::Present(site(IAD)), 20), Duration::ZERO);
-    assert_eq!(look(&group, &PrimaryState::Undecided, 21), SECOND);
-    assert_eq!(look(&group, &PrimaryState::NoPrimary, 25), SECOND * 5);
+    assert_eq!(probe(&group, &PrimaryState::Present(site(IAD)), 20), Duration::ZERO);
+    assert_eq!(probe(&group, &PrimaryState::Undecided, 21), SECOND);
+    assert_eq!(probe(&group, &PrimaryState::NoPrimary, 25), SECOND * 5);
     let mut claimed = |kind| {
         group.status.claim = Some(groups::other_claim(kind));
         group.clone()
     };
     assert_eq!(
-        look(&claimed(ClaimKind::Recovery), &PrimaryState::NoPrimary, 26),
+        probe(&claimed(ClaimKind::Recovery), &PrimaryState::NoPrimary, 26),
         SECOND * 6
     );
     assert_eq!(
-        look(&claimed(ClaimKind::Restore), &PrimaryState::NoPrimary, 30),
+        probe(&claimed(ClaimKind::Restore), &PrimaryState::NoPrimary, 30),
         Duration::ZERO
     );
     let held = World::at_phase(Phase::Fencing).group;
-    assert_eq!(look(&held, &PrimaryState::NoPrimary, 40), Duration::ZERO);
-    assert_eq!(look(&groups::orders(), &PrimaryState::NoPrimary, 42), SECOND * 2);
+    assert_eq!(probe(&held, &PrimaryState::NoPrimary, 40), Duration::ZERO);
+    assert_eq!(probe(&groups::orders(), &PrimaryState::NoPrimary, 42), SECOND * 2);
 }

@@ -35,11 +35,11 @@ impl EmergencyFixture {
     }
 
     pub(crate) fn at_phase(phase: EmergencyPhase) -> Self {
-        let mut scene = Self::new();
+        let mut fixture = Self::new();
         if phase == EmergencyPhase::Detected {
-            set_hold(&mut scene.group);
+            set_hold(&mut fixture.group);
         }
-        scene.deliver(lost());
+        fixture.deliver(lost());
         let way = [
             revoked(),
             stopped(StopProof::LeaseReleased),
@@ -49,13 +49,13 @@ impl EmergencyFixture {
             published(),
         ];
         for input in way {
-            if scene.phase() == phase {
+            if fixture.phase() == phase {
                 break;
             }
-            scene.deliver(input);
+            fixture.deliver(input);
         }
-        assert_eq!(scene.phase(), phase);
-        scene
+        assert_eq!(fixture.phase(), phase);
+        fixture
     }
 
     pub(crate) fn input(&mut self, input: Input) -> Result<(), IllegalInput> {
@@ -192,7 +192,7 @@ pub(crate) fn promoted() -> Input {
 pub(crate) fn not_promoted(reason: EmergencyWaitReason, may_be_writable: bool) -> Input {
     Input::NotPromoted(CandidateNotPromoted {
         reason,
-        detail: "as told".to_owned(),
+        detail: "injected".to_owned(),
         may_be_writable,
     })
 }

@@ -37,7 +37,7 @@ fn an_attributable_fence_is_named() {
 /// No site is named if the fence is not provably the run's, the run changed nothing, a site was removed or demoted, or
 /// the rollback succeeded. spec: PF-HEA-01
 #[test]
-fn what_is_not_the_runs_is_never_named() {
+fn a_fence_that_is_not_the_runs_is_never_named() {
     let not_ours = World::left_fenced(UnfenceObstacle::FenceNotAttributable);
     assert_eq!(
         (fenced_source(&not_ours.group), not_ours.log_lines()),
@@ -64,7 +64,7 @@ fn what_is_not_the_runs_is_never_named() {
 /// A later failover to another site cancels the re-assertion of the source, but a failover record that names the source
 /// does not. spec: PF-HEA-01
 #[test]
-fn another_sites_failover_takes_the_naming() {
+fn a_later_failover_cancels_the_reassert() {
     let mut world = World::left_fenced(UnfenceObstacle::StatementsFailed);
     groups::record_failover(&mut world.group, IAD, 50);
     assert!(fenced_source(&world.group).is_some());
@@ -117,7 +117,11 @@ fn another_failover_leaves_the_target_unnamed() {
             .group
             .annotations
             .insert(annotation::TERMINAL.to_owned(), marker.to_string());
-        assert_eq!(unconfirmed_target(&world.group), None, "only the full end tells it all");
+        assert_eq!(
+            unconfirmed_target(&world.group),
+            None,
+            "only the terminal write has the full result"
+        );
         record(&mut world);
         world.tick();
         world.assert_ended(Outcome::PromotedUnconfirmed, Reason::TargetLost);
