@@ -18,7 +18,7 @@ fn text(bytes: &[u8]) -> String {
 /// requests with the documented exit codes.
 /// spec: PF-CLI-01, PF-CLI-02, PF-CLI-03
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_is_made_and_asked() {
+async fn a_group_is_created_and_annotated() {
     let options = StackOptions {
         programs: Vec::new(),
         ..StackOptions::for_test("stack")
@@ -105,7 +105,7 @@ async fn a_group_is_made_and_asked() {
 
 /// A wait that times out reports the last state that it saw.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_in_vain_says_what_was_seen() {
+async fn a_timed_out_wait_reports_the_last_state() {
     let options = StackOptions {
         programs: Vec::new(),
         ..StackOptions::for_test("wait")
@@ -116,10 +116,10 @@ async fn a_wait_in_vain_says_what_was_seen() {
             group.status.active_site.is_some()
         })
         .await;
-    let said = error.unwrap_err().to_string();
+    let message = error.unwrap_err().to_string();
     assert!(
-        said.contains("waiting for an active site") && said.contains("active_site: None"),
-        "{said}"
+        message.contains("waiting for an active site") && message.contains("active_site: None"),
+        "{message}"
     );
     stack.down().await.unwrap();
 }

@@ -59,12 +59,12 @@ pub(crate) async fn patch_status(stack: &Stack, status: serde_json::Value) -> Te
 /// Waits until a deployment may begin, and takes the hold.
 async fn hold_when_stable(stack: &Stack) -> TestResult {
     eventually("a stable group", Duration::from_secs(30), async || {
-        let (code, said) = plugin_as(stack, "bloodraven-deployer", &["stability", "orders"]).await?;
-        (code == Some(0)).then_some(Some(())).ok_or(said.into())
+        let (code, output) = plugin_as(stack, "bloodraven-deployer", &["stability", "orders"]).await?;
+        (code == Some(0)).then_some(Some(())).ok_or(output.into())
     })
     .await?;
-    let (code, said) = run_as_deployer(stack, "hold", &["--ttl", "2m"]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = run_as_deployer(stack, "hold", &["--ttl", "2m"]).await?;
+    assert_eq!(code, Some(0), "{output}");
     Ok(())
 }
 
@@ -91,7 +91,7 @@ async fn expect_success(stack: &Stack, asked: &FailoverRequest) -> TestResult<Gr
 /// holder, only its owner can renew a hold, and claims and holds block the operations that conflict with them.
 /// spec: PF-CLM-01, PF-ADM-07, PF-OBS-07, PF-TOP-07
 #[tokio::test(flavor = "multi_thread")]
-async fn claims_and_holds_keep_each_other_out() -> TestResult {
+async fn claims_and_holds_are_mutually_exclusive() -> TestResult {
     let options = StackOptions {
         programs: Vec::new(),
         ..StackOptions::for_test("claims")
@@ -99,38 +99,39 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
     let stack = Stack::up(options).await?;
     patch_status(&stack, serde_json::json!({ "activeSite": "iad" })).await?;
 
-    let (code, said) = run_as_claimant(&stack, &["claim", "orders", "--kind", "update", "--owner", "upgrader"]).await?;
-    assert_eq!(code, Some(0), "{said}");
-    let (code, said) =
+    let (code, output) =
+        run_as_claimant(&stack, &["claim", "orders", "--kind", "update", "--owner", "upgrader"]).await?;
+    assert_eq!(code, Some(0), "{output}");
+    let (code, output) =
         run_as_claimant(&stack, &["claim", "orders", "--kind", "restore", "--owner", "restorer"]).await?;
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("upgrader") && said.contains("Update"), "{said}");
-    let (code, said) = run_as_claimant(
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("upgrader") && output.contains("Update"), "{output}");
+    let (code, output) = run_as_claimant(
         &stack,
         &["release", "orders", "--kind", "update", "--owner", "restorer"],
     )
     .await?;
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("upgrader"), "{said}");
-    let (code, said) = run_as_deployer(&stack, "hold", &[]).await?;
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("ClaimHeld"), "{said}");
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("upgrader"), "{output}");
+    let (code, output) = run_as_deployer(&stack, "hold", &[]).await?;
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("ClaimHeld"), "{output}");
     assert_eq!(lease(&stack).await?, "");
-    let (code, said) = run_as_claimant(
+    let (code, output) = run_as_claimant(
         &stack,
         &["release", "orders", "--kind", "update", "--owner", "upgrader"],
     )
     .await?;
-    assert_eq!(code, Some(0), "{said}");
+    assert_eq!(code, Some(0), "{output}");
     let claim = stack.read_group().await?.status.claim.ok_or("no claim")?;
     assert_eq!((claim.epoch.get(), claim.kind, claim.holder), (1, None, None));
 
     for said_first in ["holding default/orders", "renewed the hold of default/orders"] {
-        let (code, said) = run_as_deployer(&stack, "hold", &["--ttl", "30s"]).await?;
-        assert_eq!(code, Some(0), "{said}");
-        assert!(said.starts_with(said_first), "{said}");
+        let (code, output) = run_as_deployer(&stack, "hold", &["--ttl", "30s"]).await?;
+        assert_eq!(code, Some(0), "{output}");
+        assert!(output.starts_with(said_first), "{output}");
     }
-    let (code, said) = plugin_as(
+    let (code, output) = plugin_as(
         &stack,
         "bloodraven-deployer",
         &[
@@ -145,34 +146,34 @@ async fn claims_and_holds_keep_each_other_out() -> TestResult {
         ],
     )
     .await?;
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("is held by ci since 20"), "{said}");
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("is held by ci since 20"), "{output}");
     for (kind, code) in [("update", 1), ("restore", 1), ("bootstrap", 0)] {
-        let (found, said) = run_as_claimant(&stack, &["claim", "orders", "--kind", kind, "--owner", "x"]).await?;
-        assert_eq!(found, Some(code), "{kind}: {said}");
-        assert!(code == 0 || said.contains("must wait for deployments"), "{said}");
+        let (found, output) = run_as_claimant(&stack, &["claim", "orders", "--kind", kind, "--owner", "x"]).await?;
+        assert_eq!(found, Some(code), "{kind}: {output}");
+        assert!(code == 0 || output.contains("must wait for deployments"), "{output}");
     }
-    let (code, said) = plugin_as(&stack, "bloodraven-deployer", &["stability", "orders", "-o", "json"]).await?;
-    assert_eq!(code, Some(1), "{said}");
-    let told: serde_json::Value = serde_json::from_str(&said)?;
-    assert_eq!(told["unstableReason"], "ClaimHeld");
-    assert_eq!(told["holds"][0]["instance"], "web");
+    let (code, output) = plugin_as(&stack, "bloodraven-deployer", &["stability", "orders", "-o", "json"]).await?;
+    assert_eq!(code, Some(1), "{output}");
+    let stability: serde_json::Value = serde_json::from_str(&output)?;
+    assert_eq!(stability["unstableReason"], "ClaimHeld");
+    assert_eq!(stability["holds"][0]["instance"], "web");
     run_as_claimant(&stack, &["release", "orders", "--kind", "bootstrap", "--owner", "x"]).await?;
-    let (code, said) = run_as_deployer(&stack, "unhold", &[]).await?;
-    assert_eq!(code, Some(0), "{said}");
-    let (code, said) = run_as_deployer(&stack, "unhold", &[]).await?;
-    assert_eq!(code, Some(1), "{said}");
-    let (code, said) = run_as_claimant(&stack, &["claim", "orders", "--kind", "emergency", "--owner", "x"]).await?;
-    assert_eq!(code, Some(64), "{said}");
+    let (code, output) = run_as_deployer(&stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(0), "{output}");
+    let (code, output) = run_as_deployer(&stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(1), "{output}");
+    let (code, output) = run_as_claimant(&stack, &["claim", "orders", "--kind", "emergency", "--owner", "x"]).await?;
+    assert_eq!(code, Some(64), "{output}");
     stack.down().await?;
     Ok(())
 }
 
 /// Requests complete after holds and claims end, and despite maximum-size inputs.
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_outlast_holds_and_floods() -> TestResult {
+async fn requests_complete_despite_holds_and_large_inputs() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("deployment")).await?;
-    a_deferred_run_starts_when_the_way_is_free(&stack).await?;
+    a_deferred_run_starts_once_it_is_unblocked(&stack).await?;
     stack.wait_until_settled().await?;
     sizes::large_inputs_stay_within_the_memory_limit(&stack).await?;
     stack.down().await?;
@@ -182,7 +183,7 @@ async fn requests_outlast_holds_and_floods() -> TestResult {
 /// A waiting planned failover starts automatically when the hold is released or expires, or the claim expires; a
 /// topology change revokes a hold and emits an Event.
 /// spec: PF-ADM-07, PF-ADM-09, PF-CLM-01, PF-TOP-07, PF-OBS-07
-async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult {
+async fn a_deferred_run_starts_once_it_is_unblocked(stack: &Stack) -> TestResult {
     // Case 1: the hold is released.
     hold_when_stable(stack).await?;
     let asked = stack.request_failover("pdx").await?;
@@ -197,15 +198,15 @@ async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult
         run.message
     );
     assert!(run.admission.retry_time.is_some());
-    let (code, said) = run_as_deployer(stack, "hold", &["--ttl", "2m"]).await?;
+    let (code, output) = run_as_deployer(stack, "hold", &["--ttl", "2m"]).await?;
     assert_eq!(
         code,
         Some(0),
-        "a deferred run owns nothing and a hold is renewed beside it: {said}"
+        "a deferred run owns nothing and a hold is renewed beside it: {output}"
     );
     let lifted = Instant::now();
-    let (code, said) = run_as_deployer(stack, "unhold", &[]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = run_as_deployer(stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(0), "{output}");
     let group = expect_success(stack, &asked).await?;
     println!("succeeded {:?} after the hold was lifted", lifted.elapsed());
     assert!(lifted.elapsed() < Duration::from_secs(20), "{:?}", lifted.elapsed());
@@ -217,15 +218,15 @@ async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult
     stack
         .wait_until("the deferral", limit, |group| is_deferred_by_hold(&asked, group))
         .await?;
-    let (code, said) = run_as_deployer(stack, "hold", &["--ttl", "5s"]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = run_as_deployer(stack, "hold", &["--ttl", "5s"]).await?;
+    assert_eq!(code, Some(0), "{output}");
     wait_for_lease_deletion(stack, Duration::from_secs(15)).await?;
     expect_success(stack, &asked).await?;
 
     // Case 3: another claimant holds the claim.
     let claim = ["claim", "orders", "--kind", "update", "--owner", "upgrader", "--ttl"];
-    let (code, said) = run_as_claimant(stack, &[&claim[..], &["10m"]].concat()).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = run_as_claimant(stack, &[&claim[..], &["10m"]].concat()).await?;
+    assert_eq!(code, Some(0), "{output}");
     let asked = stack.request_failover("pdx").await?;
     stack
         .wait_until("the wait", limit, |group| {
@@ -236,16 +237,16 @@ async fn a_deferred_run_starts_when_the_way_is_free(stack: &Stack) -> TestResult
     let kind = stack.read_group().await?.status.claim.and_then(|claim| claim.kind);
     assert_eq!(kind, Some(ClaimKind::Update));
     // Renew the claim with a short TTL and let it expire.
-    let (code, said) = run_as_claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = run_as_claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
+    assert_eq!(code, Some(0), "{output}");
     expect_success(stack, &asked).await?;
 
     // Case 4: a topology change revokes the hold.
     hold_when_stable(stack).await?;
     patch_status(stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
     wait_for_lease_deletion(stack, Duration::from_secs(15)).await?;
-    let (code, said) = run_as_deployer(stack, "unhold", &[]).await?;
-    assert_eq!(code, Some(1), "{said}");
+    let (code, output) = run_as_deployer(stack, "unhold", &[]).await?;
+    assert_eq!(code, Some(1), "{output}");
     wait_for_event(stack, "DeploymentLeaseRevoked", "").await?;
     Ok(())
 }

@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::support::{TestResult, WAIT_TIMEOUT, eventually, plugin};
 
 async fn dry_run(stack: &Stack, site: &str) -> TestResult<(Option<i32>, Value)> {
-    let (code, said) = plugin(stack, &["promote", "orders", site, "--dry-run", "--output", "json"]).await?;
-    let answer = serde_json::from_str(&said).map_err(|error| format!("{error}: {said}"))?;
+    let (code, output) = plugin(stack, &["promote", "orders", site, "--dry-run", "--output", "json"]).await?;
+    let answer = serde_json::from_str(&output).map_err(|error| format!("{error}: {output}"))?;
     Ok((code, answer))
 }
 
@@ -29,7 +29,7 @@ fn findings_of(answer: &Value, check: &str) -> Vec<Value> {
 /// kills no session.
 /// spec: X-DRY-01, X-PRE-01, X-LAG-01; report: B16, B24, B25, B33, B62
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_in_the_way_is_named() -> TestResult {
+async fn every_blocker_is_reported() -> TestResult {
     let mut options =
         StackOptions::for_test("dry-run").with_spec("plannedFailover", serde_json::json!({ "maxLagAtFence": "1s" }));
     options.lab.performance_schema = true;
@@ -44,8 +44,8 @@ async fn everything_in_the_way_is_named() -> TestResult {
         answer["targetLagMilliseconds"].as_u64().is_some_and(|lag| lag < 1000),
         "{answer:#}"
     );
-    let (code, said) = plugin(&stack, &["promote", "orders", "pdx", "--dry-run"]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = plugin(&stack, &["promote", "orders", "pdx", "--dry-run"]).await?;
+    assert_eq!(code, Some(0), "{output}");
 
     let connect = async || {
         Conn::new(stack.lab().mysql_opts("iad", MysqlAccount::App)?)

@@ -3,16 +3,16 @@
 //!
 //! All tests share one binary, so their dependencies are built once.
 
+mod api_faults;
 mod cache;
 mod deployment;
 mod dry_run;
 mod emergency;
-mod ends;
 mod fleet;
 mod kill;
 mod lease;
-mod lies;
 mod one_writer;
+mod outcomes;
 mod planned;
 mod plugin;
 mod prepare;

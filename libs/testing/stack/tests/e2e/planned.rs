@@ -11,7 +11,7 @@ use crate::support::{TestResult, verify_ledger, wait_for_run};
 /// lag watcher and promoter abandon no statement, because killing one would prolong the write outage.
 /// spec: PF-REQ-01, PF-REQ-10, PF-FEN-02, PF-PRO-01, PF-PUB-01, SB-01, X-PERF-01
 #[tokio::test(flavor = "multi_thread")]
-async fn there_and_back_under_load() -> TestResult {
+async fn failover_and_failback_under_load() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("there-and-back")).await?;
     let ledger = stack.start_ledger().await?;
     for (target, source) in [("pdx", "iad"), ("iad", "pdx")] {
@@ -32,7 +32,7 @@ async fn there_and_back_under_load() -> TestResult {
     }
     verify_ledger(&stack, ledger).await?;
     let movers = [Component::Fencer, Component::LagWatcher, Component::Promoter];
-    let lines = movers.into_iter().flat_map(|program| stack.logs(program));
+    let lines = movers.into_iter().flat_map(|component| stack.logs(component));
     let given_up: Vec<_> = lines
         .filter(|line| line.message.contains("given up") || line.message.contains("statement was cancelled"))
         .collect();

@@ -16,7 +16,7 @@ use crate::topology::{observed, pools};
 
 /// The plugin requests, follows and shows a run, and cancels a waiting one. spec: PF-CLI-01, PF-CLI-02
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_is_followed_or_withdrawn() -> TestResult {
+async fn a_run_is_followed_or_cancelled() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("plugin")).await?;
     a_run_is_requested_followed_and_reported(&stack).await?;
     a_waiting_run_is_detached_or_cancelled(&stack).await?;
@@ -27,25 +27,25 @@ async fn a_run_is_followed_or_withdrawn() -> TestResult {
 /// `promote --wait` prints each phase and exits with the outcome's code, `status` and `runs` show the run afterwards,
 /// and a rejected request prints its reason. The same run also checks a connection pool and the logs and metrics.
 async fn a_run_is_requested_followed_and_reported(stack: &Stack) -> TestResult {
-    observed::shows_a_fenced_primary(stack).await?;
+    observed::a_fenced_primary_shows_in_the_metrics(stack).await?;
     let pool = pools::Pool::open(stack).await?;
 
-    let (code, said) = plugin(stack, &["promote", "orders", "pdx", "--wait", "--timeout", "60s"]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = plugin(stack, &["promote", "orders", "pdx", "--wait", "--timeout", "60s"]).await?;
+    assert_eq!(code, Some(0), "{output}");
     pool.writes_to_the_new_primary(stack).await?;
-    let mut rest = said.as_str();
+    let mut rest = output.as_str();
     for phase in ["phase: Fencing", "phase: Promoting", "] Succeeded"] {
         let at = rest
             .find(phase)
-            .ok_or_else(|| format!("no {phase:?} in its place in\n{said}"))?;
+            .ok_or_else(|| format!("no {phase:?} in its place in\n{output}"))?;
         rest = rest.get(at..).unwrap_or_default();
     }
 
-    let (code, said) = plugin(stack, &["status", "orders"]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = plugin(stack, &["status", "orders"]).await?;
+    assert_eq!(code, Some(0), "{output}");
     assert!(
-        said.contains("Outcome:   Succeeded") && said.contains("pdx accepts writes"),
-        "{said}"
+        output.contains("Outcome:   Succeeded") && output.contains("pdx accepts writes"),
+        "{output}"
     );
 
     let urls = stack.lab().nats_urls();
@@ -56,25 +56,28 @@ async fn a_run_is_requested_followed_and_reported(stack: &Stack) -> TestResult {
     observed::assert_logged_under_one_id(stack, run).await?;
     let run = run.run_id;
     stack.timeline(run).await?;
-    let (_, said) = plugin(stack, &["runs", "orders", "--bus", bus]).await?;
-    assert!(said.contains(&run.to_string()) && said.contains("Succeeded"), "{said}");
-    let (code, said) = plugin(stack, &["runs", "orders", "latest", "--bus", bus]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (_, output) = plugin(stack, &["runs", "orders", "--bus", bus]).await?;
+    assert!(
+        output.contains(&run.to_string()) && output.contains("Succeeded"),
+        "{output}"
+    );
+    let (code, output) = plugin(stack, &["runs", "orders", "latest", "--bus", bus]).await?;
+    assert_eq!(code, Some(0), "{output}");
     for (kind, name) in [
         ("fact", "requested"),
         ("command", "fence"),
         ("fact", "promoted"),
         ("record", "succeeded"),
     ] {
-        let told = said
+        let reported = output
             .lines()
             .any(|line| line.contains(&format!(" {kind} ")) && line.contains(&format!(" {name} ")));
-        assert!(told, "no {kind} {name} in\n{said}");
+        assert!(reported, "no {kind} {name} in\n{output}");
     }
 
-    let (code, said) = plugin(stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("NotStarted:UnexpectedActiveSite"), "{said}");
+    let (code, output) = plugin(stack, &["promote", "orders", "iad", "--expect", "ord", "--wait"]).await?;
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("NotStarted:UnexpectedActiveSite"), "{output}");
     wait_for_request_removal(stack).await?;
     Ok(())
 }
@@ -102,20 +105,20 @@ async fn a_waiting_run_is_detached_or_cancelled(stack: &Stack) -> TestResult {
     let output = waiting.wait_with_output().await?;
     assert_eq!(output.status.code(), Some(6), "{output:?}");
     assert!(String::from_utf8(output.stderr)?.contains("kubectl bloodraven status orders"));
-    let (code, said) = plugin(stack, &["cancel", "orders"]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = plugin(stack, &["cancel", "orders"]).await?;
+    assert_eq!(code, Some(0), "{printed}");
     assert_eq!(
         outcome_and_reason(&wait_for_run(stack, &asked, RUN_TIMEOUT).await?),
         withdrawn
     );
     wait_for_request_removal(stack).await?;
 
-    let (code, said) = plugin(
+    let (code, printed) = plugin(
         stack,
         &["claim", "orders", "--kind", "update", "--owner", "test", "--ttl", "10m"],
     )
     .await?;
-    assert_eq!(code, Some(0), "{said}");
+    assert_eq!(code, Some(0), "{printed}");
     let asked = stack.request_failover("iad").await?;
     wait_for_phase(stack, &asked, Phase::Admitting).await?;
     stack
@@ -135,8 +138,8 @@ async fn a_waiting_run_is_detached_or_cancelled(stack: &Stack) -> TestResult {
     command
         .env("KUBECONFIG", stack.dir().join("none"))
         .env_remove("KUBERNETES_SERVICE_HOST");
-    let said = String::from_utf8(command.args(["bloodraven", "status"]).output().await?.stderr)?;
-    assert!(said.contains("--kubeconfig or KUBECONFIG"), "{said}");
+    let printed = String::from_utf8(command.args(["bloodraven", "status"]).output().await?.stderr)?;
+    assert!(printed.contains("--kubeconfig or KUBECONFIG"), "{printed}");
     stack.start(Component::Fencer).await?;
     Ok(())
 }

@@ -35,8 +35,8 @@ async fn create_secret(stack: &Stack, name: &str, user: &str, account: &Account)
 async fn servers_of_the_official_image_become_a_group() -> TestResult {
     let mut options = StackOptions::for_test("prepare").with_sidecars();
     options.lab.unprepared = true;
-    for program in Component::ALL {
-        options = options.with_setting(program, "mysql.tls.mode", "required");
+    for component in Component::ALL {
+        options = options.with_setting(component, "mysql.tls.mode", "required");
     }
     options = options.with_setting(Component::Sidecar, "sidecar.tls.mode", "required");
     let stack = Stack::provision(options).await?;
@@ -128,7 +128,7 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
     );
     wait_for_clean_doctor(&stack, &doctor).await?;
     a_dead_sidecar_is_reported(&stack, &doctor).await?;
-    an_emergency_promotes(&stack).await?;
+    an_emergency_failover_succeeds(&stack).await?;
     stack.down().await?;
     Ok(())
 }
@@ -155,19 +155,22 @@ async fn guards_are_replaced_while_sidecars_run(stack: &Stack, prepare: &[&str])
         Ok(is_fenced.then_some(()))
     })
     .await?;
-    let (code, said) = plugin(stack, prepare).await?;
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("pdx: the guard is from another release"), "{said}");
-    assert!(said.contains("ord: the guard is not installed"), "{said}");
-    assert_eq!(said.matches("clients are disconnected once").count(), 2, "{said}");
+    let (code, output) = plugin(stack, prepare).await?;
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("pdx: the guard is from another release"), "{output}");
+    assert!(output.contains("ord: the guard is not installed"), "{output}");
+    assert_eq!(output.matches("clients are disconnected once").count(), 2, "{output}");
     for site in ["pdx", "ord"] {
         assert_eq!(read_replica_state(stack, site).await?, (true, false, false), "{site}");
     }
 
     // An interruption after the last write leaves only `offline_mode` behind.
     as_root(stack, "ord", &["SET GLOBAL offline_mode = ON"]).await?;
-    let (code, said) = plugin(stack, prepare).await?;
-    assert!(code == Some(0) && said.contains("ord: offline_mode is ON"), "{said}");
+    let (code, output) = plugin(stack, prepare).await?;
+    assert!(
+        code == Some(0) && output.contains("ord: offline_mode is ON"),
+        "{output}"
+    );
     assert_eq!(read_replica_state(stack, "ord").await?, (true, false, false));
     Ok(())
 }
@@ -186,22 +189,22 @@ async fn a_dead_sidecar_is_reported(stack: &Stack, doctor: &[&str]) -> TestResul
     const DOWN: &str = "the sidecar of \"iad\" is unreachable";
     stack.kill_sidecar("iad").await?;
     eventually("an explanation", SETTLE_TIMEOUT, async || {
-        let (_, said) = plugin(stack, &["explain", "orders"]).await?;
-        Ok((said.contains(DOWN) && said.contains("#mysqlsidecarnotready")).then_some(()))
+        let (_, output) = plugin(stack, &["explain", "orders"]).await?;
+        Ok((output.contains(DOWN) && output.contains("#mysqlsidecarnotready")).then_some(()))
     })
     .await?;
     wait_for_event(stack, "SidecarNotReady", DOWN).await?;
     let metrics = stack.fetch_admin(Component::TopologyManager, "/metrics").await?;
     let is_unready = |line: &str| line.starts_with("bloodraven_site_sidecar_unready") && line.ends_with(" 1");
     assert_eq!(metrics.lines().filter(|line| is_unready(line)).count(), 1, "{metrics}");
-    let (code, said) = plugin(stack, &["doctor", "orders"]).await?;
-    assert!(code == Some(2) && said.contains(DOWN), "{said}");
+    let (code, output) = plugin(stack, &["doctor", "orders"]).await?;
+    assert!(code == Some(2) && output.contains(DOWN), "{output}");
     stack.start_sidecar("iad")?;
     wait_for_clean_doctor(stack, doctor).await
 }
 
 /// The accounts and the guard that `prepare` created are enough to replace a killed primary.
-async fn an_emergency_promotes(stack: &Stack) -> TestResult {
+async fn an_emergency_failover_succeeds(stack: &Stack) -> TestResult {
     as_root(stack, "pdx", &["INSERT INTO app.t VALUES (2)"]).await?;
     catch_up(stack, "iad", "pdx").await?;
     stack.lab().kill(&mysqld("pdx")).await?;
@@ -220,11 +223,11 @@ async fn an_emergency_promotes(stack: &Stack) -> TestResult {
 
 async fn wait_for_clean_doctor(stack: &Stack, doctor: &[&str]) -> TestResult {
     eventually("a group on which doctor finds nothing", SETTLE_TIMEOUT, async || {
-        let (code, said) = plugin(stack, doctor).await?;
+        let (code, output) = plugin(stack, doctor).await?;
         if code == Some(0) {
             Ok(Some(()))
         } else {
-            Err(said.into())
+            Err(output.into())
         }
     })
     .await

@@ -86,13 +86,13 @@ async fn flood(stack: &Stack, count: u64, size: usize) -> TestResult {
 
 async fn fail_over_to(stack: &Stack, target: &str) -> TestResult {
     let run = run_failover(stack, target).await;
-    for program in Component::ALL {
-        let pid = stack.pids(program).pop().ok_or("it has ended")?;
+    for component in Component::ALL {
+        let pid = stack.pids(component).pop().ok_or("it has ended")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let peak: usize = peak.ok_or("no peak")?.trim_end_matches("kB").trim().parse()?;
-        println!("{program}: {} MiB at the most", peak / KIB);
-        assert!(peak < MEMORY_LIMIT_KIB, "{program} has needed {} MiB", peak / KIB);
+        println!("{component}: peak {} MiB", peak / KIB);
+        assert!(peak < MEMORY_LIMIT_KIB, "{component} has needed {} MiB", peak / KIB);
     }
     let run = run?;
     assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");

@@ -39,7 +39,7 @@ pub(crate) struct Event {
 
 /// Polls one site and records whether it was writable.
 pub(crate) struct WritableWatch {
-    looks: JoinHandle<()>,
+    poller: JoinHandle<()>,
     seen: std::sync::Arc<std::sync::Mutex<Vec<(Instant, bool)>>>,
 }
 
@@ -59,8 +59,8 @@ impl WritableWatch {
     pub(crate) fn start(stack: &Stack, site: &str) -> TestResult<Self> {
         let opts = stack.lab().mysql_opts(site, MysqlAccount::Bloodraven)?;
         let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
-        let told = std::sync::Arc::clone(&seen);
-        let looks = tokio::spawn(async move {
+        let shared = std::sync::Arc::clone(&seen);
+        let poller = tokio::spawn(async move {
             let mut session = None;
             loop {
                 if session.is_none() {
@@ -72,20 +72,20 @@ impl WritableWatch {
                 };
                 match answer {
                     Some(writable) => {
-                        let mut told = told.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                        told.push((Instant::now(), writable));
+                        let mut shared = shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                        shared.push((Instant::now(), writable));
                     }
                     None => session = None,
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
-        Ok(Self { looks, seen })
+        Ok(Self { poller, seen })
     }
 
     /// Waits until the latest poll finds the site writable.
     pub(crate) async fn wait_until_writable(&self) -> TestResult {
-        eventually("a look that finds the site writable", WAIT_TIMEOUT, async || {
+        eventually("a poll that finds the site writable", WAIT_TIMEOUT, async || {
             let seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             Ok(seen.last().filter(|(_, writable)| *writable).map(drop))
         })
@@ -94,21 +94,21 @@ impl WritableWatch {
 
     /// Stops polling and returns the samples.
     pub(crate) fn stop(self) -> Vec<(Instant, bool)> {
-        self.looks.abort();
+        self.poller.abort();
         let seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         seen.clone()
     }
 }
 
-/// Polls until `look` returns a value or `limit` has passed.
+/// Polls until `check` returns a value or `limit` has passed.
 pub(crate) async fn eventually<T>(
     what: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> TestResult<Option<T>>,
+    mut check: impl AsyncFnMut() -> TestResult<Option<T>>,
 ) -> TestResult<T> {
     let started = Instant::now();
     loop {
-        let last = match look().await {
+        let last = match check().await {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => "not there".to_owned(),
             Err(error) => error.to_string(),
@@ -128,8 +128,8 @@ pub(crate) async fn plugin(stack: &Stack, arguments: &[&str]) -> TestResult<(Opt
         .args(arguments)
         .output()
         .await?;
-    let said = [output.stdout, output.stderr].concat();
-    Ok((output.status.code(), String::from_utf8_lossy(&said).into_owned()))
+    let printed = [output.stdout, output.stderr].concat();
+    Ok((output.status.code(), String::from_utf8_lossy(&printed).into_owned()))
 }
 
 /// Runs statements as `root` and disconnects, so that no drain has to wait for the session.
@@ -410,7 +410,7 @@ pub(crate) async fn patch_spec(stack: &Stack, spec: &Value) -> TestResult {
 
 /// Whether the line is the NATS client's error for a server that died during the handshake, which can happen when a
 /// test kills several in a row.
-pub(crate) fn is_a_cut_login(line: &LogLine) -> bool {
+pub(crate) fn is_interrupted_handshake(line: &LogLine) -> bool {
     ["connection closed unexpectedly", "expected INFO, got nothing"].contains(&line.message.as_str())
 }
 

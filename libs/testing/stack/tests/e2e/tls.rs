@@ -27,8 +27,8 @@ fn make_certificates() -> TestResult<TempDir> {
             .args(arguments.split(' '))
             .current_dir(dir.path())
             .output()?;
-        let said = String::from_utf8_lossy(&done.stderr).into_owned();
-        done.status.success().then_some(()).ok_or_else(|| said.into())
+        let output = String::from_utf8_lossy(&done.stderr).into_owned();
+        done.status.success().then_some(()).ok_or_else(|| output.into())
     };
     std::fs::write(dir.path().join("names"), "subjectAltName = IP:127.0.0.1\n")?;
     openssl("req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=authority -keyout ca.key -out ca.pem")?;
@@ -47,16 +47,16 @@ async fn start_tls_stack(keys: &Path, hint: &str, configured: bool) -> TestResul
         format!("ssl_cert={certificate}"),
         format!("ssl_key={key}"),
     ];
-    for program in MYSQL_CONTROLLERS {
+    for component in MYSQL_CONTROLLERS {
         for section in ["mysql.tls", "mysql.replication-tls"] {
             if section == "mysql.replication-tls" && !configured {
                 continue;
             }
             options = options
-                .with_setting(program, &format!("{section}.mode"), "verify-identity")
-                .with_setting(program, &format!("{section}.ca-file"), &authority)
-                .with_setting(program, &format!("{section}.cert-file"), &certificate)
-                .with_setting(program, &format!("{section}.key-file"), &key);
+                .with_setting(component, &format!("{section}.mode"), "verify-identity")
+                .with_setting(component, &format!("{section}.ca-file"), &authority)
+                .with_setting(component, &format!("{section}.cert-file"), &certificate)
+                .with_setting(component, &format!("{section}.key-file"), &key);
         }
     }
     let stack = Stack::up(options).await?;
@@ -81,20 +81,20 @@ async fn is_replicating_over_mutual_tls(stack: &Stack, site: &str, port: u16) ->
     let mut admin = stack.lab().mysql(site).await?;
     let row: Option<Row> = admin.query_first("SHOW REPLICA STATUS").await?;
     let Some(row) = row else { return Ok(false) };
-    let said = |column: &str| row.get::<String, _>(column).unwrap_or_default();
+    let output = |column: &str| row.get::<String, _>(column).unwrap_or_default();
     Ok(row.get::<u16, _>("Source_Port") == Some(port)
-        && said("Replica_IO_Running") == "Yes"
-        && said("Replica_SQL_Running") == "Yes"
-        && said("Source_SSL_Verify_Server_Cert") == "Yes"
-        && said("Source_SSL_CA_File").ends_with("ca.pem")
-        && said("Source_SSL_Cert").ends_with("cert.pem"))
+        && output("Replica_IO_Running") == "Yes"
+        && output("Replica_SQL_Running") == "Yes"
+        && output("Source_SSL_Verify_Server_Cert") == "Yes"
+        && output("Source_SSL_CA_File").ends_with("ca.pem")
+        && output("Source_SSL_Cert").ends_with("cert.pem"))
 }
 
 /// After a planned failover every replica, including the former primary, verifies the new primary's certificate and
 /// presents its own.
 /// spec: X-TLS-01, PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failover_keeps_replication_certified() -> TestResult {
+async fn a_failover_keeps_certificate_verification() -> TestResult {
     let keys = make_certificates()?;
     let stack = start_tls_stack(keys.path(), "tls", true).await?;
     let asked = stack.request_failover("pdx").await?;
@@ -117,14 +117,14 @@ async fn a_failover_keeps_replication_certified() -> TestResult {
 /// waits before the fence, and both the wait and the site status name the key to set.
 /// spec: X-TLS-01, X-PRE-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loss_is_refused_before_the_fence() -> TestResult {
+async fn a_tls_downgrade_is_refused_before_the_fence() -> TestResult {
     const KEY: &str = "mysql.replication-tls.cert-file";
     let keys = make_certificates()?;
     let stack = start_tls_stack(keys.path(), "tls-loss", false).await?;
     eventually("the status names what would be lost", WAIT_TIMEOUT, async || {
         let group = stack.read_group().await?;
-        let told = group.status.sites.iter().filter_map(|site| site.message.as_ref());
-        Ok((told.filter(|message| message.contains(KEY)).count() == 2).then_some(()))
+        let messages = group.status.sites.iter().filter_map(|site| site.message.as_ref());
+        Ok((messages.filter(|message| message.contains(KEY)).count() == 2).then_some(()))
     })
     .await?;
     let _asked = stack.request_failover("pdx").await?;

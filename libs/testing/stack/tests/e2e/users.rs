@@ -52,9 +52,9 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
         alter_user(stack, primary, user, &change).await?;
         stack.replace_password(file, NEW_PASSWORD)?;
     }
-    for program in AT_MYSQL {
-        eventually(&format!("{program} with both passwords"), WAIT_TIMEOUT, async || {
-            let lines = stack.logs(program);
+    for component in AT_MYSQL {
+        eventually(&format!("{component} with both passwords"), WAIT_TIMEOUT, async || {
+            let lines = stack.logs(component);
             let replaced = lines
                 .iter()
                 .filter(|line| line.message.starts_with("a password was replaced"));
@@ -84,14 +84,14 @@ async fn replace_passwords(stack: &Stack, primary: &str) -> TestResult {
 
 /// A dry run, a failover, a password rotation and a failback succeed with no NATS permission violation and no restart.
 #[tokio::test(flavor = "multi_thread")]
-async fn there_and_back_with_other_passwords() -> TestResult {
+async fn failover_and_failback_with_a_password_rotation() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("own-users").with_own_users()).await?;
     let dry_run = format!("{DRY_RUN}=pdx:id=one");
     stack
         .kubectl(["annotate", "mysqlfailovergroup", "orders", &dry_run])
         .await?;
     let group = stack
-        .wait_until("the answer to a dry run", RUN_TIMEOUT, |group| {
+        .wait_until("the result of a dry run", RUN_TIMEOUT, |group| {
             group.status.planned_failover_dry_run.is_some()
         })
         .await?;
@@ -114,8 +114,8 @@ async fn there_and_back_with_other_passwords() -> TestResult {
         )
         .await?;
     }
-    for program in Component::ALL {
-        let lines = stack.logs(program);
+    for component in Component::ALL {
+        let lines = stack.logs(component);
         let refused: Vec<_> = lines
             .iter()
             .filter(|line| line.to_string().contains("Permissions Violation"))

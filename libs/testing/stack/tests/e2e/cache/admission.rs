@@ -26,8 +26,8 @@ async fn a_dead_cache_is_not_waited_for() -> TestResult {
     let stored = write_replicated_sessions(&stack).await?;
     stack.lab().kill(&ProcessName::valkey("pdx")).await?;
     let dry_run = async || plugin(&stack, &["promote", "orders", "pdx", "--dry-run"]).await;
-    let (code, said) = dry_run().await?;
-    assert!(code == Some(1) && said.contains("onSyncTimeout: Fail"), "{said}");
+    let (code, output) = dry_run().await?;
+    assert!(code == Some(1) && output.contains("onSyncTimeout: Fail"), "{output}");
     let run = fail_over_to(&stack, "pdx").await?;
     assert_eq!(
         outcome_and_reason(&run).and_then(|(_, reason)| reason),
@@ -41,14 +41,14 @@ async fn a_dead_cache_is_not_waited_for() -> TestResult {
         &json!({ "dragonfly": { "plannedFailover": { "onSyncTimeout": "Proceed" } } }),
     )
     .await?;
-    let (code, said) = dry_run().await?;
-    assert!(code == Some(0) && said.contains("onSyncTimeout: Proceed"), "{said}");
+    let (code, output) = dry_run().await?;
+    assert!(code == Some(0) && output.contains("onSyncTimeout: Proceed"), "{output}");
     let run = fail_over_to(&stack, "pdx").await?;
     assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let cache = run.dragonfly.as_ref().ok_or("no cache in the run")?;
     assert_eq!((cache.sync_wait_start_time, cache.sessions), (None, None), "{run:#?}");
-    let (_, said) = plugin(&stack, &["status", "orders"]).await?;
-    assert!(said.contains("the cache was not moved"), "{said}");
+    let (_, output) = plugin(&stack, &["status", "orders"]).await?;
+    assert!(output.contains("the cache was not moved"), "{output}");
 
     stack
         .with_cache_supervisor(wait_until_ready_at(&stack, "pdx"))

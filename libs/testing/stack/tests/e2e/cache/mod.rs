@@ -19,10 +19,10 @@ use crate::support::{TestResult, eventually, wait_for_run};
 const RUN_TIMEOUT: Duration = Duration::from_secs(90);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn up(hint: &str, program: CacheImplementation, policy: &str) -> TestResult<Stack> {
-    println!("cache program: {program:?}");
+async fn up(hint: &str, engine: CacheImplementation, policy: &str) -> TestResult<Stack> {
+    println!("cache engine: {engine:?}");
     let planned = json!({ "onSyncTimeout": policy });
-    Ok(Stack::up(StackOptions::for_test(hint).with_cache(program, planned)).await?)
+    Ok(Stack::up(StackOptions::for_test(hint).with_cache(engine, planned)).await?)
 }
 
 async fn fail_over_to(stack: &Stack, target: &str) -> TestResult<PlannedFailover> {

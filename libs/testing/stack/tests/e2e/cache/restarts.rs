@@ -23,7 +23,7 @@ async fn a_restarted_dragonfly_loses_no_stored_session() -> TestResult {
     an_old_snapshot_is_superseded(&stack).await?;
     assert!(events(&stack, "DragonflyReplicaUnprotected").await?.is_empty());
     assert!(events(&stack, "DragonflyStaleMasterDetected").await?.is_empty());
-    dead_caches_are_shown(&stack).await?;
+    dead_caches_are_reported(&stack).await?;
     stack.down().await?;
     Ok(())
 }
@@ -77,7 +77,7 @@ async fn an_old_snapshot_is_superseded(stack: &Stack) -> TestResult {
     Ok(())
 }
 
-async fn dead_caches_are_shown(stack: &Stack) -> TestResult {
+async fn dead_caches_are_reported(stack: &Stack) -> TestResult {
     for node in stack.lab().valkey_nodes().iter().rev() {
         stack.lab().kill(&ProcessName::valkey(&node.site)).await?;
     }
@@ -88,10 +88,10 @@ async fn dead_caches_are_shown(stack: &Stack) -> TestResult {
     stack
         .wait_until("CacheReady=False", WAIT_TIMEOUT, has_no_master)
         .await?;
-    let (_, said) = plugin(stack, &["status", "orders"]).await?;
+    let (_, output) = plugin(stack, &["status", "orders"]).await?;
     assert!(
-        said.contains("Cache: Degraded") && said.contains("no server is listening"),
-        "{said}"
+        output.contains("Cache: Degraded") && output.contains("no server is listening"),
+        "{output}"
     );
     wait_for_metric(stack, "bloodraven_dragonfly_master_up", 0.0).await?;
     // A cache that was removed must not keep its alert firing.

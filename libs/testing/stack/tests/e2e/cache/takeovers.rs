@@ -184,7 +184,7 @@ async fn a_failed_takeover_rolls_back_under_fail() -> TestResult {
 /// outcome is unknown, even though the takeover succeeds.
 /// spec: PF-DFY-04, PF-DFY-06. report: B64
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_promoter_does_not_ask_again() -> TestResult {
+async fn a_restarted_promoter_does_not_retry_the_takeover() -> TestResult {
     let stack = up("cache-restart", CacheImplementation::StandIn, "Proceed").await?;
     stack
         .query_cache::<()>("iad", &["CONFIG", "SET", "stand-in-takeover-delay-ms", "700"])

@@ -7,7 +7,7 @@ use bloodraven_stack::lab::{CacheImplementation, ProcessName};
 use bloodraven_stack::{Stack, StackOptions};
 use serde_json::json;
 
-use crate::emergency::scene::{
+use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_one_writer, assert_outage_within, print_summary,
 };
 use crate::support::eventually;
@@ -23,16 +23,16 @@ const CACHE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cache_follows_the_new_primary() -> TestResult {
     let options = StackOptions::for_test("killed-cache").with_defaults();
-    let mut scene = Fixture::start(options.with_cache(CacheImplementation::any_dragonfly(), json!({}))).await?;
-    assert_eq!(scene.stack.cache_target(), cache_of(&scene.stack, FIRST));
-    let new = cache_of(&scene.stack, SECOND);
-    scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    let run = scene.wait_for_promotion().await?;
+    let mut fixture = Fixture::start(options.with_cache(CacheImplementation::any_dragonfly(), json!({}))).await?;
+    assert_eq!(fixture.stack.cache_target(), cache_of(&fixture.stack, FIRST));
+    let new = cache_of(&fixture.stack, SECOND);
+    fixture.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
+    let run = fixture.wait_for_promotion().await?;
     let began = Instant::now();
-    let follows = async || Ok((scene.stack.cache_target() == new).then_some(()));
+    let follows = async || Ok((fixture.stack.cache_target() == new).then_some(()));
     eventually("the cache at the new primary", CACHE_FAILOVER_TIMEOUT, follows).await?;
     println!("the cache followed {:?} after the emergency's end", began.elapsed());
-    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL beside a cache", &run, &report);
     assert_one_writer(&report);
     assert_outage_within(&report, MAX_OUTAGE);

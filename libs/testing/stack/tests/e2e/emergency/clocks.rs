@@ -12,7 +12,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::ListParams;
 
-use crate::emergency::scene::{
+use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
     assert_outage_within, is_writable, print_summary,
 };
@@ -41,27 +41,27 @@ fn options(hint: &str) -> TestResult<StackOptions> {
 /// guard still fences in time when the sidecar then dies.
 /// spec: X-LEASE-01, X-LEASE-03, SB-01. report: B42
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_with_a_stepped_clock_goes_on() -> TestResult {
-    let scene = Fixture::start(options("clock-primary")?).await?;
+async fn a_sidecar_tolerates_clock_steps() -> TestResult {
+    let fixture = Fixture::start(options("clock-primary")?).await?;
     for step in CLOCK_STEPS {
-        scene.stack.lab().wall_clock(FIRST_SIDECAR)?.set_ahead(step)?;
+        fixture.stack.lab().wall_clock(FIRST_SIDECAR)?.set_ahead(step)?;
         tokio::time::sleep(OBSERVATION_PERIOD).await;
-        assert_eq!(scene.stack.read_group().await?.status.emergency, None, "{step:?}");
-        assert!(is_writable(&scene.stack, FIRST).await?, "{step:?}");
+        assert_eq!(fixture.stack.read_group().await?.status.emergency, None, "{step:?}");
+        assert!(is_writable(&fixture.stack, FIRST).await?, "{step:?}");
     }
-    let reckoned = scene
+    let estimated = fixture
         .stack
         .sidecar_logs(FIRST)
         .iter()
         .any(|line| line.message.contains("stepped back"));
-    assert!(reckoned, "the step back was seen");
+    assert!(estimated, "the step back was seen");
     let dead = Instant::now();
-    scene.stack.kill_sidecar(FIRST).await?;
-    while is_writable(&scene.stack, FIRST).await? {
+    fixture.stack.kill_sidecar(FIRST).await?;
+    while is_writable(&fixture.stack, FIRST).await? {
         assert!(dead.elapsed() < GUARD_FENCE_TIMEOUT, "the guard does not fence");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let (stack, report) = scene.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
+    let (stack, report) = fixture.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
     let longest = report
         .outages
@@ -88,10 +88,10 @@ async fn a_wait_is_not_shortened_by_a_step_ahead() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_is_not_prolonged_by_a_step_back() -> TestResult {
     let [ahead, back] = CLOCK_STEPS;
-    let scene = Fixture::start(options("clock-behind")?.with_lines()).await?;
-    scene.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(ahead)?;
-    wait_for_clock_step(&scene.stack).await?;
-    assert_full_lease_wait(scene, back).await
+    let fixture = Fixture::start(options("clock-behind")?.with_lines()).await?;
+    fixture.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(ahead)?;
+    wait_for_clock_step(&fixture.stack).await?;
+    assert_full_lease_wait(fixture, back).await
 }
 
 /// Waits until every controller has renewed its Lease with the advanced clock.
@@ -115,23 +115,23 @@ async fn wait_for_clock_step(stack: &Stack) -> TestResult {
     .await
 }
 
-async fn assert_full_lease_wait(mut scene: Fixture, step: Duration) -> TestResult {
-    scene.stack.site_links()?.cut(&SiteLink::ALL);
+async fn assert_full_lease_wait(mut fixture: Fixture, step: Duration) -> TestResult {
+    fixture.stack.site_links()?.cut(&SiteLink::ALL);
     let waits = |group: &Group| {
         let run = group.status.emergency.as_deref();
         run.is_some_and(|run| run.phase == EmergencyPhase::WaitingForLease)
     };
-    scene
+    fixture
         .stack
         .wait_until("the wait for the lease", MAX_OUTAGE, waits)
         .await?;
     let revoked = Instant::now();
-    scene.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(step)?;
-    let run = scene.wait_for_promotion().await?;
+    fixture.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(step)?;
+    let run = fixture.wait_for_promotion().await?;
     println!("promoted {:?} after the revocation was recorded", revoked.elapsed());
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
     assert!(matches!(proof, Some(StopProof::LeaseEnded { .. })), "{run:#?}");
-    let (stack, report) = scene.verify_ledger(SECOND, &[]).await?;
+    let (stack, report) = fixture.verify_ledger(SECOND, &[]).await?;
     print_summary("cut, and the waiting host's clock stepped", &run, &report);
     assert_one_writer(&report);
     assert_outage_within(&report, MAX_OUTAGE);

@@ -7,7 +7,7 @@ use bloodraven_stack::{SiteLink, StackOptions};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyCause;
 
-use crate::emergency::scene::{
+use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
     assert_outage_within, is_writable, print_summary, sites_with_same_history,
 };
@@ -19,18 +19,18 @@ const MAX_OUTAGE: Duration = Duration::from_secs(15);
 /// becomes writable, so there are never two writers and the outage is at most the lease plus five seconds.
 /// spec: PF-TOP-01, X-LEASE-01, X-LEASE-02, SB-01, SB-02. report: B36, B40, B43, B70
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_cut_from_all_but_its_clients_fences_itself() -> TestResult {
-    let mut scene = Fixture::start(StackOptions::for_test("cut").with_defaults().with_lines()).await?;
-    scene.stack.site_links()?.cut(&SiteLink::ALL);
-    let run = scene.wait_for_promotion().await?;
+async fn a_partitioned_primary_fences_itself() -> TestResult {
+    let mut fixture = Fixture::start(StackOptions::for_test("cut").with_defaults().with_lines()).await?;
+    fixture.stack.site_links()?.cut(&SiteLink::ALL);
+    let run = fixture.wait_for_promotion().await?;
     assert_eq!(run.cause, EmergencyCause::PrimaryUnreachable, "{run:#?}");
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
     assert!(matches!(proof, Some(StopProof::LeaseEnded { .. })), "{run:#?}");
-    assert!(!is_writable(&scene.stack, FIRST).await?, "it has fenced itself");
-    scene.stack.site_links()?.heal();
-    let others = sites_with_same_history(&scene.stack, SECOND, &[DR_SITE]).await?;
-    let (stack, report) = scene.verify_ledger(SECOND, &others).await?;
+    assert!(!is_writable(&fixture.stack, FIRST).await?, "it has fenced itself");
+    fixture.stack.site_links()?.heal();
+    let others = sites_with_same_history(&fixture.stack, SECOND, &[DR_SITE]).await?;
+    let (stack, report) = fixture.verify_ledger(SECOND, &others).await?;
     print_summary("cut from everything but its clients", &run, &report);
     assert_one_writer(&report);
     assert_outage_within(&report, MAX_OUTAGE);
@@ -44,7 +44,7 @@ async fn a_primary_cut_from_all_but_its_clients_fences_itself() -> TestResult {
 /// no controller reaches it.
 /// spec: X-LEASE-01, X-LEASE-02, SB-01, SB-02. report: B70
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_that_nothing_reaches_is_replaced() -> TestResult {
+async fn a_primary_is_replaced_when_requests_are_dropped() -> TestResult {
     Box::pin(run_one_way_partition("cut-requests", Direction::ToServer)).await
 }
 
@@ -52,18 +52,18 @@ async fn a_primary_that_nothing_reaches_is_replaced() -> TestResult {
 /// sidecar never learns of them and fences at its last known deadline.
 /// spec: X-LEASE-01, X-LEASE-02, SB-01, SB-02. report: B43, B70
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_that_hears_nothing_is_replaced() -> TestResult {
+async fn a_primary_is_replaced_when_replies_are_dropped() -> TestResult {
     Box::pin(run_one_way_partition("cut-answers", Direction::ToClient)).await
 }
 
 async fn run_one_way_partition(hint: &str, direction: Direction) -> TestResult {
-    let mut scene = Fixture::start(StackOptions::for_test(hint).with_defaults().with_lines()).await?;
-    scene.stack.site_links()?.cut_one_way(&SiteLink::ALL, direction);
-    let run = scene.wait_for_promotion().await?;
+    let mut fixture = Fixture::start(StackOptions::for_test(hint).with_defaults().with_lines()).await?;
+    fixture.stack.site_links()?.cut_one_way(&SiteLink::ALL, direction);
+    let run = fixture.wait_for_promotion().await?;
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
-    assert!(!is_writable(&scene.stack, FIRST).await?, "it has fenced itself");
-    let others = sites_with_same_history(&scene.stack, SECOND, &[DR_SITE]).await?;
-    let (stack, report) = scene.verify_ledger(SECOND, &others).await?;
+    assert!(!is_writable(&fixture.stack, FIRST).await?, "it has fenced itself");
+    let others = sites_with_same_history(&fixture.stack, SECOND, &[DR_SITE]).await?;
+    let (stack, report) = fixture.verify_ledger(SECOND, &others).await?;
     print_summary(hint, &run, &report);
     assert_one_writer(&report);
     assert_outage_within(&report, MAX_OUTAGE);

@@ -10,7 +10,7 @@ use bloodraven_types::{Group, SiteState};
 
 use mysql_async::prelude::Queryable as _;
 
-use crate::emergency::scene::{
+use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
     assert_outage_within, executed_gtids, is_writable, print_summary,
 };
@@ -29,25 +29,25 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// spec: PF-TOP-01, PF-OBS-03, X-LEASE-01, SB-01. report: B40, B68, B70
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_primary_is_replaced() -> TestResult {
-    let mut scene = Fixture::start(StackOptions::for_test("killed").with_defaults()).await?;
-    scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    let run = scene.wait_for_promotion().await?;
+    let mut fixture = Fixture::start(StackOptions::for_test("killed").with_defaults()).await?;
+    fixture.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
+    let run = fixture.wait_for_promotion().await?;
     assert_eq!(run.cause, EmergencyCause::PrimaryGone, "{run:#?}");
     assert_eq!(run.source_site.as_ref().map(|site| site.as_str()), Some(FIRST));
     assert_eq!(run.target_site.as_ref().map(|site| site.as_str()), Some(SECOND));
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
     assert_eq!(proof, Some(StopProof::LeaseReleased), "{run:#?}");
-    assert_promotion_recorded(&scene.stack).await?;
-    wait_until_replicating(&scene.stack, DR_SITE).await?;
+    assert_promotion_recorded(&fixture.stack).await?;
+    wait_until_replicating(&fixture.stack, DR_SITE).await?;
 
-    scene.stack.lab().start(&ProcessName::mysql(FIRST)).await?;
+    fixture.stack.lab().start(&ProcessName::mysql(FIRST)).await?;
     let seen = |group: &Group| state(group, FIRST) == Some(SiteState::ReadOnly);
-    scene
+    fixture
         .stack
         .wait_until("the old primary read-only", CONVERGENCE_TIMEOUT, seen)
         .await?;
-    assert!(!is_writable(&scene.stack, FIRST).await?);
-    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    assert!(!is_writable(&fixture.stack, FIRST).await?);
+    let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL", &run, &report);
     assert_one_writer(&report);
     assert_outage_within(&report, MAX_OUTAGE);
@@ -59,36 +59,36 @@ async fn a_killed_primary_is_replaced() -> TestResult {
 /// A lagging candidate fetches the dead primary's last writes from the non-promotable site before it is promoted.
 /// spec: PF-TOP-01. report: B40
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_a_copy_has_survives() -> TestResult {
-    let mut scene = Fixture::start(StackOptions::for_test("killed-behind").with_defaults()).await?;
+async fn writes_that_only_the_dr_site_has_survive() -> TestResult {
+    let mut fixture = Fixture::start(StackOptions::for_test("killed-behind").with_defaults()).await?;
     // The topology manager would restart the receiver thread.
-    let manager = scene.stack.wait_for_leader(Component::TopologyManager).await?;
-    scene.stack.pause_replica(manager)?;
-    let mut session = scene.stack.lab().mysql(SECOND).await?;
+    let manager = fixture.stack.wait_for_leader(Component::TopologyManager).await?;
+    fixture.stack.pause_replica(manager)?;
+    let mut session = fixture.stack.lab().mysql(SECOND).await?;
     session.query_drop("STOP REPLICA IO_THREAD").await?;
-    let behind = executed_gtids(&scene.stack, SECOND).await?;
-    scene
+    let behind = executed_gtids(&fixture.stack, SECOND).await?;
+    fixture
         .stack
-        .wait_for_writes(&scene.ledger, MIN_MISSED_WRITES, CONVERGENCE_TIMEOUT)
+        .wait_for_writes(&fixture.ledger, MIN_MISSED_WRITES, CONVERGENCE_TIMEOUT)
         .await?;
-    scene
+    fixture
         .stack
         .await_replicas(FIRST, &[DR_SITE], CONVERGENCE_TIMEOUT)
         .await?;
-    scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    let kept = executed_gtids(&scene.stack, DR_SITE).await?;
+    fixture.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
+    let kept = executed_gtids(&fixture.stack, DR_SITE).await?;
     assert!(
         kept.subtract(&behind).count() >= u128::from(MIN_MISSED_WRITES / 2),
         "{kept} {behind}"
     );
-    scene.stack.resume_replica(manager)?;
+    fixture.stack.resume_replica(manager)?;
 
-    let run = scene.wait_for_promotion().await?;
+    let run = fixture.wait_for_promotion().await?;
     let from = run.relay.as_ref().and_then(|relay| relay.from_site.clone());
     assert_eq!(from.as_ref().map(|site| site.as_str()), Some(DR_SITE), "{run:#?}");
     assert_eq!(run.left_behind, None);
-    assert!(executed_gtids(&scene.stack, SECOND).await?.contains(&kept));
-    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    assert!(executed_gtids(&fixture.stack, SECOND).await?.contains(&kept));
+    let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL beside a candidate that is behind", &run, &report);
     assert_one_writer(&report);
     assert_outage_within(&report, MAX_OUTAGE);
@@ -175,7 +175,11 @@ async fn wait_until_replicating(stack: &Stack, site: &str) -> TestResult {
         })
     };
     stack
-        .wait_until("the follower at the new primary", CONVERGENCE_TIMEOUT, converged)
+        .wait_until(
+            "the replica attached to the new primary",
+            CONVERGENCE_TIMEOUT,
+            converged,
+        )
         .await?;
     Ok(())
 }

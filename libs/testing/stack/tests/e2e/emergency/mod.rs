@@ -8,8 +8,8 @@
 mod cache;
 mod clocks;
 mod cut;
+mod fixture;
 mod killed;
 mod outages;
-mod scene;
 mod semi_sync;
 mod sidecars;

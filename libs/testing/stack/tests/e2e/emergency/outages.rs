@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use bloodraven_stack::StackOptions;
 use bloodraven_stack::lab::ProcessName;
 
-use crate::emergency::scene::{
+use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_loss_within_divergence, assert_one_writer,
     assert_outage_within, is_writable, print_summary,
 };
 use crate::emergency::sidecars;
-use crate::support::{events, eventually, is_a_cut_login};
+use crate::support::{events, eventually, is_interrupted_handshake};
 
 /// Duration of the outage.
 const OUTAGE_DURATION: Duration = Duration::from_secs(60);
@@ -23,16 +23,16 @@ const MAX_WRITE_GAP: Duration = Duration::from_secs(3);
 /// no site is promoted. The test then reuses the stack to kill the primary's sidecar.
 /// spec: X-LEASE-02, SB-01. report: B43, B45
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_go_on_without_the_api_server() -> TestResult {
-    let scene = Fixture::start(StackOptions::for_test("no-api-server").with_defaults()).await?;
-    scene.stack.lab().kill(&ProcessName::KubeApiserver).await?;
+async fn writes_continue_without_the_api_server() -> TestResult {
+    let fixture = Fixture::start(StackOptions::for_test("no-api-server").with_defaults()).await?;
+    fixture.stack.lab().kill(&ProcessName::KubeApiserver).await?;
     tokio::time::sleep(OUTAGE_DURATION).await;
-    scene.stack.lab().start(&ProcessName::KubeApiserver).await?;
-    scene.stack.wait_until_settled().await?;
-    let group = scene.stack.read_group().await?;
+    fixture.stack.lab().start(&ProcessName::KubeApiserver).await?;
+    fixture.stack.wait_until_settled().await?;
+    let group = fixture.stack.read_group().await?;
     assert_eq!(group.status.emergency, None, "no site was promoted");
-    assert!(is_writable(&scene.stack, FIRST).await?);
-    let (stack, report) = scene.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
+    assert!(is_writable(&fixture.stack, FIRST).await?);
+    let (stack, report) = fixture.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);
     assert_outage_within(&report, MAX_WRITE_GAP);
     sidecars::a_killed_sidecar_loses_no_write(stack).await?.down().await?;
@@ -43,25 +43,25 @@ async fn writes_go_on_without_the_api_server() -> TestResult {
 /// failover completes once the bus is back.
 /// spec: PF-TOP-01, SB-01. report: B53, B54
 #[tokio::test(flavor = "multi_thread")]
-async fn an_emergency_without_the_bus_says_what_it_waits_for() -> TestResult {
-    let mut scene = Fixture::start(StackOptions::for_test("no-bus").with_defaults()).await?;
+async fn a_failover_reports_that_it_waits_for_the_bus() -> TestResult {
+    let mut fixture = Fixture::start(StackOptions::for_test("no-bus").with_defaults()).await?;
     let stopped = Instant::now();
     for number in NATS_SERVERS {
-        scene.stack.lab().kill(&ProcessName::Nats(number)).await?;
+        fixture.stack.lab().kill(&ProcessName::Nats(number)).await?;
     }
-    let quiet = scene.ledger.running.acknowledged();
+    let quiet = fixture.ledger.running.acknowledged();
     tokio::time::sleep(OUTAGE_DURATION / 2).await;
-    assert!(scene.ledger.running.acknowledged() > quiet + 1_000, "writes go on");
-    let died = scene.ledger.running.now();
-    scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    wait_for_bus_wait_event(&scene).await?;
+    assert!(fixture.ledger.running.acknowledged() > quiet + 1_000, "writes go on");
+    let died = fixture.ledger.running.now();
+    fixture.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
+    wait_for_bus_wait_event(&fixture).await?;
     tokio::time::sleep(OUTAGE_DURATION.saturating_sub(stopped.elapsed())).await;
-    assert_eq!(scene.stack.read_group().await?.status.emergency, None);
+    assert_eq!(fixture.stack.read_group().await?.status.emergency, None);
     for number in NATS_SERVERS {
-        scene.stack.lab().start(&ProcessName::Nats(number)).await?;
+        fixture.stack.lab().start(&ProcessName::Nats(number)).await?;
     }
-    let run = scene.wait_for_promotion().await?;
-    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    let run = fixture.wait_for_promotion().await?;
+    let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL without the bus", &run, &report);
     assert_one_writer(&report);
     let longest = report
@@ -76,14 +76,14 @@ async fn an_emergency_without_the_bus_says_what_it_waits_for() -> TestResult {
     );
     stack.lab().start(&ProcessName::mysql(FIRST)).await?;
     assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
-    stack.down_ignoring(is_a_cut_login).await?;
+    stack.down_ignoring(is_interrupted_handshake).await?;
     Ok(())
 }
 
 /// Waits for the Event which reports that the emergency failover is waiting for the bus.
-async fn wait_for_bus_wait_event(scene: &Fixture) -> TestResult {
+async fn wait_for_bus_wait_event(fixture: &Fixture) -> TestResult {
     eventually("the Event about the bus", Duration::from_secs(20), async || {
-        let waits = events(&scene.stack, "EmergencyFailoverWaiting").await?;
+        let waits = events(&fixture.stack, "EmergencyFailoverWaiting").await?;
         Ok(waits.iter().any(|event| event.message.contains("bus")).then_some(()))
     })
     .await

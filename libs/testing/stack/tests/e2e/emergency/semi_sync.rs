@@ -11,7 +11,7 @@ use bloodraven_types::enums::{ConvergenceState, DivergentTail};
 use bloodraven_types::{Group, Outcome, SiteState};
 use mysql_async::prelude::Queryable as _;
 
-use crate::emergency::scene::{
+use crate::emergency::fixture::{
     DR_SITE, FIRST, Fixture, SECOND, TestResult, assert_one_writer, assert_outage_within, is_writable, print_summary,
 };
 use crate::support::eventually;
@@ -38,13 +38,13 @@ fn assert_nothing_lost(report: &Report) {
 /// spec: SB-05, PF-TOP-01, PF-TOP-03, X-LEASE-01. report: B12
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_primary_loses_nothing() -> TestResult {
-    let mut scene = Fixture::start(options("semi-killed")).await?;
-    scene.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
-    let run = scene.wait_for_promotion().await?;
+    let mut fixture = Fixture::start(options("semi-killed")).await?;
+    fixture.stack.lab().kill(&ProcessName::mysql(FIRST)).await?;
+    let run = fixture.wait_for_promotion().await?;
     assert!(run.ackers_heard.is_some(), "{run:#?}");
-    scene.stack.lab().start(&ProcessName::mysql(FIRST)).await?;
-    assert_no_acknowledged_tail(&scene.stack).await?;
-    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    fixture.stack.lab().start(&ProcessName::mysql(FIRST)).await?;
+    assert_no_acknowledged_tail(&fixture.stack).await?;
+    let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("mysqld SIGKILL, semi-sync", &run, &report);
     assert_nothing_lost(&report);
     assert_outage_within(&report, MAX_OUTAGE);
@@ -56,16 +56,16 @@ async fn a_killed_primary_loses_nothing() -> TestResult {
 /// stopping its acknowledgers prevents it from acknowledging any further write.
 /// spec: SB-02, SB-05, PF-TOP-01, PF-TOP-03, X-LEASE-01. report: B12, B19
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_primary_loses_nothing_and_its_lease_is_not_waited_for() -> TestResult {
-    let mut scene = Fixture::start(options("semi-cut").with_lines()).await?;
-    scene.stack.site_links()?.cut(&SiteLink::ALL);
-    let run = scene.wait_for_promotion().await?;
+async fn a_partitioned_primary_is_replaced_early_without_data_loss() -> TestResult {
+    let mut fixture = Fixture::start(options("semi-cut").with_lines()).await?;
+    fixture.stack.site_links()?.cut(&SiteLink::ALL);
+    let run = fixture.wait_for_promotion().await?;
     let proof = run.lease.as_ref().and_then(|lease| lease.proof.clone());
     assert!(matches!(proof, Some(StopProof::AckersStopped { .. })), "{run:#?}");
-    scene.stack.site_links()?.heal();
-    assert_no_acknowledged_tail(&scene.stack).await?;
-    assert!(!is_writable(&scene.stack, FIRST).await?, "it has fenced itself");
-    let (stack, report) = scene.verify_ledger(SECOND, &[DR_SITE]).await?;
+    fixture.stack.site_links()?.heal();
+    assert_no_acknowledged_tail(&fixture.stack).await?;
+    assert!(!is_writable(&fixture.stack, FIRST).await?, "it has fenced itself");
+    let (stack, report) = fixture.verify_ledger(SECOND, &[DR_SITE]).await?;
     print_summary("cut from everything but its clients, semi-sync", &run, &report);
     assert_nothing_lost(&report);
     assert_outage_within(&report, MAX_OUTAGE);
@@ -77,29 +77,33 @@ async fn a_cut_primary_loses_nothing_and_its_lease_is_not_waited_for() -> TestRe
 /// primary waits for acknowledgements, and the old one stops waiting once it is a replica.
 /// spec: SB-05, PF-FEN-02, PF-PRO-01, X-PERF-01. report: B18
 #[tokio::test(flavor = "multi_thread")]
-async fn planned_failovers_keep_it_in_force() -> TestResult {
-    let scene = Fixture::start(options("semi-planned").with_spec("failoverCooldown", serde_json::json!("0s"))).await?;
+async fn semi_sync_stays_in_effect_through_planned_failovers() -> TestResult {
+    let fixture =
+        Fixture::start(options("semi-planned").with_spec("failoverCooldown", serde_json::json!("0s"))).await?;
     for target in [SECOND, FIRST] {
-        let asked = scene.stack.request_failover(target).await?;
-        let group = scene.stack.wait_for_end(&asked, Duration::from_secs(60)).await?;
+        let asked = fixture.stack.request_failover(target).await?;
+        let group = fixture.stack.wait_for_end(&asked, Duration::from_secs(60)).await?;
         let run = asked.run(&group).ok_or("no run")?;
         let outcome = run.result.as_ref().map(|result| result.outcome);
         assert_eq!(outcome, Some(Outcome::Succeeded), "{run:#?}");
-        for phase in &scene.stack.timeline(run.run_id).await?.phases {
+        for phase in &fixture.stack.timeline(run.run_id).await?.phases {
             println!("{} {}", phase.at.to_precise_string(), phase.phase);
         }
-        scene.stack.wait_for_semi_sync().await?;
-        assert!(is_semi_sync_enabled(&scene.stack, target).await?, "{target} is primary");
+        fixture.stack.wait_for_semi_sync().await?;
+        assert!(
+            is_semi_sync_enabled(&fixture.stack, target).await?,
+            "{target} is primary"
+        );
         // The status lists a former primary as an acknowledger throughout, so it does not show when that server has
         // become a replica.
         for site in [FIRST, SECOND, DR_SITE].into_iter().filter(|site| *site != target) {
-            eventually(&format!("{site} to wait for no follower"), REJOIN_TIMEOUT, async || {
-                Ok((!is_semi_sync_enabled(&scene.stack, site).await?).then_some(()))
+            eventually(&format!("{site} to wait for no replica"), REJOIN_TIMEOUT, async || {
+                Ok((!is_semi_sync_enabled(&fixture.stack, site).await?).then_some(()))
             })
             .await?;
         }
     }
-    let (stack, report) = scene.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
+    let (stack, report) = fixture.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     println!("planned there and back, semi-sync: {} ms", report.write_outage_ms);
     assert_nothing_lost(&report);
     assert_outage_within(&report, MAX_PLANNED_OUTAGE);

@@ -39,7 +39,7 @@ async fn delay_dr_site(stack: &Stack) -> TestResult {
 async fn a_delayed_site_keeps_its_delay() -> TestResult {
     let stack = start(semi_sync_options("delayed")).await?;
     delay_dr_site(&stack).await?;
-    let stands_by = |group: &Group| {
+    let is_standby = |group: &Group| {
         group
             .status
             .semi_sync
@@ -47,7 +47,7 @@ async fn a_delayed_site_keeps_its_delay() -> TestResult {
             .is_some_and(|status| status.excluded == [ORD.into()])
     };
     stack
-        .wait_until("the delayed site standing by", SCENARIO_TIMEOUT, stands_by)
+        .wait_until("the delayed site on standby", SCENARIO_TIMEOUT, is_standby)
         .await?;
     insert(&stack, IAD, 20).await?;
 
@@ -92,7 +92,7 @@ async fn writes_that_only_a_delayed_site_has_are_not_lost() -> TestResult {
 
 /// A dump on the only other site does not stop that site from acknowledging for the new primary, and is not killed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dump_on_the_acknowledger_costs_no_writer() -> TestResult {
+async fn a_dump_on_the_acknowledger_does_not_block_writes() -> TestResult {
     let stack = start(semi_sync_options("acker-dump")).await?;
     let mut dump = stack.lab().mysql(ORD).await?;
     dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;

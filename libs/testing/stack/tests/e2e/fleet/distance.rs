@@ -27,7 +27,7 @@ async fn sidecar_session(stack: &Stack) -> TestResult<u64> {
 /// Across 70 ms the drain spares the sidecar, kills 100 idle sessions at once, and does not wait for a client that
 /// keeps reconnecting.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_drain_does_not_depend_on_the_sessions() -> TestResult {
+async fn the_drain_time_does_not_grow_with_the_sessions() -> TestResult {
     let stack = start(options("far-drain").with_network()).await?;
     let mut idle = Vec::new();
     for _ in 0..IDLE_SESSIONS {
@@ -129,7 +129,7 @@ async fn a_planned_failover_copes_with_a_slow_api_server() -> TestResult {
 
 /// An emergency failover ends when every request to the API server takes 3 s.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_emergency_copes_with_a_slow_api_server() -> TestResult {
+async fn an_emergency_failover_copes_with_a_slow_api_server() -> TestResult {
     let stack = start(
         bloodraven_stack::StackOptions::for_test("slow-emergency")
             .with_defaults()

@@ -52,7 +52,7 @@ async fn a_filtered_target_is_refused_until_it_is_recloned() -> TestResult {
 
 /// An emergency failover promotes a filtered candidate only when an administrator accepts the loss.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_emergency_does_not_promote_a_filtered_site_automatically() -> TestResult {
+async fn an_emergency_failover_does_not_promote_a_filtered_site_automatically() -> TestResult {
     let stack = start(options("filter-emergency")).await?;
     reconfigure(&stack, PDX, FILTER).await?;
     insert(&stack, IAD, 10).await?;
@@ -124,7 +124,7 @@ async fn settings_that_lose_changes_are_refused_by_name() -> TestResult {
 
 /// A filtered ReadOnly site does not stop a failover.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filtered_reader_stays_legal() -> TestResult {
+async fn a_filtered_reader_does_not_block_a_failover() -> TestResult {
     let stack = start(options("filtered-reader")).await?;
     let patch = r#"[{"op":"replace","path":"/spec/sites/2/role","value":"ReadOnly"}]"#;
     stack
@@ -239,7 +239,7 @@ async fn a_replication_password_that_replicas_cannot_use_is_refused() -> TestRes
 /// An inbound channel on the primary and a named channel on a replica are refused by name. Channel options that the
 /// former primary will lack are a warning.
 #[tokio::test(flavor = "multi_thread")]
-async fn channels_that_a_failover_cannot_move_are_named() -> TestResult {
+async fn channels_that_a_failover_cannot_move_are_reported() -> TestResult {
     let stack = start(options("channels")).await?;
     for (site, name) in [(IAD, "migration"), (ORD, "feed")] {
         let add =

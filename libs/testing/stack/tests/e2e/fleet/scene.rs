@@ -9,7 +9,7 @@ use bloodraven_types::{EmergencyFailover, Group, Outcome};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 
-pub(crate) use crate::one_writer::scene::{DR_SITE as ORD, FIRST as IAD, SCENARIO_TIMEOUT, SECOND as PDX};
+pub(crate) use crate::one_writer::fixture::{DR_SITE as ORD, FIRST as IAD, SCENARIO_TIMEOUT, SECOND as PDX};
 pub(crate) use crate::support::{
     TestResult, WAIT_TIMEOUT, application, as_root, catch_up, eventually, execute_with_retries, mysqld, plugin,
     wait_for_event,
@@ -24,7 +24,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sidecars, guards and a lease of 5 s, without a cooldown.
 pub(crate) fn options(hint: &str) -> StackOptions {
-    crate::one_writer::scene::options(hint).with_spec("failoverCooldown", "0s".into())
+    crate::one_writer::fixture::options(hint).with_spec("failoverCooldown", "0s".into())
 }
 
 /// Starts a group and creates `app.orders` on every site.

@@ -81,7 +81,7 @@ async fn an_application_of_the_new_primary_is_not_killed() -> TestResult {
 
 /// A dump that the controllers' account may not kill is reported with the `KILL` statement to run.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_protected_dump_is_named() -> TestResult {
+async fn a_protected_dump_is_reported() -> TestResult {
     let stack = start(options("root-dump")).await?;
     let mut dump = stack.lab().mysql(PDX).await?;
     dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
@@ -145,7 +145,7 @@ async fn errant_transactions_without_data_are_reconciled() -> TestResult {
 
 /// Without a write Lease an emergency failover waits for an administrator, and proceeds safely after `choose`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_lease_leaves_a_way_out() -> TestResult {
+async fn a_deleted_lease_is_recoverable() -> TestResult {
     let stack = start(options("no-lease")).await?;
     stack.kill_sidecar(IAD).await?;
     stack.kubectl(["delete", "lease", "mysql-orders-writer"]).await?;
@@ -165,7 +165,7 @@ async fn a_deleted_lease_leaves_a_way_out() -> TestResult {
 
 /// `choose` also recovers a group that has no Lease, a read-only primary and an unreachable reader.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_without_a_lease_and_with_a_dead_reader_leaves_a_way_out() -> TestResult {
+async fn a_missing_lease_with_a_dead_reader_is_recoverable() -> TestResult {
     let stack = start(options("dead-reader")).await?;
     let patch = r#"[{"op":"replace","path":"/spec/sites/2/role","value":"ReadOnly"}]"#;
     stack
@@ -221,7 +221,7 @@ async fn a_new_topology_manager_knows_the_dead_primary() -> TestResult {
 /// A primary that has lost the API server and its peers is not made writable over and over: the other candidate takes
 /// over, and the data loss is reported.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_that_cannot_keep_the_lease_is_not_reopened_forever() -> TestResult {
+async fn a_primary_that_cannot_keep_the_lease_is_not_reasserted_forever() -> TestResult {
     let stack = start(options("no-lease-news").with_lines()).await?;
     stack.stop(Component::TopologyManager).await?;
     for site in [PDX, ORD] {

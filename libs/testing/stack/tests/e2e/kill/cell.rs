@@ -9,8 +9,8 @@ use bloodraven_types::{Outcome, Phase, RunId};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::kill::moment::KillPoint;
-use crate::kill::scene::{Failure, Fixture, failure, lose_quorum, regain_quorum};
+use crate::kill::fixture::{Failure, Fixture, failure, lose_quorum, regain_quorum};
+use crate::kill::kill_point::KillPoint;
 use crate::support::eventually;
 
 /// How long a run may take once its binary is back.
@@ -33,8 +33,8 @@ const SHOWN_LINES: usize = 150;
 /// A binary, a kill point and a downtime.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cell {
-    program: Option<Component>,
-    moment: KillPoint,
+    component: Option<Component>,
+    point: KillPoint,
     pause: Duration,
     /// Whether two of the three NATS servers are down during the run. The stream then stores nothing, and every message
     /// is resent.
@@ -72,11 +72,11 @@ pub(crate) struct CellResult {
 }
 
 impl Cell {
-    /// Creates a cell that kills `program` for `pause`. Without a program, the run is undisturbed.
-    pub(crate) const fn new(program: Option<Component>, moment: KillPoint, pause: Duration) -> Self {
+    /// Creates a cell that kills `component` for `pause`. Without a component, the run is undisturbed.
+    pub(crate) const fn new(component: Option<Component>, point: KillPoint, pause: Duration) -> Self {
         Self {
-            program,
-            moment,
+            component,
+            point,
             pause,
             without_quorum: false,
             harm: Fault::Kill,
@@ -96,11 +96,11 @@ impl Cell {
         self.harm == Fault::Freeze
     }
 
-    /// Creates a cell that deletes the stream at `moment` while every binary keeps running.
-    pub(crate) const fn deleted_stream(moment: KillPoint) -> Self {
+    /// Creates a cell that deletes the stream at `point` while every binary keeps running.
+    pub(crate) const fn deleted_stream(point: KillPoint) -> Self {
         Self {
             harm: Fault::DeleteStream,
-            ..Self::new(None, moment, Duration::ZERO)
+            ..Self::new(None, point, Duration::ZERO)
         }
     }
 
@@ -113,8 +113,8 @@ impl Cell {
     }
 
     /// Runs the cell and checks its outcome.
-    pub(crate) async fn run(self, scene: &Fixture<'_>, ledger: &LedgerRun) -> Result<CellResult, Failure> {
-        let stack = scene.stack;
+    pub(crate) async fn run(self, fixture: &Fixture<'_>, ledger: &LedgerRun) -> Result<CellResult, Failure> {
+        let stack = fixture.stack;
         if self.without_quorum {
             lose_quorum(stack).await?;
         }
@@ -122,32 +122,32 @@ impl Cell {
             await_stream(stack).await?;
         }
         let from = ledger.now();
-        let (asked, hold) = self.moment.reach(scene).await?;
+        let (asked, hold) = self.point.reach(fixture).await?;
         let dead = Instant::now();
         let mut phase = None;
         if self.harm == Fault::DeleteStream {
             delete_stream(stack).await?;
             phase = stack.read_group().await?.run().map(|run| run.phase);
         }
-        if let Some(program) = self.program {
+        if let Some(component) = self.component {
             match self.harm {
-                Fault::Freeze => stack.pause(program)?,
-                Fault::Kill | Fault::DeleteStream => kill_at_once(stack, program).await?,
+                Fault::Freeze => stack.pause(component)?,
+                Fault::Kill | Fault::DeleteStream => kill_at_once(stack, component).await?,
             }
             phase = stack.read_group().await?.run().map(|run| run.phase);
             self.check_phase(phase)?;
         }
         hold.release(stack).await?;
-        if self.moment == KillPoint::Asking {
-            self.moment.request_failover(scene).await?;
+        if self.point == KillPoint::Asking {
+            self.point.request_failover(fixture).await?;
         }
         let (start, end) = tokio::join!(self.start(stack), stack.wait_for_end(&asked, self.pause + RUN_TIMEOUT));
         let (start, group, to_end) = (start?, end?, dead.elapsed());
         let run = asked.run(&group).ok_or("there is no run")?;
         if self.harm == Fault::Freeze {
-            scene.check_allowed_outcome(run).await?;
+            fixture.check_allowed_outcome(run).await?;
         } else {
-            scene.check_outcome(run, self.moment.outcome()).await?;
+            fixture.check_outcome(run, self.point.outcome()).await?;
         }
         let outcome = run.result.as_ref().map(|result| result.outcome).ok_or("no result")?;
         await_writes(ledger).await?;
@@ -169,9 +169,9 @@ impl Cell {
     /// Checks that the kill happened in the intended phase. A run cannot be held in `Publishing`, so it may have
     /// advanced.
     fn check_phase(self, phase: Option<Phase>) -> Result<(), Failure> {
-        let wanted = self.moment.phase();
-        let moved_on = wanted == Some(Phase::Publishing) && phase == Some(Phase::Succeeded);
-        if wanted.is_none() || phase == wanted || moved_on {
+        let wanted = self.point.phase();
+        let has_advanced = wanted == Some(Phase::Publishing) && phase == Some(Phase::Succeeded);
+        if wanted.is_none() || phase == wanted || has_advanced {
             return Ok(());
         }
         Err(failure(format!("the record was in {phase:?} when the binary was dead")))
@@ -179,15 +179,15 @@ impl Cell {
 
     /// Restarts or resumes the binary and returns how long that took.
     async fn start(self, stack: &Stack) -> Result<Duration, Failure> {
-        let Some(program) = self.program else {
+        let Some(component) = self.component else {
             return Ok(Duration::ZERO);
         };
         tokio::time::sleep(self.pause).await;
         let started = Instant::now();
         if self.harm == Fault::Freeze {
-            stack.resume(program)?;
+            stack.resume(component)?;
         } else {
-            stack.start(program).await?;
+            stack.start(component).await?;
         }
         Ok(started.elapsed())
     }
@@ -197,8 +197,8 @@ impl CellResult {
     /// Whether the kill hit its kill point. Only the status writer must be caught in `Publishing`; for the other
     /// binaries the neighbouring points are equivalent.
     pub(crate) fn has_hit_kill_point(&self) -> bool {
-        let caught = self.phase == self.cell.moment.phase();
-        caught || self.cell.moment != KillPoint::Publishing || self.cell.program != Some(Component::StatusWriter)
+        let caught = self.phase == self.cell.point.phase();
+        caught || self.cell.point != KillPoint::Publishing || self.cell.component != Some(Component::StatusWriter)
     }
 
     /// Whether the stream was deleted during the run.
@@ -214,9 +214,9 @@ impl CellResult {
 
 impl fmt::Display for Cell {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let program = self.program.map_or("no program", Component::name);
-        let program = program.trim_start_matches("bloodraven-");
-        write!(formatter, "{program:<18} {:<14}", self.moment.to_string())?;
+        let component = self.component.map_or("no component", Component::name);
+        let component = component.trim_start_matches("bloodraven-");
+        write!(formatter, "{component:<18} {:<14}", self.point.to_string())?;
         if self.pause.is_zero() {
             write!(formatter, "at once")?;
         } else {
@@ -247,11 +247,11 @@ impl fmt::Display for CellResult {
 }
 
 /// Sends `SIGKILL` before the slower cleanup, so that the kill hits its kill point.
-async fn kill_at_once(stack: &Stack, program: Component) -> Result<(), Failure> {
-    for pid in stack.pids(program) {
+async fn kill_at_once(stack: &Stack, component: Component) -> Result<(), Failure> {
+    for pid in stack.pids(component) {
         kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL)?;
     }
-    Ok(stack.kill(program).await?)
+    Ok(stack.kill(component).await?)
 }
 
 /// Waits until the stream exists. The previous cell may have deleted it.
@@ -268,15 +268,15 @@ async fn await_stream(stack: &Stack) -> Result<(), Failure> {
 /// Deletes the stream through the JetStream API, as an administrator might by mistake.
 async fn delete_stream(stack: &Stack) -> Result<(), Failure> {
     let started = Instant::now();
-    let mut unheard = false;
+    let mut unconfirmed = false;
     loop {
         let answer = request_on_bus(stack, DELETE_STREAM).await?;
         match &answer {
             Some(answer) if answer.contains("\"success\":true") => return Ok(()),
             // The previous request succeeded, but its reply was lost.
-            Some(answer) if unheard && answer.contains(NO_SUCH_STREAM) => return Ok(()),
+            Some(answer) if unconfirmed && answer.contains(NO_SUCH_STREAM) => return Ok(()),
             Some(_) => return Err(failure(format!("the stream was not deleted: {answer:?}"))),
-            None => unheard = true,
+            None => unconfirmed = true,
         }
         if started.elapsed() > STREAM_TIMEOUT {
             return Err(failure("no NATS server answered that the stream was deleted"));
@@ -301,11 +301,11 @@ async fn await_writes(ledger: &LedgerRun) -> Result<(), Failure> {
 }
 
 /// Prints the duration and write outage of each cell.
-pub(crate) fn print_table(played: &[CellResult], report: &Report) {
+pub(crate) fn print_table(results: &[CellResult], report: &Report) {
     println!(
-        "\n    binary             moment        back    bus       phase          outcome      start ms  end ms  outage ms"
+        "\n    binary             kill point    back    bus       phase          outcome      start ms  end ms  outage ms"
     );
-    for cell in played {
+    for cell in results {
         let outage = report
             .outage_between(cell.from, cell.to)
             .map_or(0.0, |outage| outage.ms);
@@ -323,7 +323,10 @@ pub(crate) fn print_table(played: &[CellResult], report: &Report) {
 
 /// Prints the latest log lines of all binaries in chronological order.
 pub(crate) fn print_logs(stack: &Stack) {
-    let mut lines: Vec<_> = Component::ALL.iter().flat_map(|program| stack.logs(*program)).collect();
+    let mut lines: Vec<_> = Component::ALL
+        .iter()
+        .flat_map(|component| stack.logs(*component))
+        .collect();
     lines.sort_by(|one, other| one.time.cmp(&other.time));
     let first = lines.len().saturating_sub(SHOWN_LINES);
     for line in lines.iter().skip(first) {

@@ -10,8 +10,8 @@
 //! every cell.
 
 mod cell;
-mod moment;
-mod scene;
+mod fixture;
+mod kill_point;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use bloodraven_stack::{Component, Stack, StackOptions};
 use serde_json::json;
 
 use crate::kill::cell::{Cell, CellResult};
-use crate::kill::moment::KillPoint;
-use crate::kill::scene::{Failure, Fixture, check_stream};
+use crate::kill::fixture::{Failure, Fixture, check_stream};
+use crate::kill::kill_point::KillPoint;
 
 /// The kill points for every binary: one for each phase.
 const EVERY_PHASE: [KillPoint; 7] = [
@@ -82,11 +82,11 @@ async fn a_killed_binary_changes_no_outcome() -> Result<(), Failure> {
 /// duplicated, and no two servers acknowledge at once.
 /// spec: PF-DUR-12, PF-FEN-03, PF-RBK-01. report: B30
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_binary_wakes_up_to_a_legal_end() -> Result<(), Failure> {
+async fn a_frozen_binary_leads_to_an_allowed_outcome() -> Result<(), Failure> {
     let every = EVERY_PHASE
         .into_iter()
-        .flat_map(|moment| Component::ALL.map(|program| (program, moment)));
-    let frozen = every.map(|(program, moment)| Cell::new(Some(program), moment, FREEZE_DURATION).frozen());
+        .flat_map(|point| Component::ALL.map(|component| (component, point)));
+    let frozen = every.map(|(component, point)| Cell::new(Some(component), point, FREEZE_DURATION).frozen());
     run_cells(selected_cells(frozen)?).await
 }
 
@@ -95,13 +95,13 @@ async fn a_frozen_binary_wakes_up_to_a_legal_end() -> Result<(), Failure> {
 /// spec: X-BUS-01, PF-DUR-12
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_stream_loses_no_run() -> Result<(), Failure> {
-    let moments = EVERY_PHASE.into_iter().chain([
+    let points = EVERY_PHASE.into_iter().chain([
         KillPoint::Fenced,
         KillPoint::Opened,
         KillPoint::Restoring,
         KillPoint::Recorded,
     ]);
-    run_cells(selected_cells(moments.map(Cell::deleted_stream))?).await
+    run_cells(selected_cells(points.map(Cell::deleted_stream))?).await
 }
 
 async fn run_cells(cells: Vec<Cell>) -> Result<(), Failure> {
@@ -120,53 +120,56 @@ async fn run_cells(cells: Vec<Cell>) -> Result<(), Failure> {
         ledger_options.slot = Duration::from_millis(40);
     }
     let ledger = stack.start_ledger_with(&ledger_options).await?;
-    let mut played: Vec<CellResult> = Vec::new();
+    let mut results: Vec<CellResult> = Vec::new();
     for cell in cells {
         let mut tries = 0;
-        while !played.last().is_some_and(|last| tries > 0 && last.has_hit_kill_point()) {
+        while !results
+            .last()
+            .is_some_and(|last| tries > 0 && last.has_hit_kill_point())
+        {
             tries += 1;
             if tries > MAX_ATTEMPTS {
                 return Err(format!("{cell}: the record had moved on {MAX_ATTEMPTS} times").into());
             }
-            let scene = Fixture::prepare(&stack).await?;
-            let done = cell.run(&scene, &ledger.running).await;
+            let fixture = Fixture::prepare(&stack).await?;
+            let done = cell.run(&fixture, &ledger.running).await;
             let done = done.map_err(|error| {
                 cell::print_logs(&stack);
                 format!("{cell}: {error}")
             })?;
-            println!("{:>3} {done}", played.len() + 1);
-            played.push(done);
+            println!("{:>3} {done}", results.len() + 1);
+            results.push(done);
         }
     }
-    let runs: BTreeSet<_> = played.iter().map(|cell| cell.run_id).collect();
-    let loose: Vec<_> = played
+    let runs: BTreeSet<_> = results.iter().map(|cell| cell.run_id).collect();
+    let loose: Vec<_> = results
         .iter()
         .filter(|cell| cell.is_without_quorum())
         .map(|cell| cell.run_id)
         .collect();
     // A deleted stream has no history to check. Each run's record was already checked when it ended.
-    if !played.iter().any(CellResult::has_lost_stream) {
+    if !results.iter().any(CellResult::has_lost_stream) {
         check_stream(&stack, &runs, &loose).await?;
     }
     let report = stack.verify_ledger(ledger).await?;
-    cell::print_table(&played, &report);
+    cell::print_table(&results, &report);
     assert!(report.is_clean(), "{:?}", report.reasons);
-    stack.down_ignoring(crate::support::is_a_cut_login).await?;
+    stack.down_ignoring(crate::support::is_interrupted_handshake).await?;
     Ok(())
 }
 
 /// Returns the cells in order: undisturbed baseline runs, the matrix, then the kill points of single binaries.
 fn cells() -> Result<Vec<Cell>, Failure> {
     let at_once = Duration::ZERO;
-    let undisturbed = [KillPoint::Publishing, KillPoint::RollingBack].map(|moment| Cell::new(None, moment, at_once));
+    let undisturbed = [KillPoint::Publishing, KillPoint::RollingBack].map(|point| Cell::new(None, point, at_once));
     let matrix = EVERY_PHASE
         .into_iter()
-        .flat_map(|moment| Component::ALL.map(|program| (program, moment)));
+        .flat_map(|point| Component::ALL.map(|component| (component, point)));
     let disturbed = matrix
         .chain(SPECIFIC_KILL_POINTS)
-        .flat_map(|(program, moment)| [at_once, DOWNTIME].map(|away| Cell::new(Some(program), moment, away)));
+        .flat_map(|(component, point)| [at_once, DOWNTIME].map(|away| Cell::new(Some(component), point, away)));
     let without_quorum =
-        WITHOUT_QUORUM.map(|(program, moment)| Cell::new(Some(program), moment, at_once).without_quorum());
+        WITHOUT_QUORUM.map(|(component, point)| Cell::new(Some(component), point, at_once).without_quorum());
     let chosen = selected_cells(disturbed.chain(without_quorum))?;
     Ok(undisturbed.into_iter().chain(chosen).collect())
 }

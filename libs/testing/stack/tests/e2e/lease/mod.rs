@@ -8,7 +8,7 @@
     reason = "a test fails by panicking"
 )]
 
-mod by_hand;
+mod manual_unfence;
 mod writer;
 
 use std::time::{Duration, Instant};
@@ -149,7 +149,7 @@ async fn a_paused_sidecar_fences_its_server() {
 
 /// X-LEASE-01: the sidecar releases the lease as soon as mysqld dies, so no controller has to wait for it to expire.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_server_gives_its_lease_back() {
+async fn the_lease_of_a_killed_server_is_released() {
     let stack = up("server-killed").await;
     let writer = Writer::start(&stack, FIRST).await;
     wait_for_lease_holder(&stack).await;
@@ -159,7 +159,7 @@ async fn a_killed_server_gives_its_lease_back() {
     let killed = Instant::now();
     stack.lab().kill(&ProcessName::mysql(FIRST)).await.unwrap();
     wait_for_lease_release(&stack).await;
-    println!("mysqld SIGKILL: the lease was given back after {:?}", killed.elapsed());
+    println!("mysqld SIGKILL: the lease was released after {:?}", killed.elapsed());
     assert!(
         killed.elapsed() < Duration::from_secs(2) + SLACK,
         "{:?}",
@@ -211,14 +211,14 @@ async fn the_failsafe_needs_every_candidate() {
 async fn planned_runs_move_the_lease() {
     let options = StackOptions::for_test("lease-planned").with_sidecars();
     let stack = Stack::up(options).await.unwrap();
-    the_lease_goes_with_the_role(&stack).await;
+    the_lease_follows_the_primary_role(&stack).await;
     a_target_without_its_sidecar_is_not_ready(&stack).await;
     stack.down().await.unwrap();
 }
 
 /// X-LEASE-01, X-LEASE-03, SB-01: in a planned failover and failback the lease follows the primary role, with no lost
 /// write, no second writer and no fence on the new primary.
-async fn the_lease_goes_with_the_role(stack: &Stack) {
+async fn the_lease_follows_the_primary_role(stack: &Stack) {
     let ledger = stack.start_ledger().await.unwrap();
     for target in ["pdx", "iad"] {
         let asked = stack.request_failover(target).await.unwrap();

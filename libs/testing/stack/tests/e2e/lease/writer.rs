@@ -60,9 +60,9 @@ impl Writer {
     /// The longest time between two acknowledgements since `since`, until now.
     pub(crate) fn longest_gap(&self, since: Instant) -> Duration {
         let acknowledged = self.acknowledged.lock().unwrap();
-        let moments: Vec<Instant> = acknowledged.iter().copied().filter(|at| *at >= since).collect();
-        let ends = std::iter::once(since).chain(moments.iter().copied());
-        ends.zip(moments.iter().copied().chain([Instant::now()]))
+        let times: Vec<Instant> = acknowledged.iter().copied().filter(|at| *at >= since).collect();
+        let ends = std::iter::once(since).chain(times.iter().copied());
+        ends.zip(times.iter().copied().chain([Instant::now()]))
             .map(|(from, to)| to.saturating_duration_since(from))
             .max()
             .unwrap_or_default()

@@ -6,7 +6,7 @@ use bloodraven_stack::{SiteLink, Stack};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
-use crate::one_writer::scene::{FIRST, SECOND, TestResult, emergency_guarantees, options, run_scenario};
+use crate::one_writer::fixture::{FIRST, SECOND, TestResult, emergency_guarantees, options, run_scenario};
 
 /// Longer than the period of any event that guards the server, so that one of them waits for the lock.
 const LOCK_WAIT_PERIOD: Duration = Duration::from_secs(2);
@@ -15,19 +15,19 @@ const LOCK_WAIT_PERIOD: Duration = Duration::from_secs(2);
 /// `emergency::cut` covers the case without a backup.
 /// spec: X-FEN-03, SB-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_during_a_backup() -> TestResult {
+async fn a_partition_during_a_backup() -> TestResult {
     let options = options("backup-cut").with_lines();
     let stack = run_scenario(
         "a cut during a backup",
         options,
         emergency_guarantees(),
-        async |scene| {
-            let backup = hold_backup_lock(&scene.stack).await?;
-            scene.start_measuring();
-            scene.stack.site_links()?.cut(&SiteLink::ALL);
-            scene.wait_for_promotion().await?;
+        async |fixture| {
+            let backup = hold_backup_lock(&fixture.stack).await?;
+            fixture.start_measuring();
+            fixture.stack.site_links()?.cut(&SiteLink::ALL);
+            fixture.wait_for_promotion().await?;
             drop(backup);
-            scene.wait_for_writes().await?;
+            fixture.wait_for_writes().await?;
             Ok(SECOND.to_owned())
         },
     )
@@ -40,17 +40,17 @@ async fn a_cut_during_a_backup() -> TestResult {
 /// covers the case without a backup.
 /// spec: X-LEASE-04, X-FEN-03, SB-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_during_a_backup_without_a_sidecar() -> TestResult {
+async fn a_partition_during_a_backup_without_a_sidecar() -> TestResult {
     let name = "a cut during a backup, the sidecar dead";
     let options = options("backup-guard").with_lines();
-    let stack = run_scenario(name, options, emergency_guarantees(), async |scene| {
-        let backup = hold_backup_lock(&scene.stack).await?;
-        scene.start_measuring();
-        scene.stack.kill_sidecar(FIRST).await?;
-        scene.stack.site_links()?.cut(&SiteLink::ALL);
-        scene.wait_for_promotion().await?;
+    let stack = run_scenario(name, options, emergency_guarantees(), async |fixture| {
+        let backup = hold_backup_lock(&fixture.stack).await?;
+        fixture.start_measuring();
+        fixture.stack.kill_sidecar(FIRST).await?;
+        fixture.stack.site_links()?.cut(&SiteLink::ALL);
+        fixture.wait_for_promotion().await?;
         drop(backup);
-        scene.wait_for_writes().await?;
+        fixture.wait_for_writes().await?;
         Ok(SECOND.to_owned())
     })
     .await?;

@@ -2,7 +2,7 @@
 
 use bloodraven_stack::SiteLink;
 
-use crate::one_writer::scene::{
+use crate::one_writer::fixture::{
     FIRST, SECOND, TestResult, application, emergency_guarantees, options, run_scenario, start_statement,
 };
 use mysql_async::prelude::Queryable as _;
@@ -12,25 +12,25 @@ use mysql_async::prelude::Queryable as _;
 /// without the long write.
 /// spec: X-FEN-02, X-FEN-03, SB-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_write_beside_a_cut() -> TestResult {
+async fn a_partition_during_a_long_write() -> TestResult {
     let options = options("long-write").with_lines();
     let stack = run_scenario(
         "a write of 15 s beside a cut",
         options,
         emergency_guarantees(),
-        async |scene| {
+        async |fixture| {
             let table = "CREATE TABLE app.slow (id BIGINT AUTO_INCREMENT PRIMARY KEY, n INT)";
-            application(&scene.stack, FIRST).await?.query_drop(table).await?;
-            let write = start_statement(&scene.stack, FIRST, "INSERT INTO app.slow (n) SELECT SLEEP(15)").await?;
-            scene.start_measuring();
-            scene
+            application(&fixture.stack, FIRST).await?.query_drop(table).await?;
+            let write = start_statement(&fixture.stack, FIRST, "INSERT INTO app.slow (n) SELECT SLEEP(15)").await?;
+            fixture.start_measuring();
+            fixture
                 .stack
                 .site_links()?
                 .cut(&[SiteLink::Replication, SiteLink::Administration]);
-            scene.wait_for_promotion().await?;
+            fixture.wait_for_promotion().await?;
             println!("the long write: {:?}", write.await?);
             // Statements that were queued behind the long write run now.
-            scene.wait_for_writes().await?;
+            fixture.wait_for_writes().await?;
             Ok(SECOND.to_owned())
         },
     )

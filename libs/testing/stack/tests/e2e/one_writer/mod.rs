@@ -2,17 +2,17 @@
 //! a ledger with a client on every candidate, and adds a row to the table that `cargo xtask test one_writer` prints.
 //!
 //! ```text
-//! settled ─► clients on the Service and each candidate ─► scenario ─► writes resume ─► overlap, lost rows, outage
+//! settled ─► clients on the Service and each candidate ─► scenario ─► writes resume ─► overlap, data loss, outage
 //! ```
 
 mod backup;
 mod cut;
+pub(crate) mod fixture;
 mod pause;
 mod planned;
 mod power;
 mod publishers;
 mod rollback;
-pub(crate) mod scene;
 mod semi_sync;
 mod sidecar;
 mod xa;

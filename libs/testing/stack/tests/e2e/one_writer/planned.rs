@@ -8,7 +8,7 @@ use bloodraven_types::enums::ConvergenceState;
 use mysql_async::prelude::Queryable as _;
 use tokio::task::JoinSet;
 
-use crate::one_writer::scene::{
+use crate::one_writer::fixture::{
     FIRST, Fixture, SCENARIO_TIMEOUT, SECOND, TestResult, application, as_root, eventually, lossless_within,
     make_big_table, run_scenario_on, start_statement,
 };
@@ -43,14 +43,14 @@ async fn a_busy_primary_loses_nothing() -> TestResult {
 /// spec: X-DDL-01
 async fn an_alter_table_before_a_failover(stack: Stack) -> TestResult<Stack> {
     let name = "planned: ALTER TABLE of 262,144 rows";
-    run_scenario_on(name, stack, lossless_within(MAX_IDLE_OUTAGE), async |scene| {
-        make_big_table(&scene.stack).await?;
-        scene.stack.wait_until_settled().await?;
-        scene.start_measuring();
-        let alter = start_statement(&scene.stack, FIRST, "ALTER TABLE app.big ADD INDEX (text)").await?;
-        fail_over(scene, SECOND, SCENARIO_TIMEOUT * 2).await?;
+    run_scenario_on(name, stack, lossless_within(MAX_IDLE_OUTAGE), async |fixture| {
+        make_big_table(&fixture.stack).await?;
+        fixture.stack.wait_until_settled().await?;
+        fixture.start_measuring();
+        let alter = start_statement(&fixture.stack, FIRST, "ALTER TABLE app.big ADD INDEX (text)").await?;
+        fail_over(fixture, SECOND, SCENARIO_TIMEOUT * 2).await?;
         alter.await??;
-        fail_over(scene, FIRST, SCENARIO_TIMEOUT).await?;
+        fail_over(fixture, FIRST, SCENARIO_TIMEOUT).await?;
         Ok(FIRST.to_owned())
     })
     .await
@@ -61,13 +61,13 @@ async fn an_alter_table_before_a_failover(stack: Stack) -> TestResult<Stack> {
 /// spec: X-BUSY-01
 async fn a_primary_that_is_never_idle(stack: Stack) -> TestResult<Stack> {
     let name = "planned: five workers with DELETEs of 2 s";
-    run_scenario_on(name, stack, lossless_within(MAX_BUSY_OUTAGE), async |scene| {
-        let workers = start_delete_workers(&scene.stack).await?;
-        scene.start_measuring();
-        fail_over(scene, SECOND, LOADED_RUN_TIMEOUT).await?;
+    run_scenario_on(name, stack, lossless_within(MAX_BUSY_OUTAGE), async |fixture| {
+        let workers = start_delete_workers(&fixture.stack).await?;
+        fixture.start_measuring();
+        fail_over(fixture, SECOND, LOADED_RUN_TIMEOUT).await?;
         drop(workers);
         // The former primary's remaining sessions are killed before it starts to replicate.
-        scene
+        fixture
             .stack
             .wait_until("the former primary following", SCENARIO_TIMEOUT, |group| {
                 let known = group.status.sites.iter().find(|known| known.name == FIRST);
@@ -80,13 +80,13 @@ async fn a_primary_that_is_never_idle(stack: Stack) -> TestResult<Stack> {
 }
 
 /// Requests a failover and waits until it has succeeded and writes have resumed.
-pub(crate) async fn fail_over(scene: &Fixture, target: &str, limit: Duration) -> TestResult {
-    let asked = scene.stack.request_failover(target).await?;
-    let run = wait_for_run(&scene.stack, &asked, limit).await?;
+pub(crate) async fn fail_over(fixture: &Fixture, target: &str, limit: Duration) -> TestResult {
+    let asked = fixture.stack.request_failover(target).await?;
+    let run = wait_for_run(&fixture.stack, &asked, limit).await?;
     if outcome_and_reason(&run) != Some((Outcome::Succeeded, None)) {
         return Err(format!("{run:#?}").into());
     }
-    scene.wait_for_writes().await
+    fixture.wait_for_writes().await
 }
 
 /// Starts the workers, which delete until they are dropped or refused.
@@ -122,22 +122,22 @@ async fn start_delete_workers(stack: &Stack) -> TestResult<JoinSet<()>> {
 /// spec: X-GTID-01
 async fn a_site_that_may_write_without_gtids(stack: Stack) -> TestResult<Stack> {
     let name = "planned: gtid_mode=ON_PERMISSIVE at a site";
-    run_scenario_on(name, stack, lossless_within(MAX_IDLE_OUTAGE), async |scene| {
-        as_root(&scene.stack, FIRST, &["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
-        scene.start_measuring();
-        let asked = scene.stack.request_failover(SECOND).await?;
-        let told = eventually("the refusal by name", SCENARIO_TIMEOUT, async || {
-            let group = scene.stack.read_group().await?;
+    run_scenario_on(name, stack, lossless_within(MAX_IDLE_OUTAGE), async |fixture| {
+        as_root(&fixture.stack, FIRST, &["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
+        fixture.start_measuring();
+        let asked = fixture.stack.request_failover(SECOND).await?;
+        let reported = eventually("the refusal by name", SCENARIO_TIMEOUT, async || {
+            let group = fixture.stack.read_group().await?;
             let run = asked.run(&group).ok_or("no run")?;
             if run.fence.is_some() {
                 return Err("the primary was fenced".into());
             }
-            let told = format!("{} {:?}", run.message, run.admission);
-            Ok((told.contains("gtid_mode") && told.contains(FIRST)).then_some(told))
+            let reported = format!("{} {:?}", run.message, run.admission);
+            Ok((reported.contains("gtid_mode") && reported.contains(FIRST)).then_some(reported))
         })
         .await?;
-        println!("{told}");
-        scene.wait_for_writes().await?;
+        println!("{reported}");
+        fixture.wait_for_writes().await?;
         Ok(FIRST.to_owned())
     })
     .await

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_stack::{Component, Stack};
 use futures::future::{join_all, try_join_all};
 
-use crate::one_writer::scene::{DR_SITE, FIRST, SECOND, TestResult, lossless_within, mysqld, options, run_scenario};
+use crate::one_writer::fixture::{DR_SITE, FIRST, SECOND, TestResult, lossless_within, mysqld, options, run_scenario};
 
 /// Maximum write outage after the second candidate returns.
 const MAX_OUTAGE_AFTER_RESTART: Duration = Duration::from_secs(15);
@@ -14,22 +14,22 @@ const MAX_OUTAGE_AFTER_RESTART: Duration = Duration::from_secs(15);
 /// second candidate's return, even though the non-promotable site stays down.
 /// spec: X-NOW-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_power_cut_after_which_a_copy_stays_away() -> TestResult {
+async fn a_power_failure_after_which_the_dr_site_stays_down() -> TestResult {
     let name = "a power cut, the copy stays away";
     let stack = run_scenario(
         name,
         options("power"),
         lossless_within(MAX_OUTAGE_AFTER_RESTART),
-        async |scene| {
-            power_off(&scene.stack).await?;
-            scene.stack.lab().start(&mysqld(FIRST)).await?;
-            scene.stack.start_sidecar(FIRST)?;
-            scene.stack.start_sidecar(SECOND)?;
-            try_join_all(Component::ALL.map(|program| scene.stack.start(program))).await?;
-            scene.stack.lab().start(&mysqld(SECOND)).await?;
-            scene.start_measuring();
-            scene.wait_for_writes().await?;
-            Ok(scene.stack.active_site().await?)
+        async |fixture| {
+            power_off(&fixture.stack).await?;
+            fixture.stack.lab().start(&mysqld(FIRST)).await?;
+            fixture.stack.start_sidecar(FIRST)?;
+            fixture.stack.start_sidecar(SECOND)?;
+            try_join_all(Component::ALL.map(|component| fixture.stack.start(component))).await?;
+            fixture.stack.lab().start(&mysqld(SECOND)).await?;
+            fixture.start_measuring();
+            fixture.wait_for_writes().await?;
+            Ok(fixture.stack.active_site().await?)
         },
     )
     .await?;
@@ -41,7 +41,7 @@ async fn power_off(stack: &Stack) -> TestResult {
     let sites = [FIRST, SECOND, DR_SITE];
     let servers = join_all(sites.map(async |site| stack.lab().kill(&mysqld(site)).await));
     let sidecars = join_all(sites.map(|site| stack.kill_sidecar(site)));
-    let controllers = join_all(Component::ALL.map(|program| stack.kill(program)));
+    let controllers = join_all(Component::ALL.map(|component| stack.kill(component)));
     let (servers, sidecars, controllers) = futures::join!(servers, sidecars, controllers);
     servers.into_iter().collect::<Result<Vec<()>, _>>()?;
     sidecars

@@ -6,7 +6,7 @@ use bloodraven_stack::{Component, Guarantees};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::LAST_FAILOVER_TARGET;
 
-use crate::one_writer::scene::{
+use crate::one_writer::fixture::{
     FIRST, SCENARIO_TIMEOUT, SECOND, TestResult, emergency_guarantees, mysqld, options, run_scenario,
 };
 use crate::support::request_and_hold_before_fence;
@@ -25,21 +25,21 @@ async fn the_new_primary_is_lost_before_it_is_published() -> TestResult {
         without_writer: emergency_guarantees().without_writer + PUBLISH_TIMEOUT,
         ..emergency_guarantees()
     };
-    let stack = run_scenario(name, options, promise, async |scene| {
+    let stack = run_scenario(name, options, promise, async |fixture| {
         // Without a publisher no run begins.
-        let (_, fence) = request_and_hold_before_fence(&scene.stack, SECOND).await?;
-        scene.stack.kill(Component::Publisher).await?;
+        let (_, fence) = request_and_hold_before_fence(&fixture.stack, SECOND).await?;
+        fixture.stack.kill(Component::Publisher).await?;
         drop(fence);
         let recorded = |group: &Group| group.annotation(LAST_FAILOVER_TARGET) == Some(SECOND);
-        scene
+        fixture
             .stack
             .wait_until("the recorded promotion", SCENARIO_TIMEOUT, recorded)
             .await?;
-        scene.start_measuring();
-        scene.stack.lab().kill(&mysqld(SECOND)).await?;
-        scene.stack.wait_for_emergency(None, SCENARIO_TIMEOUT * 2).await?;
-        scene.stack.start(Component::Publisher).await?;
-        scene.wait_for_writes().await?;
+        fixture.start_measuring();
+        fixture.stack.lab().kill(&mysqld(SECOND)).await?;
+        fixture.stack.wait_for_emergency(None, SCENARIO_TIMEOUT * 2).await?;
+        fixture.stack.start(Component::Publisher).await?;
+        fixture.wait_for_writes().await?;
         Ok(FIRST.to_owned())
     })
     .await?;

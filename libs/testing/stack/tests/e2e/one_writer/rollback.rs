@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_stack::Stack;
 use mysql_async::prelude::Queryable as _;
 
-use crate::one_writer::scene::{
+use crate::one_writer::fixture::{
     FIRST, SCENARIO_TIMEOUT, TestResult, emergency_guarantees, eventually, make_big_table, options, run_scenario,
     start_statement,
 };
@@ -23,8 +23,8 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_that_outlasts_the_guard() -> TestResult {
     let name = "the sidecar dead beside a big UPDATE";
-    let stack = run_scenario(name, options("rollback"), emergency_guarantees(), async |scene| {
-        let stack = &scene.stack;
+    let stack = run_scenario(name, options("rollback"), emergency_guarantees(), async |fixture| {
+        let stack = &fixture.stack;
         make_big_table(stack).await?;
         // The update sleeps at a row past `CHANGED_ROWS`, so it is still running when the guard acts.
         let statement = "UPDATE app.big SET n = n + 1 + IF(n = 200000, SLEEP(60), 0), text = REVERSE(text)";
@@ -37,8 +37,8 @@ async fn a_rollback_that_outlasts_the_guard() -> TestResult {
             Ok(changed.flatten().filter(|changed| *changed >= CHANGED_ROWS).map(drop))
         })
         .await?;
-        scene.start_measuring();
-        let stack = &scene.stack;
+        fixture.start_measuring();
+        let stack = &fixture.stack;
         stack.kill_sidecar(FIRST).await?;
         eventually("the guard's fence", SCENARIO_TIMEOUT, async || {
             let flags = "SELECT @@GLOBAL.read_only AND @@GLOBAL.super_read_only";
@@ -49,20 +49,20 @@ async fn a_rollback_that_outlasts_the_guard() -> TestResult {
         .await?;
         println!("the big write: {:?}", write.await?);
         stack.start_sidecar(FIRST)?;
-        scene.wait_for_writes().await?;
+        fixture.wait_for_writes().await?;
         eventually("every serving site open for applications", REJOIN_TIMEOUT, async || {
-            let group = scene.stack.read_group().await?;
+            let group = fixture.stack.read_group().await?;
             let active = group.status.active_site.as_ref().ok_or("no active site")?;
             for site in &group.status.sites {
                 let serves = site.serves_reads || site.name == active.as_str();
-                if !serves || is_offline(&scene.stack, &site.name).await? {
+                if !serves || is_offline(&fixture.stack, &site.name).await? {
                     return Err(format!("{} serves: {serves}", site.name).into());
                 }
             }
             Ok(Some(()))
         })
         .await?;
-        Ok(scene.stack.active_site().await?)
+        Ok(fixture.stack.active_site().await?)
     })
     .await?;
     stack.down().await?;

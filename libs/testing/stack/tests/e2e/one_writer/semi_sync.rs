@@ -9,7 +9,7 @@ use bloodraven_types::{EmergencyFailover, Group};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
-use crate::one_writer::scene::{
+use crate::one_writer::fixture::{
     DR_SITE, FIRST, Fixture, SCENARIO_TIMEOUT, SECOND, TestResult, lossless_emergency_guarantees, mysqld, options,
     run_scenario,
 };
@@ -24,21 +24,21 @@ const OBSERVATION_PERIOD: Duration = Duration::from_secs(5);
 /// site is promoted until the primary is back, and no acknowledged write is lost.
 /// spec: X-ACK-01, SB-05
 #[tokio::test(flavor = "multi_thread")]
-async fn an_acker_that_comes_back_without_its_relay_log() -> TestResult {
+async fn an_acker_that_restarts_without_its_relay_log() -> TestResult {
     let name = "SemiSync: primary and only acker killed";
     let stack = run_scenario(
         name,
         semi_sync_options("acker-back"),
         lossless_emergency_guarantees(),
-        async |scene| {
-            let lock = hold_applier(scene).await?;
+        async |fixture| {
+            let lock = hold_applier(fixture).await?;
             let (primary, acker) = (mysqld(FIRST), mysqld(SECOND));
-            let (first, second) = futures::join!(scene.stack.lab().kill(&primary), scene.stack.lab().kill(&acker));
+            let (first, second) = futures::join!(fixture.stack.lab().kill(&primary), fixture.stack.lab().kill(&acker));
             first?;
             second?;
             drop(lock);
-            scene.stack.lab().start(&mysqld(SECOND)).await?;
-            assert_waits_for_primary(scene).await
+            fixture.stack.lab().start(&mysqld(SECOND)).await?;
+            assert_waits_for_primary(fixture).await
         },
     )
     .await?;
@@ -56,18 +56,18 @@ async fn an_acker_restarted_while_its_relay_log_is_applied() -> TestResult {
         name,
         semi_sync_options("acker-drain"),
         lossless_emergency_guarantees(),
-        async |scene| {
-            let lock = hold_applier(scene).await?;
-            scene.stack.lab().kill(&mysqld(FIRST)).await?;
+        async |fixture| {
+            let lock = hold_applier(fixture).await?;
+            fixture.stack.lab().kill(&mysqld(FIRST)).await?;
             // No site is promoted unless another one could acknowledge for it.
-            scene.stack.lab().start(&mysqld(DR_SITE)).await?;
-            plugin(&scene.stack, &["resume", "orders", DR_SITE]).await?;
+            fixture.stack.lab().start(&mysqld(DR_SITE)).await?;
+            plugin(&fixture.stack, &["resume", "orders", DR_SITE]).await?;
             let draining = |run: &EmergencyFailover| run.phase == EmergencyPhase::DrainingRelay;
-            wait_for_emergency_state(&scene.stack, "the relay log being applied", draining).await?;
-            scene.stack.lab().kill(&mysqld(SECOND)).await?;
+            wait_for_emergency_state(&fixture.stack, "the relay log being applied", draining).await?;
+            fixture.stack.lab().kill(&mysqld(SECOND)).await?;
             drop(lock);
-            scene.stack.lab().start(&mysqld(SECOND)).await?;
-            assert_waits_for_primary(scene).await
+            fixture.stack.lab().start(&mysqld(SECOND)).await?;
+            assert_waits_for_primary(fixture).await
         },
     )
     .await?;
@@ -80,41 +80,41 @@ fn semi_sync_options(hint: &str) -> StackOptions {
 }
 
 /// Makes the second site the only acknowledger and blocks its applier for as long as the returned session lives.
-async fn hold_applier(scene: &Fixture) -> TestResult<Conn> {
-    scene.stack.lab().kill(&mysqld(DR_SITE)).await?;
+async fn hold_applier(fixture: &Fixture) -> TestResult<Conn> {
+    fixture.stack.lab().kill(&mysqld(DR_SITE)).await?;
     // A site that is down counts as an acknowledger until it is paused.
-    let (code, output) = plugin(&scene.stack, &["pause", "orders", DR_SITE]).await?;
+    let (code, output) = plugin(&fixture.stack, &["pause", "orders", DR_SITE]).await?;
     assert_eq!(code, Some(0), "{output}");
     let alone = |group: &Group| {
         let ackers = group.status.semi_sync.as_ref().map(|status| &status.ackers);
         let acknowledges = |name: &str| ackers.is_some_and(|ackers| ackers.iter().any(|site| site.as_str() == name));
         acknowledges(SECOND) && !acknowledges(DR_SITE)
     };
-    scene.stack.wait_until("one acker", SCENARIO_TIMEOUT, alone).await?;
-    let mut lock = scene.stack.lab().mysql(SECOND).await?;
+    fixture.stack.wait_until("one acker", SCENARIO_TIMEOUT, alone).await?;
+    let mut lock = fixture.stack.lab().mysql(SECOND).await?;
     lock.query_drop("LOCK TABLES app.ledger READ").await?;
-    scene
+    fixture
         .stack
-        .wait_for_writes(&scene.ledger, UNAPPLIED_WRITES, SCENARIO_TIMEOUT)
+        .wait_for_writes(&fixture.ledger, UNAPPLIED_WRITES, SCENARIO_TIMEOUT)
         .await?;
     Ok(lock)
 }
 
 /// Checks that no site is promoted and that the status says why, then restarts the primary and waits for writes.
-async fn assert_waits_for_primary(scene: &mut Fixture) -> TestResult<String> {
-    let silent = |run: &EmergencyFailover| run.wait_reason == Some(EmergencyWaitReason::AckersSilent);
-    wait_for_emergency_state(&scene.stack, "the wait for an acker", silent).await?;
+async fn assert_waits_for_primary(fixture: &mut Fixture) -> TestResult<String> {
+    let unresponsive = |run: &EmergencyFailover| run.wait_reason == Some(EmergencyWaitReason::AckersSilent);
+    wait_for_emergency_state(&fixture.stack, "the wait for an acker", unresponsive).await?;
     let end = Instant::now() + OBSERVATION_PERIOD;
     while Instant::now() < end {
-        if !writable_sites(&scene.stack).await?.is_empty() {
+        if !writable_sites(&fixture.stack).await?.is_empty() {
             return Err("a site was promoted although writes may be missing".into());
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    scene.stack.lab().start(&mysqld(FIRST)).await?;
-    scene.start_measuring();
-    scene.wait_for_writes().await?;
-    Ok(scene.stack.active_site().await?)
+    fixture.stack.lab().start(&mysqld(FIRST)).await?;
+    fixture.start_measuring();
+    fixture.wait_for_writes().await?;
+    Ok(fixture.stack.active_site().await?)
 }
 
 async fn wait_for_emergency_state(stack: &Stack, what: &str, holds: impl Fn(&EmergencyFailover) -> bool) -> TestResult {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_stack::{Component, Guarantees, Stack, StackOptions};
 
-use crate::one_writer::scene::{
+use crate::one_writer::fixture::{
     FIRST, MAX_WRITE_GAP, SECOND, TestResult, emergency_guarantees, lossless_emergency_guarantees, lossless_within,
     mysqld, options, run_scenario, run_scenario_on,
 };
@@ -22,18 +22,18 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 /// that still used them could not end the lease.
 /// spec: X-LEASE-06, X-TLS-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_sidecar_costs_no_write() -> TestResult {
+async fn a_restarted_sidecar_causes_no_outage() -> TestResult {
     let name = "the primary's sidecar restarted twice";
     let options = StackOptions::for_test("restarts").with_defaults();
-    let stack = run_scenario(name, options, lossless_within(MAX_WRITE_GAP), async |scene| {
+    let stack = run_scenario(name, options, lossless_within(MAX_WRITE_GAP), async |fixture| {
         for _ in 0..2 {
-            scene.stack.kill_sidecar(FIRST).await?;
+            fixture.stack.kill_sidecar(FIRST).await?;
             tokio::time::sleep(RESTART_DOWNTIME).await;
-            scene.stack.start_sidecar(FIRST)?;
-            scene.wait_for_writes().await?;
-            assert_first_is_still_primary(&scene.stack).await?;
+            fixture.stack.start_sidecar(FIRST)?;
+            fixture.wait_for_writes().await?;
+            assert_first_is_still_primary(&fixture.stack).await?;
         }
-        scene.wait_for_writes().await?;
+        fixture.wait_for_writes().await?;
         Ok(FIRST.to_owned())
     })
     .await?;
@@ -43,10 +43,10 @@ async fn a_restarted_sidecar_costs_no_write() -> TestResult {
         without_writer: emergency_guarantees().without_writer + DEFAULT_LEASE,
         ..emergency_guarantees()
     };
-    let stack = run_scenario_on(name, stack, promise, async |scene| {
-        scene.start_measuring();
-        scene.stack.lab().kill(&mysqld(FIRST)).await?;
-        scene.wait_for_promotion().await?;
+    let stack = run_scenario_on(name, stack, promise, async |fixture| {
+        fixture.start_measuring();
+        fixture.stack.lab().kill(&mysqld(FIRST)).await?;
+        fixture.wait_for_promotion().await?;
         Ok(SECOND.to_owned())
     })
     .await?;
@@ -72,15 +72,15 @@ async fn start_with_expiring_certificates(stack: &Stack) -> TestResult {
 /// expires.
 /// spec: X-NOW-01, X-LEASE-06
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_that_stays_away_is_no_reason_to_have_no_writer() -> TestResult {
-    let name = "the primary's sidecar dead for good";
+async fn a_sidecar_that_stays_down_causes_a_failover() -> TestResult {
+    let name = "the primary's sidecar stays down";
     let stack = run_scenario(
         name,
         options("no-sidecar"),
         lossless_emergency_guarantees(),
-        async |scene| {
-            scene.stack.kill_sidecar(FIRST).await?;
-            scene.wait_for_promotion().await?;
+        async |fixture| {
+            fixture.stack.kill_sidecar(FIRST).await?;
+            fixture.wait_for_promotion().await?;
             Ok(SECOND.to_owned())
         },
     )

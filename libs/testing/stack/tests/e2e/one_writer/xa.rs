@@ -6,7 +6,7 @@ use bloodraven_stack::StackOptions;
 use bloodraven_types::Outcome;
 use mysql_async::prelude::Queryable as _;
 
-use crate::one_writer::scene::{
+use crate::one_writer::fixture::{
     FIRST, SCENARIO_TIMEOUT, SECOND, TestResult, application, as_root, lossless_within, run_scenario,
 };
 use crate::support::{request_and_hold_before_fence, wait_for_run};
@@ -21,11 +21,16 @@ const MAX_ROLLBACK_OUTAGE: Duration = Duration::from_secs(5);
 async fn a_transaction_prepared_right_before_the_fence() -> TestResult {
     let name = "planned: an XA transaction prepared beside the fence";
     let options = StackOptions::for_test("xa").with_sidecars().with_gates();
-    let stack = run_scenario(name, options, lossless_within(MAX_ROLLBACK_OUTAGE), async |scene| {
-        as_root(&scene.stack, FIRST, &["CREATE TABLE app.bills (id BIGINT PRIMARY KEY)"]).await?;
-        scene.start_measuring();
-        let (asked, fence) = request_and_hold_before_fence(&scene.stack, SECOND).await?;
-        let mut session = application(&scene.stack, FIRST).await?;
+    let stack = run_scenario(name, options, lossless_within(MAX_ROLLBACK_OUTAGE), async |fixture| {
+        as_root(
+            &fixture.stack,
+            FIRST,
+            &["CREATE TABLE app.bills (id BIGINT PRIMARY KEY)"],
+        )
+        .await?;
+        fixture.start_measuring();
+        let (asked, fence) = request_and_hold_before_fence(&fixture.stack, SECOND).await?;
+        let mut session = application(&fixture.stack, FIRST).await?;
         for statement in [
             "XA START 'bill-7'",
             "INSERT INTO app.bills VALUES (7)",
@@ -35,14 +40,14 @@ async fn a_transaction_prepared_right_before_the_fence() -> TestResult {
             session.query_drop(statement).await?;
         }
         drop((session, fence));
-        let run = wait_for_run(&scene.stack, &asked, SCENARIO_TIMEOUT).await?;
+        let run = wait_for_run(&fixture.stack, &asked, SCENARIO_TIMEOUT).await?;
         let outcome = run.result.as_ref().map(|result| result.outcome);
-        let told = format!("{run:#?}");
-        if outcome == Some(Outcome::Succeeded) || !told.contains("bill-7") {
-            return Err(told.into());
+        let record_text = format!("{run:#?}");
+        if outcome == Some(Outcome::Succeeded) || !record_text.contains("bill-7") {
+            return Err(record_text.into());
         }
-        scene.wait_for_writes().await?;
-        as_root(&scene.stack, FIRST, &["XA COMMIT 'bill-7'"]).await?;
+        fixture.wait_for_writes().await?;
+        as_root(&fixture.stack, FIRST, &["XA COMMIT 'bill-7'"]).await?;
         Ok(FIRST.to_owned())
     })
     .await?;

@@ -16,15 +16,15 @@ const UNFENCE: &str = "SET GLOBAL super_read_only = OFF";
 /// The statement, on the source or the target, at which a run is held while a controller loses its leader.
 #[derive(Clone, Copy, Debug)]
 struct FaultPoint {
-    program: Component,
+    component: Component,
     at_target: bool,
     text: &'static str,
     stop: HoldPoint,
 }
 
-const fn fault_point(program: Component, at_target: bool, text: &'static str, stop: HoldPoint) -> FaultPoint {
+const fn fault_point(component: Component, at_target: bool, text: &'static str, stop: HoldPoint) -> FaultPoint {
     FaultPoint {
-        program,
+        component,
         at_target,
         text,
         stop,
@@ -50,25 +50,25 @@ const FAULT_POINTS: [FaultPoint; 8] = [
 
 /// Runs succeed whether leaders are killed, frozen or restarted. Each step leaves `iad` primary and every pod running.
 #[tokio::test(flavor = "multi_thread")]
-async fn runs_outlive_their_leaders() -> TestResult {
+async fn runs_survive_leader_changes() -> TestResult {
     let options = StackOptions::for_test("leaders")
         .with_gates()
         .with_two_replicas()
         .with_spec("pollInterval", json!("500ms"));
     let stack = Stack::up(options).await?;
     a_killed_leader_is_replaced(&stack).await?;
-    a_woken_leader_stands_by(&stack).await?;
+    a_resumed_leader_becomes_the_standby(&stack).await?;
     a_rolling_restart_disturbs_no_run(&stack).await?;
     stack.down().await?;
     Ok(())
 }
 
 /// Requests a failover to the other candidate and returns once the run is held.
-async fn reach(stack: &Stack, moment: FaultPoint) -> TestResult<(FailoverRequest, HeldStatement, String)> {
+async fn reach(stack: &Stack, point: FaultPoint) -> TestResult<(FailoverRequest, HeldStatement, String)> {
     let source = stack.wait_until_settled().await?;
     let target = if source == "iad" { "pdx" } else { "iad" };
-    let site = if moment.at_target { target } else { &source };
-    let mut held = stack.gate(site)?.hold_next(moment.text, moment.stop);
+    let site = if point.at_target { target } else { &source };
+    let mut held = stack.gate(site)?.hold_next(point.text, point.stop);
     let asked = stack.request_failover(target).await?;
     held.wait_until_reached().await?;
     Ok((asked, held, target.to_owned()))
@@ -94,14 +94,14 @@ async fn expect_success(stack: &Stack, asked: &FailoverRequest, target: &str) ->
 /// spec: X-ORD-01, PF-DUR-12
 async fn a_killed_leader_is_replaced(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    for program in Component::ALL {
-        let leader = stack.wait_for_leader(program).await?;
+    for component in Component::ALL {
+        let leader = stack.wait_for_leader(component).await?;
         let other = Replica {
             number: 1 - leader.number,
             ..leader
         };
         let ready = stack.fetch_replica_admin(other, "/readyz").await?;
-        assert!(ready.contains("\"ready\":true"), "{program}: {ready}");
+        assert!(ready.contains("\"ready\":true"), "{component}: {ready}");
     }
     for target in ["pdx", "iad"] {
         stack.wait_until_settled().await?;
@@ -109,27 +109,27 @@ async fn a_killed_leader_is_replaced(stack: &Stack) -> TestResult {
         expect_success(stack, &asked, target).await?;
     }
     let mut lost = Vec::new();
-    for moment in FAULT_POINTS {
-        let leader = stack.wait_for_leader(moment.program).await?;
+    for point in FAULT_POINTS {
+        let leader = stack.wait_for_leader(point.component).await?;
         let from = ledger.running.now();
-        let (asked, held, target) = reach(stack, moment).await?;
+        let (asked, held, target) = reach(stack, point).await?;
         let killed = Instant::now();
         stack.kill_replica(leader).await?;
         drop(held);
-        let next = stack.wait_for_leader(moment.program).await?;
+        let next = stack.wait_for_leader(point.component).await?;
         let noticed = killed.elapsed();
         assert_ne!(next, leader);
         expect_success(stack, &asked, &target).await?;
         let ended = killed.elapsed();
-        println!("{}: replaced after {noticed:?}, end after {ended:?}", moment.program);
-        stack.start(moment.program).await?;
-        lost.push((moment.program, noticed, ended, from, ledger.running.now()));
+        println!("{}: replaced after {noticed:?}, end after {ended:?}", point.component);
+        stack.start(point.component).await?;
+        lost.push((point.component, noticed, ended, from, ledger.running.now()));
     }
     let report = stack.verify_ledger(ledger).await?;
     println!("{report}");
-    for (program, noticed, ended, from, to) in lost {
+    for (component, noticed, ended, from, to) in lost {
         let outage = report.outage_between(from, to).map_or(0.0, |outage| outage.ms);
-        println!("{program:<32} replaced after {noticed:>8.1?}, end after {ended:>8.1?}, outage {outage:>6.0} ms");
+        println!("{component:<32} replaced after {noticed:>8.1?}, end after {ended:>8.1?}, outage {outage:>6.0} ms");
     }
     assert!(report.is_clean(), "{:?}", report.reasons);
     Ok(())
@@ -138,15 +138,15 @@ async fn a_killed_leader_is_replaced(stack: &Stack) -> TestResult {
 /// A leader that is frozen with a statement in flight, and resumes after the run has completed, changes nothing and
 /// becomes the standby, and no write is lost.
 /// spec: X-AUTH-01, PF-DUR-12; report: B30, B42
-async fn a_woken_leader_stands_by(stack: &Stack) -> TestResult {
+async fn a_resumed_leader_becomes_the_standby(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
-    for moment in FAULT_POINTS.into_iter().take(6) {
-        let leader = stack.wait_for_leader(moment.program).await?;
-        let (asked, held, target) = reach(stack, moment).await?;
+    for point in FAULT_POINTS.into_iter().take(6) {
+        let leader = stack.wait_for_leader(point.component).await?;
+        let (asked, held, target) = reach(stack, point).await?;
         stack.pause_replica(leader)?;
         // Hold back only the frozen leader's own statement. The run would wait for another controller's.
         let own = matches!(
-            moment.program,
+            point.component,
             Component::Fencer | Component::Promoter | Component::LagWatcher | Component::TopologyManager
         );
         let held = own.then_some(held);
@@ -154,12 +154,16 @@ async fn a_woken_leader_stands_by(stack: &Stack) -> TestResult {
         drop(held);
         stack.resume_replica(leader)?;
         let woken = Instant::now();
-        let next = stack.wait_for_leader(moment.program).await?;
+        let next = stack.wait_for_leader(point.component).await?;
         assert_ne!(next, leader, "the other one leads");
-        println!("{}: stands by {:?} after it was woken", moment.program, woken.elapsed());
+        println!(
+            "{}: became the standby {:?} after it resumed",
+            point.component,
+            woken.elapsed()
+        );
         stack.wait_until_settled().await?;
         assert_eq!(writable_sites(stack).await?, [target.as_str()]);
-        assert_eq!(stack.leaders(moment.program).await, [next]);
+        assert_eq!(stack.leaders(point.component).await, [next]);
     }
     wait_for_write(&ledger).await?;
     verify_ledger(stack, ledger).await?;
@@ -173,16 +177,21 @@ async fn a_rolling_restart_disturbs_no_run(stack: &Stack) -> TestResult {
     for (number, target) in [(0, "pdx"), (1, "iad")] {
         stack.wait_until_settled().await?;
         let asked = stack.request_failover(target).await?;
-        for program in Component::ALL {
-            stack.stop_replica(Replica { program, number }).await?;
+        for component in Component::ALL {
+            stack
+                .stop_replica(Replica {
+                    program: component,
+                    number,
+                })
+                .await?;
             let stopped = Instant::now();
-            let next = stack.wait_for_leader(program).await?;
+            let next = stack.wait_for_leader(component).await?;
             println!(
-                "{program}: {} leads {:?} after {number} has ended",
+                "{component}: {} leads {:?} after {number} has stopped",
                 next.number,
                 stopped.elapsed()
             );
-            stack.start(program).await?;
+            stack.start(component).await?;
         }
         expect_success(stack, &asked, target).await?;
     }

@@ -20,7 +20,7 @@ use crate::support::{TestResult, as_root, eventually};
 const LEADER_CHANGES: usize = 12;
 /// Minimum number of statements to wait for from each leader.
 const MIN_STATEMENTS: usize = 10;
-const PROGRAM: Component = Component::TopologyManager;
+const COMPONENT: Component = Component::TopologyManager;
 const LEASE_NAME: &str = "bloodraven-topology-manager.default";
 /// Interval for polling session ownership. A session lasts as long as its controller pod leads.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,7 +32,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 struct Term {
     instance: String,
     taken: i64,
-    given_back: Option<i64>,
+    released: Option<i64>,
 }
 
 /// Results collected by a background task.
@@ -42,9 +42,9 @@ type Collected<T> = Arc<Mutex<T>>;
 /// it held the Lease.
 /// report: B46
 #[tokio::test(flavor = "multi_thread")]
-async fn the_old_leader_is_silent_before_the_new_one_speaks() -> TestResult {
+async fn the_old_leader_stops_before_the_new_one_starts() -> TestResult {
     let mut options = StackOptions::for_test("order")
-        .with_replica(PROGRAM)
+        .with_replica(COMPONENT)
         .with_spec("pollInterval", json!("100ms"));
     // The performance schema identifies the owner of each session.
     options.lab.performance_schema = true;
@@ -55,14 +55,14 @@ async fn the_old_leader_is_silent_before_the_new_one_speaks() -> TestResult {
     as_root(&stack, "iad", &log).await?;
     let mut root = stack.lab().mysql("iad").await?;
     for _ in 0..LEADER_CHANGES {
-        let leader = stack.wait_for_leader(PROGRAM).await?;
+        let leader = stack.wait_for_leader(COMPONENT).await?;
         wait_for_leader_statements(&mut root, &owners).await?;
         stack.stop_replica(leader).await?;
-        stack.wait_for_leader(PROGRAM).await?;
-        stack.start(PROGRAM).await?;
+        stack.wait_for_leader(COMPONENT).await?;
+        stack.start(COMPONENT).await?;
     }
     as_root(&stack, "iad", &["SET GLOBAL general_log = OFF"]).await?;
-    let terms = eventually("the story of the Lease", WATCH_TIMEOUT, async || {
+    let terms = eventually("the history of the Lease", WATCH_TIMEOUT, async || {
         let terms = terms.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Ok((terms.len() > LEADER_CHANGES).then_some(terms))
     })
@@ -107,7 +107,7 @@ async fn check(stack: &Stack, terms: &[Term], owners: &BTreeMap<u64, String>) ->
         let Some(instance) = owners.get(&thread) else { continue };
         seen += 1;
         let within = |term: &&Term| {
-            term.instance == *instance && term.taken <= at && term.given_back.is_none_or(|given_back| at <= given_back)
+            term.instance == *instance && term.taken <= at && term.released.is_none_or(|released| at <= released)
         };
         if terms.iter().find(within).is_none() {
             return Err(format!("{instance} has sent {text:?} at {at} without leading: {terms:#?}").into());
@@ -124,7 +124,7 @@ async fn watch_terms(stack: &Stack) -> TestResult<Collected<Vec<Term>>> {
         .timeout(290);
     let mut events = Box::pin(api.watch(&params, "0").await?);
     let terms = Collected::<Vec<Term>>::default();
-    let told = Arc::clone(&terms);
+    let shared = Arc::clone(&terms);
     tokio::spawn(async move {
         while let Some(Ok(event)) = events.next().await {
             let (WatchEvent::Added(lease) | WatchEvent::Modified(lease)) = event else {
@@ -132,15 +132,15 @@ async fn watch_terms(stack: &Stack) -> TestResult<Collected<Vec<Term>>> {
             };
             let Some(spec) = lease.spec else { continue };
             let micros = |time: Option<MicroTime>| time.map_or(0, |time| time.0.as_microsecond());
-            let mut terms = told.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut terms = shared.lock().unwrap_or_else(PoisonError::into_inner);
             let holder = spec.holder_identity.unwrap_or_default();
             let instance = holder.rsplit_once('/').map(|(instance, _)| instance.to_owned());
-            match (instance, terms.last_mut().filter(|term| term.given_back.is_none())) {
-                (None, Some(term)) => term.given_back = Some(micros(spec.renew_time)),
+            match (instance, terms.last_mut().filter(|term| term.released.is_none())) {
+                (None, Some(term)) => term.released = Some(micros(spec.renew_time)),
                 (Some(instance), None) => terms.push(Term {
                     instance,
                     taken: micros(spec.acquire_time),
-                    given_back: None,
+                    released: None,
                 }),
                 (Some(_), Some(_)) | (None, None) => {}
             }
@@ -153,12 +153,12 @@ async fn watch_terms(stack: &Stack) -> TestResult<Collected<Vec<Term>>> {
 async fn watch_owners(stack: &Stack) -> TestResult<Collected<BTreeMap<u64, String>>> {
     let mut root: Conn = stack.lab().mysql("iad").await?;
     let owners = Collected::<BTreeMap<u64, String>>::default();
-    let told = Arc::clone(&owners);
+    let shared = Arc::clone(&owners);
     tokio::spawn(async move {
         let query = "SELECT PROCESSLIST_ID, SUBSTRING_INDEX(ATTR_VALUE, '/', -1) FROM performance_schema.session_connect_attrs \
                      WHERE ATTR_NAME = 'program_name' AND ATTR_VALUE LIKE 'bloodraven-topology-manager/%'";
         while let Ok(sessions) = root.query::<(u64, String), _>(query).await {
-            told.lock().unwrap_or_else(PoisonError::into_inner).extend(sessions);
+            shared.lock().unwrap_or_else(PoisonError::into_inner).extend(sessions);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     });

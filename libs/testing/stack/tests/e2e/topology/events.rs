@@ -25,7 +25,7 @@ const EVENT_HANDOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// recorded, and after a recorded handover was interrupted.
 /// report: B75
 #[tokio::test(flavor = "multi_thread")]
-async fn events_fire_at_the_primary_alone() -> TestResult {
+async fn events_fire_only_on_the_primary() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("events").with_sidecars().with_api_faults()).await?;
     let ledger = stack.start_ledger().await?;
     wait_until_active(&stack, "iad").await?;

@@ -13,7 +13,7 @@ const GAUGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A manually fenced primary shows up in a gauge that rises until the primary is writable again.
 /// spec: X-OBS-01; report: B27
-pub(crate) async fn shows_a_fenced_primary(stack: &Stack) -> TestResult {
+pub(crate) async fn a_fenced_primary_shows_in_the_metrics(stack: &Stack) -> TestResult {
     as_root(stack, "iad", &["SET GLOBAL super_read_only = ON"]).await?;
     eventually("the gauge rising", GAUGE_TIMEOUT, async || {
         Ok((write_outage_seconds(stack).await? >= MIN_OUTAGE_SECONDS).then_some(()))
@@ -36,7 +36,7 @@ pub(crate) async fn shows_a_fenced_primary(stack: &Stack) -> TestResult {
 /// spec: X-OBS-01; report: B27
 pub(crate) async fn assert_logged_under_one_id(stack: &Stack, run: &PlannedFailover) -> TestResult {
     let id = run.run_id.to_string();
-    for program in [
+    for component in [
         Component::Admission,
         Component::StatusWriter,
         Component::Fencer,
@@ -45,10 +45,13 @@ pub(crate) async fn assert_logged_under_one_id(stack: &Stack, run: &PlannedFailo
         Component::TopologyManager,
         Component::Publisher,
     ] {
-        let lines = stack.logs(program);
+        let lines = stack.logs(component);
         let own =
             |line: &&bloodraven_stack::LogLine| line.fields.get("run").and_then(serde_json::Value::as_str) == Some(&id);
-        assert!(lines.iter().any(|line| own(&line)), "{program} says nothing of the run");
+        assert!(
+            lines.iter().any(|line| own(&line)),
+            "{component} logged nothing about the run"
+        );
     }
     let target = ("target_site", "pdx");
     for (metric, labels) in [

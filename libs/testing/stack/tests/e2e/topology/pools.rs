@@ -70,7 +70,7 @@ impl Pool {
 /// new one's first acknowledgement. The DNS update fails meanwhile, which the run reports next to a confirmed
 /// promotion.
 /// report: B69. spec: PF-PUB-02
-pub(super) async fn a_name_that_leads_back_and_forth_writes_to_one_site(stack: &Stack) -> TestResult {
+pub(super) async fn flapping_dns_causes_no_second_writer(stack: &Stack) -> TestResult {
     create_table(stack).await?;
     let rule = HttpRule::new(HttpFault::Respond(403)).from(Component::Publisher.name());
     let refused = stack.api_faults()?.rule(rule.method("PATCH").path("dnsendpoints"));
@@ -105,12 +105,16 @@ pub(super) async fn a_name_that_leads_back_and_forth_writes_to_one_site(stack: &
         "the old primary acknowledged {} writes after the new one had",
         late.len()
     );
-    assert!(refusals > 0, "the old primary never said that it is read-only");
+    assert!(refusals > 0, "the old primary never reported that it is read-only");
     assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     let dns = run.dns.as_ref().ok_or("no DNS on the record")?;
     assert_eq!(dns.state, StepState::Failed, "{run:#?}");
     let promotion = run.promotion.as_ref().map(|promotion| promotion.state);
-    assert_eq!(promotion, Some(StepState::Confirmed), "the promotion is told by itself");
+    assert_eq!(
+        promotion,
+        Some(StepState::Confirmed),
+        "the promotion is reported separately"
+    );
     let warnings = run.result.as_ref().map(|result| result.warnings.clone());
     assert_eq!(warnings, Some(vec![Warning::DNSUpdateFailed]));
     refused.remove();

@@ -30,13 +30,13 @@ async fn readers_are_sent_to_caught_up_replicas_only() -> TestResult {
     wait_until_active(&stack, "pdx").await?;
     wait_for_reader_labels(&stack, &["iad", "ord"]).await?;
 
-    let slip = [
+    let errant_statements = [
         "SET GLOBAL super_read_only = OFF",
         "CREATE DATABASE IF NOT EXISTS slip",
         "SET GLOBAL super_read_only = ON",
     ];
     // Retry, because the topology manager fences a replica that it finds writable.
-    execute_with_retries(&stack, "ord", &slip).await?;
+    execute_with_retries(&stack, "ord", &errant_statements).await?;
     wait_for_reader_labels(&stack, &["iad"]).await?;
     drop(ledger);
     stack.down().await?;

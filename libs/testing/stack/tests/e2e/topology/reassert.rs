@@ -46,7 +46,7 @@ async fn a_self_fenced_primary_is_made_writable_again() -> TestResult {
     })
     .await?;
     println!(
-        "a writer {:?} after the sidecar was back, with a silent site",
+        "a writer {:?} after the sidecar was back, with an unreachable site",
         began.elapsed()
     );
     stack.lab().start(&mysqld("ord")).await?;
@@ -60,7 +60,7 @@ async fn a_self_fenced_primary_is_made_writable_again() -> TestResult {
 /// are never two writers.
 /// spec: PF-HEA-02, X-LEASE-01, SB-01
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_go_on_when_the_primary_is_soon_back() -> TestResult {
+async fn writes_resume_after_a_quick_restart_of_the_primary() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("soon-back").with_sidecars()).await?;
     let ledger = stack.start_ledger().await?;
     wait_until_active(&stack, "iad").await?;
@@ -111,6 +111,6 @@ async fn wait_for_reassert(stack: &Stack) -> TestResult {
         .logs(Component::TopologyManager)
         .into_iter()
         .filter(|line| line.message == "re-asserting fenced promoted primary");
-    assert_eq!(opened.count(), 1, "two replicas have opened it once");
+    assert_eq!(opened.count(), 1, "two controller pods made it writable once");
     Ok(())
 }

@@ -23,7 +23,7 @@ const CLONE_TIMEOUT: Duration = Duration::from_secs(120);
 /// replaces the data, after which the site replicates and can become primary again.
 /// spec: PF-TOP-03. report: B12
 #[tokio::test(flavor = "multi_thread")]
-async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
+async fn a_diverged_primary_rejoins_after_a_reclone() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("reclone").with_sidecars()).await?;
     wait_until_active(&stack, "iad").await?;
     kill_with_unreplicated_commit(&stack).await?;
@@ -61,7 +61,7 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
     let group = format!("iad:confirm={}", stack.key().name);
     let the_primary = format!("{primary}:confirm={}", stack.key().name);
     let right = format!("iad:gtidPrefix={}", own.get(..36).ok_or("a short set")?);
-    for (value, says) in [
+    for (value, expected_text) in [
         ("iad:gtidPrefix=00000000", right.as_str()),
         ("iad:force=yes", "gtidPrefix="),
         (&group, right.as_str()),
@@ -69,8 +69,8 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
         (&the_primary, "is the primary"),
     ] {
         request(&stack, value).await?;
-        let told = wait_for_event(&stack, "RecloneRejected", &format!("{RECLONE_SITE}={value} ")).await?;
-        assert!(told.message.contains(says), "{}", told.message);
+        let event = wait_for_event(&stack, "RecloneRejected", &format!("{RECLONE_SITE}={value} ")).await?;
+        assert!(event.message.contains(expected_text), "{}", event.message);
         wait_for_request_removal(&stack).await?;
     }
     assert!(has_tail(&stack, "iad").await?, "a refused request has thrown data away");
@@ -85,7 +85,7 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
     assert_ne!(
         reclone.donor.as_ref().map(|donor| donor.as_str()),
         Some(primary.as_str()),
-        "a follower was there"
+        "a replica was available"
     );
     assert!(!has_tail(&stack, "iad").await?);
     wait_for_event(&stack, "RecloneRequested", &own).await?;
@@ -107,7 +107,7 @@ async fn a_diverged_primary_comes_back_by_a_copy() -> TestResult {
 /// the site never becomes writable, and the group keeps accepting writes.
 /// report: B42
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_outlives_the_topology_manager() -> TestResult {
+async fn a_clone_survives_topology_manager_restarts() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("reclone-killed").with_sidecars().with_gates()).await?;
     wait_until_active(&stack, "iad").await?;
     let rows = [
@@ -142,7 +142,7 @@ async fn a_copy_outlives_the_topology_manager() -> TestResult {
         root.disconnect().await?;
         Ok(copying.flatten())
     };
-    eventually("a copy by the successor", CLONE_TIMEOUT, copying).await?;
+    eventually("a clone by the successor", CLONE_TIMEOUT, copying).await?;
     stack.kill(Component::TopologyManager).await?;
     assert!(
         copying().await?.is_some(),
@@ -191,11 +191,14 @@ pub(super) async fn a_replica_that_lacks_purged_transactions_is_reported(stack: 
     let other = site(&group, "pdx").and_then(|site| site.source_convergence_state);
     assert_eq!(other, Some(ConvergenceState::Converged));
     for verb in ["status", "explain"] {
-        let (_, said) = plugin(stack, &[verb, "orders"]).await?;
-        assert!(said.contains("kubectl bloodraven reclone orders ord --cold"), "{said}");
+        let (_, output) = plugin(stack, &[verb, "orders"]).await?;
+        assert!(
+            output.contains("kubectl bloodraven reclone orders ord --cold"),
+            "{output}"
+        );
     }
-    let (code, said) = plugin(stack, &["reclone", "orders", "ord", "--cold"]).await?;
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = plugin(stack, &["reclone", "orders", "ord", "--cold"]).await?;
+    assert_eq!(code, Some(0), "{output}");
     let reclone = wait_for_reclone(stack).await?;
     assert_eq!(reclone.phase, ReclonePhase::Succeeded, "{reclone:#?}");
     Ok(())

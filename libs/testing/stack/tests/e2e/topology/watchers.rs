@@ -52,17 +52,17 @@ pub(super) async fn a_stuck_listener_does_not_slow_detection_down(stack: &Stack)
 
 /// While the primary accepts connections but never responds, a replica that dies is still detected in the usual time.
 /// report: B38
-pub(super) async fn a_second_fault_is_seen_as_fast_as_the_first(stack: &Stack) -> TestResult {
+pub(super) async fn a_second_fault_is_detected_as_fast_as_the_first(stack: &Stack) -> TestResult {
     let at = now();
     stack.lab().pause(&mysqld("iad")).await?;
     eventually(
-        "the first look that is not answered",
+        "the first probe without a response",
         HANG_DETECTION_TIMEOUT,
         async || {
             let lines = stack.logs(Component::TopologyManager);
-            let looked_for =
+            let expected_line =
                 |line: &LogLine| line.message == "the primary's state is not determined yet" && is_since(line, at);
-            Ok(lines.iter().any(looked_for).then_some(()))
+            Ok(lines.iter().any(expected_line).then_some(()))
         },
     )
     .await?;
@@ -83,12 +83,12 @@ pub(super) async fn a_second_fault_is_seen_as_fast_as_the_first(stack: &Stack) -
 
 /// Whether the topology manager has logged `site` as unreachable since `since`.
 fn unreachable_since(stack: &Stack, site: &str, since: Timestamp) -> Option<()> {
-    let says = |line: &LogLine, field: &str, value: &str| {
+    let has_field = |line: &LogLine, field: &str, value: &str| {
         line.fields.get(field).and_then(serde_json::Value::as_str) == Some(value)
     };
     let seen = stack.logs(Component::TopologyManager).into_iter().any(|line| {
-        let lost = line.message == "state transition" && says(&line, "to", "unreachable");
-        lost && says(&line, "site", site) && is_since(&line, since)
+        let lost = line.message == "state transition" && has_field(&line, "to", "unreachable");
+        lost && has_field(&line, "site", site) && is_since(&line, since)
     });
     seen.then_some(())
 }

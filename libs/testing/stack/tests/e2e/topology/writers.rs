@@ -16,7 +16,7 @@ use crate::support::{
 /// The statements with which an administrator makes a server writable.
 const UNFENCE: [&str; 2] = ["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"];
 
-/// A disaster recovery site that is made writable by hand is fenced promptly and its sessions are killed, without
+/// A disaster recovery site that is made writable manually is fenced promptly and its sessions are killed, without
 /// disturbing the primary or a planned failover that holds the claim.
 /// spec: PF-TOP-06, PF-CLM-02; report: B68
 pub(crate) async fn a_writable_disaster_recovery_site_is_fenced(stack: &Stack) -> TestResult {
@@ -116,10 +116,10 @@ pub(super) async fn the_history_decides_a_split_brain(stack: &Stack) -> TestResu
     assert_eq!(writable_sites(stack).await?, ["pdx"]);
     assert_eq!(known.recovery_state, Some(RecoveryState::RecoveryBlocked));
     assert_eq!(known.divergent_tail, Some(DivergentTail::AcknowledgedPossible));
-    let told = wait_for_event(stack, "DataLossDetected", &divergent).await?;
+    let event = wait_for_event(stack, "DataLossDetected", &divergent).await?;
     assert!(
-        told.message.contains("1 transactions") && told.message.contains("acknowledged-possible"),
-        "{told:?}"
+        event.message.contains("1 transactions") && event.message.contains("acknowledged-possible"),
+        "{event:?}"
     );
     wait_for_fence_count(stack, "split-brain", "iad", 2).await?;
     Ok(())

@@ -6,6 +6,6 @@
 //! ```
 
 mod ambiguous;
+mod fixture;
 mod identity;
-mod scene;
 mod stalled;

@@ -11,7 +11,7 @@ use futures::StreamExt;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use crate::kill::scene::{Failure, Fixture, failure};
+use crate::kill::fixture::{Failure, Fixture, failure};
 use crate::support::after_admission;
 
 /// How long a record may take to be announced.
@@ -104,45 +104,45 @@ impl KillPoint {
     }
 
     /// Requests a failover and returns once the run is held at this point.
-    pub(crate) async fn reach(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+    pub(crate) async fn reach(self, fixture: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
         match self {
-            Self::Asking => Ok((scene.stack.prepare_request().await?, Hold::default())),
-            Self::Recorded => self.reach_recorded(scene).await,
-            Self::Publishing | Self::Ended => self.reach_record(scene).await,
-            Self::Restoring => self.reach_restoring(scene).await,
+            Self::Asking => Ok((fixture.stack.prepare_request().await?, Hold::default())),
+            Self::Recorded => self.reach_recorded(fixture).await,
+            Self::Publishing | Self::Ended => self.reach_record(fixture).await,
+            Self::Restoring => self.reach_restoring(fixture).await,
             Self::Admitting | Self::Fencing | Self::Fenced | Self::Draining | Self::Promoting | Self::Opened => {
-                self.reach_statement(scene).await
+                self.reach_statement(fixture).await
             }
-            Self::WaitingForLag | Self::RollingBack | Self::Unfenced => self.reach_with_lagging_target(scene).await,
+            Self::WaitingForLag | Self::RollingBack | Self::Unfenced => self.reach_with_lagging_target(fixture).await,
         }
     }
 
-    async fn reach_statement(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+    async fn reach_statement(self, fixture: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
         let mut hold = Hold::default();
         if self == Self::Draining {
             // The fencer cannot kill a `root` session, so it always has one to try.
-            hold.session = Some(scene.stack.lab().mysql(&scene.source).await?);
+            hold.session = Some(fixture.stack.lab().mysql(&fixture.source).await?);
         }
-        let mut statement = self.stop_statement(scene)?;
-        let asked = self.request_until_statement(scene, &mut statement).await?;
+        let mut statement = self.stop_statement(fixture)?;
+        let asked = self.request_until_statement(fixture, &mut statement).await?;
         hold.statement = Some(statement);
         Ok((asked, hold))
     }
 
     /// A lagging target is not admitted, so this makes the target fall behind between the claim's probes and the fence.
-    async fn reach_with_lagging_target(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
-        let mut fence = scene.gate(&scene.source)?.hold_next(FENCE, HoldPoint::Before);
-        let asked = self.request_until_statement(scene, &mut fence).await?;
-        let session = stop_applier(scene).await?;
+    async fn reach_with_lagging_target(self, fixture: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+        let mut fence = fixture.gate(&fixture.source)?.hold_next(FENCE, HoldPoint::Before);
+        let asked = self.request_until_statement(fixture, &mut fence).await?;
+        let session = stop_applier(fixture).await?;
         let mut statement = if self == Self::WaitingForLag {
             drop(fence);
             // The target is also checked during the drain. In `WaitingForLag`, the lag watcher polls it once a second.
             let waits = |group: &Group| group.run().map(|run| run.phase) == self.phase();
             let what = "the wait for the target";
-            scene.stack.wait_until(what, RECORD_TIMEOUT, waits).await?;
-            self.stop_statement(scene)?
+            fixture.stack.wait_until(what, RECORD_TIMEOUT, waits).await?;
+            self.stop_statement(fixture)?
         } else {
-            let statement = self.stop_statement(scene)?;
+            let statement = self.stop_statement(fixture)?;
             drop(fence);
             statement
         };
@@ -155,15 +155,15 @@ impl KillPoint {
         Ok((asked, hold))
     }
 
-    fn stop_statement(self, scene: &Fixture<'_>) -> Result<HeldStatement, Failure> {
-        let statement = self.statement(scene);
+    fn stop_statement(self, fixture: &Fixture<'_>) -> Result<HeldStatement, Failure> {
+        let statement = self.statement(fixture);
         let (site, text, stop) = statement.ok_or("no statement is waited for at this moment")?;
-        Ok(scene.gate(site)?.hold_next(text, stop))
+        Ok(fixture.gate(site)?.hold_next(text, stop))
     }
 
     /// Returns the site, the statement to intercept, and where to stop it.
-    fn statement<'a>(self, scene: &'a Fixture<'_>) -> Option<(&'a str, &'static str, HoldPoint)> {
-        let (source, target) = (scene.source.as_str(), scene.target.as_str());
+    fn statement<'a>(self, fixture: &'a Fixture<'_>) -> Option<(&'a str, &'static str, HoldPoint)> {
+        let (source, target) = (fixture.source.as_str(), fixture.target.as_str());
         match self {
             Self::Admitting => Some((source, BLOCKERS_QUERY_FRAGMENT, HoldPoint::Before)),
             Self::Fencing => Some((source, FENCE, HoldPoint::Before)),
@@ -181,14 +181,14 @@ impl KillPoint {
 
     /// Holds the run between recording and publishing the promotion by freezing the publisher. The freeze comes after
     /// the run has stopped waiting for the publisher's heartbeat.
-    async fn reach_recorded(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
-        let mut opening = scene.gate(&scene.target)?.hold_next(UNFENCE, HoldPoint::Before);
-        let asked = self.request_until_statement(scene, &mut opening).await?;
-        scene.stack.pause(Component::Publisher)?;
+    async fn reach_recorded(self, fixture: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+        let mut opening = fixture.gate(&fixture.target)?.hold_next(UNFENCE, HoldPoint::Before);
+        let asked = self.request_until_statement(fixture, &mut opening).await?;
+        fixture.stack.pause(Component::Publisher)?;
         drop(opening);
-        let recorded = |group: &Group| group.annotation(LAST_FAILOVER_TARGET) == Some(&scene.target);
+        let recorded = |group: &Group| group.annotation(LAST_FAILOVER_TARGET) == Some(&fixture.target);
         let what = "the record of the promotion";
-        scene.stack.wait_until(what, RECORD_TIMEOUT, recorded).await?;
+        fixture.stack.wait_until(what, RECORD_TIMEOUT, recorded).await?;
         let hold = Hold {
             publisher: true,
             ..Hold::default()
@@ -197,11 +197,11 @@ impl KillPoint {
     }
 
     /// Watches the bus for the record. A run cannot be held near its end, where writes are milliseconds apart.
-    async fn reach_record(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
-        let client = scene.stack.bus().client();
+    async fn reach_record(self, fixture: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+        let client = fixture.stack.bus().client();
         let mut messages = client.subscribe(SubjectFilter::RECORDS.subject()).await?;
         client.flush().await?;
-        let asked = self.request_failover(scene).await?;
+        let asked = self.request_failover(fixture).await?;
         let mut catch_record = async || {
             while let Some(stored) = messages.next().await {
                 if let Payload::Record(record) = decode(Some(&stored.subject), &stored.payload)?.payload
@@ -213,21 +213,21 @@ impl KillPoint {
             Err(failure("the subscription ended"))
         };
         let wait = async || tokio::time::timeout(RECORD_TIMEOUT, catch_record()).await?;
-        after_admission(scene.stack, &asked, wait).await?;
+        after_admission(fixture.stack, &asked, wait).await?;
         Ok((asked, Hold::default()))
     }
 
     /// Unfences the source after the target was detached, so that the gate refuses the promotion.
-    async fn reach_restoring(self, scene: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
-        let gate = scene.gate(&scene.target)?;
+    async fn reach_restoring(self, fixture: &Fixture<'_>) -> Result<(FailoverRequest, Hold), Failure> {
+        let gate = fixture.gate(&fixture.target)?;
         let mut detached = gate.hold_next("RESET REPLICA ALL", HoldPoint::After);
-        let asked = self.request_until_statement(scene, &mut detached).await?;
+        let asked = self.request_until_statement(fixture, &mut detached).await?;
         // `read_only` stays on, so no application can write.
-        let mut root = scene.stack.lab().mysql(&scene.source).await?;
+        let mut root = fixture.stack.lab().mysql(&fixture.source).await?;
         root.query_drop("SET GLOBAL super_read_only = OFF").await?;
         root.disconnect().await?;
         let (_, text, stop) = self
-            .statement(scene)
+            .statement(fixture)
             .ok_or("no statement is waited for at this moment")?;
         let mut statement = gate.hold_next(text, stop);
         drop(detached);
@@ -242,18 +242,21 @@ impl KillPoint {
     /// Requests a failover and waits until it has sent the statement.
     async fn request_until_statement(
         self,
-        scene: &Fixture<'_>,
+        fixture: &Fixture<'_>,
         statement: &mut HeldStatement,
     ) -> Result<FailoverRequest, Failure> {
-        let asked = self.request_failover(scene).await?;
-        after_admission(scene.stack, &asked, async || Ok(statement.wait_until_reached().await?)).await?;
+        let asked = self.request_failover(fixture).await?;
+        after_admission(fixture.stack, &asked, async || {
+            Ok(statement.wait_until_reached().await?)
+        })
+        .await?;
         Ok(asked)
     }
 
     /// Requests a failover with kubectl, as an administrator does.
-    pub(crate) async fn request_failover(self, scene: &Fixture<'_>) -> Result<FailoverRequest, Failure> {
-        let value = format!("{}{}", scene.target, self.parameters());
-        Ok(scene.stack.request_failover(&value).await?)
+    pub(crate) async fn request_failover(self, fixture: &Fixture<'_>) -> Result<FailoverRequest, Failure> {
+        let value = format!("{}{}", fixture.target, self.parameters());
+        Ok(fixture.stack.request_failover(&value).await?)
     }
 }
 
@@ -278,9 +281,9 @@ impl Hold {
 }
 
 /// Blocks the target's applier on the ledger table, with both replication threads running, and waits until it lags.
-async fn stop_applier(scene: &Fixture<'_>) -> Result<Conn, Failure> {
-    let mut source = scene.stack.lab().mysql(&scene.source).await?;
-    let mut target = scene.stack.lab().mysql(&scene.target).await?;
+async fn stop_applier(fixture: &Fixture<'_>) -> Result<Conn, Failure> {
+    let mut source = fixture.stack.lab().mysql(&fixture.source).await?;
+    let mut target = fixture.stack.lab().mysql(&fixture.target).await?;
     target.query_drop("LOCK TABLES app.ledger READ").await?;
     let started = Instant::now();
     loop {

@@ -4,7 +4,7 @@
 //! writable, and also Events and metrics where a rejection is visible nowhere else.
 
 mod blocked;
-mod capped;
+mod bounded_outage;
 mod left_fenced;
 mod not_started;
 mod published;

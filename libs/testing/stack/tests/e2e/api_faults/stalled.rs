@@ -9,8 +9,8 @@ use bloodraven_types::annotation::{STALL_SINCE, TERMINAL};
 use bloodraven_types::marker::TerminalMarker;
 use bloodraven_types::{Group, Outcome, PlannedFailover, Reason, Warning};
 
-use crate::lies::ambiguous;
-use crate::lies::scene::{RunWrite, assert_failed_over, wait_until_settled};
+use crate::api_faults::ambiguous;
+use crate::api_faults::fixture::{RunWrite, assert_failed_over, wait_until_settled};
 use crate::support::{
     TestResult, catch_up, eventually, request_and_hold_before_fence, run_failover, verify_ledger, wait_for_event,
     wait_for_write, wait_until_active, writable_sites,
@@ -53,10 +53,10 @@ async fn a_run_that_cannot_be_recorded_ends_by_its_marker() -> TestResult {
     let run = wait_for_recorded_outcome(&stack, &asked, &marker).await?;
     assert!(run.promotion.is_none(), "{run:#?}");
     assert_eq!(writable_sites(&stack).await?, ["iad"]);
-    ends_well(&stack).await?;
+    assert_next_run_succeeds(&stack).await?;
     wait_for_write(&ledger).await?;
     verify_ledger(&stack, ledger).await?;
-    stack.down_ignoring(is_the_stall).await?;
+    stack.down_ignoring(is_stall_message).await?;
     Ok(())
 }
 
@@ -64,9 +64,9 @@ async fn a_run_that_cannot_be_recorded_ends_by_its_marker() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_and_refused_writes_change_no_outcome() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("lost-writes").with_api_faults()).await?;
-    ambiguous::a_write_of_unknown_fate_changes_no_outcome(&stack).await?;
+    ambiguous::an_ambiguous_write_changes_no_outcome(&stack).await?;
     a_released_run_that_cannot_be_recorded_ends_soon(&stack).await?;
-    stack.down_ignoring(is_the_stall).await?;
+    stack.down_ignoring(is_stall_message).await?;
     Ok(())
 }
 
@@ -150,7 +150,7 @@ async fn wait_for_recorded_outcome(
     Ok(run)
 }
 
-async fn ends_well(stack: &Stack) -> TestResult {
+async fn assert_next_run_succeeds(stack: &Stack) -> TestResult {
     wait_until_active(stack, "iad").await?;
     catch_up(stack, "pdx", "iad").await?;
     wait_until_settled(stack).await?;
@@ -158,6 +158,6 @@ async fn ends_well(stack: &Stack) -> TestResult {
     assert_failed_over(stack, &run).await
 }
 
-fn is_the_stall(line: &LogLine) -> bool {
+fn is_stall_message(line: &LogLine) -> bool {
     line.program == Component::StatusWriter && line.message == STALLED_MESSAGE
 }

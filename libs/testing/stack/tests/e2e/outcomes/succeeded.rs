@@ -8,7 +8,7 @@ use bloodraven_types::{Group, Outcome, StepState, Warning};
 use mysql_async::OptsBuilder;
 use serde_json::{Value, json};
 
-use crate::ends::writer::Writer;
+use crate::outcomes::writer::Writer;
 use crate::support::{
     ReplicaSource, TestResult, WAIT_TIMEOUT, as_root, eventually, executed_gtids, outcome_and_reason, replica_source,
     run_failover, verify_ledger, wait_for_event, wait_for_write, wait_until_active, writable_sites,
@@ -86,22 +86,26 @@ async fn tagged_client(stack: &Stack) -> TestResult<Writer> {
     ))
 }
 
-/// Waits until both the servers and the status report that `followers` replicate directly from `primary`.
-async fn wait_for_replicas(stack: &Stack, primary: &str, followers: [&str; 2]) -> TestResult {
+/// Waits until both the servers and the status report that `replicas` replicate directly from `primary`.
+async fn wait_for_replicas(stack: &Stack, primary: &str, replicas: [&str; 2]) -> TestResult {
     let node = stack.lab().site(primary)?.clone();
     let wanted = ReplicaSource {
         port: node.port,
         source_uuid: node.server_uuid.clone(),
         running: true,
     };
-    for follower in followers {
-        eventually(&format!("{follower} following {primary}"), WAIT_TIMEOUT, async || {
-            let found = replica_source(stack, follower).await?;
-            if found.as_ref() == Some(&wanted) {
-                return Ok(Some(()));
-            }
-            Err(format!("{found:?} instead of {wanted:?}").into())
-        })
+    for replica in replicas {
+        eventually(
+            &format!("{replica} replicating from {primary}"),
+            WAIT_TIMEOUT,
+            async || {
+                let found = replica_source(stack, replica).await?;
+                if found.as_ref() == Some(&wanted) {
+                    return Ok(Some(()));
+                }
+                Err(format!("{found:?} instead of {wanted:?}").into())
+            },
+        )
         .await?;
     }
     assert_eq!(
@@ -110,8 +114,8 @@ async fn wait_for_replicas(stack: &Stack, primary: &str, followers: [&str; 2]) -
         "the primary follows no site"
     );
     let converged = |group: &Group| {
-        followers.iter().all(|follower| {
-            let site = group.status.sites.iter().find(|site| site.name == *follower);
+        replicas.iter().all(|replica| {
+            let site = group.status.sites.iter().find(|site| site.name == *replica);
             site.is_some_and(|site| {
                 site.source_convergence_state == Some(ConvergenceState::Converged)
                     && site.source_convergence_reason == Some(ConvergenceReason::DirectSource)
@@ -195,19 +199,23 @@ async fn set_rules(stack: &Stack, rules: &Value) -> TestResult {
 /// Waits until `kubectl auth can-i` prints `answer` for the publisher.
 async fn wait_for_dns_permission(stack: &Stack, answer: &str) -> TestResult {
     let publisher = "system:serviceaccount:bloodraven-system:bloodraven-publisher";
-    eventually(&format!("the publisher's right: {answer}"), WAIT_TIMEOUT, async || {
-        let mut command = stack.kubectl_command()?;
-        let asked = command.args([
-            "auth",
-            "can-i",
-            "patch",
-            "dnsendpoints.externaldns.k8s.io",
-            "--as",
-            publisher,
-        ]);
-        let said = asked.output().await?;
-        Ok((String::from_utf8_lossy(&said.stdout).trim() == answer).then_some(()))
-    })
+    eventually(
+        &format!("the publisher's permission: {answer}"),
+        WAIT_TIMEOUT,
+        async || {
+            let mut command = stack.kubectl_command()?;
+            let asked = command.args([
+                "auth",
+                "can-i",
+                "patch",
+                "dnsendpoints.externaldns.k8s.io",
+                "--as",
+                publisher,
+            ]);
+            let output = asked.output().await?;
+            Ok((String::from_utf8_lossy(&output.stdout).trim() == answer).then_some(()))
+        },
+    )
     .await
 }
 

@@ -26,7 +26,7 @@ fn assert_untouched(run: &PlannedFailover) {
 /// a request for the active site is skipped and keeps the last run's status.
 /// spec: PF-REQ-01, PF-REQ-03, PF-REQ-04, PF-REQ-05, PF-ADM-01
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_that_cannot_begin() -> TestResult {
+async fn invalid_requests_are_rejected() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("refused").with_gates()).await?;
     let ledger = stack.start_ledger().await?;
     for (target, reason, detail) in [

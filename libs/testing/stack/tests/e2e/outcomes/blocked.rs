@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use serde_json::json;
 
-use crate::ends::writer::Writer;
+use crate::outcomes::writer::Writer;
 use crate::support::{
     TestResult, WAIT_TIMEOUT, WritableWatch, as_root, eventually, outcome_and_reason, verify_ledger, wait_for_event,
     wait_for_run, wait_for_write, wait_until_active, writable_sites,
@@ -20,7 +20,7 @@ use crate::support::{
 /// unfenced, no session is killed, and the run continues automatically when the blocker ends.
 /// report: B16
 #[tokio::test(flavor = "multi_thread")]
-async fn what_would_hold_a_fence_up_is_waited_for_in_admission() -> TestResult {
+async fn fence_blockers_are_waited_for_in_admission() -> TestResult {
     let mut options = StackOptions::for_test("fence-would-block");
     options.lab.performance_schema = true;
     let stack = Stack::up(options).await?;
@@ -107,8 +107,8 @@ async fn assert_unfenced(stack: &Stack, asked: &FailoverRequest, watch: Writable
     let group = stack.read_group().await?;
     let run = asked.run(&group).ok_or("no run")?;
     assert!(run.fence.is_none() && run.result.is_none(), "{run:#?}");
-    let looks = watch.stop();
-    assert!(!looks.is_empty() && looks.iter().all(|(_, writable)| *writable));
+    let probes = watch.stop();
+    assert!(!probes.is_empty() && probes.iter().all(|(_, writable)| *writable));
     Ok(())
 }
 
@@ -116,7 +116,7 @@ async fn assert_unfenced(stack: &Stack, asked: &FailoverRequest, watch: Writable
 /// acknowledged, and the target has every acknowledged row. The session cannot be killed, so the drain times out.
 /// report: B21. spec: PF-DRN-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_privileged_client_gets_no_row_past_the_fence() -> TestResult {
+async fn a_privileged_client_cannot_write_after_the_fence() -> TestResult {
     let options = StackOptions::for_test("privileged").with_spec("plannedFailover", json!({ "drainTimeout": "2s" }));
     let stack = Stack::up(options).await?;
     let ledger = stack.start_ledger().await?;
@@ -133,7 +133,7 @@ async fn a_privileged_client_gets_no_row_past_the_fence() -> TestResult {
     assert_eq!(drain.remaining_connections, Some(1), "{drain:?}");
     assert_eq!(writable_sites(&stack).await?, ["pdx"]);
     let refused = client.snapshot().refused.len();
-    eventually("the client still writing in vain", WAIT_TIMEOUT, async || {
+    eventually("the client's writes being rejected", WAIT_TIMEOUT, async || {
         Ok((client.snapshot().refused.len() > refused).then_some(()))
     })
     .await?;
@@ -165,9 +165,9 @@ async fn a_privileged_client_gets_no_row_past_the_fence() -> TestResult {
 /// Returns the time at which the fencer reported the verified fence.
 async fn fence_verified_at(stack: &Stack, run: bloodraven_types::RunId) -> TestResult<Timestamp> {
     let timeline = stack.timeline(run).await?;
-    let told = timeline.messages.iter().find_map(|message| {
+    let verified_at = timeline.messages.iter().find_map(|message| {
         let fenced = matches!(&message.payload, Payload::Fact(Fact::Fenced(_)));
         fenced.then_some(message.time)
     });
-    told.ok_or_else(|| "the fencer told of no fence".into())
+    verified_at.ok_or_else(|| "the fencer reported no fence".into())
 }

@@ -6,7 +6,7 @@ use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::{Outcome, PlannedFailover, Reason};
 use serde_json::{Value, json};
 
-use crate::ends::rolled_back::{MAX_ROLLBACK_OUTAGE, run_with_delayed_target};
+use crate::outcomes::rolled_back::{MAX_ROLLBACK_OUTAGE, run_with_delayed_target};
 use crate::support::{
     TestResult, as_root, catch_up, mysqld, outcome_and_reason, patch_spec, remove_delay, verify_ledger, wait_for_write,
     wait_until_active, writable_sites,
@@ -15,9 +15,9 @@ use crate::topology::writers;
 
 /// Faults on other sites while a run waits for its target result in a rollback or in a fence of the faulty site.
 #[tokio::test(flavor = "multi_thread")]
-async fn faults_beside_a_waiting_run() -> TestResult {
+async fn faults_on_other_sites_during_the_lag_wait_are_handled() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("capped").with_gates()).await?;
-    writes_are_back_soon_after_a_failure(&stack).await?;
+    writes_resume_soon_after_a_failure(&stack).await?;
     stack.wait_until_settled().await?;
     writers::a_writable_disaster_recovery_site_is_fenced(&stack).await?;
     stack.down().await?;
@@ -28,7 +28,7 @@ async fn faults_beside_a_waiting_run() -> TestResult {
 /// unresponsive peer, a target that is no longer promotable, or a manually unfenced source. The `rolled_back` tests
 /// cover a lagging, lost or diverged target.
 /// spec: PF-PRO-04, PF-PRO-05, PF-RBK-01, PF-RBK-03. report: B27
-async fn writes_are_back_soon_after_a_failure(stack: &Stack) -> TestResult {
+async fn writes_resume_soon_after_a_failure(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     let (run, again) = run_with_delayed_target(stack, "pdx", async |stack| {
         stack.lab().pause(&mysqld("ord")).await?;

@@ -8,7 +8,7 @@ use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::{Outcome, StepState, Warning};
 use serde_json::{Value, json};
 
-use crate::ends::succeeded::wait_for_dns_flips;
+use crate::outcomes::succeeded::wait_for_dns_flips;
 use crate::support::{
     RUN_TIMEOUT, TestResult, eventually, outcome_and_reason, patch_spec, run_failover, verify_ledger, wait_for_event,
     wait_for_write,
@@ -24,7 +24,7 @@ const TAINT: &str = "shipstream.io/db-readonly-orders";
 /// deleting the group removes the taint.
 /// report: B62, B69, B72. spec: PF-PUB-01, PF-PUB-02
 #[tokio::test(flavor = "multi_thread")]
-async fn the_name_server_and_the_nodes_follow_there_and_back() -> TestResult {
+async fn dns_and_taints_follow_failover_and_failback() -> TestResult {
     let mut options = StackOptions::for_test("published");
     options.lab = options.lab.with_knot();
     let stack = Stack::up(options).await?;
@@ -40,7 +40,7 @@ async fn the_name_server_and_the_nodes_follow_there_and_back() -> TestResult {
     let run = run_failover(&stack, "pdx").await?;
     assert!(
         check_dns_address(&stack, "2001:db8::20")?.is_some(),
-        "a published record answers"
+        "a published record resolves"
     );
     assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     assert_eq!(
@@ -58,8 +58,8 @@ async fn the_name_server_and_the_nodes_follow_there_and_back() -> TestResult {
     assert_eq!(warnings, Some(vec![Warning::DNSUpdateFailed]));
     let dns = run.dns.as_ref().ok_or("no dns")?;
     assert_eq!(dns.state, StepState::Failed);
-    let told = dns.last_error.clone().unwrap_or_default();
-    assert!(told.contains("cannot be reached"), "{told}");
+    let error = dns.last_error.clone().unwrap_or_default();
+    assert!(error.contains("cannot be reached"), "{error}");
     wait_for_event(&stack, "PlannedFailoverDNSUpdateFailed", "\"iad\" is promoted").await?;
     wait_for_write(&ledger).await?;
     wait_for_taints(&stack, &["pdx-node"]).await?;
@@ -86,9 +86,9 @@ async fn publish_everywhere(stack: &Stack) -> TestResult {
     stack
         .kubectl(["create", "secret", "generic", "orders-dns", &secret])
         .await?;
-    let rights = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../k8s/optional");
-    let rights = rights.display().to_string();
-    stack.kubectl(["apply", "--filename", &rights]).await?;
+    let manifests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../k8s/optional");
+    let manifests = manifests.display().to_string();
+    stack.kubectl(["apply", "--filename", &manifests]).await?;
     let node = |site: &str| {
         let metadata = json!({ "name": format!("{site}-node"), "labels": { "site": site } });
         json!({ "apiVersion": "v1", "kind": "Node", "metadata": metadata })

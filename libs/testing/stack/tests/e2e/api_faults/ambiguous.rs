@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_stack::Stack;
 use bloodraven_stack::lab::HttpFault;
 
-use crate::lies::scene::{RunWrite, WRITES, count_ambiguous_writes, run_with_fault};
+use crate::api_faults::fixture::{RunWrite, WRITES, count_ambiguous_writes, run_with_fault};
 use crate::support::{TestResult, verify_ledger};
 
 /// Timeout for a run in which one write is settled by a read and a token.
@@ -33,13 +33,13 @@ const TIMEOUT_FAULTS: [(RunWrite, HttpFault); 4] = [
 /// A lost request, a lost reply or a late commit of any write does not change the run's outcome or repeat a step,
 /// because the status writer first settles the ambiguous write, which also makes a late commit fail.
 /// spec: PF-DUR-02, PF-CLM-06, PF-PUB-01
-pub(super) async fn a_write_of_unknown_fate_changes_no_outcome(stack: &Stack) -> TestResult {
+pub(super) async fn an_ambiguous_write_changes_no_outcome(stack: &Stack) -> TestResult {
     let ledger = stack.start_ledger().await?;
     let cuts = WRITES
         .iter()
         .flat_map(|write| DISCONNECT_FAULTS.map(|fault| (*write, fault, RUN_TIMEOUT)));
-    let silences = TIMEOUT_FAULTS.map(|(write, fault)| (write, fault, SLOW_RUN_TIMEOUT));
-    for (write, fault, limit) in cuts.chain(silences) {
+    let timeouts = TIMEOUT_FAULTS.map(|(write, fault)| (write, fault, SLOW_RUN_TIMEOUT));
+    for (write, fault, limit) in cuts.chain(timeouts) {
         let before = count_ambiguous_writes(stack);
         let done = run_with_fault(stack, write.rule(fault).times(1), limit).await;
         let (rule, took) = done.map_err(|error| format!("{write:?} with {fault:?}: {error}"))?;

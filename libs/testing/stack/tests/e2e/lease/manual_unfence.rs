@@ -12,7 +12,7 @@ const UNFENCE: &str = "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF"
 /// PF-HEA-02: a fenced primary that an administrator makes writable reacquires the lease and stays writable, while a
 /// second site that is made writable is fenced within seconds.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_former_holder_stays_open() {
+async fn the_former_holder_stays_writable() {
     let stack = up("by-hand").await;
     wait_for_lease_holder(&stack).await;
     as_root(&stack, FIRST, &["SET GLOBAL super_read_only = ON"])

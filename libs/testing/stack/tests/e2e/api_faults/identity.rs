@@ -6,7 +6,7 @@ use bloodraven_stack::{Component, FailoverRequest, Stack, StackOptions};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason};
 use serde_json::{Value, json};
 
-use crate::lies::scene::{assert_failed_over, wait_until_settled};
+use crate::api_faults::fixture::{assert_failed_over, wait_until_settled};
 use crate::support::{
     TestResult, as_root, eventually, outcome_and_reason, patch_spec, remove_delay, request_with_delayed_target,
     run_failover, verify_ledger, wait_for_phase, wait_for_run, wait_for_write, wait_until_active, writable_sites,
@@ -51,7 +51,7 @@ async fn a_recreated_group_inherits_nothing() -> TestResult {
     remove_delay(&stack, "pdx", "iad").await?;
     let observed = |group: &Group| group.uid != old.uid && group.status.sites.len() == group.spec.sites.len();
     let group = stack
-        .wait_until("a look at the sites of the new object", WAIT_TIMEOUT, observed)
+        .wait_until("an observation of the sites of the new object", WAIT_TIMEOUT, observed)
         .await?;
     assert_ne!(group.uid, old.uid);
     // Longer than the lag watcher needs to report, and longer than the command retry interval.
@@ -62,7 +62,7 @@ async fn a_recreated_group_inherits_nothing() -> TestResult {
         assert_eq!(
             writable_sites(&stack).await?,
             [""; 0],
-            "no program acts for an object that is gone"
+            "no controller acts for a deleted object"
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -82,7 +82,7 @@ async fn a_recreated_group_inherits_nothing() -> TestResult {
 /// statement ends the run as `PromotedUnconfirmed`, and the resumed promoter drops its obsolete command.
 /// spec: PF-CLM-07
 #[tokio::test(flavor = "multi_thread")]
-async fn a_site_taken_out_of_the_spec_ends_the_run() -> TestResult {
+async fn removing_a_site_from_the_spec_ends_the_run() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("taken-out").with_gates()).await?;
     allow_site_removal(&stack).await?;
     let ledger = stack.start_ledger().await?;

@@ -61,8 +61,8 @@ impl<'a> Fixture<'a> {
             .await?;
         // A replica that a frozen topology manager left behind for 40 s is not admitted until it has caught up.
         let sites = stack.lab().sites().iter().map(|node| node.site.as_str());
-        let followers: Vec<&str> = sites.filter(|site| *site != source).collect();
-        stack.await_replicas(&source, &followers, CATCH_UP_TIMEOUT).await?;
+        let replicas: Vec<&str> = sites.filter(|site| *site != source).collect();
+        stack.await_replicas(&source, &replicas, CATCH_UP_TIMEOUT).await?;
         let target = CANDIDATES.into_iter().find(|site| *site != source);
         let target = target.ok_or("there is no other candidate")?.to_owned();
         Ok(Self { stack, source, target })
@@ -97,12 +97,12 @@ impl<'a> Fixture<'a> {
         if (run.phase, result.outcome) != (phase, outcome) || !result.warnings.is_empty() {
             return Err(failure(format!("{outcome:?} without warnings was expected: {run:#?}")));
         }
-        let tidy = |group: &Group| {
+        let is_cleaned_up = |group: &Group| {
             let of_a_run = |key: &String| key.starts_with(RUN_ANNOTATION_PREFIX);
             !group.annotations.keys().any(of_a_run) && claim::holder(group) == Claim::Free
         };
         let what = "a free claim and no annotation of the run";
-        let group = self.stack.wait_until(what, CLEANUP_TIMEOUT, tidy).await?;
+        let group = self.stack.wait_until(what, CLEANUP_TIMEOUT, is_cleaned_up).await?;
         if group.run().map(|run| run.run_id) != Some(run.run_id) {
             return Err(failure(format!("another run began: {:?}", group.run())));
         }
@@ -159,10 +159,10 @@ pub(crate) async fn lose_quorum(stack: &Stack) -> Result<(), Failure> {
         stack.lab().kill(&ProcessName::Nats(number)).await?;
     }
     let started = Instant::now();
-    for program in Component::ALL {
+    for component in Component::ALL {
         let left = RECONNECT_TIMEOUT.saturating_sub(started.elapsed());
-        let is_ready = async || Ok(stack.fetch_admin(program, "/readyz").await?.find("\"ready\":true"));
-        eventually(&format!("{program} at the last server"), left, is_ready).await?;
+        let is_ready = async || Ok(stack.fetch_admin(component, "/readyz").await?.find("\"ready\":true"));
+        eventually(&format!("{component} at the last server"), left, is_ready).await?;
     }
     Ok(())
 }
@@ -180,12 +180,12 @@ pub(crate) async fn regain_quorum(stack: &Stack) -> Result<(), Failure> {
 pub(crate) async fn check_stream(stack: &Stack, runs: &BTreeSet<RunId>, loose: &[RunId]) -> Result<(), Failure> {
     let started = Instant::now();
     loop {
-        let told = match read_run(stack.bus(), stack.key(), None).await {
+        let history = match read_run(stack.bus(), stack.key(), None).await {
             Ok(messages) => check_records(&messages, runs, loose),
             Err(error) => Err(error.into()),
         };
-        if told.is_ok() || started.elapsed() > STREAM_STORE_TIMEOUT {
-            return told;
+        if history.is_ok() || started.elapsed() > STREAM_STORE_TIMEOUT {
+            return history;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -204,8 +204,8 @@ fn check_records(messages: &[Message], runs: &BTreeSet<RunId>, loose: &[RunId]) 
         );
         let before = latest.insert(run_id, (revision, phase));
         // An annotation changes the object but not the record, which is then announced again with the same revision.
-        let goes_on = before.is_none_or(|before: (_, Phase)| before.0 < revision || before == (revision, phase));
-        if !goes_on && !loose.contains(&run_id) {
+        let continues = before.is_none_or(|before: (_, Phase)| before.0 < revision || before == (revision, phase));
+        if !continues && !loose.contains(&run_id) {
             return Err(failure(format!(
                 "run {run_id}: {phase} at revision {revision} after {before:?}"
             )));

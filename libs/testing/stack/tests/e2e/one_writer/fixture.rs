@@ -102,12 +102,12 @@ async fn run_and_verify(
     promise: Guarantees,
     steps: impl AsyncFnOnce(&mut Fixture) -> TestResult<String>,
 ) -> TestResult<Stack> {
-    let mut scene = Fixture::start(stack).await?;
-    let played = Box::pin(steps(&mut scene)).await;
+    let mut fixture = Fixture::start(stack).await?;
+    let result = Box::pin(steps(&mut fixture)).await;
     let Fixture {
         stack, ledger, began, ..
-    } = scene;
-    let (active, failure) = match played {
+    } = fixture;
+    let (active, failure) = match result {
         Ok(active) => (active, None),
         Err(error) => {
             println!("{name}: {error}");

@@ -56,11 +56,11 @@ pub(crate) async fn wait_until_settled(stack: &Stack) -> TestResult<(String, &'s
     let source = stack.active_site().await?;
     let holds = |group: &Group| {
         // Wait for the conditions too, so that their write is not mistaken for one of the next run.
-        let says = |kind, status| {
+        let has_condition = |kind, status| {
             let mut conditions = group.status.conditions.iter();
             conditions.any(|condition| condition.kind == kind && condition.status == status)
         };
-        is_followed(group, &source) && says("Ready", "True") && says("Degraded", "False")
+        is_followed(group, &source) && has_condition("Ready", "True") && has_condition("Degraded", "False")
     };
     let what = format!("{source} being active and every other site following it");
     stack.wait_until(&what, SETTLE_TIMEOUT, holds).await?;
@@ -91,13 +91,17 @@ pub(crate) async fn assert_failed_over(stack: &Stack, run: &PlannedFailover) -> 
     }
     let warnings = run.result.as_ref().map(|result| result.warnings.clone());
     assert_eq!(warnings, Some(Vec::new()), "{run:#?}");
-    let tidy = |group: &Group| {
+    let is_cleaned_up = |group: &Group| {
         let mut keys = group.annotations.keys();
         claim::holder(group) == Claim::Free
             && !keys.any(|key| key.contains("/planned-failover") && !key.ends_with("-status-fence"))
     };
     let group = stack
-        .wait_until("a free claim and no annotation of the run", CLEANUP_TIMEOUT, tidy)
+        .wait_until(
+            "a free claim and no annotation of the run",
+            CLEANUP_TIMEOUT,
+            is_cleaned_up,
+        )
         .await?;
     assert_eq!(
         group.run().map(|run| run.run_id),

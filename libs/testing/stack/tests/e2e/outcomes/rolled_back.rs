@@ -20,7 +20,7 @@ pub(crate) const MAX_ROLLBACK_OUTAGE: Duration = Duration::from_secs(15);
 /// The divergence is reported and blocks further runs until the primary has the transaction too.
 /// spec: PF-LAG-01, PF-LAG-02, PF-LOS-02, PF-RBK-01, PF-REQ-03, PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
-async fn the_source_takes_writes_again() -> TestResult {
+async fn the_source_accepts_writes_again() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("rolled-back").with_gates()).await?;
     let ledger = stack.start_ledger().await?;
     let (run, again) = run_with_delayed_target(&stack, "pdx:maxLagWait=2s", async |_| Ok(())).await?;
@@ -70,12 +70,12 @@ async fn the_source_takes_writes_again() -> TestResult {
 
 /// Creates an errant transaction on the target, as an administrator might by mistake.
 async fn commit_errant_transaction(stack: &Stack) -> TestResult {
-    let slip = [
+    let errant_statements = [
         "SET GLOBAL super_read_only = OFF",
         "CREATE DATABASE slip",
         "SET GLOBAL super_read_only = ON",
     ];
-    as_root(stack, "pdx", &slip).await
+    as_root(stack, "pdx", &errant_statements).await
 }
 
 /// Requests a failover, delays the target and runs `happen` during the wait. Returns the finished run and the time from
@@ -97,12 +97,12 @@ pub(crate) async fn run_with_delayed_target(
     let happened = Instant::now();
     let run = wait_for_run(stack, &asked, Duration::from_secs(60)).await?;
     watch.wait_until_writable().await?;
-    let looks = watch.stop();
-    let last_fenced = looks
+    let probes = watch.stop();
+    let last_fenced = probes
         .iter()
         .rposition(|(_, writable)| !writable)
         .ok_or("the source was never fenced")?;
-    let (again, _) = looks.get(last_fenced + 1).ok_or("the source is not writable")?;
+    let (again, _) = probes.get(last_fenced + 1).ok_or("the source is not writable")?;
     let again = again.saturating_duration_since(happened);
     println!(
         "{:?}: writable again {again:?} after what happened",
@@ -132,7 +132,7 @@ async fn assert_rolled_back(stack: &Stack, run: &PlannedFailover, reason: Reason
     assert_eq!(
         last,
         [Phase::Failed, Phase::RollingBack, Phase::WaitingForLag],
-        "the way back is announced first"
+        "the rollback is announced first"
     );
     wait_for_event(stack, "PlannedFailoverRollbackStarted", reason.as_str()).await?;
     wait_for_event(stack, "PlannedFailoverFailed", &format!("RolledBack ({reason})")).await?;

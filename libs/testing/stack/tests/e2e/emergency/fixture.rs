@@ -138,7 +138,7 @@ pub(crate) async fn sites_with_same_history<'a>(
             known.is_some_and(|known| known.source_convergence_state == Some(ConvergenceState::Blocked))
         };
         stack
-            .wait_until("a parted history on record", WRITE_TIMEOUT, blocked)
+            .wait_until("the divergence in the status", WRITE_TIMEOUT, blocked)
             .await?;
     }
     Ok(same)
