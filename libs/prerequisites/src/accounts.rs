@@ -144,12 +144,12 @@ fn remote_sidecar_host(view: &View<'_>, login: &AccountSpec) -> Option<String> {
         if is_beside {
             return None;
         }
-        let lets_in = |account: &&Account| {
+        let allows_login = |account: &&Account| {
             login.is_served_by(account, server)
                 && account.host.contains('%')
                 && from.is_none_or(|from| is_like(&account.host, from))
         };
-        let usable = server.accounts.iter().filter(lets_in);
+        let usable = server.accounts.iter().filter(allows_login);
         // MySQL uses the account with the most specific host.
         let closest = usable.max_by_key(|account| account.host.find('%'));
         closest.map(|account| account.host.clone())
@@ -427,11 +427,11 @@ fn was_tried(server: &Server, account: &Account, refusal: &str) -> bool {
     let Some((from, _)) = named.and_then(|(_, rest)| rest.split_once('\'')) else {
         return account.host == "%";
     };
-    let lets_in = |host: &str| is_like(host, from) || from == "localhost" && is_loopback(host);
+    let allows_login = |host: &str| is_like(host, from) || from == "localhost" && is_loopback(host);
     let closest = server
         .accounts
         .iter()
-        .filter(|other| other.user == account.user && lets_in(&other.host))
+        .filter(|other| other.user == account.user && allows_login(&other.host))
         .max_by_key(|other| other.host.find(['%', '_']).unwrap_or(usize::MAX));
     closest
         .is_some_and(|closest| closest.host == account.host || is_loopback(&closest.host) && is_loopback(&account.host))

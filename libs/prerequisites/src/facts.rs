@@ -319,7 +319,7 @@ mod tests {
 
     /// A channel presents a certificate only if it names a file and uses TLS.
     #[test]
-    fn certificates_of_channels() {
+    fn a_channel_certificate_needs_a_file_and_tls() {
         let of = |file: &str, is_encrypted: &str| {
             let row = [("source_ssl_cert", file), ("source_ssl_allowed", is_encrypted)];
             let row = row.map(|(column, value)| (column.to_owned(), Some(value.to_owned())));

@@ -157,13 +157,13 @@ fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding
         SiteState::Unknown | SiteState::Writable | SiteState::ReadOnly => {
             if let Some(message) = &status.message {
                 let fix = format!("kubectl bloodraven explain {name}");
-                let weigh = if is_stopped_candidate(group, status) {
+                let to_finding = if is_stopped_candidate(group, status) {
                     Finding::error
                 } else {
                     Finding::warning
                 };
                 found.push(
-                    weigh(format!("the controllers report: {message}"))
+                    to_finding(format!("the controllers report: {message}"))
                         .at_site(&site)
                         .with_fix(fix),
                 );

@@ -86,8 +86,8 @@ fn external_replicas(view: &View<'_>) -> Vec<String> {
         .values()
         .map(|server| server.variable("server_uuid"))
         .collect();
-    let followers = view.survey.servers.values().flat_map(|server| &server.replicas);
-    let external_replicas: BTreeSet<&String> = followers
+    let replicas = view.survey.servers.values().flat_map(|server| &server.replicas);
+    let external_replicas: BTreeSet<&String> = replicas
         .filter(|uuid| !uuid.is_empty() && !known.contains(uuid.as_str()))
         .collect();
     external_replicas.into_iter().cloned().collect()

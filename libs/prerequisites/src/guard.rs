@@ -160,7 +160,7 @@ mod tests {
     /// The file's header points to `prepare`. Its manual procedure unfences a replica only under the lock that keeps
     /// the guard and the sidecar from acting, and fences it again on any failure.
     #[test]
-    fn the_file_says_how_it_is_installed_safely() {
+    fn the_file_documents_a_safe_installation() {
         let (advice, _) = GUARD_SQL.split_once("SET SESSION").unwrap();
         assert!(advice.contains("kubectl bloodraven prepare"), "{advice}");
         let opened = advice.find("super_read_only = OFF").unwrap();
@@ -183,7 +183,7 @@ mod tests {
 
     /// The file splits into its statements with the event intact, and comparing bodies ignores comments.
     #[test]
-    fn the_guards_file() {
+    fn the_file_splits_into_statements() {
         let all = statements();
         let (event, others) = all.split_last().unwrap();
         let sent = event.text(|_| None).unwrap();

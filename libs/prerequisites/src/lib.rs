@@ -18,10 +18,10 @@ mod group;
 mod gtid;
 mod guard;
 mod identity;
-mod needs;
 mod plan;
 mod product;
 mod role;
+mod server_checks;
 mod sql;
 mod survey;
 mod taints;
@@ -35,10 +35,10 @@ pub use finding::{Finding, Severity, worst_severity};
 pub use group::{
     LookupError, Objects, Pods, check_clock_skew, check_group as judge_group, check_server_certificates, expires_soon,
 };
-pub use needs::{find_guard_needs, find_needs};
 pub use plan::{Action, Need, Stage, Step, steps};
 pub use product::{PRODUCT_QUERY, unsupported_reason};
 pub use role::{AccountSpec, Role};
+pub use server_checks::{find_guard_needs, find_needs};
 pub use sql::Sql;
 pub use survey::Survey;
 pub use taints::PodTolerations;

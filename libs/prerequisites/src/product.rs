@@ -54,7 +54,7 @@ mod tests {
             let found = unsupported_reason(&[vec![row]]);
             match refused {
                 None => assert_eq!(found, None, "{version}"),
-                Some(words) => assert!(found.as_ref().unwrap().contains(words), "{found:?}"),
+                Some(expected_text) => assert!(found.as_ref().unwrap().contains(expected_text), "{found:?}"),
             }
         }
     }

@@ -60,7 +60,7 @@ fn dry_run(finding: preflight::Finding) -> DryRun {
 
 /// A healthy group has no findings. Each problem produces one finding with its severity and fix.
 #[test]
-fn each_flaw_is_found() {
+fn each_problem_is_found() {
     assert_eq!(run_group_checks(&group(|_| ()), &healthy(), now()), []);
     type Change = fn(&mut Value, &mut Objects);
     let cases: [(Change, Severity, &str, &str); 13] = [
@@ -175,8 +175,8 @@ fn commands_name_the_controllers_own_namespace() {
             .unwrap()
             .values_mut()
             .for_each(|pods| pods.primary = 0);
-        let silent = preflight::Finding::blocks(Check::ProgramSilent, "bloodraven-fencer does not answer");
-        objects.dry_run = Some(dry_run(silent));
+        let unresponsive = preflight::Finding::blocks(Check::ProgramSilent, "bloodraven-fencer does not answer");
+        objects.dry_run = Some(dry_run(unresponsive));
         let found = run_group_checks(&group(|_| ()), &objects, now());
         found
             .into_iter()
@@ -323,7 +323,7 @@ fn transient_blockers_are_omitted() {
 
 /// Clocks are compared with each other, and the worst finding decides the exit code.
 #[test]
-fn clocks_and_severities() {
+fn clock_skew_is_found_and_severities_are_ranked() {
     let at = |name: &str, seconds: i64| (SiteName::new(name), seconds * 1_000_000);
     assert_eq!(check_clock_skew(&[at("iad", 100), at("pdx", 104)].into()), None);
     let apart = check_clock_skew(&[at("iad", 100), at("pdx", 94)].into()).unwrap();
@@ -364,7 +364,7 @@ fn unsafe_caches_are_found() {
             "{found:?}"
         );
         assert!(
-            expected.is_none_or(|(_, words)| found[0].detail.contains(words)),
+            expected.is_none_or(|(_, expected_text)| found[0].detail.contains(expected_text)),
             "{found:?}"
         );
     }

@@ -8,6 +8,6 @@
 mod commands;
 mod group;
 mod guards;
-mod needs;
-mod protection;
+mod servers;
+mod tls;
 mod world;

@@ -91,8 +91,8 @@ impl World {
             .enumerate()
             .map(|(index, name)| (site(name), default_server(index)))
             .collect();
-        for follower in ["pdx", "ord"] {
-            let server = servers.get_mut(&site(follower)).unwrap();
+        for replica in ["pdx", "ord"] {
+            let server = servers.get_mut(&site(replica)).unwrap();
             server.channels.push(Channel {
                 source: "db-iad:3306".to_owned(),
                 source_uuid: UUIDS[0].to_owned(),

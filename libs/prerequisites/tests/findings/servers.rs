@@ -70,7 +70,7 @@ fn servers_of_the_official_image_become_a_group() {
 
 /// A problem that needs an administrator's decision has a finding with a command, and no steps.
 #[test]
-fn what_is_left_to_people() {
+fn manual_fixes_have_no_steps() {
     type Change = fn(&mut World);
     let cases: [(&str, Change, &str, &str); 9] = [
         (
@@ -230,7 +230,7 @@ fn set(server: &mut Server, name: &str, value: &str) {
 
 /// Each reason why an existing account fails has its own finding and fix.
 #[test]
-fn accounts_that_refuse() {
+fn each_account_failure_has_its_finding() {
     type Change = fn(&mut Account);
     let cases: [(Change, &str, &str); 6] = [
         (|account| account.locked = true, "is locked", "ACCOUNT UNLOCK"),
@@ -296,7 +296,7 @@ fn accounts_that_refuse() {
 /// By default, the sidecar's account allows only the socket and loopback TCP. An existing account for any host is kept,
 /// and a host that the user specifies is used.
 #[test]
-fn the_sidecars_account_is_for_its_own_machine() {
+fn the_sidecars_account_is_local_by_default() {
     let hosts = |world: &mut World| {
         world.prepare();
         let accounts = world
@@ -331,7 +331,7 @@ fn the_sidecars_account_is_for_its_own_machine() {
 /// A sidecar that connects by host name does not come from loopback. If no sidecar is running, the fix names the option
 /// for that case. If other sites' sidecars connect remotely, a site without an account gets their host pattern.
 #[test]
-fn a_sidecar_may_come_from_elsewhere() {
+fn a_sidecar_may_connect_from_another_host() {
     let output = |world: &World| {
         let fixes = world.needs().into_iter().filter_map(|need| need.finding.fix);
         fixes.collect::<String>()
@@ -394,7 +394,7 @@ fn an_account_is_for_the_address_that_is_used() {
 /// A denied login applies to the account that matches its client address. The sidecar's loopback accounts get the new
 /// password together, and are not changed if the login came from another address.
 #[test]
-fn a_changed_password_is_found_where_it_was_tried() {
+fn a_denied_login_is_attributed_to_the_matching_account() {
     let altered = |given: Option<&str>, from: &str| {
         let mut world = World::with_default_servers();
         world.accounts[2].from = given.map(str::to_owned);
@@ -418,7 +418,7 @@ fn a_changed_password_is_found_where_it_was_tried() {
 /// The semi-sync plugins from before 8.0.26 are accepted without a finding, and a missing one is installed under its
 /// old name too.
 #[test]
-fn old_semi_sync_plugins_do_as_well() {
+fn old_semi_sync_plugins_are_accepted() {
     let mut world = World::with_default_servers();
     world.group = group(&json!({ "durability": "SemiSync" }));
     for name in ["rpl_semi_sync_master", "rpl_semi_sync_slave"] {
@@ -443,16 +443,16 @@ fn old_semi_sync_plugins_do_as_well() {
 /// A replica that parallelizes by schema, the default before 8.0.27, cannot start once it preserves commit order. Both
 /// settings are therefore changed while the applier is stopped. The applier runs even while the source is unreachable.
 #[test]
-fn commit_order_takes_another_way_to_work_in_parallel() {
+fn commit_order_also_changes_the_parallel_type() {
     let mut world = World::with_default_servers();
-    let follower = world.server_mut("pdx");
+    let replica = world.server_mut("pdx");
     for (name, value) in [
         ("replica_parallel_type", "DATABASE"),
         ("replica_preserve_commit_order", "OFF"),
     ] {
-        follower.variables.insert(name.to_owned(), value.to_owned());
+        replica.variables.insert(name.to_owned(), value.to_owned());
     }
-    let channel = &mut follower.channels[0];
+    let channel = &mut replica.channels[0];
     (channel.runs, channel.applies) = (false, true);
     let plan = world.prepare();
     let wanted = "  STOP REPLICA SQL_THREAD\n  SET PERSIST replica_parallel_type = LOGICAL_CLOCK\n  \

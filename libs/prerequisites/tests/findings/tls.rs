@@ -10,7 +10,7 @@ use crate::world::{World, details};
 /// `doctor` succeed. Otherwise it is a warning, and the fix never drops the certificate requirement for TCP logins.
 /// spec: X-TLS-01
 #[test]
-fn a_certificate_that_programs_show_is_no_flaw() {
+fn a_required_certificate_that_clients_present_is_only_a_note() {
     type Change = fn(&mut World);
     let cases: [(Role, Change); 3] = [
         (Role::Controllers, |world| {
