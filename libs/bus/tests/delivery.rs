@@ -85,7 +85,7 @@ async fn stream_and_consumer_read_back() {
 /// handling, and are all acknowledged.
 /// report: B50 report: B52
 #[tokio::test(flavor = "multi_thread")]
-async fn copies_are_handled_once() {
+async fn duplicates_are_handled_once() {
     let lab = common::lab("bus-copies").await;
     let (connection, _bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("copies")).await.unwrap();
@@ -121,19 +121,19 @@ async fn copies_are_handled_once() {
 
 /// A message is handled without waiting for the stream's acknowledgement, so the first step of a run is not delayed.
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_acted_on_at_once() {
+async fn messages_are_handled_before_the_stream_acknowledges() {
     let lab = common::lab("bus-at-once").await;
     let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("at-once")).await.unwrap();
     wait_for_consumer(&connection, "at-once").await;
     let mut longest = Duration::ZERO;
     for attempt in 1..=50 {
-        let said = Instant::now();
+        let sent_at = Instant::now();
         bus.send_command(&run_of("orders", 1), attempt, command())
             .await
             .unwrap();
         let delivery = inbox.next().await.unwrap();
-        longest = longest.max(said.elapsed());
+        longest = longest.max(sent_at.elapsed());
         assert_eq!(delivery.message().attempt, attempt);
         delivery.ack();
     }
@@ -163,16 +163,16 @@ async fn a_long_step_is_not_repeated() {
 
 /// A deferred message is redelivered after its delay, and a dropped delivery is redelivered too.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_put_off_comes_back() {
+async fn a_deferred_message_is_redelivered() {
     let lab = common::lab("bus-later").await;
     let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("later")).await.unwrap();
     wait_for_consumer(&connection, "later").await;
     bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
-    let put_off = Instant::now();
+    let deferred = Instant::now();
     inbox.next().await.unwrap().defer(Duration::from_secs(1));
     let again = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
-    assert!(put_off.elapsed() >= Duration::from_secs(1), "{:?}", put_off.elapsed());
+    assert!(deferred.elapsed() >= Duration::from_secs(1), "{:?}", deferred.elapsed());
     drop(again);
     timeout(common::WAIT_TIMEOUT, inbox.next())
         .await
@@ -184,7 +184,7 @@ async fn what_is_put_off_comes_back() {
 
 /// When a process is killed while handling a message, its successor gets the message from the stream as a redelivery.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_handlers_message_comes_again() {
+async fn a_message_is_redelivered_after_its_handler_is_killed() {
     let lab = common::lab("bus-kill").await;
     let (connection, bus) = publisher(&lab).await;
     let journal = Journal::default();
@@ -223,7 +223,7 @@ async fn a_killed_handlers_message_comes_again() {
 /// The stream returns a run's messages in order, keeping distinct facts of the same name and revision and storing
 /// identical repeats once.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_reads_back() {
+async fn the_messages_of_a_run_are_read_in_order() {
     let lab = common::lab("bus-runs").await;
     let (connection, bus) = publisher(&lab).await;
     let about = run_of("orders.eu", 2);
@@ -247,7 +247,7 @@ async fn a_run_reads_back() {
 /// Records published during the write outage are deferred: they are stored after the commands, in order, and before the
 /// next record.
 #[tokio::test(flavor = "multi_thread")]
-async fn records_of_an_outage_rest() {
+async fn records_are_deferred_during_the_write_outage() {
     let lab = common::lab("bus-rest").await;
     let (connection, bus) = publisher(&lab).await;
     let announce = async |revision, phase| {
@@ -263,7 +263,7 @@ async fn records_of_an_outage_rest() {
     announce(6, Phase::Draining).await;
     assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     let run = read_run(&connection, &run_of("orders", 1).group, None).await.unwrap();
-    let told: Vec<_> = run
+    let facts: Vec<_> = run
         .iter()
         .map(|message| (message.payload.name(), message.about.revision.get()))
         .collect();
@@ -275,22 +275,22 @@ async fn records_of_an_outage_rest() {
         ("publishing", 5),
         ("draining", 6),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(facts, expected);
 }
 
 /// Clones of the bus in concurrent tasks never assign the same id to two facts.
 #[tokio::test(flavor = "multi_thread")]
-async fn tellings_never_share_an_id() {
+async fn facts_never_share_an_id() {
     let lab = common::lab("bus-ids").await;
     let (connection, _) = publisher(&lab).await;
     let bus = NatsBus::new(&connection, TestClock::new()).await.unwrap();
-    let tellers = (0..4).map(|teller| {
+    let publishers = (0..4).map(|publisher_number| {
         let bus = bus.clone();
         tokio::spawn(async move {
             for telling in 0..25 {
                 let waiting = Waiting {
                     reason: WaitReason::TargetLagging,
-                    detail: format!("{teller} {telling}"),
+                    detail: format!("{publisher_number} {telling}"),
                 };
                 bus.report_fact(&run_of("orders", 1), Fact::Waiting(waiting))
                     .await
@@ -298,8 +298,8 @@ async fn tellings_never_share_an_id() {
             }
         })
     });
-    for teller in tellers.collect::<Vec<_>>() {
-        teller.await.unwrap();
+    for publisher_number in publishers.collect::<Vec<_>>() {
+        publisher_number.await.unwrap();
     }
     assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     assert_eq!(
@@ -315,7 +315,7 @@ async fn tellings_never_share_an_id() {
 /// message from being delivered, and its own messages are still redelivered.
 /// spec: X-ORD-01, PF-DUR-13
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_cannot_be_read_holds_up_no_other() {
+async fn an_unreadable_group_does_not_block_others() {
     let lab = common::lab("bus-stuck").await;
     let (connection, bus) = publisher(&lab).await;
     let before = Inbox::open(&connection, options("stuck")).await.unwrap();
@@ -329,18 +329,18 @@ async fn a_group_that_cannot_be_read_holds_up_no_other() {
     bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
     assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     let mut inbox = Inbox::open(&connection, options("stuck")).await.unwrap();
-    let (mut put_off, mut heard) = (0, false);
+    let (mut deferred, mut received) = (0, false);
     let deadline = Instant::now() + Duration::from_secs(15);
-    while !heard || put_off < 100 {
+    while !received || deferred < 100 {
         let delivery = timeout(deadline.duration_since(Instant::now()), inbox.next()).await;
         let delivery = delivery
-            .unwrap_or_else(|_| panic!("heard: {heard}, put off: {put_off}"))
+            .unwrap_or_else(|_| panic!("received: {received}, deferred: {deferred}"))
             .unwrap();
         if delivery.message().about.group.name == "orders" {
-            heard = true;
+            received = true;
             delivery.ack();
         } else {
-            put_off += 1;
+            deferred += 1;
             delivery.defer(Duration::from_millis(20));
         }
     }
@@ -348,7 +348,7 @@ async fn a_group_that_cannot_be_read_holds_up_no_other() {
 
 /// A command that is repeated during a wait is delivered every time but stored only once.
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_costs_no_history() {
+async fn a_repeated_command_is_stored_once() {
     let lab = common::lab("bus-waiting").await;
     let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("waiting")).await.unwrap();
@@ -367,7 +367,7 @@ async fn waiting_costs_no_history() {
 /// The record feed delivers each group's latest record, separately from commands, and a group without a run announces
 /// nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_fed_the_latest_of_each_group() {
+async fn the_feed_delivers_the_latest_record_of_each_group() {
     let lab = common::lab("bus-records").await;
     let (connection, bus) = publisher(&lab).await;
     let listen = InboxOptions {
@@ -397,13 +397,13 @@ async fn records_are_fed_the_latest_of_each_group() {
         );
     }
     assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
-    let story = read_run(&connection, &run_of("orders", 1).group, None).await.unwrap();
-    assert_eq!(story.len(), 4);
+    let history = read_run(&connection, &run_of("orders", 1).group, None).await.unwrap();
+    assert_eq!(history.len(), 4);
 }
 
 /// A topology manager that is not ready yet is distinguished from an absent one. spec: PF-ADM-12
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manager_that_is_not_ready_says_so() {
+async fn an_unready_manager_is_distinguished_from_an_absent_one() {
     let lab = common::lab("bus-signs").await;
     let (connection, bus) = publisher(&lab).await;
     let (group, clock) = (run_of("orders", 1).group, TestClock::new());

@@ -31,7 +31,7 @@ async fn wait_for_stored_messages(connection: &Connection, group: &str, at_least
 /// no handled message is delivered again.
 /// spec: X-BUS-01 report: B55
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_stream_comes_back() {
+async fn a_deleted_stream_is_recreated() {
     let lab = common::lab("bus-wipe").await;
     let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("wiped")).await.unwrap();
@@ -46,16 +46,16 @@ async fn a_deleted_stream_comes_back() {
     retry_until_ok("the stream is deleted", || connection.jetstream().delete_stream(STREAM)).await;
 
     // Publish while there is no stream. Sequence numbers restart, but message ids do not.
-    let said = Instant::now();
+    let sent_at = Instant::now();
     bus.send_command(&run_of("orders", 1), 6, command()).await.unwrap();
     let delivery = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
-    assert!(said.elapsed() < Duration::from_secs(1), "{:?}", said.elapsed());
+    assert!(sent_at.elapsed() < Duration::from_secs(1), "{:?}", sent_at.elapsed());
     assert_eq!(delivery.message().attempt, 6);
     // Deferring a message does not depend on the stream either.
     delivery.defer(Duration::from_millis(200));
     let again = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
     assert_eq!(again.message().attempt, 6);
-    println!("back after {:?}", said.elapsed());
+    println!("back after {:?}", sent_at.elapsed());
     again.ack();
     assert!(bus.flush_within(common::WAIT_TIMEOUT).await);
     wait_for_consumer(&connection, "wiped").await;
@@ -69,7 +69,7 @@ async fn a_deleted_stream_comes_back() {
 
 /// A binary whose consumer is deleted misses no message.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_consumer_comes_back() {
+async fn a_deleted_consumer_is_recreated() {
     let lab = common::lab("bus-consumer").await;
     let (connection, bus) = publisher(&lab).await;
     let mut inbox = Inbox::open(&connection, options("deleted")).await.unwrap();
@@ -78,11 +78,11 @@ async fn a_deleted_consumer_comes_back() {
     inbox.next().await.unwrap().ack();
     let stream = connection.jetstream().get_stream(STREAM).await.unwrap();
     retry_until_ok("the consumer is deleted", || stream.delete_consumer("deleted")).await;
-    let said = Instant::now();
+    let sent_at = Instant::now();
     bus.send_command(&run_of("orders", 1), 2, command()).await.unwrap();
     let delivery = timeout(common::WAIT_TIMEOUT, inbox.next()).await.unwrap().unwrap();
     assert_eq!(delivery.message().attempt, 2);
-    println!("back after {:?}", said.elapsed());
+    println!("back after {:?}", sent_at.elapsed());
     delivery.ack();
 }
 
@@ -90,7 +90,7 @@ async fn a_deleted_consumer_comes_back() {
 /// stream stores each fact once after the servers return.
 /// report: B48 report: B53
 #[tokio::test(flavor = "multi_thread")]
-async fn no_program_waits_for_a_stream_without_leader() {
+async fn a_leaderless_stream_does_not_block_publishing() {
     let lab = common::lab("bus-leaderless").await;
     let (connection, bus) = publisher(&lab).await;
     let listen = InboxOptions {
@@ -108,21 +108,21 @@ async fn no_program_waits_for_a_stream_without_leader() {
         lab.kill(other).await.unwrap();
     }
     for missing in 1..=20 {
-        let told = Instant::now();
+        let published_at = Instant::now();
         let lagging = Fact::Lagging(Lagging {
             missing_transactions: missing,
         });
         bus.report_fact(&run_of("orders", 1), lagging.clone()).await.unwrap();
         assert!(
-            told.elapsed() < Duration::from_millis(50),
+            published_at.elapsed() < Duration::from_millis(50),
             "telling took {:?}",
-            told.elapsed()
+            published_at.elapsed()
         );
         let delivery = timeout(Duration::from_secs(2), inbox.next()).await.unwrap().unwrap();
         assert!(
-            told.elapsed() < Duration::from_millis(500),
+            published_at.elapsed() < Duration::from_millis(500),
             "hearing took {:?}",
-            told.elapsed()
+            published_at.elapsed()
         );
         delivery.ack();
     }
@@ -149,7 +149,7 @@ async fn frozen_servers_do_not_count_as_connected() {
     for server in &all {
         lab.pause(server).await.unwrap();
     }
-    wait_until("the silence is noticed", || !connection.is_connected()).await;
+    wait_until("the frozen servers are detected", || !connection.is_connected()).await;
     for server in &all {
         lab.resume(server).await.unwrap();
     }
@@ -162,10 +162,10 @@ async fn frozen_servers_do_not_count_as_connected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_resumes_after_a_restart_of_all_servers() {
     let lab = common::lab("bus-restart").await;
-    let (speaks, bus) = publisher(&lab).await;
+    let (publisher_connection, bus) = publisher(&lab).await;
     let listens = connection(&lab, "fencer").await;
     let mut inbox = Inbox::open(&listens, options("restarted")).await.unwrap();
-    wait_for_consumer(&speaks, "restarted").await;
+    wait_for_consumer(&publisher_connection, "restarted").await;
     bus.send_command(&run_of("orders", 1), 1, command()).await.unwrap();
     inbox.next().await.unwrap().ack();
     let all = [1, 2, 3].map(ProcessName::Nats);
@@ -198,7 +198,7 @@ async fn everything_resumes_after_a_restart_of_all_servers() {
 
 /// Messages of a run's later revision supersede those of an earlier one that the stream has not stored yet.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_run_has_left_behind_is_not_repeated() {
+async fn superseded_messages_are_not_republished() {
     let lab = common::lab("bus-superseded").await;
     let (connection, bus) = publisher(&lab).await;
     retry_until_ok("the stream is deleted", || connection.jetstream().delete_stream(STREAM)).await;

@@ -28,8 +28,8 @@ async fn lab(hint: &str) -> Lab {
     .await
 }
 
-fn part(program: &str) -> &'static Part {
-    PARTS.iter().find(|part| part.program == program).unwrap()
+fn part(component: &str) -> &'static Part {
+    PARTS.iter().find(|part| part.program == component).unwrap()
 }
 
 fn password(lab: &Lab, part: &Part) -> String {
@@ -37,7 +37,7 @@ fn password(lab: &Lab, part: &Part) -> String {
 }
 
 /// Connects as a component does.
-async fn connect_as_component(lab: &Lab, program: &str, password: Password) -> Connection {
+async fn connect_as_component(lab: &Lab, component: &str, password: Password) -> Connection {
     let options = BusOptions {
         urls: lab
             .nats_nodes()
@@ -45,11 +45,11 @@ async fn connect_as_component(lab: &Lab, program: &str, password: Password) -> C
             .map(|node| format!("nats://{}", node.address()))
             .collect(),
         credentials: Some(Credentials {
-            user: part(program).user(),
+            user: part(component).user(),
             password,
         }),
         certificates: None,
-        name: program.to_owned(),
+        name: component.to_owned(),
     };
     let connection = connect(options).await.unwrap();
     wait_until("connected", || connection.is_connected()).await;
@@ -58,14 +58,14 @@ async fn connect_as_component(lab: &Lab, program: &str, password: Password) -> C
 
 /// Publishes to a subject as a user and returns the server's rejection, if any.
 async fn publish_rejection(lab: &Lab, part: &Part, subject: &str, payload: &[u8]) -> Option<String> {
-    let (told, mut errors) = mpsc::unbounded_channel();
+    let (sender, mut errors) = mpsc::unbounded_channel();
     let client = async_nats::ConnectOptions::new()
         .user_and_password(part.user(), password(lab, part))
         .event_callback(move |event| {
-            let told = told.clone();
+            let sender = sender.clone();
             async move {
                 if let Event::ServerError(error) = event {
-                    let _ = told.send(error);
+                    let _ = sender.send(error);
                 }
             }
         })
@@ -92,7 +92,7 @@ async fn publish_rejection(lab: &Lab, part: &Part, subject: &str, payload: &[u8]
 /// The server accepts a command or fact only from the component that owns it and rejects other users and anonymous
 /// clients, while the owners can do their whole job.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_program_can_speak_for_another() {
+async fn a_component_cannot_publish_for_another() {
     let lab = lab("permissions").await;
     let clock = TestClock::new();
     let of = async |name: &str| connect_as_component(&lab, name, password(&lab, part(name)).as_str().into()).await;
@@ -152,12 +152,13 @@ async fn no_program_can_speak_for_another() {
         "the first command is the real one"
     );
     delivery.ack();
-    let told = NatsBus::new(&manager, clock).await.unwrap();
+    let sender = NatsBus::new(&manager, clock).await.unwrap();
     let waiting = Waiting {
         reason: WaitReason::TargetLagging,
         detail: "pdx lags".to_owned(),
     };
-    told.report_fact(&run_of("orders", 1), Fact::Waiting(waiting))
+    sender
+        .report_fact(&run_of("orders", 1), Fact::Waiting(waiting))
         .await
         .unwrap();
     let delivery = tokio::time::timeout(WAIT_TIMEOUT, facts.next()).await.unwrap().unwrap();
@@ -167,7 +168,7 @@ async fn no_program_can_speak_for_another() {
         "the first fact is the real one"
     );
     delivery.ack();
-    assert!(bus.flush_within(WAIT_TIMEOUT).await && told.flush_within(WAIT_TIMEOUT).await);
+    assert!(bus.flush_within(WAIT_TIMEOUT).await && sender.flush_within(WAIT_TIMEOUT).await);
 
     let group = run_of("orders", 1).group;
     let mut presence = Presence::of(&manager, Actor::TopologyManager(&group)).await.unwrap();
@@ -190,8 +191,8 @@ async fn no_program_can_speak_for_another() {
     assert_eq!(answered.await, Ok(true), "a question was not answered");
     let reader = PARTS.iter().find(|part| part.role == Role::Reader).unwrap();
     let reader = of(reader.program).await;
-    let story = retry_until_ok("the stream is read", || read_run(&reader, &group, None)).await;
-    assert_eq!(story.len(), 2);
+    let history = retry_until_ok("the stream is read", || read_run(&reader, &group, None)).await;
+    assert_eq!(history.len(), 2);
     commands.close().await;
     facts.close().await;
 }

@@ -27,8 +27,8 @@ fn script() -> String {
 fn health(object: &Value) -> (String, String) {
     let lua = Lua::new();
     lua.globals().set("obj", lua.to_value(object).unwrap()).unwrap();
-    let said: Table = lua.load(script()).eval().unwrap();
-    (said.get("status").unwrap(), said.get("message").unwrap())
+    let result: Table = lua.load(script()).eval().unwrap();
+    (result.get("status").unwrap(), result.get("message").unwrap())
 }
 
 fn group(status: Value) -> Value {
@@ -72,8 +72,8 @@ fn a_replica_that_never_joins_degrades_the_group() {
             { "type": "Ready", "status": "False", "lastTransitionTime": since, "message": "a replica is stopped" },
             { "type": "Degraded", "status": "True", "reason": "ReplicationBroken", "message": "a replica is stopped" },
         ]);
-        let (said, message) = health(&group(status));
-        assert_eq!((said.as_str(), message.as_str()), (expected, "a replica is stopped"));
+        let (result, message) = health(&group(status));
+        assert_eq!((result.as_str(), message.as_str()), (expected, "a replica is stopped"));
     }
 }
 
@@ -101,7 +101,7 @@ fn a_hold_without_its_condition_degrades_too() {
 
 /// Without a hold, the health depends on the run and the active site, and the check tolerates an empty object.
 #[test]
-fn the_rest_of_the_health() {
+fn health_depends_on_the_run_and_the_active_site() {
     let mut running = steady_status();
     running["plannedFailover"] = json!({ "phase": "Draining", "message": "draining \"iad\"" });
     let mut ended = steady_status();

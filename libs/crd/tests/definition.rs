@@ -34,7 +34,7 @@ fn the_committed_definition_is_the_generated_one() {
 
 /// Names, scope, columns and the status subresource are those of the interface.
 #[test]
-fn names_and_columns_are_those_of_the_interface() {
+fn names_and_columns_match_the_interface() {
     let definition = definition().unwrap();
     assert_eq!(at(&definition, "/metadata/name"), "mysqlfailovergroups.shipstream.io");
     assert_eq!(at(&definition, "/spec/scope"), "Namespaced");
@@ -101,7 +101,7 @@ fn the_settings_are_bounded_in_the_schema() {
 
 /// The schema is structural, without references or nullable fields, and its variant for old servers has no CEL rules.
 #[test]
-fn the_schema_suits_every_server() {
+fn the_schema_is_structural() {
     let definition = definition().unwrap();
     let text = definition.to_string();
     assert!(!text.contains("$ref"), "{text}");
@@ -117,7 +117,7 @@ fn the_schema_suits_every_server() {
 /// The schema describes but does not constrain the run record, so a legacy block stays readable and replaceable.
 /// spec: PF-DUR-10
 #[test]
-fn the_run_record_is_not_bound() {
+fn the_schema_does_not_constrain_the_run_record() {
     let definition = definition().unwrap();
     let record = at(
         &definition,

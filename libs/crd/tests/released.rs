@@ -71,7 +71,7 @@ fn narrowing_reason(released: &Field, current: &Field) -> Option<String> {
         .iter()
         .find(|value| !values.is_empty() && !values.contains(value))
     {
-        return Some(format!("{gone} is no value any more"));
+        return Some(format!("{gone} is no longer a valid value"));
     }
     if !values.is_empty() && !released.contains_key("enum") {
         return Some("only some values are left".to_owned());
@@ -85,7 +85,7 @@ fn narrowing_reason(released: &Field, current: &Field) -> Option<String> {
 
 /// Every field of the first release still exists and accepts at least the same values. spec: X-VER-01
 #[test]
-fn a_released_group_is_taken() {
+fn a_group_of_the_first_release_is_accepted() {
     let released: BTreeMap<String, Field> = serde_json::from_str(include_str!("golden/released-fields.json")).unwrap();
     let definition = definition().unwrap();
     let schema = definition.pointer("/spec/versions/0/schema/openAPIV3Schema").unwrap();

@@ -35,7 +35,7 @@ fn the_succeeded_example_round_trips() {
 /// A block without a run id, or with an obsolete phase, leaves the group readable and is written back unchanged.
 /// spec: PF-DUR-10
 #[test]
-fn an_older_block_does_not_hide_the_group() {
+fn a_legacy_block_leaves_the_group_readable() {
     let older = [
         json!({ "phase": "Draining", "target": "pdx", "sourcePrimary": "iad" }),
         json!({ "phase": "Resuming", "target": "pdx", "startTime": "2026-04-20T14:32:00Z" }),
@@ -53,7 +53,7 @@ fn an_older_block_does_not_hide_the_group() {
 
 /// A current run record replaces a legacy block.
 #[test]
-fn a_run_of_ours_replaces_an_older_block() {
+fn a_run_record_replaces_a_legacy_block() {
     let ours: StatusBlock = serde_json::from_value(golden()).unwrap();
     let mut status = ours.0;
     status.legacy_run = Some(json!({ "phase": "Pending" }));

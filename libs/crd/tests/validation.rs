@@ -40,7 +40,7 @@ fn fields(problems: &[Problem]) -> Vec<&str> {
 
 /// A valid spec has no problems, even with the cooldown disabled and timers at their bounds. spec: PF-SET-01
 #[test]
-fn a_sound_spec_has_no_problems() {
+fn a_valid_spec_has_no_problems() {
     assert_eq!(validate(&spec(valid_spec())), []);
     let mut ends = valid_spec();
     ends["plannedFailover"] = json!({ "maxLagWait": "1h", "drainTimeout": "10m" });
@@ -50,7 +50,7 @@ fn a_sound_spec_has_no_problems() {
 
 /// The shipped example is valid.
 #[test]
-fn the_shipped_example_is_sound() {
+fn the_shipped_example_is_valid() {
     let mut object: Value = serde_saphyr::from_str(include_str!("../../../k8s/examples/orders.yaml")).unwrap();
     object["metadata"]["uid"] = json!("u-1");
     object["metadata"]["resourceVersion"] = json!("7");
@@ -60,7 +60,7 @@ fn the_shipped_example_is_sound() {
 /// Reading a group also yields its spec's problems, and whether they make the identity of a site ambiguous.
 /// spec: PF-SET-01
 #[test]
-fn a_read_group_knows_its_problems() {
+fn reading_a_group_validates_its_spec() {
     assert_eq!(group(valid_spec(), json!({})).problems, []);
     let mut timers = valid_spec();
     timers["pollInterval"] = json!("1ms");
@@ -78,7 +78,7 @@ fn a_read_group_knows_its_problems() {
 /// Validation accepts a host name with underscores, a bracketed IPv6 address, and an admin port equal to the client
 /// port.
 #[test]
-fn hosts_are_taken_as_people_write_them() {
+fn common_host_formats_are_accepted() {
     let mut sites = valid_spec();
     sites["sites"][0]["host"] = json!("orders_mysql_1");
     sites["sites"][0]["adminPort"] = json!(3306);
@@ -91,7 +91,7 @@ fn hosts_are_taken_as_people_write_them() {
 /// Validation accepts what the API server accepts: durations compared in whole seconds, and a wildcard DNS name.
 /// spec: PF-SET-01
 #[test]
-fn what_the_api_server_takes_is_taken() {
+fn values_that_the_api_server_accepts_are_valid() {
     let mut taken = valid_spec();
     taken["sidecar"] = json!({ "leaseTimeout": "4s", "peerCheckInterval": "1500ms" });
     assert_eq!(group(taken, json!({})).problems, []);
@@ -196,7 +196,7 @@ fn all_mistakes_in_dns_updates_are_reported() {
 
 /// With `SemiSync`, `waitCount` may not exceed the number of other sites, or writes would block forever. spec: SB-05
 #[test]
-fn writes_wait_for_no_more_sites_than_there_are() {
+fn wait_count_cannot_exceed_the_other_sites() {
     let with = |durability: &str, wait_count: u32| {
         let mut value = valid_spec();
         value["durability"] = json!(durability);
@@ -229,7 +229,7 @@ fn the_number_of_sites_is_bounded() {
 
 /// Selectors must be valid labels, and the name of a group that taints nodes must fit into the taint key.
 #[test]
-fn selectors_are_labels() {
+fn selectors_must_be_valid_labels() {
     let mut value = valid_spec();
     value["sites"][0]["taintNodeSelector"] = json!({ "topology.kubernetes.io/zone": "iad-1", "db": "" });
     assert_eq!(validate(&spec(value.clone())), []);

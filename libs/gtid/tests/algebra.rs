@@ -78,7 +78,7 @@ proptest! {
     /// No text makes the parser panic, and one that it accepts has a stable canonical form.
     /// report: B04
     #[test]
-    fn any_text_is_read_or_refused(text in "[ ,:0-9a-f-]{0,60}|\\PC{0,60}", tail in "[:, a-c0-9{}-]{0,12}") {
+    fn any_text_is_parsed_or_rejected(text in "[ ,:0-9a-f-]{0,60}|\\PC{0,60}", tail in "[:, a-c0-9{}-]{0,12}") {
         for text in [format!("{text}{tail}"), format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{tail}")] {
             if let Ok(set) = text.parse::<GtidSet>() {
                 prop_assert_eq!(set.to_string().parse(), Ok(set));

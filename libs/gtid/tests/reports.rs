@@ -34,7 +34,7 @@ mod texts {
     /// Line breaks, tabs, spaces and a trailing comma are ignored.
     /// report: B02
     #[test]
-    fn blanks_mean_nothing() {
+    fn whitespace_is_ignored() {
         let plain = set(&format!("{A}:1-5,{B}:1-9"));
         for text in [
             format!("{A}:1-5,\n{B}:1-9"),
@@ -51,7 +51,7 @@ mod texts {
     /// A tag applies to the intervals after it, and tagged and untagged GTIDs of one UUID are distinct.
     /// report: B04
     #[test]
-    fn tags_are_understood() {
+    fn tags_are_parsed() {
         let tagged = set(&format!("{A}:1-5:mysqlsh:1-3:8:App_2:4,{B}:MYSQLSH:1"));
         assert_eq!(
             tagged.to_string(),
@@ -86,7 +86,7 @@ mod texts {
     /// The empty set is valid, is a subset of every set, and contains only itself.
     /// report: B06
     #[test]
-    fn the_empty_set_is_a_set() {
+    fn the_empty_set_is_valid() {
         for text in ["", " ", "\n", "\t \n"] {
             assert_eq!(set(text), GtidSet::empty());
         }
@@ -125,7 +125,7 @@ mod texts {
     /// Numbers at and past the edges have a defined result and never wrap around.
     /// report: B08
     #[test]
-    fn numbers_at_the_edges() {
+    fn boundary_numbers_never_wrap() {
         let all = set(&format!("{A}:1-{MAXIMUM_SEQUENCE_NUMBER}"));
         assert_eq!(all.count(), u128::from(MAXIMUM_SEQUENCE_NUMBER));
         let position = 37;
@@ -154,7 +154,7 @@ mod texts {
 
     /// Malformed texts are rejected with the position and the cause.
     #[test]
-    fn damaged_texts_are_refused() {
+    fn malformed_texts_are_rejected() {
         for interval in ["1-", "-1", "-", "1-2-3", "9a", "1 2", "+5", "1;2", "１"] {
             let found = parse_error(&format!("{A}:{interval}"));
             let shown = matches!(&found,
@@ -211,11 +211,11 @@ mod texts {
     /// A megabyte of garbage produces a short error.
     #[test]
     fn errors_stay_short() {
-        let rubbish = "x".repeat(1 << 20);
+        let garbage = "x".repeat(1 << 20);
         for text in [
-            rubbish.clone(),
-            format!("{A}:{rubbish}:1"),
-            format!("{A}:1{rubbish}"),
+            garbage.clone(),
+            format!("{A}:{garbage}:1"),
+            format!("{A}:1{garbage}"),
             format!("{A}:{}", "9".repeat(1 << 20)),
         ] {
             assert!(parse_error(&text).to_string().len() < 250);

@@ -60,7 +60,7 @@ mod comparison {
     /// otherwise parsed identically or rejected for a documented reason.
     /// report: B04, B08
     #[tokio::test]
-    async fn damaged_texts_are_never_read_differently() {
+    async fn corrupted_texts_are_never_parsed_differently() {
         let (_lab, mut connection) = server("gtid-damaged").await;
         let (mut same, mut stricter, mut refused) = (0, 0, 0);
         for text in samples(corrupted_text(), DAMAGED_TEXTS) {

@@ -58,8 +58,8 @@ impl Server {
                 tokio::spawn(serve(connection, behaviour, seen.clone()));
             }
         });
-        let folder = tempfile::tempdir().unwrap();
-        let kubeconfig = folder.path().join("kubeconfig");
+        let directory = tempfile::tempdir().unwrap();
+        let kubeconfig = directory.path().join("kubeconfig");
         let text = json!({
             "apiVersion": "v1",
             "kind": "Config",
@@ -115,7 +115,7 @@ async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<String> {
         return None;
     }
     let mut length = 0;
-    let mut names_program = false;
+    let mut names_component = false;
     loop {
         let mut header = String::new();
         connection.read_line(&mut header).await.unwrap();
@@ -126,10 +126,10 @@ async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<String> {
         if let Some(value) = header.strip_prefix("content-length:") {
             length = value.trim().parse().unwrap();
         }
-        names_program |= header.starts_with("user-agent: bloodraven-test/");
+        names_component |= header.starts_with("user-agent: bloodraven-test/");
     }
     // The audit log needs the user agent to tell the components apart. This panic fails the test by not responding.
-    assert!(names_program, "{first}");
+    assert!(names_component, "{first}");
     let mut body = vec![0; length];
     connection.read_exact(&mut body).await.unwrap();
     Some(first.trim().to_owned())
@@ -162,7 +162,7 @@ async fn writes(store: &KubernetesStore) -> [StoreError; 3] {
 /// Neither writes nor reads are retried after a transient server error, and each write sends its timeout to the server.
 /// spec: PF-DUR-02
 #[tokio::test]
-async fn answered_errors_are_not_retried() {
+async fn error_responses_are_not_retried() {
     for (status, ambiguous) in [
         ("503 Service Unavailable", true),
         ("504 Gateway Timeout", true),

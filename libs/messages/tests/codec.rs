@@ -194,7 +194,7 @@ fn only_this_runs_confirmation_counts() {
 proptest! {
     /// Any fact about any group round-trips through the codec.
     #[test]
-    fn messages_read_back(namespace in ".*", name in ".*", detail in ".*", revision in any::<u64>(), attempt in any::<u64>()) {
+    fn messages_round_trip(namespace in ".*", name in ".*", detail in ".*", revision in any::<u64>(), attempt in any::<u64>()) {
         let mut about = samples::run_ref();
         about.group.namespace = namespace;
         about.group.name = name;
@@ -207,7 +207,7 @@ proptest! {
 
     /// Arbitrary bytes never make the decoder panic.
     #[test]
-    fn reading_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         prop_assert!(decode(None, &bytes).is_err());
     }
 }

@@ -75,7 +75,7 @@ fn channels_are_the_committed_ones() {
 
 /// Messages from the first release of this version still decode, and encode identically. spec: X-VER-01
 #[test]
-fn golden_messages_read_and_write_the_same() {
+fn golden_messages_round_trip() {
     let mut names = BTreeSet::new();
     for message in samples::all() {
         let path = format!("v1/golden/{}.{}.json", message.payload.kind(), message.payload.name());

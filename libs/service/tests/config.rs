@@ -110,7 +110,7 @@ fn later_sources_win() {
 /// Text is parsed by the field's type: digits stay a string in a password but become a number in a count, and commas
 /// only split list fields.
 #[test]
-fn text_is_read_by_the_type_of_the_field() {
+fn text_is_parsed_by_the_type_of_the_field() {
     let variables = [
         PASSWORD,
         ("BLOODRAVEN_RETRIES", "7"),
@@ -232,7 +232,7 @@ fn the_effective_configuration_is_printed() {
 
 /// A verifying TLS mode without a CA is rejected at startup with the key to set. So are ambiguous host patterns.
 #[test]
-fn what_protects_nothing_is_refused() {
+fn ineffective_security_settings_are_rejected() {
     for mode in ["verify-ca", "verify-identity"] {
         let errors = load_config(&["--set", &format!("mysql.tls.mode={mode}")], &[PASSWORD]).unwrap_err();
         let [problem] = &errors.problems[..] else {
@@ -283,7 +283,7 @@ fn variables_of_a_service_are_ignored() {
 
 /// A variable with `_` instead of `__` is an error, not a silent fallback to the default.
 #[test]
-fn a_misjoined_variable_is_a_problem() {
+fn a_variable_with_the_wrong_separator_is_rejected() {
     let errors = load_config(&[], &[("BLOODRAVEN_MYSQL_PASSWORD", "swordfish")]).unwrap_err();
     let text = errors.to_string();
     assert!(text.contains("BLOODRAVEN_MYSQL__PASSWORD?"), "{text}");
@@ -302,7 +302,7 @@ fn secrets_are_redacted_in_every_form() {
 /// Verifying modes need a CA, certificate and key must be set together, and replicas have their own paths, which
 /// default to those of `mysql.tls`. spec: X-TLS-01
 #[test]
-fn encryption_is_checked_at_the_start() {
+fn tls_settings_are_checked_at_startup() {
     let directory = tempfile::tempdir().unwrap();
     let own = directory.path().join("ca.pem");
     std::fs::write(&own, "").unwrap();
@@ -311,7 +311,7 @@ fn encryption_is_checked_at_the_start() {
         let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
         load_config(&flags, &[PASSWORD])
     };
-    for (settings, words) in [
+    for (settings, expected_text) in [
         (&["mysql.tls.mode=verify-ca"][..], "mysql.tls.ca-file"),
         (
             &["mysql.replication-tls.mode=verify-identity"],
@@ -336,7 +336,7 @@ fn encryption_is_checked_at_the_start() {
     ] {
         let errors = with(settings).unwrap_err();
         assert_eq!(errors.problems.len(), 1, "{errors}");
-        assert!(errors.to_string().contains(words), "{errors}");
+        assert!(errors.to_string().contains(expected_text), "{errors}");
     }
     let channel = |settings: &[&str]| with(settings).unwrap().config.common.mysql.channel_tls().to_string();
     assert_eq!(channel(&[]), "required");

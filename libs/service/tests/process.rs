@@ -32,7 +32,7 @@ fn child() {
         std::thread::sleep(std::time::Duration::from_secs(30));
         std::process::exit(99);
     });
-    let service = Service::new("child", "1.2.3", "Does as the test says.").with_args(args);
+    let service = Service::new("child", "1.2.3", "Behaves as the test specifies.").with_args(args);
     let code = service.run_to_code(async move |context: Context<CommonConfig>| {
         match mode.as_str() {
             "polite" => context
@@ -118,14 +118,14 @@ const FREE_PORT: &str = "--admin-address 127.0.0.1:0";
 
 /// A service logs its name and version, stops on SIGTERM and exits with 0.
 #[test]
-fn a_signal_ends_a_service_in_order() {
+fn a_signal_stops_a_service_gracefully() {
     let mut service = Running::start("polite", FREE_PORT);
     let start = service.read_log_until("starting");
     assert_eq!(
         (&start["binary"], &start["version"]),
         (&"child".into(), &"1.2.3".into())
     );
-    assert_eq!(start["purpose"], "Does as the test says.");
+    assert_eq!(start["purpose"], "Behaves as the test specifies.");
     service.read_log_until("up");
     service.signal(Signal::SIGTERM);
     assert_eq!(service.read_log_until("stopping")["signal"], "SIGTERM");
@@ -146,7 +146,7 @@ fn a_stuck_task_is_named_in_the_log() {
 
 /// A second signal ends the grace period.
 #[test]
-fn a_second_signal_ends_a_service_at_once() {
+fn a_second_signal_stops_a_service_immediately() {
     let mut service = Running::start("stubborn", &format!("{FREE_PORT} --set shutdown-grace=10m"));
     service.read_log_until("up");
     service.signal(Signal::SIGINT);
@@ -176,7 +176,7 @@ fn failures_are_logged_once_and_show_in_the_exit_code() {
 
 /// A panic in a task that is not supervised, such as a library's, ends the process too.
 #[test]
-fn a_panic_aside_ends_the_process() {
+fn a_panic_in_an_unsupervised_task_exits_the_process() {
     let mut service = Running::start("panicking-aside", FREE_PORT);
     assert_eq!(service.read_log_until("panic")["error"], "cannot be");
     assert_eq!(service.read_log_until("ended")["exitCode"], 70);
@@ -210,7 +210,7 @@ fn usage_errors_exit_with_64() {
 
 /// An address in use is a startup error that names its configuration key.
 #[test]
-fn a_taken_address_is_named() {
+fn an_address_in_use_is_reported() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let mut service = Running::start("polite", &format!("--admin-address {address}"));

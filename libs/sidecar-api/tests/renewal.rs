@@ -1,4 +1,4 @@
-//! Certificate rotation under running sidecars and controllers, as done by Kubernetes and by hand.
+//! Certificate rotation under running sidecars and controllers, as done by Kubernetes and manually.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -101,12 +101,12 @@ impl MountedSecret {
 
 /// A certificate verifies only for its own name, before it expires, against its CA and with its own key.
 #[test]
-fn a_certificate_proves_its_name() {
+fn a_certificate_verifies_only_for_its_name() {
     let dir = TempDir::new().unwrap();
     let name = "iad.orders.default.sidecar.bloodraven";
     create_ca(dir.path());
-    for (folder, name) in [("own", name), ("another", "pdx.orders.default.sidecar.bloodraven")] {
-        issue(&dir.path().join(folder), name, 5);
+    for (directory, name) in [("own", name), ("another", "pdx.orders.default.sidecar.bloodraven")] {
+        issue(&dir.path().join(directory), name, 5);
     }
     let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
     let (certificate, key, trusted) = (read("own/tls.crt"), read("own/tls.key"), read("ca.crt"));
@@ -199,34 +199,34 @@ impl Fixture {
 /// spec: X-TLS-01
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_certificates_are_used_without_a_restart() {
-    let scene = Fixture::begin().await;
-    scene.request_status().await.unwrap();
-    assert_eq!(scene.days_left(), 10, "the nearest end counts");
-    let new = scene.dir.path().join("new");
-    scene.at_sidecar.replace(&new.join("sidecar"));
-    scene
+    let fixture = Fixture::begin().await;
+    fixture.request_status().await.unwrap();
+    assert_eq!(fixture.days_left(), 10, "the nearest end counts");
+    let new = fixture.dir.path().join("new");
+    fixture.at_sidecar.replace(&new.join("sidecar"));
+    fixture
         .wait_until(
             "the sidecar has a certificate that the controller does not know",
-            async || scene.request_status().await.is_err(),
+            async || fixture.request_status().await.is_err(),
         )
         .await;
-    assert_eq!(scene.days_left(), 20);
-    scene.at_controller.replace(&new.join("controller"));
-    scene
+    assert_eq!(fixture.days_left(), 20);
+    fixture.at_controller.replace(&new.join("controller"));
+    fixture
         .wait_until("both have certificates of the new authority", async || {
-            scene.request_status().await.is_ok()
+            fixture.request_status().await.is_ok()
         })
         .await;
 }
 
 /// The client does not contact a sidecar on a disallowed host, even if its certificate is valid.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_sidecar_is_asked_at_a_host_that_is_not_allowed() {
-    let scene = Fixture::begin().await;
+async fn a_sidecar_on_a_disallowed_host_is_not_contacted() {
+    let fixture = Fixture::begin().await;
     for (entry, answers) in [("*.db.example.com", false), ("127.0.0.0/8", true)] {
         let allowed = AllowedHosts::parse(&[entry.to_owned()]).unwrap();
-        let client = scene.client.clone().with_allowed_hosts(allowed);
-        let answer = client.status(&scene.group, &scene.site).await;
+        let client = fixture.client.clone().with_allowed_hosts(allowed);
+        let answer = client.status(&fixture.group, &fixture.site).await;
         assert_eq!(answer.is_ok(), answers, "{entry}: {answer:?}");
         assert!(answers || answer.unwrap_err().to_string().contains("mysql.allowed-hosts"));
     }
@@ -236,23 +236,23 @@ async fn no_sidecar_is_asked_at_a_host_that_is_not_allowed() {
 /// it is complete.
 /// spec: X-TLS-01
 #[tokio::test(flavor = "multi_thread")]
-async fn half_a_replacement_changes_nothing() {
-    let scene = Fixture::begin().await;
-    let (half, new) = (scene.dir.path().join("half"), scene.dir.path().join("new/sidecar"));
+async fn a_partial_replacement_changes_nothing() {
+    let fixture = Fixture::begin().await;
+    let (half, new) = (fixture.dir.path().join("half"), fixture.dir.path().join("new/sidecar"));
     std::fs::create_dir_all(&half).unwrap();
     std::fs::copy(new.join("tls.crt"), half.join("tls.crt")).unwrap();
     std::fs::copy(new.join("ca.crt"), half.join("ca.crt")).unwrap();
-    scene.at_sidecar.replace(&half);
-    assert!(scene.credentials.reload().is_err());
-    scene.request_status().await.expect("without a key");
-    std::fs::copy(scene.dir.path().join("old/sidecar/tls.key"), half.join("tls.key")).unwrap();
-    assert!(scene.credentials.reload().is_err());
-    scene
+    fixture.at_sidecar.replace(&half);
+    assert!(fixture.credentials.reload().is_err());
+    fixture.request_status().await.expect("without a key");
+    std::fs::copy(fixture.dir.path().join("old/sidecar/tls.key"), half.join("tls.key")).unwrap();
+    assert!(fixture.credentials.reload().is_err());
+    fixture
         .request_status()
         .await
         .expect("with the key of another certificate");
     std::fs::copy(new.join("tls.key"), half.join("tls.key")).unwrap();
-    scene
-        .wait_until("the whole pair is taken over", async || scene.days_left() == 20)
+    fixture
+        .wait_until("the whole pair is taken over", async || fixture.days_left() == 20)
         .await;
 }

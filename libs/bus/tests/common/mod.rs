@@ -161,10 +161,10 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
 
 /// Returns a different command on each call, because the stream stores identical repeats only once.
 pub(crate) fn command() -> Command {
-    static SAID: AtomicI64 = AtomicI64::new(0);
+    static SEQUENCE: AtomicI64 = AtomicI64::new(0);
     Command::ProbeGrant(ProbeGrant {
         target: "pdx".into(),
-        deadline: Timestamp::from_unix_seconds(1_776_695_520 + SAID.fetch_add(1, Ordering::Relaxed)),
+        deadline: Timestamp::from_unix_seconds(1_776_695_520 + SEQUENCE.fetch_add(1, Ordering::Relaxed)),
         max_lag_at_fence: bloodraven_types::ConfigDuration::seconds(10),
         fence_grace: bloodraven_types::ConfigDuration::seconds(2),
         end_blockers: false,

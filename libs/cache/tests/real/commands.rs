@@ -13,8 +13,8 @@ fn engines() -> [CacheImplementation; 2] {
 /// Ordinary clients of a master and of a replica are disconnected, and replication continues. report: B67
 #[tokio::test]
 async fn clients_are_disconnected() -> TestResult {
-    for program in engines() {
-        let caches = Caches::up("clients", program).await?;
+    for engine in engines() {
+        let caches = Caches::up("clients", engine).await?;
         for site in ["iad", "pdx"] {
             let mut client = caches.client(site).await?;
             assert_eq!(caches.cache.disconnect_stalled_clients(&caches.address(site)).await?, 0);
@@ -33,8 +33,8 @@ async fn clients_are_disconnected() -> TestResult {
 /// A missing key in any database is found even when the counts are equal, unless it is about to expire. spec: X-CCH-01
 #[tokio::test]
 async fn two_caches_are_compared_by_their_keys() -> TestResult {
-    for program in engines() {
-        let caches = Caches::up("sample", program).await?;
+    for engine in engines() {
+        let caches = Caches::up("sample", engine).await?;
         let (iad, pdx) = (caches.address("iad"), caches.address("pdx"));
         caches.write_keys("iad", 50).await?;
         caches
@@ -54,14 +54,14 @@ async fn two_caches_are_compared_by_their_keys() -> TestResult {
 
 /// A subscriber of Sentinel's channel is reported as another manager. spec: X-CCH-03
 #[tokio::test]
-async fn sentinel_is_noticed() -> TestResult {
-    for program in engines() {
-        let caches = Caches::up("sentinel", program).await?;
-        let look = async || caches.cache.observe(&caches.address("iad")).await;
-        assert_eq!(look().await?.manager, None);
+async fn sentinel_is_detected() -> TestResult {
+    for engine in engines() {
+        let caches = Caches::up("sentinel", engine).await?;
+        let observe = async || caches.cache.observe(&caches.address("iad")).await;
+        assert_eq!(observe().await?.manager, None);
         let mut sentinel = caches.client("iad").await?;
         query::<()>(&mut sentinel, &["SUBSCRIBE", "__sentinel__:hello"]).await?;
-        assert_eq!(look().await?.manager.as_deref(), Some("Sentinel"));
+        assert_eq!(observe().await?.manager.as_deref(), Some("Sentinel"));
     }
     Ok(())
 }
@@ -69,8 +69,8 @@ async fn sentinel_is_noticed() -> TestResult {
 /// After a forced reconnection a replica is online again and can take over. spec: X-CCH-02
 #[tokio::test]
 async fn a_reconnected_replica_takes_over() -> TestResult {
-    for program in engines() {
-        let caches = Caches::up("reconnect", program).await?;
+    for engine in engines() {
+        let caches = Caches::up("reconnect", engine).await?;
         let (iad, pdx) = (caches.address("iad"), caches.address("pdx"));
         caches.cache.reconnect(&pdx, &iad).await?;
         caches.write_keys("iad", 3).await?;

@@ -24,8 +24,8 @@ async fn the_replica_takes_over() -> TestResult {
     takes_over(StandIn).await
 }
 
-pub(crate) async fn takes_over(program: CacheImplementation) -> TestResult {
-    let caches = Caches::up("df-move", program).await?;
+pub(crate) async fn takes_over(engine: CacheImplementation) -> TestResult {
+    let caches = Caches::up("df-move", engine).await?;
     caches.write_keys("iad", 50).await?;
     let master = caches.cache.observe(&caches.address("iad")).await?;
     assert_eq!(master.engine, CacheEngine::Dragonfly);
@@ -51,14 +51,14 @@ pub(crate) async fn takes_over(program: CacheImplementation) -> TestResult {
 /// A master replies `+OK` without doing anything, so no takeover is sent to a target that is already master.
 /// spec: PF-DFY-04
 #[tokio::test]
-async fn a_master_is_not_asked() -> TestResult {
-    asks_no_master(StandIn).await
+async fn no_takeover_is_sent_to_a_master() -> TestResult {
+    sends_no_takeover_to_a_master(StandIn).await
 }
 
-pub(crate) async fn asks_no_master(program: CacheImplementation) -> TestResult {
-    let caches = Caches::up("df-master", program).await?;
-    let said: String = caches.query("iad", &["REPLTAKEOVER", "5"]).await?;
-    assert_eq!(said, "OK");
+pub(crate) async fn sends_no_takeover_to_a_master(engine: CacheImplementation) -> TestResult {
+    let caches = Caches::up("df-master", engine).await?;
+    let reply: String = caches.query("iad", &["REPLTAKEOVER", "5"]).await?;
+    assert_eq!(reply, "OK");
     caches.cache.promote(&caches.address("pdx")).await?;
     let error = caches.cache.take_over(&caches.takeover(5)).await.unwrap_err();
     assert!(matches!(error, TakeoverError::NotSent { .. }), "{error}");
@@ -67,7 +67,7 @@ pub(crate) async fn asks_no_master(program: CacheImplementation) -> TestResult {
 
 /// A lost, missing or late reply leaves the takeover unconfirmed, and the command is not resent. report: B64
 #[tokio::test]
-async fn an_answer_that_was_not_heard_is_no_success() -> TestResult {
+async fn a_lost_reply_leaves_the_takeover_unconfirmed() -> TestResult {
     for (manner, leads) in [("unheard", true), ("never", false), ("late:6000", true)] {
         let caches = Caches::up("df-unheard", StandIn).await?;
         caches.write_keys("iad", 3).await?;
@@ -102,7 +102,7 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
         let began = Instant::now();
         let takeover = caches.takeover(5);
         let asked = caches.cache.take_over(&takeover);
-        let looked = async {
+        let observe = async {
             // The locked master reports that it is loading, although it still responds to a ping.
             let began = Instant::now();
             loop {
@@ -123,7 +123,7 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
                 "{error:?}"
             );
         };
-        let (taken, ()) = tokio::join!(asked, looked);
+        let (taken, ()) = tokio::join!(asked, observe);
         taken?;
         began.elapsed()
     };
@@ -133,7 +133,7 @@ async fn a_slow_takeover_is_waited_for() -> TestResult {
 
 /// A client that does not read its replies makes the takeover time out, and the old master resumes serving.
 #[tokio::test]
-async fn a_client_that_does_not_read_makes_it_fail() -> TestResult {
+async fn a_stalled_client_fails_the_takeover() -> TestResult {
     let caches = Caches::up("df-stuck", StandIn).await?;
     set_config(&caches, "iad", "stand-in-stuck-client", "true").await?;
     let error = caches.cache.take_over(&caches.takeover(1)).await.unwrap_err();
@@ -147,12 +147,12 @@ async fn a_client_that_does_not_read_makes_it_fail() -> TestResult {
 
 /// Danger A: a frozen master executes the takeover when it resumes, after the replica gave up, which leaves no master.
 #[tokio::test]
-async fn a_frozen_master_obeys_when_it_thaws() -> TestResult {
-    obeys_when_it_thaws(StandIn).await
+async fn a_frozen_master_executes_the_takeover_on_resume() -> TestResult {
+    executes_takeover_on_resume(StandIn).await
 }
 
-pub(crate) async fn obeys_when_it_thaws(program: CacheImplementation) -> TestResult {
-    let caches = Caches::up("df-a", program).await?;
+pub(crate) async fn executes_takeover_on_resume(engine: CacheImplementation) -> TestResult {
+    let caches = Caches::up("df-a", engine).await?;
     caches.write_keys("iad", 7).await?;
     caches
         .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(7))
@@ -175,12 +175,12 @@ pub(crate) async fn obeys_when_it_thaws(program: CacheImplementation) -> TestRes
 /// Danger B: promoting the replica while the master is frozen leaves two masters, because the resumed master drops the
 /// takeover.
 #[tokio::test]
-async fn a_replica_set_free_meanwhile_leaves_two_masters() -> TestResult {
+async fn promoting_during_a_takeover_leaves_two_masters() -> TestResult {
     leaves_two_masters(StandIn).await
 }
 
-pub(crate) async fn leaves_two_masters(program: CacheImplementation) -> TestResult {
-    let caches = Caches::up("df-b", program.clone()).await?;
+pub(crate) async fn leaves_two_masters(engine: CacheImplementation) -> TestResult {
+    let caches = Caches::up("df-b", engine.clone()).await?;
     caches.lab.pause(&Caches::process("iad")).await?;
     let mut replica = caches.client("pdx").await?;
     let asked = tokio::spawn(async move {
@@ -188,7 +188,7 @@ pub(crate) async fn leaves_two_masters(program: CacheImplementation) -> TestResu
             .await
             .map_err(|e| e.to_string())
     });
-    if program == StandIn {
+    if engine == StandIn {
         caches.wait_for_takeover_request("pdx").await?;
     } else {
         // A real server does not signal the start of the takeover. If this pause were too short, the next check would
@@ -212,12 +212,12 @@ pub(crate) async fn leaves_two_masters(program: CacheImplementation) -> TestResu
 
 /// Danger C: a restarted old master loads its last snapshot and accepts writes.
 #[tokio::test]
-async fn an_old_master_comes_back_with_old_data() -> TestResult {
-    comes_back_with_old_data(StandIn).await
+async fn an_old_master_restarts_with_stale_data() -> TestResult {
+    restarts_with_stale_data(StandIn).await
 }
 
-pub(crate) async fn comes_back_with_old_data(program: CacheImplementation) -> TestResult {
-    let caches = Caches::up("df-c", program).await?;
+pub(crate) async fn restarts_with_stale_data(engine: CacheImplementation) -> TestResult {
+    let caches = Caches::up("df-c", engine).await?;
     caches.write_keys("iad", 1).await?;
     caches.query::<()>("iad", &["SAVE"]).await?;
     caches.write_keys("iad", 3).await?;
@@ -242,8 +242,8 @@ async fn an_empty_master_does_not_wipe_its_replica() -> TestResult {
     keeps_its_data(StandIn).await
 }
 
-pub(crate) async fn keeps_its_data(program: CacheImplementation) -> TestResult {
-    let caches = Caches::up("df-empty", program).await?;
+pub(crate) async fn keeps_its_data(engine: CacheImplementation) -> TestResult {
+    let caches = Caches::up("df-empty", engine).await?;
     caches.write_keys("iad", 9).await?;
     caches
         .wait_for_observation("pdx", "all keys", |seen| seen.keys == Some(9))

@@ -22,15 +22,15 @@ async fn real_dragonfly_takes_over() -> TestResult {
 /// No takeover is sent to a master, whose `+OK` would be meaningless. spec: PF-DFY-04
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
-async fn real_dragonfly_is_not_asked_as_a_master() -> TestResult {
-    dragonfly::asks_no_master(server()?).await
+async fn real_dragonfly_master_gets_no_takeover() -> TestResult {
+    dragonfly::sends_no_takeover_to_a_master(server()?).await
 }
 
 /// Danger A: a frozen master executes an abandoned takeover when it resumes.
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
-async fn real_dragonfly_obeys_when_it_thaws() -> TestResult {
-    dragonfly::obeys_when_it_thaws(server()?).await
+async fn real_dragonfly_executes_the_takeover_on_resume() -> TestResult {
+    dragonfly::executes_takeover_on_resume(server()?).await
 }
 
 /// Danger B: promoting the replica while the master is frozen leaves two masters.
@@ -43,8 +43,8 @@ async fn real_dragonfly_leaves_two_masters() -> TestResult {
 /// Danger C: a restarted old master serves its last snapshot.
 #[tokio::test]
 #[ignore = "needs a Dragonfly server: name one by BLOODRAVEN_DRAGONFLY"]
-async fn real_dragonfly_comes_back_with_old_data() -> TestResult {
-    dragonfly::comes_back_with_old_data(server()?).await
+async fn real_dragonfly_restarts_with_stale_data() -> TestResult {
+    dragonfly::restarts_with_stale_data(server()?).await
 }
 
 /// A replica keeps its data when its master comes back empty. report: B66

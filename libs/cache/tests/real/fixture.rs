@@ -25,8 +25,8 @@ pub(crate) struct Caches {
 
 impl Caches {
     /// Starts one server for each site. The first is the master and the others are its replicas.
-    pub(crate) async fn up(hint: &str, program: CacheImplementation) -> TestResult<Self> {
-        let lab = Lab::up(LabOptions::for_test(hint).with_cache(program)).await?;
+    pub(crate) async fn up(hint: &str, engine: CacheImplementation) -> TestResult<Self> {
+        let lab = Lab::up(LabOptions::for_test(hint).with_cache(engine)).await?;
         let passwords = passwords(None, &lab.credentials().valkey.password);
         let caches = Self {
             cache: RedisCache::new(CacheOptions::default(), passwords),
@@ -142,9 +142,9 @@ impl Caches {
     }
 
     /// Runs one command on a new connection.
-    pub(crate) async fn query<T: FromRedisValue>(&self, site: &str, words: &[&str]) -> TestResult<T> {
+    pub(crate) async fn query<T: FromRedisValue>(&self, site: &str, arguments: &[&str]) -> TestResult<T> {
         let mut connection = self.client(site).await?;
-        query(&mut connection, words).await
+        query(&mut connection, arguments).await
     }
 
     /// Writes `count` numbered keys.
@@ -159,10 +159,13 @@ impl Caches {
 }
 
 /// Runs one command.
-pub(crate) async fn query<T: FromRedisValue>(connection: &mut MultiplexedConnection, words: &[&str]) -> TestResult<T> {
-    let mut words = words.iter();
-    let mut command = cmd(words.next().ok_or("no command")?);
-    for argument in words {
+pub(crate) async fn query<T: FromRedisValue>(
+    connection: &mut MultiplexedConnection,
+    arguments: &[&str],
+) -> TestResult<T> {
+    let mut arguments = arguments.iter();
+    let mut command = cmd(arguments.next().ok_or("no command")?);
+    for argument in arguments {
         command.arg(argument);
     }
     Ok(command.query_async(connection).await?)

@@ -11,9 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::fixture::{TestResult, group, passwords};
 
 /// Runs openssl in a directory.
-fn openssl(folder: &std::path::Path, arguments: &str) -> TestResult {
+fn openssl(directory: &std::path::Path, arguments: &str) -> TestResult {
     let output = Command::new("openssl")
-        .current_dir(folder)
+        .current_dir(directory)
         .args(arguments.split(' '))
         .output()?;
     if output.status.success() {
@@ -26,29 +26,29 @@ fn openssl(folder: &std::path::Path, arguments: &str) -> TestResult {
 /// that requires one.
 /// spec: X-VK-01
 #[tokio::test]
-async fn only_a_trusted_server_is_talked_to() -> TestResult {
-    let folder = tempfile::tempdir()?;
-    let at = |name: &str| folder.path().join(name);
+async fn only_a_trusted_server_certificate_is_accepted() -> TestResult {
+    let directory = tempfile::tempdir()?;
+    let at = |name: &str| directory.path().join(name);
     for authority in ["good", "other"] {
         openssl(
-            folder.path(),
+            directory.path(),
             &format!(
                 "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN={authority} -keyout {authority}.key -out {authority}.pem"
             ),
         )?;
     }
     openssl(
-        folder.path(),
+        directory.path(),
         "req -newkey rsa:2048 -nodes -subj /CN=cache -keyout cache.key -out cache.csr",
     )?;
     std::fs::write(at("names"), "subjectAltName=IP:127.0.0.1\n")?;
     openssl(
-        folder.path(),
+        directory.path(),
         "x509 -req -in cache.csr -CA good.pem -CAkey good.key -CAcreateserial -days 2 -extfile names -out cache.pem",
     )?;
     let lab = Lab::up(LabOptions::for_test("vk-tls").with_valkey()).await?;
     let plain = lab.valkey_nodes().first().ok_or("no server")?.address();
-    let relay = start_tls_proxy(folder.path(), plain).await?;
+    let relay = start_tls_proxy(directory.path(), plain).await?;
     let passwords = passwords(None, &lab.credentials().valkey.password);
     let address = CacheAddress {
         group: group(),
@@ -80,16 +80,16 @@ async fn only_a_trusted_server_is_talked_to() -> TestResult {
 }
 
 /// Starts a proxy that terminates TLS in front of a plaintext server, as a sidecar or load balancer does.
-async fn start_tls_proxy(folder: &std::path::Path, to: std::net::SocketAddr) -> TestResult<u16> {
+async fn start_tls_proxy(directory: &std::path::Path, to: std::net::SocketAddr) -> TestResult<u16> {
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-    let chain = vec![CertificateDer::from_pem_file(folder.join("cache.pem"))?];
+    let chain = vec![CertificateDer::from_pem_file(directory.join("cache.pem"))?];
     let mut trusted = rustls::RootCertStore::empty();
-    trusted.add(CertificateDer::from_pem_file(folder.join("good.pem"))?)?;
+    trusted.add(CertificateDer::from_pem_file(directory.join("good.pem"))?)?;
     let clients = rustls::server::WebPkiClientVerifier::builder(trusted.into()).build()?;
     let config = rustls::ServerConfig::builder()
         .with_client_cert_verifier(clients)
-        .with_single_cert(chain, PrivateKeyDer::from_pem_file(folder.join("cache.key"))?)?;
+        .with_single_cert(chain, PrivateKeyDer::from_pem_file(directory.join("cache.key"))?)?;
     let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config));
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await?;
     let port = listener.local_addr()?.port();

@@ -62,8 +62,8 @@ async fn the_stand_in_replies_like_dragonfly() -> TestResult {
 }
 
 /// Fails if this real server's replies differ from the recording, and then saves them.
-pub(crate) async fn verify_recording(program: CacheImplementation) -> TestResult {
-    let actual = replay(program).await?;
+pub(crate) async fn verify_recording(engine: CacheImplementation) -> TestResult {
+    let actual = replay(engine).await?;
     let Some(difference) = first_difference(&actual) else {
         return Ok(());
     };
@@ -82,9 +82,9 @@ fn first_difference(actual: &str) -> Option<String> {
 }
 
 /// The transcript with this server's replies.
-async fn replay(program: CacheImplementation) -> TestResult<String> {
+async fn replay(engine: CacheImplementation) -> TestResult<String> {
     let mut session = Session {
-        caches: Caches::up("df-transcript", program).await?,
+        caches: Caches::up("df-transcript", engine).await?,
         connections: BTreeMap::new(),
         replication_ids: Vec::new(),
     };

@@ -13,7 +13,7 @@ use crate::fixture::{Caches, TestResult, query};
 /// An observation has a Valkey's engine, role and offset, and a master and its replica share a replication id.
 /// spec: X-VK-01
 #[tokio::test]
-async fn a_valkey_is_looked_at() -> TestResult {
+async fn an_observation_has_engine_role_and_offset() -> TestResult {
     let caches = Caches::up("vk-look", Valkey).await?;
     caches.write_keys("iad", 20).await?;
     let master = caches.cache.observe(&caches.address("iad")).await?;
@@ -29,7 +29,7 @@ async fn a_valkey_is_looked_at() -> TestResult {
 /// Keys in every database are counted, so a server whose sessions are all outside database 0 does not look empty.
 /// spec: X-CCH-01
 #[tokio::test]
-async fn keys_of_every_database_are_seen() -> TestResult {
+async fn keys_of_every_database_are_counted() -> TestResult {
     let caches = Caches::up("vk-databases", Valkey).await?;
     assert_eq!(caches.cache.observe(&caches.address("iad")).await?.keys, Some(0));
     let mut client = caches.client("iad").await?;
@@ -79,7 +79,7 @@ async fn a_handover_loses_nothing() -> TestResult {
 /// would be held until the once-a-second acknowledgement, half a second on average.
 /// spec: X-VK-01
 #[tokio::test]
-async fn a_handover_does_not_wait_for_the_replicas_second() -> TestResult {
+async fn a_handover_does_not_wait_for_the_periodic_acknowledgement() -> TestResult {
     let caches = Caches::up("vk-fast", Valkey).await?;
     let mut times = Vec::new();
     let (mut source, mut target) = ("iad", "pdx");
@@ -107,7 +107,7 @@ async fn a_handover_does_not_wait_for_the_replicas_second() -> TestResult {
 /// take its role back.
 /// spec: X-VK-01
 #[tokio::test]
-async fn a_primary_learns_the_password_before_it_hands_over() -> TestResult {
+async fn a_master_gets_the_replication_password_before_a_handover() -> TestResult {
     let caches = Caches::up("vk-auth", Valkey).await?;
     caches.query::<()>("iad", &["CONFIG", "SET", "masterauth", ""]).await?;
     caches.cache.take_over(&caches.takeover(5)).await?;
@@ -116,7 +116,7 @@ async fn a_primary_learns_the_password_before_it_hands_over() -> TestResult {
 
 /// A handover to a frozen target fails, and the source is master again. spec: PF-DFY-04
 #[tokio::test]
-async fn a_frozen_target_is_given_up() -> TestResult {
+async fn a_handover_to_a_frozen_target_fails() -> TestResult {
     let caches = Caches::up("vk-frozen", Valkey).await?;
     let mut target = caches.client("pdx").await?;
     // Keep the target busy with a script, so that it responds to probes but reads nothing from its master.
@@ -143,7 +143,7 @@ async fn a_frozen_target_is_given_up() -> TestResult {
 /// lets no replica reconnect during a handover.
 /// spec: PF-DFY-04
 #[tokio::test]
-async fn a_target_that_loses_its_connection_is_given_up() -> TestResult {
+async fn a_handover_is_aborted_if_the_target_disconnects() -> TestResult {
     let caches = Caches::up("vk-dropped", Valkey).await?;
     caches
         .query::<()>("pdx", &["CLIENT", "PAUSE", "600000", "WRITE"])
@@ -194,7 +194,7 @@ async fn other_roles_are_not_taken_over() -> TestResult {
 
 /// A server's clients are disconnected, while the adapter and replication keep working. report: B67
 #[tokio::test]
-async fn clients_are_cut() -> TestResult {
+async fn only_clients_are_disconnected() -> TestResult {
     let caches = Caches::up("vk-cut", Valkey).await?;
     let mut client = caches.client("iad").await?;
     query::<String>(&mut client, &["PING"]).await?;
@@ -207,7 +207,7 @@ async fn clients_are_cut() -> TestResult {
 
 /// A dead server is `Gone`, a frozen one is only `Silent`, and a missing password is `Refused`.
 #[tokio::test]
-async fn silence_is_not_absence() -> TestResult {
+async fn a_frozen_server_is_distinguished_from_a_dead_one() -> TestResult {
     let caches = Caches::up("vk-silence", Valkey).await?;
     let (iad, ord) = (caches.address("iad"), caches.address("ord"));
     caches.lab.pause(&Caches::process("iad")).await?;
@@ -236,7 +236,7 @@ async fn silence_is_not_absence() -> TestResult {
 
 /// A replica can be promoted with its data and then attached to a master again.
 #[tokio::test]
-async fn a_server_is_attached_and_set_free() -> TestResult {
+async fn a_replica_is_promoted_and_reattached() -> TestResult {
     let caches = Caches::up("vk-attach", Valkey).await?;
     caches.write_keys("iad", 5).await?;
     caches

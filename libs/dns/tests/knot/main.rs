@@ -62,7 +62,7 @@ async fn a_manually_changed_record_is_repaired() {
 
 /// A name that a wildcard covers still gets its own record.
 #[tokio::test]
-async fn a_wildcard_is_no_record_of_the_name() {
+async fn a_wildcard_does_not_replace_the_record() {
     let site = Site::up("wildcard").await;
     site.edit_zone(["zone-set", "* 60 A 198.51.100.1"]);
     assert!(site.point("iad").await.unwrap());
@@ -89,12 +89,12 @@ async fn the_record_never_names_two_sites() {
 
 /// A publisher whose decision became stale before the update changes nothing.
 #[tokio::test]
-async fn an_old_decision_changes_no_record() {
+async fn a_stale_decision_changes_no_record() {
     let site = Site::up("old-decision").await;
     assert!(site.point("iad").await.unwrap());
-    let moved_on = || async { Err(StaleDecision::RunNotLive("the run has moved on".into())) }.boxed();
-    let told = site.point_with_check("pdx", &moved_on).await.unwrap_err().to_string();
-    assert!(told.contains("the run has moved on"), "{told}");
+    let stale = || async { Err(StaleDecision::RunNotLive("the run was superseded".into())) }.boxed();
+    let error = site.point_with_check("pdx", &stale).await.unwrap_err();
+    assert_eq!(error.detail, "the run was superseded");
     assert_eq!(site.records("orders"), ["60 A 192.0.2.10"]);
 }
 
@@ -112,8 +112,8 @@ async fn a_wrong_key_is_reported_without_its_secret() {
     );
     let no_key = site.point_error_with_key("not base64!", json!({})).await;
     assert!(no_key.contains("base64-encoded"), "{no_key}");
-    for told in [wrong_secret, wrong_name, no_key] {
-        assert!(!told.contains(other) && !told.contains("not base64!"), "{told}");
+    for error in [wrong_secret, wrong_name, no_key] {
+        assert!(!error.contains(other) && !error.contains("not base64!"), "{error}");
     }
     assert_eq!(site.records("orders"), Vec::<String>::new());
 }
@@ -131,14 +131,14 @@ async fn refusals_are_distinguished() {
         ("orders.example.net", "example.net", "a query for orders.example.net"),
         ("alias.example.com", "example.com", "is an alias"),
     ] {
-        let told = of(hostname, zone).await.unwrap_err().to_string();
-        assert!(told.contains(wanted), "{told}");
+        let error = of(hostname, zone).await.unwrap_err().to_string();
+        assert!(error.contains(wanted), "{error}");
     }
 }
 
 /// A dead or hanging name server causes an error within seconds, and the record is updated once the server is back.
 #[tokio::test]
-async fn a_server_that_is_away_is_waited_for_no_longer_than_seconds() {
+async fn an_unreachable_server_times_out_within_seconds() {
     let site = Site::up("away").await;
     assert!(site.point("iad").await.unwrap());
     site.lab.kill(&ProcessName::Knot).await.unwrap();

@@ -112,9 +112,9 @@ impl Site {
 
     /// Changes the zone as its administrator would.
     pub(crate) fn edit_zone(&self, [verb, record]: [&str; 2]) {
-        let words = [verb, "example.com"].into_iter().chain(record.split(' '));
+        let arguments = [verb, "example.com"].into_iter().chain(record.split(' '));
         self.lab.knotc(&["zone-begin", "example.com"]).unwrap();
-        self.lab.knotc(&words.collect::<Vec<_>>()).unwrap();
+        self.lab.knotc(&arguments.collect::<Vec<_>>()).unwrap();
         self.lab.knotc(&["zone-commit", "example.com"]).unwrap();
     }
 }

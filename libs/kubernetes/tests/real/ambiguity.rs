@@ -22,7 +22,7 @@ fn status(group: &Group) -> GroupStatus {
 /// server resumes.
 /// spec: PF-DUR-02; report: B60
 #[tokio::test]
-async fn a_silent_server_makes_a_write_ambiguous() {
+async fn an_unresponsive_server_makes_a_write_ambiguous() {
     let cluster = Cluster::up("silent").await;
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-status-writer").await;
@@ -49,7 +49,7 @@ async fn a_silent_server_makes_a_write_ambiguous() {
 /// Reads and writes to a dead server are immediately ambiguous, and the same store works again once the server is back.
 /// spec: PF-DUR-02
 #[tokio::test]
-async fn a_server_that_is_gone_is_ambiguous_and_comes_back() {
+async fn requests_to_a_dead_server_are_ambiguous_until_it_restarts() {
     let cluster = Cluster::up("gone").await;
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-status-writer").await;

@@ -12,7 +12,7 @@ const SUCCEEDED: &str = include_str!("../../../crd/tests/golden/status-succeeded
 /// A real server accepts the CRD, shows its columns and rejects schema violations, without CEL.
 /// spec: PF-SET-01
 #[tokio::test]
-async fn the_definition_is_served_and_binds() {
+async fn the_definition_is_served_and_enforced() {
     let cluster = Cluster::up("definition").await;
     let key = cluster.create_example();
     let store = cluster.store("admin").await;
@@ -56,7 +56,7 @@ async fn the_definition_is_served_and_binds() {
 /// write that drops it explicitly.
 /// spec: PF-DUR-10
 #[tokio::test]
-async fn an_older_block_stays_until_it_is_ended() {
+async fn a_legacy_block_survives_other_writes() {
     let cluster = Cluster::up("legacy").await;
     let key = cluster.create_example();
     let store = cluster.store("admin").await;

@@ -56,7 +56,7 @@ async fn events_are_shown_and_counted() {
 /// An unresponsive API server does not block emitting: a thousand Events are queued or dropped immediately.
 /// spec: PF-DUR-13
 #[tokio::test]
-async fn a_stuck_server_holds_no_program_up() {
+async fn an_unresponsive_server_does_not_block_emitting() {
     let cluster = Cluster::up("stuck-events").await;
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-status-writer").await;

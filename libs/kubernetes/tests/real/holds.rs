@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 /// watched, so a concurrent renewal wins, and the watch reports the deletion.
 /// spec: PF-ADM-07, PF-TOP-07, PF-CLM-08; report: B42
 #[tokio::test]
-async fn a_hold_is_ended_only_as_it_was_watched() {
+async fn a_hold_is_deleted_only_at_the_observed_version() {
     let cluster = Cluster::up("holds").await;
     let key = cluster.create_example();
     let writer = cluster.store("bloodraven-status-writer").await;
@@ -57,17 +57,17 @@ async fn a_hold_is_ended_only_as_it_was_watched() {
         Ok(false),
         "it was renewed meanwhile"
     );
-    let standing = writer.deployment_holds(&group).await.unwrap();
-    assert_eq!(standing.len(), 1);
-    assert_ne!(standing[0].resource_version, watched.resource_version);
+    let active = writer.deployment_holds(&group).await.unwrap();
+    assert_eq!(active.len(), 1);
+    assert_ne!(active[0].resource_version, watched.resource_version);
 
     let mut again = group.clone();
     again.uid = ObjectUid::new("another");
     let inherited = writer.deployment_holds(&again).await.unwrap();
     assert!(inherited.is_empty(), "a group made again inherits no hold");
 
-    assert_eq!(admission.delete_hold(&standing[0]).await, Ok(true));
-    assert_eq!(admission.delete_hold(&standing[0]).await, Ok(false), "it is gone");
+    assert_eq!(admission.delete_hold(&active[0]).await, Ok(true));
+    assert_eq!(admission.delete_hold(&active[0]).await, Ok(false), "it is gone");
     assert!(writer.deployment_holds(&group).await.unwrap().is_empty());
     let gone = async {
         loop {
@@ -77,5 +77,5 @@ async fn a_hold_is_ended_only_as_it_was_watched() {
         }
     };
     let gone = tokio::time::timeout(Duration::from_secs(10), gone).await.unwrap();
-    assert_eq!(gone, (standing[0].uid.clone(), key));
+    assert_eq!(gone, (active[0].uid.clone(), key));
 }

@@ -42,7 +42,7 @@ async fn leaders(cluster: &Cluster, identity: &str) -> KubernetesLeaders {
 /// read back unchanged, changes are reported, and a client without permission cannot read the Lease.
 /// report: B43
 #[tokio::test]
-async fn one_write_over_a_version_is_accepted() {
+async fn only_one_write_per_version_is_accepted() {
     let cluster = Cluster::up("leaders").await;
     let (one, other) = (
         leaders(&cluster, "bloodraven-fencer").await,
@@ -89,7 +89,7 @@ async fn one_write_over_a_version_is_accepted() {
 
 /// A process that has lost leadership can still read, but its writes are not sent. report: B42
 #[tokio::test]
-async fn who_leads_no_more_writes_nothing() {
+async fn a_former_leader_cannot_write() {
     let cluster = Cluster::up("led").await;
     let leads = Arc::new(AtomicBool::new(true));
     let asked = Arc::clone(&leads);

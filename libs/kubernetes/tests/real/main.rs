@@ -13,7 +13,7 @@ mod events;
 mod holds;
 mod leadership;
 mod publication;
-mod rights;
+mod rbac;
 mod store;
 mod taints;
 mod watch;

@@ -18,9 +18,9 @@ fn pod(name: &str, labels: &str) -> String {
     )
 }
 
-fn default_labels(program: &str, site: &str) -> String {
+fn default_labels(component: &str, site: &str) -> String {
     format!(
-        "app.kubernetes.io/name: {program}, app.kubernetes.io/instance: orders, \
+        "app.kubernetes.io/name: {component}, app.kubernetes.io/instance: orders, \
          shipstream.io/failover-group: orders, shipstream.io/site: {site}"
     )
 }
@@ -139,14 +139,14 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
         serde_json::json!(["192.0.2.20"])
     );
 
-    let by_hand = r#"{"spec":{"endpoints":[{"dnsName":"orders.example.com","targets":["198.51.100.1"]}]}}"#;
+    let manual_edit = r#"{"spec":{"endpoints":[{"dnsName":"orders.example.com","targets":["198.51.100.1"]}]}}"#;
     let patch = [
         "patch",
         "dnsendpoint",
         "bloodraven-orders",
         "--type=merge",
         "-p",
-        by_hand,
+        manual_edit,
     ];
     cluster.kubectl(&patch, None).unwrap();
     assert!(publication.set_dns(&group, &"pdx".into(), &always_valid).await.unwrap());
@@ -174,18 +174,18 @@ async fn the_dns_record_follows_the_primary(cluster: &Cluster) {
 }
 
 /// A publisher with a stale decision changes nothing, whether its check says so or the record changes during the check.
-async fn an_old_decision_changes_no_record(cluster: &Cluster) {
+async fn a_stale_decision_changes_no_record(cluster: &Cluster) {
     let key = cluster.create_example();
     let store = cluster.store("bloodraven-publisher").await;
     let group = store.get(&key).await.unwrap();
     let publication = KubernetesPublication::new(cluster.client("bloodraven-publisher").await);
     let path = "/apis/externaldns.k8s.io/v1alpha1/namespaces/default/dnsendpoints/bloodraven-orders";
     let names = || cluster.raw(path)["spec"]["endpoints"][0]["targets"][0].clone();
-    let moved_on = || async { Err(StaleDecision::RunNotLive("the run has moved on".into())) }.boxed();
+    let stale = || async { Err(StaleDecision::RunNotLive("the run was superseded".into())) }.boxed();
 
     assert!(publication.set_dns(&group, &"iad".into(), &always_valid).await.unwrap());
-    let told = publication.set_dns(&group, &"pdx".into(), &moved_on).await.unwrap_err();
-    assert!(told.to_string().contains("the run has moved on"), "{told}");
+    let refused = publication.set_dns(&group, &"pdx".into(), &stale).await.unwrap_err();
+    assert_eq!(refused.detail, "the run was superseded");
     assert_eq!(names(), "192.0.2.10");
 
     // The first check passes, but a run moves the record before the write.
@@ -193,7 +193,7 @@ async fn an_old_decision_changes_no_record(cluster: &Cluster) {
     let overtaken = || {
         async {
             if asked.fetch_add(1, Ordering::Relaxed) > 0 {
-                return Err(StaleDecision::RunNotLive("the run has moved on".into()));
+                return Err(StaleDecision::RunNotLive("the run was superseded".into()));
             }
             let run = publication.set_dns(&group, &"pdx".into(), &always_valid).await;
             run.map(drop).map_err(|error| StaleDecision::RunNotLive(error.into()))
@@ -243,7 +243,7 @@ async fn new_pods_are_found(cluster: &Cluster) {
 /// The reader label is set and removed only on the named sites' pods and only when it changes, and the role label
 /// stays.
 /// spec: PF-TOP-05
-async fn the_readers_label_comes_and_goes(cluster: &Cluster) {
+async fn the_reader_label_is_set_and_removed(cluster: &Cluster) {
     let key = cluster.create_example();
     let group = cluster.store("bloodraven-publisher").await.get(&key).await.unwrap();
     let pods = [
@@ -290,9 +290,9 @@ async fn labels_and_dns_follow_the_roles() {
     cluster.clear();
     the_dns_record_follows_the_primary(&cluster).await;
     cluster.clear();
-    an_old_decision_changes_no_record(&cluster).await;
+    a_stale_decision_changes_no_record(&cluster).await;
     cluster.clear();
     new_pods_are_found(&cluster).await;
     cluster.clear();
-    the_readers_label_comes_and_goes(&cluster).await;
+    the_reader_label_is_set_and_removed(&cluster).await;
 }

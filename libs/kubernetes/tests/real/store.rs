@@ -96,7 +96,7 @@ async fn another_object_of_the_name_is_a_conflict(cluster: &Cluster) {
 }
 
 /// Concurrent writes of site observations and of the record never overwrite each other.
-async fn observations_leave_the_record_alone(cluster: &Cluster) {
+async fn observations_do_not_overwrite_the_record(cluster: &Cluster) {
     let key = cluster.create_example();
     let writer = cluster.store("bloodraven-status-writer").await;
     let manager = cluster.store("bloodraven-topology-manager").await;
@@ -246,7 +246,7 @@ async fn no_write_overwrites_another() {
     cluster.clear();
     Box::pin(another_object_of_the_name_is_a_conflict(&cluster)).await;
     cluster.clear();
-    Box::pin(observations_leave_the_record_alone(&cluster)).await;
+    Box::pin(observations_do_not_overwrite_the_record(&cluster)).await;
     cluster.clear();
     a_rewritten_annotation_survives_the_removal(&cluster).await;
     cluster.clear();

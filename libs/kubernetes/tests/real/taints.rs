@@ -160,7 +160,7 @@ async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
 
 /// The next publisher finds and removes a deleted group's taint, unless a group of the same name in another namespace
 /// still needs it.
-async fn the_taint_goes_with_its_group(cluster: &Cluster) {
+async fn the_taint_of_a_deleted_group_is_removed(cluster: &Cluster) {
     let (group, taints) = set_up_nodes_and_group(cluster).await;
     let mut twin = group.clone();
     twin.key = GroupKey::new("other", "orders");
@@ -192,7 +192,7 @@ async fn the_taint_goes_with_its_group(cluster: &Cluster) {
 }
 
 /// Taints that others add concurrently are never lost.
-async fn taints_of_others_survive_a_race(cluster: &Cluster) {
+async fn foreign_taints_survive_a_race(cluster: &Cluster) {
     let (group, taints) = set_up_nodes_and_group(cluster).await;
     let others = |number: usize| {
         let mut other = group.clone();
@@ -250,10 +250,10 @@ async fn the_taint_spares_the_groups_own_pods(cluster: &Cluster) {
 async fn a_missing_permission_is_reported(cluster: &Cluster) {
     let (group, taints) = set_up_nodes_and_group(cluster).await;
     let outcome = taints.set_taints(&group, Some(&with_primary("iad"))).await;
-    let told = outcome.problem.unwrap().to_string();
+    let problem = outcome.problem.unwrap().to_string();
     assert!(
-        told.contains("forbidden") && told.contains("k8s/optional/node-taints.yaml"),
-        "{told}"
+        problem.contains("forbidden") && problem.contains("k8s/optional/node-taints.yaml"),
+        "{problem}"
     );
     assert!(taints.list_groups_with_taints().await.is_err());
 }
@@ -267,9 +267,9 @@ async fn taints_follow_the_roles() {
     cluster.clear();
     the_taint_moves_with_the_primary(&cluster).await;
     cluster.clear();
-    the_taint_goes_with_its_group(&cluster).await;
+    the_taint_of_a_deleted_group_is_removed(&cluster).await;
     cluster.clear();
-    taints_of_others_survive_a_race(&cluster).await;
+    foreign_taints_survive_a_race(&cluster).await;
     cluster.clear();
     the_taint_spares_the_groups_own_pods(&cluster).await;
 }

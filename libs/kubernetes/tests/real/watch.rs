@@ -51,7 +51,7 @@ async fn is_gone(cluster: &Cluster, version: &str) -> bool {
 
 /// The watch reports a kubectl annotation, an unreadable group next to the readable ones, and a deleted group's uid.
 #[tokio::test]
-async fn kubectl_is_seen() {
+async fn the_watch_reports_changes_by_kubectl() {
     let cluster = Cluster::up("watch").await;
     let client = cluster.client("bloodraven-admission").await;
     let mut events: Events = watch_groups(client, Some("default"));
@@ -104,7 +104,7 @@ async fn kubectl_is_seen() {
 /// group that was deleted in the gap.
 /// report: B56
 #[tokio::test]
-async fn a_gap_in_the_history_is_listed_again() {
+async fn a_gap_in_the_history_causes_a_relist() {
     let cluster = Cluster::up("gap").await;
     let store = cluster.store("admin").await;
     let key = cluster.create_example();

@@ -18,7 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A long `UPDATE` is reported with its session and makes the fence fail, leaving the server writable, until it is
 /// killed; `spec: X-PRE-01` in part, `report: B16`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_update_is_named_and_can_be_ended() {
+async fn a_long_update_is_reported_and_can_be_killed() {
     let lab = one_server("blockers-update").await;
     create_table(&lab).await;
     let mut admin = root(&lab, SOURCE).await;
@@ -49,7 +49,7 @@ async fn a_long_update_is_named_and_can_be_ended() {
 /// With the performance schema on, locks of idle sessions, which the processlist does not show, are reported with their
 /// session; `spec: X-PRE-01` in part, `report: B24`.
 #[tokio::test(flavor = "multi_thread")]
-async fn locks_of_idle_sessions_are_named() {
+async fn locks_of_idle_sessions_are_reported() {
     let lab = one_server_with_performance_schema("blockers-locks").await;
     create_table(&lab).await;
     let mut session = session(&lab, SOURCE).await;
@@ -77,11 +77,11 @@ async fn locks_of_idle_sessions_are_named() {
         holder.query_drop(lock).await.unwrap();
         wait_until_idle(&lab, &holder).await;
         let found = session.fence_blockers(SECOND).await.unwrap();
-        let told: Vec<_> = found
+        let reported: Vec<_> = found
             .iter()
             .map(|blocker| (blocker.id, blocker.what.as_str()))
             .collect();
-        assert_eq!(told, [(u64::from(holder.id()), expected)]);
+        assert_eq!(reported, [(u64::from(holder.id()), expected)]);
         holder.query_drop(unlock).await.unwrap();
     }
     // An open transaction holds nothing that a fence would wait for.
@@ -105,7 +105,7 @@ async fn wait_until_idle(lab: &Lab, session: &Conn) {
 /// A commit that waits for a semi-synchronous acknowledgement is reported as such and makes the fence fail; killing its
 /// session does not help, but disabling the wait does; `spec: X-PRE-01` in part, `report: B19` in part.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_without_acknowledgement_is_named() {
+async fn an_unacknowledged_commit_is_reported() {
     let lab = one_server("blockers-ack").await;
     create_table(&lab).await;
     require_acknowledgements(&lab).await;
@@ -140,7 +140,7 @@ async fn a_commit_without_acknowledgement_is_named() {
         .query_drop("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
         .await
         .unwrap();
-    eventually("the commit goes on", async || !is_listed(&mut admin, id).await).await;
+    eventually("the commit completes", async || !is_listed(&mut admin, id).await).await;
     session.set_super_read_only().await.unwrap();
     assert!(session.observe().await.unwrap().is_fenced());
 }

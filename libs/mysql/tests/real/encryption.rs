@@ -50,19 +50,19 @@ async fn repoint(lab: &Lab, replica: &mut MysqlSession) {
 
 /// Waits until the replica's receiver runs or fails. Returns its error, or an empty string if it runs.
 async fn wait_for_receiver(replica: &mut MysqlSession) -> String {
-    let mut told = None;
-    eventually("the receiver runs, or says why not", async || {
+    let mut reported = None;
+    eventually("the receiver runs or reports an error", async || {
         let seen = replica.observe().await.unwrap();
         let channel = seen.channels.first().unwrap();
-        told = if channel.io_running {
+        reported = if channel.io_running {
             Some(String::new())
         } else {
             channel.io_error.clone()
         };
-        told.is_some()
+        reported.is_some()
     })
     .await;
-    told.unwrap()
+    reported.unwrap()
 }
 
 /// Gives the source a certificate from the lab's CA that names its address.
@@ -189,7 +189,7 @@ async fn unaware_executed(lab: &Lab) -> (bloodraven_types::ServerUuid, String) {
 /// `REQUIRE X509` needs a client certificate.
 /// spec: X-TLS-01, report: B71 in part
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_check_as_chosen() {
+async fn sessions_verify_according_to_the_tls_mode() {
     let lab = one_server("tls-sessions").await;
     let data = lab.site(SOURCE).unwrap().data_dir.clone();
     let mut admin = root(&lab, SOURCE).await;
@@ -300,7 +300,7 @@ async fn a_sidecar_connects_encrypted_or_by_socket() {
 /// The old semi-synchronous plugins (`master` and `slave`) are configured and read like the new ones. MySQL 8.0 and 8.4
 /// have them; 9.x may not.
 #[tokio::test(flavor = "multi_thread")]
-async fn old_semi_sync_plugins_are_known() {
+async fn old_semi_sync_plugins_are_supported() {
     let lab = two_servers("semi-sync-old").await;
     for (site, new, old, library) in [
         (

@@ -21,7 +21,7 @@ const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// The fence does not wait for an open transaction, whose commit then fails and leaves nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_transaction_does_not_hold_the_fence_up() {
+async fn an_open_transaction_does_not_block_the_fence() {
     let lab = one_server("fence-open").await;
     create_table(&lab).await;
     let mut session = session(&lab, SOURCE).await;
@@ -82,7 +82,7 @@ async fn a_privileged_writer_is_stopped() {
 /// A table lock makes the fence fail after its one-second timeout and leaves the server fully writable; `report: B16`
 /// in part.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_lock_refuses_the_fence() {
+async fn a_table_lock_fails_the_fence() {
     let lab = one_server("fence-lock").await;
     create_table(&lab).await;
     let mut session = session(&lab, SOURCE).await;
@@ -120,15 +120,15 @@ async fn a_table_lock_refuses_the_fence() {
 /// mistake that for a fence: the write commits and the fence fails.
 /// spec: X-FEN-02
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fence_that_waits_is_not_taken_for_one() {
+async fn a_pending_fence_does_not_count_as_fenced() {
     let lab = one_server("fence-waits").await;
     create_table(&lab).await;
-    let (mut looking, mut fencing) = (session(&lab, SOURCE).await, session(&lab, SOURCE).await);
+    let (mut observer, mut fencing) = (session(&lab, SOURCE).await, session(&lab, SOURCE).await);
     let (sidecar, mut root) = (local_server(&lab, SOURCE), root(&lab, SOURCE).await);
     let mut application = application(&lab, SOURCE).await;
     let write = tokio::spawn(async move { application.query_drop("INSERT INTO t (n) SELECT SLEEP(3)").await });
     eventually("the write runs", async || {
-        !looking.fence_blockers(Duration::ZERO).await.unwrap().is_empty()
+        !observer.fence_blockers(Duration::ZERO).await.unwrap().is_empty()
     })
     .await;
     let fence = tokio::spawn(async move { fencing.set_super_read_only().await });
@@ -136,13 +136,13 @@ async fn a_fence_that_waits_is_not_taken_for_one() {
         read_only_flags(&mut root).await == (false, true)
     })
     .await;
-    let observed = looking.observe().await.unwrap();
+    let observed = observer.observe().await.unwrap();
     assert!(
         !observed.is_fenced() && observed.is_writable() && observed.serves_writes(),
         "{observed:?}"
     );
     assert!(sidecar.probe().await.unwrap().writable);
-    assert!(fence.await.unwrap().is_err(), "the fence is given up after a second");
+    assert!(fence.await.unwrap().is_err(), "the fence times out after a second");
     write.await.unwrap().unwrap();
     assert_eq!(read_only_flags(&mut root).await, (false, false));
 }
@@ -150,7 +150,7 @@ async fn a_fence_that_waits_is_not_taken_for_one() {
 /// Under a load of short transactions, the GTID set read after the fence never changes, without any
 /// `FLUSH TABLES WITH READ LOCK`; `report: B23`.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_fenced_set_stands_still() {
+async fn the_fenced_set_never_changes() {
     let lab = one_server("fence-load").await;
     create_table(&lab).await;
     let mut session = session(&lab, SOURCE).await;
@@ -253,7 +253,7 @@ impl Writer {
 
     async fn wait_for_increase(counter: &AtomicU64, more: u64) {
         let start = counter.load(Ordering::SeqCst);
-        crate::fixture::eventually("the writer goes on", async || {
+        crate::fixture::eventually("the writer makes progress", async || {
             counter.load(Ordering::SeqCst) > start + more
         })
         .await;

@@ -170,10 +170,10 @@ pub(crate) fn error_code<T: std::fmt::Debug>(outcome: mysql_async::Result<T>) ->
     refusal.code
 }
 
-/// Polls until `look` returns true.
-pub(crate) async fn eventually(what: &str, mut look: impl AsyncFnMut() -> bool) {
+/// Polls until `condition` returns true.
+pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let started = Instant::now();
-    while !look().await {
+    while !condition().await {
         assert!(started.elapsed() < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

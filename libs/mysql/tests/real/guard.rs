@@ -19,7 +19,7 @@ const FENCE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 async fn wait_for_active_guard(sidecar: &LocalServer) {
     eventually("the guard watches", async || {
-        sidecar.probe().await.is_ok_and(|look| look.guard_is_running)
+        sidecar.probe().await.is_ok_and(|probe| probe.guard_is_running)
     })
     .await;
 }
@@ -43,7 +43,7 @@ async fn time_until_fenced(lab: &Lab) -> Duration {
 /// later, and reports the fence as its own.
 /// spec: X-LEASE-03, X-LEASE-06
 #[tokio::test(flavor = "multi_thread")]
-async fn the_guard_waits_for_the_end_of_the_lease() {
+async fn the_guard_waits_for_the_lease_to_expire() {
     let (lab, sidecar) = one_guarded_server("guard-waits").await;
     wait_for_active_guard(&sidecar).await;
     let mut controller = session(&lab, SOURCE).await;
@@ -52,33 +52,33 @@ async fn the_guard_waits_for_the_end_of_the_lease() {
     // The first deadline that a guard run reads may be stale. Only one that arrives while it watches counts.
     sidecar.set_guard_deadline(Duration::from_secs(9)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(600)).await;
-    let told = Instant::now();
+    let requested_at = Instant::now();
     sidecar.set_guard_deadline(Duration::from_secs(4)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(600)).await;
     drop(sidecar);
     let observed = controller.read_guard_state().await.unwrap();
     assert!(observed.watches, "{observed:?}");
-    while told.elapsed() < Duration::from_millis(3_500) {
+    while requested_at.elapsed() < Duration::from_millis(3_500) {
         assert_eq!(
             read_only_flags(&mut root(&lab, SOURCE).await).await,
             (false, false),
             "after {:?}",
-            told.elapsed()
+            requested_at.elapsed()
         );
     }
     time_until_fenced(&lab).await;
     assert!(
-        told.elapsed() < Duration::from_secs(4) + FENCE_TIMEOUT,
+        requested_at.elapsed() < Duration::from_secs(4) + FENCE_TIMEOUT,
         "{:?}",
-        told.elapsed()
+        requested_at.elapsed()
     );
-    let look = local_server(&lab, SOURCE).probe().await.unwrap();
-    assert!(!look.writable && look.guard_has_fenced, "{look:?}");
-    eventually("applications are let in", async || {
+    let probe = local_server(&lab, SOURCE).probe().await.unwrap();
+    assert!(!probe.writable && probe.guard_has_fenced, "{probe:?}");
+    eventually("applications can connect", async || {
         local_server(&lab, SOURCE)
             .probe()
             .await
-            .is_ok_and(|look| !look.offline_mode)
+            .is_ok_and(|probe| !probe.offline_mode)
     })
     .await;
 }
@@ -86,7 +86,7 @@ async fn the_guard_waits_for_the_end_of_the_lease() {
 /// Neither a backup, a long write nor a table lock, even of a privileged account, delays the guard's fence.
 /// spec: X-LEASE-04
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_holds_the_guard_up() {
+async fn no_lock_delays_the_guard() {
     let (lab, sidecar) = one_guarded_server("guard-busy").await;
     create_table(&lab).await;
     wait_for_active_guard(&sidecar).await;
@@ -161,7 +161,7 @@ async fn start_blocking_statement(
 /// controllers' fence nor the sidecar's, and is still on afterwards.
 /// spec: X-FEN-02
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_holds_no_fence_up() {
+async fn a_backup_delays_no_fence() {
     let lab = one_server("fence-backup").await;
     create_table(&lab).await;
     let mut admin = root(&lab, SOURCE).await;
@@ -191,7 +191,7 @@ async fn a_backup_holds_no_fence_up() {
 /// Restarting the events replaces the current guard run, which would oversleep after a backward step of the wall clock.
 /// spec: X-LEASE-03
 #[tokio::test(flavor = "multi_thread")]
-async fn another_run_takes_the_place_of_one_that_sleeps() {
+async fn restarting_events_replaces_a_sleeping_guard() {
     let (lab, sidecar) = one_guarded_server("guard-anew").await;
     wait_for_active_guard(&sidecar).await;
     let mut root = root(&lab, SOURCE).await;
@@ -207,7 +207,7 @@ async fn another_run_takes_the_place_of_one_that_sleeps() {
 
 /// Making a server writable also clears `offline_mode`, which an incomplete fence may have left on. spec: X-OFF-01
 #[tokio::test(flavor = "multi_thread")]
-async fn an_opened_server_lets_applications_in() {
+async fn making_a_server_writable_clears_offline_mode() {
     let lab = one_server("open-offline").await;
     let mut controller = session(&lab, SOURCE).await;
     let mut admin = root(&lab, SOURCE).await;
@@ -222,7 +222,7 @@ async fn an_opened_server_lets_applications_in() {
 /// once the server is made writable.
 /// spec: X-LEASE-03
 #[tokio::test(flavor = "multi_thread")]
-async fn an_opened_server_fires_events() {
+async fn making_a_server_writable_resumes_events() {
     const SCHEDULER: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'event_scheduler'";
     let lab = one_server("open-events").await;
     create_table(&lab).await;
@@ -245,7 +245,7 @@ async fn an_opened_server_fires_events() {
 
 /// A server that refuses connections is `Silent`, never gone, if its process cannot be inspected. spec: X-LEASE-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_connection_alone_is_no_end() {
+async fn a_refused_connection_does_not_prove_an_exit() {
     let lab = one_server("gone-unseen").await;
     let account = lab.credentials().fence.clone();
     let node = lab.site(SOURCE).unwrap();
@@ -260,9 +260,9 @@ async fn a_refused_connection_alone_is_no_end() {
         fence_timeout: Duration::from_secs(2),
         pid_file: Some(node.socket.with_extension("missing")),
     });
-    let look = server.probe().await;
+    let probe = server.probe().await;
     assert!(
-        matches!(look, Err(bloodraven_ports::LocalError::Unresponsive(_))),
-        "{look:?}"
+        matches!(probe, Err(bloodraven_ports::LocalError::Unresponsive(_))),
+        "{probe:?}"
     );
 }

@@ -2,11 +2,11 @@
 // `cfg(test)` is always set here. It tells clippy that helpers may panic as tests do.
 
 #[cfg(test)]
-mod authority;
-#[cfg(test)]
 mod batches;
 #[cfg(test)]
 mod blockers;
+#[cfg(test)]
+mod credentials;
 #[cfg(test)]
 mod encryption;
 #[cfg(test)]
@@ -16,11 +16,11 @@ mod fixture;
 #[cfg(test)]
 mod guard;
 #[cfg(test)]
-mod logins;
-#[cfg(test)]
 mod preflight;
 #[cfg(test)]
 mod replication;
+#[cfg(test)]
+mod role_lock;
 #[cfg(test)]
 mod semi_sync;
 #[cfg(test)]

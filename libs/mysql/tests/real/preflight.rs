@@ -8,7 +8,7 @@ use crate::fixture::{SOURCE, application, create_table, one_server, root, sessio
 
 /// Shutting a server for a clone discards its prepared XA transactions, whose table locks would block the clone.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_given_up_has_nothing_prepared() {
+async fn prepared_transactions_are_discarded_before_a_clone() {
     let lab = one_server("mysql-given-up").await;
     create_table(&lab).await;
     let mut writer = application(&lab, SOURCE).await;

@@ -19,7 +19,7 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(15);
 /// An observation has the server's identity, role and channel, and an IO thread in `Connecting` does not count as
 /// running.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_observation_says_what_replicates() {
+async fn an_observation_reports_the_replication_state() {
     let lab = two_servers("replication-seen").await;
     let source = lab.site(SOURCE).unwrap();
     let mut on_source = session(&lab, SOURCE).await;
@@ -93,7 +93,7 @@ async fn tagged_transactions_are_executed() {
 /// With `caching_sha2_password` and a cold cache, a controller logs in over plain TCP and a repointed replica
 /// replicates, with and without TLS; `report: B71` in part.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cold_cache_keeps_no_replica_out() {
+async fn a_cold_password_cache_does_not_block_replication() {
     let lab = two_servers("replication-cold").await;
     create_table(&lab).await;
     let clear = ReplicationTls::configured(ChannelTls::default());
@@ -191,24 +191,24 @@ async fn wait_for_replication(session: &mut MysqlSession) {
 /// connects to any server, and then gets the whole transaction from its new source.
 /// spec: PF-TOP-01
 #[tokio::test(flavor = "multi_thread")]
-async fn half_a_transaction_is_forgotten() {
-    half_a_transaction("replication-half", false).await;
+async fn a_partial_transaction_is_discarded() {
+    run_partial_transaction_scenario("replication-half", false).await;
 }
 
 /// With no server to connect to, an applier that waits for half a transaction is killed, if the account may do so.
 /// spec: PF-TOP-01
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lonely_applier_is_ended() {
-    half_a_transaction("replication-lonely", true).await;
+async fn an_applier_without_a_source_is_killed() {
+    run_partial_transaction_scenario("replication-lonely", true).await;
 }
 
-async fn half_a_transaction(name: &str, is_lonely: bool) {
+async fn run_partial_transaction_scenario(name: &str, has_no_source: bool) {
     let lab = two_servers(name).await;
     let mut admin = root(&lab, SOURCE).await;
     let table = "CREATE DATABASE IF NOT EXISTS app; CREATE TABLE app.large (content LONGBLOB)";
     admin.query_drop(table).await.unwrap();
     let mut watcher = root(&lab, REPLICA).await;
-    if is_lonely {
+    if has_no_source {
         let account = options(&lab).user;
         let grant = format!("GRANT SYSTEM_USER ON *.* TO '{account}'@'%'");
         admin.query_drop(grant).await.unwrap();
@@ -236,7 +236,7 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
 
     on_replica.stop_receiver().await.unwrap();
     assert!(on_replica.has_unapplied_relay_log().await.unwrap());
-    if is_lonely {
+    if has_no_source {
         // An applier that is still reading its relay log is not killed.
         let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%has read all relay log%'";
         let waits = async || watcher.query_first::<u64, _>(waiting).await.unwrap().is_some();
@@ -252,7 +252,7 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
     .await;
     on_replica.stop_replica().await.unwrap();
 
-    if is_lonely {
+    if has_no_source {
         lab.start(&ProcessName::mysql(SOURCE)).await.unwrap();
     }
     on_replica.change_source(&source(&lab)).await.unwrap();
@@ -264,7 +264,7 @@ async fn half_a_transaction(name: &str, is_lonely: bool) {
 /// A killed replica that lacks an indexed relay log fails its first `START REPLICA`, and replicates with its previous
 /// delay on the second attempt.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_relay_log_does_not_end_replication() {
+async fn replication_recovers_from_a_lost_relay_log() {
     let lab = two_servers("replication-relay").await;
     let delay = "STOP REPLICA SQL_THREAD; CHANGE REPLICATION SOURCE TO SOURCE_DELAY=1; START REPLICA SQL_THREAD";
     root(&lab, REPLICA).await.query_drop(delay).await.unwrap();

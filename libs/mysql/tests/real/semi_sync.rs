@@ -30,7 +30,7 @@ async fn start_waiting_commit(hint: &str) -> (Lab, MysqlSession, JoinHandle<mysq
 /// After the controllers' fence, the waiting client gets an error, and the server is fenced and accepts connections.
 /// report: B19
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fence_promises_nothing() {
+async fn a_fence_does_not_acknowledge_a_waiting_commit() {
     let (_lab, mut session, commit) = start_waiting_commit("semi-fence").await;
     let refused = session.set_super_read_only().await;
     assert!(
@@ -51,7 +51,7 @@ async fn a_fence_promises_nothing() {
 /// replication is enabled again when applications are let back in.
 /// report: B19
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecars_fence_promises_nothing() {
+async fn a_sidecars_fence_does_not_acknowledge_a_waiting_commit() {
     let (lab, mut session, commit) = start_waiting_commit("semi-sidecar").await;
     let server = local_server(&lab, SOURCE);
     let semi_sync = server.enable_offline_mode().await.unwrap().unwrap();

@@ -17,7 +17,7 @@ use crate::fixture::{
 /// Killing application and administrator sessions spares the controllers and the replication stream, even if the
 /// replication account is misconfigured.
 #[tokio::test(flavor = "multi_thread")]
-async fn applications_are_ended_and_replication_is_not() {
+async fn killing_sessions_spares_replication() {
     let lab = two_servers("sessions").await;
     let mut admin = root(&lab, SOURCE).await;
     let mut other_controller = session(&lab, SOURCE).await;
@@ -87,7 +87,7 @@ async fn refused_is_not_unreachable() {
 
 /// TLS is used when it is configured; `report: B71` in part.
 #[tokio::test(flavor = "multi_thread")]
-async fn encryption_is_as_chosen() {
+async fn tls_is_used_when_configured() {
     let lab = one_server("sessions-tls").await;
     let mut admin = root(&lab, SOURCE).await;
     admin
@@ -106,7 +106,7 @@ async fn encryption_is_as_chosen() {
 
 /// IPv6 addresses are reached with and without brackets, for sessions and for replication; `report: B72` in part.
 #[tokio::test(flavor = "multi_thread")]
-async fn ipv6_in_every_spelling() {
+async fn ipv6_works_with_and_without_brackets() {
     let host = IpAddr::V6(Ipv6Addr::LOCALHOST);
     if TcpListener::bind((host, 0)).is_err() {
         eprintln!("not tested: this machine has no IPv6");
@@ -160,7 +160,7 @@ async fn dump_id(admin: &mut Conn) -> u64 {
 async fn refused_logins_are_distinguished() {
     let lab = two_servers("sessions-refused").await;
     let mut admin = root(&lab, SOURCE).await;
-    for (user, rest, words) in [
+    for (user, rest, expected_text) in [
         ("expired", "PASSWORD EXPIRE", "PASSWORD EXPIRE NEVER"),
         ("locked", "ACCOUNT LOCK", "ACCOUNT UNLOCK"),
         ("certified", "REQUIRE X509", "REQUIRE X509"),
@@ -172,7 +172,7 @@ async fn refused_logins_are_distinguished() {
         let options = MysqlOptions::new(user, "p".into(), user, "p".into());
         let refused = MysqlDatabase::new(options).open(&address(&lab, SOURCE)).await;
         let refused = refused.err().map(|error| error.to_string()).unwrap_or_default();
-        assert!(refused.contains(words), "{user}: {refused}");
+        assert!(refused.contains(expected_text), "{user}: {refused}");
     }
 }
 

@@ -56,7 +56,7 @@ async fn a_late_statement_is_killed() {
 
 /// Dropping the future of a running statement kills the statement on the server.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_future_ends_its_statement() {
+async fn a_dropped_future_kills_its_statement() {
     let lab = one_server("statements-drop").await;
     let mut admin = root(&lab, SOURCE).await;
     let mut session = session(&lab, SOURCE).await;
@@ -74,7 +74,7 @@ async fn a_dropped_future_ends_its_statement() {
 
 /// Dropping a session during a statement kills both.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_session_ends_its_statement() {
+async fn a_dropped_session_kills_its_statement() {
     let lab = one_server("statements-session").await;
     let mut admin = root(&lab, SOURCE).await;
     let mut session = session(&lab, SOURCE).await;
@@ -91,7 +91,7 @@ async fn a_dropped_session_ends_its_statement() {
 
 /// A session that is dropped between statements disconnects, which releases its role lock.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_ends_with_its_value() {
+async fn a_dropped_session_disconnects() {
     let lab = one_server("statements-close").await;
     let mut admin = root(&lab, SOURCE).await;
     let mut dropped = session(&lab, SOURCE).await;
@@ -130,7 +130,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
         ..options(&lab)
     };
     let mut changing = session_with(&lab, SOURCE, impatient()).await;
-    let mut looking = session_with(&lab, SOURCE, impatient()).await;
+    let mut observer = session_with(&lab, SOURCE, impatient()).await;
     lab.pause(&ProcessName::mysql(SOURCE)).await.unwrap();
     let started = Instant::now();
     let outcome = changing.set_super_read_only().await.unwrap_err();
@@ -138,7 +138,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
         matches!(outcome, DatabaseError::OutcomeUnknown { .. }) && outcome.may_have_taken_effect(),
         "{outcome}"
     );
-    let outcome = looking.observe().await.unwrap_err();
+    let outcome = observer.observe().await.unwrap_err();
     assert!(matches!(outcome, DatabaseError::Unreachable { .. }), "{outcome}");
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     lab.resume(&ProcessName::mysql(SOURCE)).await.unwrap();
@@ -153,7 +153,7 @@ async fn a_frozen_server_leaves_a_change_unsettled() {
 /// After a server restart, another client that has the old connection id is not killed, and the lost session counts as
 /// gone.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_of_before_a_restart_hits_no_other_client() {
+async fn a_reused_connection_id_is_not_killed() {
     let lab = one_server("statements-restart").await;
     let mut before = session(&lab, SOURCE).await;
     before.observe().await.unwrap();
@@ -164,13 +164,13 @@ async fn an_id_of_before_a_restart_hits_no_other_client() {
     while others.last().is_none_or(|other| u64::from(other.id()) < id) {
         others.push(application(&lab, SOURCE).await);
     }
-    let mut innocent = others.pop().unwrap();
-    assert_eq!(u64::from(innocent.id()), id);
+    let mut other_client = others.pop().unwrap();
+    assert_eq!(u64::from(other_client.id()), id);
 
     let outcome = before.make_writable().await.unwrap_err();
 
     assert!(matches!(outcome, DatabaseError::Killed { .. }), "{outcome}");
-    let answer: Option<u8> = innocent.query_first("SELECT 1").await.unwrap();
+    let answer: Option<u8> = other_client.query_first("SELECT 1").await.unwrap();
     assert_eq!(answer, Some(1));
     assert_eq!(read_only_flags(&mut root(&lab, SOURCE).await).await, (true, true));
 }
@@ -178,7 +178,7 @@ async fn an_id_of_before_a_restart_hits_no_other_client() {
 /// The controllers' account detects application tables without any privilege on them, and ignores system tables.
 /// spec: PF-TOP-04
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_of_applications_are_seen() {
+async fn application_tables_are_detected() {
     let lab = one_server("statements-tables").await;
     let mut session = session(&lab, SOURCE).await;
     assert!(!session.has_tables().await.unwrap());

@@ -87,14 +87,14 @@ fn apply(bytes: &mut Vec<u8>, edit: &Edit) {
 
 fn corpus(target: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut folders = vec![here.join("corpus").join(target)];
+    let mut directories = vec![here.join("corpus").join(target)];
     if target == "envelope" {
         // The golden directory already has one message of each name.
-        folders.push(here.join("../../../schemas/v1/golden"));
+        directories.push(here.join("../../../schemas/v1/golden"));
     }
-    let mut files: Vec<_> = folders
+    let mut files: Vec<_> = directories
         .iter()
-        .flat_map(|folder| std::fs::read_dir(folder).unwrap())
+        .flat_map(|directory| std::fs::read_dir(directory).unwrap())
         .map(|entry| entry.unwrap().path())
         .map(|path| (path.clone(), std::fs::read(path).unwrap()))
         .collect();
@@ -163,8 +163,8 @@ fn targets_are_complete() {
         ["annotation", "run_since", "gtid", "envelope", "marker"]
     );
     for (name, _) in TARGETS {
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("targets/fuzz_targets/{name}.rs"));
-        let text = std::fs::read_to_string(program).unwrap();
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("targets/fuzz_targets/{name}.rs"));
+        let text = std::fs::read_to_string(source).unwrap();
         assert!(text.contains(&format!("bloodraven_fuzz::{name}(")), "{text}");
     }
 }

@@ -106,60 +106,67 @@ impl Fixture {
 /// Without a rule a request passes unchanged, and each kind of rule has its documented effect on the client and on the
 /// server, even after the client has timed out.
 #[tokio::test]
-async fn requests_are_lost_late_and_answered_as_the_rules_say() {
-    let scene = Fixture::start().await;
-    let said = scene.put(WAIT_TIMEOUT).await.unwrap().unwrap();
-    assert_eq!(said, "PUT /groups/orders/status?x=1 Bearer t0ken phase");
+async fn each_rule_has_its_documented_effect() {
+    let fixture = Fixture::start().await;
+    let response = fixture.put(WAIT_TIMEOUT).await.unwrap().unwrap();
+    assert_eq!(response, "PUT /groups/orders/status?x=1 Bearer t0ken phase");
 
     let own = |fault| {
-        scene
+        fixture
             .proxy
             .rule(HttpRule::new(fault).from("writer").method("PUT").body("phase").times(1))
     };
     let mut rule = own(HttpFault::CutRequest);
-    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_err());
+    assert!(fixture.put(WAIT_TIMEOUT).await.unwrap().is_err());
     rule.wait_for_hits(1, WAIT_TIMEOUT).await.unwrap();
     assert!(rule.wait_for_hits(2, Duration::from_millis(10)).await.is_err());
-    assert_eq!(scene.notes.request_count(), 1, "a cut request does not arrive");
+    assert_eq!(fixture.notes.request_count(), 1, "a cut request does not arrive");
 
     let rule = own(HttpFault::CutReply);
-    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_err());
+    assert!(fixture.put(WAIT_TIMEOUT).await.unwrap().is_err());
     assert_eq!(
-        (scene.notes.request_count(), rule.hits()),
+        (fixture.notes.request_count(), rule.hits()),
         (2, 1),
         "only the reply is cut"
     );
 
     let _rule = own(HttpFault::DropRequest);
-    assert!(scene.put(SHORT_TIMEOUT).await.is_none());
-    assert_eq!(scene.notes.request_count(), 2);
+    assert!(fixture.put(SHORT_TIMEOUT).await.is_none());
+    assert_eq!(fixture.notes.request_count(), 2);
 
     let _rule = own(HttpFault::DropReply);
-    assert!(scene.put(SHORT_TIMEOUT).await.is_none());
-    scene.notes.await_requests(3).await;
+    assert!(fixture.put(SHORT_TIMEOUT).await.is_none());
+    fixture.notes.await_requests(3).await;
 
     let _rule = own(HttpFault::LateCommit(SHORT_TIMEOUT));
-    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_err());
-    assert_eq!(scene.notes.request_count(), 3, "it commits after the client has looked");
-    scene.notes.await_requests(4).await;
+    assert!(fixture.put(WAIT_TIMEOUT).await.unwrap().is_err());
+    assert_eq!(
+        fixture.notes.request_count(),
+        3,
+        "the write commits after the client has checked"
+    );
+    fixture.notes.await_requests(4).await;
 
     let _rule = own(HttpFault::Delay(2 * SHORT_TIMEOUT));
-    assert!(scene.put(SHORT_TIMEOUT).await.is_none());
-    assert_eq!(scene.notes.request_count(), 4);
-    scene.notes.await_requests(5).await;
+    assert!(fixture.put(SHORT_TIMEOUT).await.is_none());
+    assert_eq!(fixture.notes.request_count(), 4);
+    fixture.notes.await_requests(5).await;
 
     let _rule = own(HttpFault::LateReply(SHORT_TIMEOUT / 3));
     let started = Instant::now();
-    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_ok());
+    assert!(fixture.put(WAIT_TIMEOUT).await.unwrap().is_ok());
     assert!(started.elapsed() >= SHORT_TIMEOUT / 3);
 
     let _rule = own(HttpFault::Respond(422));
-    let Some(Err(kube::Error::Api(status))) = scene.put(WAIT_TIMEOUT).await else {
-        panic!("a refusal was to be answered")
+    let Some(Err(kube::Error::Api(status))) = fixture.put(WAIT_TIMEOUT).await else {
+        panic!("expected a refusal")
     };
     assert_eq!((status.code, status.reason.as_str()), (422, "Invalid"));
-    assert_eq!(scene.notes.request_count(), 6);
-    assert!(scene.put(WAIT_TIMEOUT).await.unwrap().is_ok(), "every rule is used up");
+    assert_eq!(fixture.notes.request_count(), 6);
+    assert!(
+        fixture.put(WAIT_TIMEOUT).await.unwrap().is_ok(),
+        "every rule is used up"
+    );
 }
 
 /// Starts an echo server.
@@ -180,17 +187,17 @@ async fn echo() -> SocketAddr {
 /// Sends `text` and returns the echo, or `None` if none arrives within `limit`.
 async fn read_echo(stream: &mut TcpStream, text: &str, limit: Duration) -> Option<std::io::Result<String>> {
     let mut answer = vec![0; text.len()];
-    let talk = async {
+    let exchange = async {
         stream.write_all(text.as_bytes()).await?;
         stream.read_exact(&mut answer).await?;
         Ok(String::from_utf8(answer).unwrap())
     };
-    tokio::time::timeout(limit, talk).await.ok()
+    tokio::time::timeout(limit, exchange).await.ok()
 }
 
 /// A black hole in either direction withholds bytes until it is healed, and loses none.
 #[tokio::test]
-async fn what_is_withheld_arrives_later() {
+async fn withheld_bytes_arrive_later() {
     let proxy = TcpFaultProxy::start(echo().await).await.unwrap();
     let mut stream = TcpStream::connect(proxy.address()).await.unwrap();
     assert_eq!(

@@ -64,11 +64,11 @@ fn error_code<T>(result: Result<T, kube::Error>) -> Option<u16> {
 /// with validation rules.
 #[tokio::test]
 async fn kubeconfigs_are_limited_by_their_roles() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("all.yaml"), MANIFESTS).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("all.yaml"), MANIFESTS).unwrap();
     let options = LabOptions::for_test("rbac")
         .with_kube()
-        .with_manifests(folder.path())
+        .with_manifests(directory.path())
         .with_manifests("/nowhere");
     let lab = Lab::up(options).await.unwrap();
     assert_eq!(lab.identities(), ["admin", "reader"]);
@@ -103,12 +103,12 @@ async fn kubeconfigs_are_limited_by_their_roles() {
 /// permissions.
 #[tokio::test]
 async fn the_repositorys_manifests_are_accepted() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../k8s");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../k8s");
     let options = LabOptions::for_test("manifests").with_kube();
     let lab = Lab::up(
         options
-            .with_manifests(folder.join("crds"))
-            .with_manifests(folder.join("rbac")),
+            .with_manifests(directory.join("crds"))
+            .with_manifests(directory.join("rbac")),
     )
     .await
     .unwrap();
@@ -131,10 +131,10 @@ async fn the_repositorys_manifests_are_accepted() {
         let bindings: Api<ClusterRoleBinding> = Api::all(client);
         let binding = serde_json::json!({"metadata": {"name": "grab"},
             "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"}});
-        let grab = bindings
+        let escalation = bindings
             .create(&PostParams::default(), &serde_json::from_value(binding).unwrap())
             .await;
-        assert_eq!(error_code(grab), Some(403), "{identity}");
+        assert_eq!(error_code(escalation), Some(403), "{identity}");
     }
 }
 

@@ -132,7 +132,7 @@ async fn attach_status_and_down_work_from_elsewhere() {
 
 /// The next lab to start cleans up a lab whose owner was killed.
 #[tokio::test]
-async fn an_abandoned_lab_is_swept() {
+async fn an_abandoned_lab_is_cleaned_up() {
     let mut lab = Lab::up(LabOptions::for_test("abandoned").with_nats()).await.unwrap();
     lab.detach().unwrap();
     let dir = lab.dir().to_path_buf();

@@ -14,7 +14,7 @@ fn allow_only(entry: &str) -> AllowedHosts {
 
 /// No credentials are sent to a disallowed host and no replica is pointed at one; each error names the host.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_account_goes_to_a_host_that_is_not_allowed() {
+async fn no_credentials_are_sent_to_a_disallowed_host() {
     let lab = two_servers("logins-hosts").await;
     let elsewhere = MysqlOptions {
         allowed_hosts: allow_only("*.db.example.com"),
@@ -26,10 +26,10 @@ async fn no_account_goes_to_a_host_that_is_not_allowed() {
         database.open(&at).await.map(drop).unwrap_err(),
         database.try_replication_login(&at).await.unwrap_err(),
     ] {
-        let told = refused.to_string();
+        let message = refused.to_string();
         assert!(
-            told.contains("mysql.allowed-hosts") && told.contains("127.0.0.1"),
-            "{told}"
+            message.contains("mysql.allowed-hosts") && message.contains("127.0.0.1"),
+            "{message}"
         );
     }
 

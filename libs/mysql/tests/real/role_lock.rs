@@ -47,7 +47,7 @@ async fn a_stalled_holder_cannot_change_a_role() {
 /// A statement that makes a server writable has no effect if a healed partition delivers it long after its sender timed
 /// out, when another site may be the primary; `spec: PF-PRO-02`.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_opening_that_comes_late_opens_nothing() {
+async fn a_late_unfence_has_no_effect() {
     let lab = one_server("late-opening").await;
     let mut admin = root(&lab, SOURCE).await;
     let direct = address(&lab, SOURCE);
@@ -62,7 +62,11 @@ async fn an_opening_that_comes_late_opens_nothing() {
     session.set_super_read_only().await.unwrap();
     session.observe().await.unwrap();
     session.make_writable().await.unwrap();
-    assert_eq!(read_only_flags(&mut admin).await, (false, false), "in time it opens");
+    assert_eq!(
+        read_only_flags(&mut admin).await,
+        (false, false),
+        "a timely statement makes it writable"
+    );
     session.set_super_read_only().await.unwrap();
     session.observe().await.unwrap();
 

@@ -37,8 +37,8 @@ const VERBS: &[&str] = &[
 const GROUPS: &str = "mysqlfailovergroups";
 const STATUS: &str = "mysqlfailovergroups/status";
 
-/// The permissions of the accounts for people and pipelines, whose manifests are not generated.
-const USER_RIGHTS: &[(&str, &[(&str, &str)])] = &[
+/// The permissions of the accounts for users and pipelines, whose manifests are not generated.
+const USER_PERMISSIONS: &[(&str, &[(&str, &str)])] = &[
     ("claimant", &[(GROUPS, "get"), (STATUS, "patch"), ("leases", "list")]),
     (
         "deployer",
@@ -47,19 +47,19 @@ const USER_RIGHTS: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// Every permission of every account, such as `get pods`. Anything else must be denied.
-fn expected_rights() -> BTreeMap<&'static str, BTreeSet<String>> {
+fn expected_permissions() -> BTreeMap<&'static str, BTreeSet<String>> {
     let mut expected: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for component in Component::all() {
         for permission in component.default_permissions() {
             let verbs = permission.verbs.iter();
-            let rights = verbs.map(|verb| format!("{verb} {}", permission.resource));
-            expected.entry(component.name).or_default().extend(rights);
+            let permissions = verbs.map(|verb| format!("{verb} {}", permission.resource));
+            expected.entry(component.name).or_default().extend(permissions);
         }
     }
-    for (account, rules) in USER_RIGHTS {
+    for (account, rules) in USER_PERMISSIONS {
         for (resource, verbs) in *rules {
-            let rights = verbs.split(' ').map(|verb| format!("{verb} {resource}"));
-            expected.entry(*account).or_default().extend(rights);
+            let permissions = verbs.split(' ').map(|verb| format!("{verb} {resource}"));
+            expected.entry(*account).or_default().extend(permissions);
         }
     }
     expected
@@ -90,7 +90,7 @@ async fn is_allowed(client: &Client, verb: &str, group: &str, resource: &str, su
 #[tokio::test]
 async fn permissions_are_exactly_those_listed() {
     let cluster = Cluster::up("rights").await;
-    for (binary, listed) in expected_rights() {
+    for (binary, listed) in expected_permissions() {
         let client = cluster.client(&format!("bloodraven-{binary}")).await;
         let mut found = BTreeSet::new();
         for &(group, resource, subresource) in SUBJECTS {
