@@ -58,7 +58,7 @@ mod tests {
     /// A read-only refusal is a refusal; a lost connection or an error during COMMIT leaves the outcome unknown
     /// (spec: SB-01).
     #[test]
-    fn an_open_outcome_is_never_called_refused() {
+    fn an_unknown_outcome_is_never_classified_as_refused() {
         assert_eq!(classify_error(&server(1290)), UnconfirmedKind::Refused);
         assert_eq!(error_code(&server(1290)), "1290");
         for open in AMBIGUOUS_ERROR_CODES {

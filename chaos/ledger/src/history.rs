@@ -249,7 +249,7 @@ mod tests {
 
     /// In a history of several runs each client has its own number, and therefore its own row in the table. spec: SB-03
     #[test]
-    fn writers_of_joined_records_keep_apart() {
+    fn merged_records_keep_writers_distinct() {
         let history = record(&["z"]).merge(record(&["b", "a"]));
         let writers: Vec<u32> = history.acknowledged.iter().map(|write| write.writer.0).collect();
         assert_eq!(writers, [0, 1, 2, 3, 4, 5]);

@@ -12,7 +12,7 @@
 //! therefore has exactly one of three outcomes.
 //! * *acknowledged*: the server returned OK. The timestamp is taken on arrival, not when the record is stored.
 //! * *refused*: the server returned an error that means the row was not committed, such as 1290.
-//! * *unknown*: the connection was lost, or the statement timed out, between send and answer; or the answer is an error
+//! * *unknown*: the connection was lost, or the statement timed out, before the response arrived; or the response is an error
 //!   that leaves the commit undecided. An unknown write was not acknowledged, so its absence is not data loss.
 //!
 //! # Data loss
@@ -53,8 +53,8 @@ mod classify;
 mod clock;
 mod display;
 mod error;
+mod evaluation;
 mod history;
-mod judge;
 mod load;
 mod options;
 pub mod outage;
@@ -67,11 +67,11 @@ mod writer;
 
 pub use clock::MonotonicTime;
 pub use error::LedgerError;
+pub use evaluation::evaluate;
 pub use history::{
     AcknowledgedWrite, Activity, ConnectFailure, History, ServerUuid, SessionNumber, UnconfirmedKind, UnconfirmedWrite,
     WriteKey, WriterNumber,
 };
-pub use judge::evaluate;
 pub use load::load;
 pub use options::{Endpoint, Options, TableName};
 pub use report::{

@@ -9,12 +9,12 @@
 //! can. A writer attempts one write per tick and drops its connection at the first unacknowledged write. A server that
 //! stops accepting writes, even for one tick, thus loses every writer's session, and later writes use a new one. Hence:
 //!
-//! 1. A session **serves** from its first ack until it sends its last acknowledged write. Throughout, its server took
-//!    writes.
-//! 2. Two sessions on different servers **overlap** in the time both serve; also when the whole life of one, from its
+//! 1. A session **serves** from its first ack until it sends its last acknowledged write. Throughout, its server
+//!    accepted writes.
+//! 2. Two sessions on different servers **overlap** while both serve. They also overlap if the lifetime of one, from its
 //!    first send to its last ack, lies within the time the other serves (a session may be a single write).
-//! 3. Unless the whole life of one lies within *one write in flight* of the other: while a write is in flight its server
-//!    may have handed over and taken back, so this proves nothing.
+//! 3. The exception is a lifetime that lies within *one write in flight* of the other session. A failover and a failback
+//!    may have happened during that write, so this proves nothing.
 //!
 //! If two sessions serve at the same instant, each has committed both before and after that instant. In any order of
 //! those four commits, one session commits on both sides of a commit on the other server. Clean handovers never produce
@@ -71,12 +71,12 @@ impl<'a> Session<'a> {
         self.last_acked = self.last_acked.max(write.acked);
     }
 
-    /// True when the whole life of `other` lies within the time this session serves.
+    /// True when the lifetime of `other` lies within the time this session serves.
     fn encloses(&self, other: &Self) -> bool {
         self.first_acked < other.first_sent && other.last_acked < self.last_sent
     }
 
-    /// True when the whole life of `other` lies within one write in flight of this session.
+    /// True when the lifetime of `other` lies within one write in flight of this session.
     fn was_waiting_throughout(&self, other: &Self) -> bool {
         let later = self.writes.partition_point(|(sent, _)| *sent <= other.first_sent);
         let in_flight = later.checked_sub(1).and_then(|index| self.writes.get(index));

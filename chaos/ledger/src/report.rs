@@ -211,7 +211,7 @@ impl SurvivorReport {
 /// the reference. Call this after the writers have stopped. All stores must record writes to the same table.
 ///
 /// # Errors
-/// [`LedgerError`] when a store or a survivor cannot be read, or there is nothing to judge.
+/// [`LedgerError`] when a store or a survivor cannot be read, or there is nothing to evaluate.
 pub async fn report(stores: &[impl AsRef<Path>], survivors: &[Survivor]) -> Result<Report, LedgerError> {
     report_within(stores, survivors, DEFAULT_TIMEOUT).await
 }

@@ -141,7 +141,7 @@ impl LedgerRun {
             panicked |= writer.await.is_err();
         }
         // If the store failed, its thread has exited, and `join` returns the cause.
-        let told = records.send(Record::Stopped {
+        let sent = records.send(Record::Stopped {
             at: shared.timeline.stamp(),
         });
         drop(records);
@@ -149,7 +149,7 @@ impl LedgerRun {
         joined.map_err(|_| LedgerError::Panicked {
             task: "the recording thread",
         })??;
-        if panicked || told.is_err() {
+        if panicked || sent.is_err() {
             return Err(LedgerError::Panicked { task: "a writer" });
         }
         let counts = Counts {

@@ -397,9 +397,9 @@ mod tests {
     /// Records are read back unchanged, timed by the run's monotonic clock. A second run appends to the same file with
     /// separate sessions (spec: SB-01).
     #[test]
-    fn a_store_gives_back_what_was_recorded() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("ledger.sqlite");
+    fn a_store_returns_its_records() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ledger.sqlite");
         for run in ["a", "b"] {
             let (recorder, records) = Recorder::start(&path, header(run)).unwrap();
             records.send(session(0, "iad")).unwrap();
@@ -462,9 +462,9 @@ mod tests {
     /// Records reach the file during the run without a stop or flush, so killing the ledger loses nothing that was
     /// recorded (spec: SB-01).
     #[test]
-    fn a_record_is_committed_without_being_asked_for() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("ledger.sqlite");
+    fn records_are_committed_automatically() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ledger.sqlite");
         let (recorder, records) = Recorder::start(&path, header("a")).unwrap();
         records.send(session(0, "iad")).unwrap();
         records
@@ -483,8 +483,8 @@ mod tests {
     /// A store from the first release is read completely and accepts another run. spec: X-VER-01
     #[test]
     fn a_store_of_the_first_release_is_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("ledger.sqlite");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ledger.sqlite");
         let released = Connection::open(&path).unwrap();
         released
             .execute_batch(include_str!("../tests/golden/released.sql"))
@@ -510,8 +510,8 @@ mod tests {
     /// A file of another format is refused, not misread.
     #[test]
     fn another_format_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("ledger.sqlite");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ledger.sqlite");
         Connection::open(&path)
             .unwrap()
             .pragma_update(None, "user_version", FORMAT_VERSION + 1)

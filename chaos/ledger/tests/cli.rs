@@ -19,15 +19,15 @@ fn status(arguments: &[&str]) -> i32 {
     ledger(arguments).status.code().unwrap()
 }
 
-fn path_in(folder: &Path, name: &str) -> String {
-    folder.join(name).to_str().unwrap().to_owned()
+fn path_in(dir: &Path, name: &str) -> String {
+    dir.join(name).to_str().unwrap().to_owned()
 }
 
 /// Every usage error exits with 64, and help does not.
 #[test]
 fn wrong_usage_exits_64() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = path_in(folder.path(), "ledger.sqlite");
+    let dir = tempfile::tempdir().unwrap();
+    let store = path_in(dir.path(), "ledger.sqlite");
     let write = [
         "write",
         "--endpoint",
@@ -63,8 +63,8 @@ fn wrong_usage_exits_64() {
 /// produced is neither clean nor unclean.
 #[test]
 fn a_run_without_a_server_is_not_clean() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = path_in(folder.path(), "ledger.sqlite");
+    let dir = tempfile::tempdir().unwrap();
+    let store = path_in(dir.path(), "ledger.sqlite");
     // Port 1 is closed on any machine that runs these tests.
     let run = [
         "--endpoint",

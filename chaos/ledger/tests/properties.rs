@@ -55,12 +55,12 @@ fn injected() -> impl Strategy<Value = Injected> {
 /// Simulates consecutive terms, each with its own sessions. Returns the history and its longest outage.
 fn simulate_terms(terms: &[Term]) -> (HistoryBuilder, i64) {
     let total: i64 = terms.iter().map(|term| term.length + term.outage).sum();
-    let mut story = HistoryBuilder::with_duration(total);
+    let mut builder = HistoryBuilder::with_duration(total);
     let (mut now, mut session) = (0, 0);
     for term in terms {
         for offset in 0..term.sessions {
             let phase = i64::try_from(offset * 10 / term.sessions).unwrap();
-            story.add_intact_series(
+            builder.add_intact_series(
                 if term.pdx { "pdx" } else { "iad" },
                 session,
                 now + phase,
@@ -70,7 +70,7 @@ fn simulate_terms(terms: &[Term]) -> (HistoryBuilder, i64) {
         }
         now += term.length + term.outage;
     }
-    let mut acks: Vec<i64> = story
+    let mut acks: Vec<i64> = builder
         .history
         .acknowledged
         .iter()
@@ -79,15 +79,15 @@ fn simulate_terms(terms: &[Term]) -> (HistoryBuilder, i64) {
     acks.push(at(total).as_nanoseconds() / 1_000_000);
     acks.sort_unstable();
     let longest = acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
-    (story, longest)
+    (builder, longest)
 }
 
 proptest! {
     /// Any sequence of handovers is clean, and its longest gap is the outage (spec: SB-03, X-PERF-01).
     #[test]
     fn hand_overs_are_clean(terms in terms()) {
-        let (story, longest) = simulate_terms(&terms);
-        let report = story.evaluate();
+        let (builder, longest) = simulate_terms(&terms);
+        let report = builder.evaluate();
         prop_assert!(report.is_clean(), "{}", report);
         prop_assert_eq!(report.overlap_ms, 0.0);
         prop_assert_eq!(report.write_outage_ms, longest as f64);
@@ -97,26 +97,26 @@ proptest! {
     /// counted (spec: SB-01, SB-03).
     #[test]
     fn injected_damage_is_counted(terms in terms(), faults in prop::collection::vec(injected(), 1..400)) {
-        let (mut story, _) = simulate_terms(&terms);
+        let (mut builder, _) = simulate_terms(&terms);
         let (mut gone, mut stolen, mut present, mut absent) = (0, 0, 0, 0);
-        let writes: Vec<_> = story.history.acknowledged.clone();
+        let writes: Vec<_> = builder.history.acknowledged.clone();
         for (write, fault) in writes.iter().zip(faults) {
-            let row = story.rows.iter().position(|row| row.id == write.id).unwrap();
+            let row = builder.rows.iter().position(|row| row.id == write.id).unwrap();
             match fault {
                 Injected::Nothing => {}
                 Injected::Gone => {
-                    story.rows.remove(row);
+                    builder.rows.remove(row);
                     gone += 1;
                 }
                 Injected::Stolen => {
-                    story.rows[row].key = format!("thief-of-{}", write.id);
+                    builder.rows[row].key = format!("thief-of-{}", write.id);
                     stolen += 1;
                 }
                 Injected::UnknownPresent | Injected::UnknownAbsent => {
                     let kind = bloodraven_ledger::UnconfirmedKind::Unknown;
-                    let key = story.add_unconfirmed(kind, "iad", "connection-lost", 0, 1);
+                    let key = builder.add_unconfirmed(kind, "iad", "connection-lost", 0, 1);
                     if fault == Injected::UnknownPresent {
-                        story.add_surviving_row(1_000_000 + write.id, key.as_str());
+                        builder.add_surviving_row(1_000_000 + write.id, key.as_str());
                         present += 1;
                     } else {
                         absent += 1;
@@ -124,7 +124,7 @@ proptest! {
                 }
             }
         }
-        let report = story.evaluate();
+        let report = builder.evaluate();
         prop_assert_eq!((report.gone, report.stolen), (gone, stolen));
         prop_assert_eq!(report.intact, report.acknowledged - gone - stolen);
         prop_assert_eq!((report.unknown.present, report.unknown.absent), (present, absent));
@@ -144,11 +144,11 @@ proptest! {
         }
         prop_assume!(terms.len() > 1);
         let chosen = which.index(terms.len() - 1);
-        let (mut story, _) = simulate_terms(&terms);
+        let (mut builder, _) = simulate_terms(&terms);
         let start: i64 = terms[..chosen].iter().map(|term| term.length + term.outage).sum();
         let next = start + terms[chosen].length + terms[chosen].outage;
-        story.add_intact_series(if terms[chosen].pdx { "pdx" } else { "iad" }, 900, start + 7, next + extra);
-        let report = story.evaluate();
+        builder.add_intact_series(if terms[chosen].pdx { "pdx" } else { "iad" }, 900, start + 7, next + extra);
+        let report = builder.evaluate();
         prop_assert!(!report.is_clean());
         prop_assert_eq!(report.overlaps.len(), 1);
         prop_assert!(report.overlap_ms <= extra as f64, "{} ms of {extra}", report.overlap_ms);

@@ -22,7 +22,7 @@ mod on_real_servers {
 
     struct Fixture {
         lab: Lab,
-        folder: TempDir,
+        dir: TempDir,
     }
 
     impl Fixture {
@@ -48,12 +48,12 @@ mod on_real_servers {
             app.disconnect().await.unwrap();
             Self {
                 lab,
-                folder: tempfile::tempdir().unwrap(),
+                dir: tempfile::tempdir().unwrap(),
             }
         }
 
         fn store(&self) -> PathBuf {
-            self.folder.path().join("ledger.sqlite")
+            self.dir.path().join("ledger.sqlite")
         }
 
         fn endpoint(&self, site: &str) -> String {
@@ -132,10 +132,10 @@ mod on_real_servers {
         }
     }
 
-    /// Polls `look` until its result satisfies `wanted`.
-    async fn wait_until<T: Debug>(what: &str, look: impl Fn() -> T, wanted: impl Fn(&T) -> bool) {
+    /// Polls `poll` until its result satisfies `wanted`.
+    async fn wait_until<T: Debug>(what: &str, poll: impl Fn() -> T, wanted: impl Fn(&T) -> bool) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        while let Some(found) = Some(look()).filter(|found| !wanted(found)) {
+        while let Some(found) = Some(poll()).filter(|found| !wanted(found)) {
             assert!(Instant::now() < deadline, "waited for {what}, found {found:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -170,8 +170,8 @@ mod on_real_servers {
     /// (spec: SB-01, SB-03).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_killed_primary_keeps_what_it_acknowledged() {
-        let scene = Fixture::up("ledger-crash", &["iad"]).await;
-        let mut root = scene.lab.mysql("iad").await.unwrap();
+        let fixture = Fixture::up("ledger-crash", &["iad"]).await;
+        let mut root = fixture.lab.mysql("iad").await.unwrap();
         let flushed: Option<(u64, u64)> = root
             .query_first("SELECT @@GLOBAL.sync_binlog, @@GLOBAL.innodb_flush_log_at_trx_commit")
             .await
@@ -179,21 +179,21 @@ mod on_real_servers {
         assert_eq!(flushed, Some((1, 1)));
         drop(root);
 
-        let running = scene.write(&["iad"]);
+        let running = fixture.write(&["iad"]);
         wait_for_more_writes(&running, 200).await;
         let before = running.now();
         let killed = Instant::now();
-        scene.lab.kill(&ProcessName::mysql("iad")).await.unwrap();
-        scene.lab.start(&ProcessName::mysql("iad")).await.unwrap();
+        fixture.lab.kill(&ProcessName::mysql("iad")).await.unwrap();
+        fixture.lab.start(&ProcessName::mysql("iad")).await.unwrap();
         let refused = running.counts().refused + 4;
         wait_until("4 refusals", || running.counts(), |now| now.refused >= refused).await;
-        scene.execute("iad", &["SET GLOBAL read_only = OFF"]).await;
+        fixture.execute("iad", &["SET GLOBAL read_only = OFF"]).await;
         wait_for_more_writes(&running, 200).await;
         let away = killed.elapsed();
         let after = running.now();
         let counts = running.stop().await.unwrap();
 
-        let report = scene.report(&["iad"]).await;
+        let report = fixture.report(&["iad"]).await;
         assert!(report.is_clean(), "{:?}", report.reasons);
         assert_eq!(
             (report.acknowledged, report.gone, report.stolen),
@@ -209,7 +209,7 @@ mod on_real_servers {
         assert_eq!(report.per_server.len(), 1);
         assert_eq!(
             report.per_server[0].server.as_str(),
-            scene.lab.site("iad").unwrap().server_uuid
+            fixture.lab.site("iad").unwrap().server_uuid
         );
     }
 
@@ -217,21 +217,22 @@ mod on_real_servers {
     /// resumes, which is not data loss. A restarted client continues on a new connection (spec: SB-01).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_frozen_primary_leaves_writes_of_unknown_outcome() {
-        let scene = Fixture::up("ledger-freeze", &["iad"]).await;
-        let running = scene.write(&["iad"]);
-        let have = async |wanted| wait_until("sessions", || sessions(&scene.store()), |now| *now == Some(wanted)).await;
+        let fixture = Fixture::up("ledger-freeze", &["iad"]).await;
+        let running = fixture.write(&["iad"]);
+        let have =
+            async |wanted| wait_until("sessions", || sessions(&fixture.store()), |now| *now == Some(wanted)).await;
         have([1; 4]).await;
-        scene.lab.pause(&ProcessName::mysql("iad")).await.unwrap();
+        fixture.lab.pause(&ProcessName::mysql("iad")).await.unwrap();
         wait_until("4 unknown outcomes", || running.counts(), |now| now.unknown >= 4).await;
-        scene.lab.resume(&ProcessName::mysql("iad")).await.unwrap();
+        fixture.lab.resume(&ProcessName::mysql("iad")).await.unwrap();
         have([2; 4]).await;
         assert!(running.restart_writer(WriterNumber(2)) && !running.restart_writer(WriterNumber(4)));
         have([2, 2, 3, 2]).await;
         wait_for_more_writes(&running, 100).await;
         running.stop().await.unwrap();
 
-        assert_eq!(sessions(&scene.store()), Some([2, 2, 3, 2]));
-        let report = scene.report(&["iad"]).await;
+        assert_eq!(sessions(&fixture.store()), Some([2, 2, 3, 2]));
+        let report = fixture.report(&["iad"]).await;
         assert!(report.is_clean(), "{:?}", report.reasons);
         assert_eq!(errors(&report, "statement-timeout"), 4);
         assert_eq!(report.unknown.present + report.unknown.absent, 4);
@@ -245,22 +246,22 @@ mod on_real_servers {
     /// A planned failover and failback are clean on both survivors, and each has its own outage
     /// (spec: SB-03, X-PERF-01).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn moves_there_and_back_are_clean() {
-        let scene = Fixture::up("ledger-move", &["iad", "pdx"]).await;
-        let running = scene.write(&["iad", "pdx"]);
+    async fn failovers_and_failbacks_are_clean() {
+        let fixture = Fixture::up("ledger-move", &["iad", "pdx"]).await;
+        let running = fixture.write(&["iad", "pdx"]);
         wait_for_more_writes(&running, 200).await;
         let mut windows = Vec::new();
         for (from, to) in [("iad", "pdx"), ("pdx", "iad")] {
             let start = running.now();
-            scene.move_primary(from, to).await;
+            fixture.move_primary(from, to).await;
             wait_for_more_writes(&running, 200).await;
             windows.push((start, running.now()));
         }
         running.stop().await.unwrap();
 
-        let report = scene.report(&["iad", "pdx"]).await;
+        let report = fixture.report(&["iad", "pdx"]).await;
         assert!(report.is_clean(), "{:?}", report.reasons);
-        let (iad, pdx) = (uuid(&scene, "iad"), uuid(&scene, "pdx"));
+        let (iad, pdx) = (uuid(&fixture, "iad"), uuid(&fixture, "pdx"));
         let served: Vec<&str> = report.periods.iter().map(|period| period.server.as_str()).collect();
         assert_eq!(served, [iad.as_str(), pdx.as_str(), iad.as_str()]);
         for (index, (start, end)) in windows.into_iter().enumerate() {
@@ -273,11 +274,11 @@ mod on_real_servers {
     /// old primary's writes are GONE or STOLEN on the survivor (spec: SB-03).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_real_split_brain_is_found() {
-        let scene = Fixture::up("ledger-split", &["iad", "pdx"]).await;
-        let held = scene.write(&["iad"]);
+        let fixture = Fixture::up("ledger-split", &["iad", "pdx"]).await;
+        let held = fixture.write(&["iad"]);
         wait_for_more_writes(&held, 200).await;
-        scene.promote("pdx", "iad").await;
-        let fresh = scene.write(&["pdx"]);
+        fixture.promote("pdx", "iad").await;
+        let fresh = fixture.write(&["pdx"]);
         wait_for_more_writes(&fresh, 100).await;
         wait_for_more_writes(&held, 300).await;
         // The old primary has to pass the survivor's highest id, or none of its writes is gone.
@@ -285,7 +286,7 @@ mod on_real_servers {
         wait_for_more_writes(&held, taken + 300).await;
         held.stop().await.unwrap();
 
-        let report = scene.report(&["pdx"]).await;
+        let report = fixture.report(&["pdx"]).await;
         assert!(!report.is_clean());
         assert!(report.overlap_ms > 0.0);
         assert!(
@@ -298,15 +299,15 @@ mod on_real_servers {
         let pdx = report
             .per_server
             .iter()
-            .find(|server| server.server.as_str() == uuid(&scene, "pdx"))
+            .find(|server| server.server.as_str() == uuid(&fixture, "pdx"))
             .unwrap();
         assert_eq!((pdx.gone, pdx.stolen), (0, 0), "the survivor kept its own promises");
         // Read the servers separately. Read together, the ledger would wait for the second to catch up, which never
         // happens.
-        let (history, table) = load(&scene.store()).unwrap();
+        let (history, table) = load(&fixture.store()).unwrap();
         let mut tables = Vec::new();
         for site in ["pdx", "iad"] {
-            tables.extend(read(&scene.survivors(&[site]), &table).await.unwrap());
+            tables.extend(read(&fixture.survivors(&[site]), &table).await.unwrap());
         }
         assert!(!evaluate(history, &tables).unwrap().survivors[1].matches_first());
     }
@@ -315,11 +316,17 @@ mod on_real_servers {
     /// from the survivor, `report` exits with 1 and the file shows the loss (spec: SB-01, SB-06).
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_killed_ledger_has_recorded_its_acknowledged_writes() {
-        let scene = Fixture::up("ledger-kill", &["iad"]).await;
-        let store = scene.store();
-        let json = scene.folder.path().join("report.json");
-        let mut child = command(&scene)
-            .args(["write", "--endpoint", &scene.endpoint("iad"), "--user", &user(&scene)])
+        let fixture = Fixture::up("ledger-kill", &["iad"]).await;
+        let store = fixture.store();
+        let json = fixture.dir.path().join("report.json");
+        let mut child = command(&fixture)
+            .args([
+                "write",
+                "--endpoint",
+                &fixture.endpoint("iad"),
+                "--user",
+                &user(&fixture),
+            ])
             .args([
                 "--password-env",
                 "LEDGER_PASSWORD",
@@ -341,9 +348,9 @@ mod on_real_servers {
         child.wait().unwrap();
 
         let judge = || {
-            let survivor = format!("iad={}", scene.endpoint("iad"));
-            let mut judge = command(&scene);
-            judge.args(["report", "--survivor", &survivor, "--user", &user(&scene)]);
+            let survivor = format!("iad={}", fixture.endpoint("iad"));
+            let mut judge = command(&fixture);
+            judge.args(["report", "--survivor", &survivor, "--user", &user(&fixture)]);
             judge
                 .args(["--password-env", "LEDGER_PASSWORD", "--store"])
                 .arg(&store)
@@ -365,7 +372,7 @@ mod on_real_servers {
         );
         // Four writers × 5 ms make 40 writes in the 50 ms that a record may take.
         assert!(report["unrecorded"].as_u64().unwrap() <= 40, "{}", report["unrecorded"]);
-        scene
+        fixture
             .execute("iad", &["DELETE FROM app.ledger ORDER BY id LIMIT 1"])
             .await;
         let (status, report) = judge();
@@ -379,16 +386,16 @@ mod on_real_servers {
     /// semi-sync ACK.
     #[tokio::test(flavor = "multi_thread")]
     async fn commands_time_out_behind_a_hanging_commit() {
-        let scene = Fixture::up("ledger-timeout", &["iad"]).await;
-        let running = scene.write(&["iad"]);
+        let fixture = Fixture::up("ledger-timeout", &["iad"]).await;
+        let running = fixture.write(&["iad"]);
         wait_until("a write", || running.acknowledged(), |count| *count > 0).await;
         running.stop().await.unwrap();
         let semi_sync = "SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = ON";
-        scene.execute("iad", &[semi_sync]).await;
+        fixture.execute("iad", &[semi_sync]).await;
         // No replica exists, so this statement keeps its exclusive lock on the table.
-        let mut blocker = scene.lab.mysql("iad").await.unwrap();
+        let mut blocker = fixture.lab.mysql("iad").await.unwrap();
         tokio::spawn(async move { blocker.query_drop("ALTER TABLE app.ledger COMMENT 'blocked'").await });
-        let mut root = scene.lab.mysql("iad").await.unwrap();
+        let mut root = fixture.lab.mysql("iad").await.unwrap();
         let waiting = "SELECT id FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'";
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while root.query_first::<u64, _>(waiting).await.unwrap().is_none() {
@@ -396,7 +403,7 @@ mod on_real_servers {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
 
-        let endpoint = scene.endpoint("iad");
+        let endpoint = fixture.endpoint("iad");
         let survivor = format!("iad={endpoint}");
         for (arguments, step) in [
             (&["report", "--survivor", &survivor][..], "reading the ledger's table"),
@@ -405,13 +412,13 @@ mod on_real_servers {
                 "creating the ledger's table",
             ),
         ] {
-            let mut command = tokio::process::Command::from(command(&scene));
+            let mut command = tokio::process::Command::from(command(&fixture));
             command
                 .args(arguments)
-                .args(["--timeout", "3s", "--user", &user(&scene)]);
+                .args(["--timeout", "3s", "--user", &user(&fixture)]);
             command
                 .args(["--password-env", "LEDGER_PASSWORD", "--store"])
-                .arg(scene.store());
+                .arg(fixture.store());
             let output = tokio::time::timeout(WAIT_TIMEOUT, command.kill_on_drop(true).output()).await;
             let output = output.expect("the command hangs").unwrap();
             let errors = String::from_utf8_lossy(&output.stderr);
@@ -427,17 +434,17 @@ mod on_real_servers {
         bloodraven_ledger::load(store).map_or(0, |(history, _)| history.acknowledged.len())
     }
 
-    fn command(scene: &Fixture) -> Command {
+    fn command(fixture: &Fixture) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_bloodraven-ledger"));
-        command.env("LEDGER_PASSWORD", scene.password());
+        command.env("LEDGER_PASSWORD", fixture.password());
         command
     }
 
-    fn user(scene: &Fixture) -> String {
-        scene.lab.mysql_account(MysqlAccount::App).user.clone()
+    fn user(fixture: &Fixture) -> String {
+        fixture.lab.mysql_account(MysqlAccount::App).user.clone()
     }
 
-    fn uuid(scene: &Fixture, site: &str) -> String {
-        scene.lab.site(site).unwrap().server_uuid.clone()
+    fn uuid(fixture: &Fixture, site: &str) -> String {
+        fixture.lab.site(site).unwrap().server_uuid.clone()
     }
 }

@@ -1,7 +1,7 @@
 //! Rotates the CA and all certificates of the sidecar connections while they are in use, as an administrator would.
 //!
 //! ```text
-//! trust both authorities ─► use certificates of the new one ─► trust the new one alone
+//! trust both CAs ─► use certificates from the new CA ─► trust only the new CA
 //! ```
 
 use std::fs;
@@ -14,7 +14,7 @@ use anyhow::{Context, bail};
 use bloodraven_stack::certificates;
 use bloodraven_types::names::CONTROLLER_CERTIFICATE;
 
-use crate::playground::{ComposeGroup, SITES};
+use crate::environment::{ComposeGroup, SITES};
 
 /// The timeout for a component to reload its certificate files.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ pub(crate) struct NotReloaded(String);
 struct Holder {
     service: String,
     /// The directory of the certificate files.
-    folder: PathBuf,
+    dir: PathBuf,
     /// The file stem of the component's certificate and key.
     file: &'static str,
     /// The name in the certificate.
@@ -45,14 +45,14 @@ struct Holder {
 pub(crate) async fn replace(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     let mut holders = vec![Holder {
         service: "topology-manager".to_owned(),
-        folder: group.project.volume("controllers")?,
+        dir: group.project.volume("controllers")?,
         file: "controller",
         name: CONTROLLER_CERTIFICATE.to_owned(),
     }];
     for site in SITES {
         holders.push(Holder {
             service: format!("sidecar-{site}"),
-            folder: group.project.volume(&format!("sidecar-{site}"))?,
+            dir: group.project.volume(&format!("sidecar-{site}"))?,
             file: "sidecar",
             name: group.sidecar_name(site),
         });
@@ -66,17 +66,17 @@ pub(crate) async fn replace(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
 
 async fn replace_all(group: &ComposeGroup<'_>, holders: &[Holder], own: &Path) -> anyhow::Result<()> {
     let read = |path: &Path| fs::read_to_string(path).with_context(|| format!("reading {}", path.display()));
-    let authority = read(&own.join(CA_FILE))?;
+    let new_ca = read(&own.join(CA_FILE))?;
     let trust_both = |holder: &Holder| {
-        let before = read(&holder.folder.join(CA_FILE))?;
-        holder.write(CA_FILE, &format!("{before}{authority}"))
+        let before = read(&holder.dir.join(CA_FILE))?;
+        holder.write(CA_FILE, &format!("{before}{new_ca}"))
     };
     let use_new = |holder: &Holder| {
         let made = certificates::issue(own, &holder.name, certificates::FULL_LIFETIME)?;
         holder.write(&format!("{}.key", holder.file), &read(&made.key)?)?;
         holder.write(&format!("{}.crt", holder.file), &read(&made.certificate)?)
     };
-    let trust_new = |holder: &Holder| holder.write(CA_FILE, &authority);
+    let trust_new = |holder: &Holder| holder.write(CA_FILE, &new_ca);
     update_and_reload(group, holders, trust_both).await?;
     update_and_reload(group, holders, use_new).await?;
     update_and_reload(group, holders, trust_new).await
@@ -100,7 +100,7 @@ async fn update_and_reload(
 impl Holder {
     /// Replaces a file atomically.
     fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
-        let (path, draft) = (self.folder.join(name), self.folder.join(format!(".{name}")));
+        let (path, draft) = (self.dir.join(name), self.dir.join(format!(".{name}")));
         let written = fs::write(&draft, text)
             .and_then(|()| fs::set_permissions(&draft, fs::Permissions::from_mode(0o444)))
             .and_then(|()| fs::rename(&draft, &path));

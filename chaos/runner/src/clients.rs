@@ -10,12 +10,12 @@ use bloodraven_ledger::{
 };
 use mysql_async::prelude::Queryable as _;
 
-use crate::playground::{APPLICATION, ComposeGroup, SITES};
+use crate::environment::{APPLICATION, ComposeGroup, SITES};
 
 /// Sites that can be primary.
 pub(crate) const CANDIDATES: [&str; 2] = ["iad", "pdx"];
 /// The number of clients that connect through the primary's Service.
-const BY_SERVICE: usize = 3;
+const SERVICE_CLIENTS: usize = 3;
 /// The clients' database, which is the ledger's default.
 pub(crate) const DATABASE: &str = "app";
 pub(crate) const TABLE: &str = "ledger";
@@ -48,8 +48,8 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts the clients, with their ledger stores in `folder`.
-    pub(crate) async fn start(group: &ComposeGroup<'_>, primary: &str, folder: &Path) -> anyhow::Result<Self> {
+    /// Starts the clients, with their ledger stores in `dir`.
+    pub(crate) async fn start(group: &ComposeGroup<'_>, primary: &str, dir: &Path) -> anyhow::Result<Self> {
         let mut session = group
             .application(primary)
             .await
@@ -67,7 +67,7 @@ impl Clients {
             .query_drop(empty)
             .await
             .context("emptying the clients' table")?;
-        let records = ["service.sqlite", "address.sqlite"].map(|name| folder.join(name));
+        let records = ["service.sqlite", "address.sqlite"].map(|name| dir.join(name));
         let start = |endpoint: String, writers, statement_timeout, record: &Path| {
             let options = Options {
                 writers,
@@ -80,7 +80,7 @@ impl Clients {
         };
         let [service, address] = &records;
         let endpoint = group.project.published_address("orders-primary", "3306")?;
-        let by_service = start(endpoint, BY_SERVICE, SHORT_WRITE_TIMEOUT, service)?;
+        let by_service = start(endpoint, SERVICE_CLIENTS, SHORT_WRITE_TIMEOUT, service)?;
         let waits = SITES.map(|site| (site, SHORT_WRITE_TIMEOUT)).into_iter();
         let by_address = waits
             .chain([(primary, LONG_WRITE_TIMEOUT)])

@@ -19,22 +19,22 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use crate::measured::Measurements;
-use crate::outcome::{Outcome, Verdict};
-use crate::play::was_promoted;
-use crate::playground::{
+use crate::environment::{
     ErrantCounts, checked_output, errant_counts, has_durability, is_ready, reclone_request, tools_image,
 };
+use crate::execution::FIRST;
+use crate::lifecycle::was_promoted;
+use crate::measurements::Measurements;
+use crate::outcome::{Outcome, Verdict};
 use crate::scenario::object::{Fault, Object};
 use crate::scenario::{Activity, Load, Scenario, Shape};
-use crate::scene::FIRST;
 
 /// The group whose pods the scenarios select.
 const GROUP: &str = "orders";
 /// The clients' pod.
 const CLIENTS_POD: &str = "chaos-clients";
 /// The container whose clients connect through the primary's Service.
-const BY_SERVICE: &str = "service";
+const SERVICE_CONTAINER: &str = "service";
 /// The container that compares the acknowledged writes with the sites' data.
 const VERIFIER_CONTAINER: &str = "judge";
 /// The timeout for a pod to start, and for Chaos Mesh to apply an object.
@@ -54,7 +54,7 @@ pub(crate) fn run_all(scenarios: &[Scenario], namespace: &str) -> anyhow::Result
     for scenario in scenarios {
         match container_only_reason(scenario) {
             None => chosen.push(scenario),
-            Some(why) => println!("left out: {:<52} {why}", scenario.name),
+            Some(why) => println!("skipped: {:<52} {why}", scenario.name),
         }
     }
     if chosen.is_empty() {
@@ -109,7 +109,7 @@ impl Cluster<'_> {
     /// Runs a scenario. An error means that the scenario could not start.
     async fn run_scenario(&self, scenario: &Scenario) -> anyhow::Result<Outcome> {
         let before = self.reset_group(scenario.durability).await?;
-        let mut lasts = scenario.bounds.without_writer + COOLDOWN_DURATION;
+        let mut duration = scenario.bounds.without_writer + COOLDOWN_DURATION;
         let mut faults = Vec::new();
         for object in &scenario.objects {
             faults.push((object.start_delay()?, object));
@@ -117,11 +117,11 @@ impl Cluster<'_> {
         faults.sort_by_key(|(after, _)| *after);
         let end = |(after, object): &(Duration, &Object)| *after + object.duration().unwrap_or(INSTANT_FAULT_DURATION);
         let broken = faults.iter().map(end).max().unwrap_or_default();
-        lasts += broken;
-        self.start_clients(&before, broken, lasts + STEP_TIMEOUT).await?;
-        let played = self.inject_and_verify(scenario, &faults, &before, lasts).await;
+        duration += broken;
+        self.start_clients(&before, broken, duration + STEP_TIMEOUT).await?;
+        let run_result = self.inject_and_verify(scenario, &faults, &before, duration).await;
         // A group that cannot be evaluated after the faults counts as a failure.
-        Ok(played
+        Ok(run_result
             .unwrap_or_else(|error| Outcome::failed(scenario, format!("the group cannot be evaluated: {error:#}"))))
     }
 
@@ -170,19 +170,21 @@ impl Cluster<'_> {
         scenario: &Scenario,
         faults: &[(Duration, &Object)],
         before: &Group,
-        lasts: Duration,
+        duration: Duration,
     ) -> anyhow::Result<Outcome> {
-        let played = self.inject_all(faults).await;
+        let run_result = self.inject_all(faults).await;
         // Remove every fault and the clients' pod, whatever the result.
         let mut deleted = Ok(());
         for (_, object) in faults {
             deleted = deleted.and(self.delete(object).await);
         }
         let healed = Instant::now();
-        let mut parted = ErrantCounts::new();
-        let whole = self.wait_for_recovery(scenario.bounds.whole_again, &mut parted).await;
+        let mut errant_counts = ErrantCounts::new();
+        let recovered = self
+            .wait_for_recovery(scenario.bounds.whole_again, &mut errant_counts)
+            .await;
         let whole_again = healed.elapsed();
-        let measured = self.verify_writes(before, lasts + STEP_TIMEOUT).await;
+        let measured = self.verify_writes(before, duration + STEP_TIMEOUT).await;
         let after = self.group.read().await?;
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         pods.delete(CLIENTS_POD, &DeleteParams::default().grace_period(0))
@@ -190,13 +192,13 @@ impl Cluster<'_> {
             .context("deleting the clients' pod")?;
         deleted?;
         let may_lose = before.spec.durability == Durability::Async && was_promoted(before, &after);
-        let mut verdict = Verdict::new(&scenario.bounds, may_lose.then_some(&parted), &measured?);
+        let mut verdict = Verdict::new(&scenario.bounds, may_lose.then_some(&errant_counts), &measured?);
         verdict.check_promotion(&scenario.bounds, was_promoted(before, &after));
-        match whole {
+        match recovered {
             Ok(()) => verdict.whole_again_s = Some(whole_again.as_secs_f64()),
-            Err(error) => verdict.broken_promises.push(format!("{error:#}")),
+            Err(error) => verdict.violated_invariants.push(format!("{error:#}")),
         }
-        Ok(Outcome::from_measurements(scenario, verdict, played.err()))
+        Ok(Outcome::from_measurements(scenario, verdict, run_result.err()))
     }
 
     /// Waits until the group is ready, and requests a reclone of any site that has errant transactions.
@@ -204,17 +206,17 @@ impl Cluster<'_> {
         let began = Instant::now();
         loop {
             let left = limit.saturating_sub(began.elapsed());
-            let alone = |group: &Group| {
+            let find_diverged = |group: &Group| {
                 errant_counts(group)
                     .into_iter()
                     .find(|(site, _)| !copied.contains_key(site))
             };
-            let found = |group: &Group| is_ready(group) || alone(group).is_some();
+            let found = |group: &Group| is_ready(group) || find_diverged(group).is_some();
             let group = self
                 .group
                 .wait_until("the group being ready again", left, found)
                 .await?;
-            let Some((site, count)) = alone(&group) else {
+            let Some((site, count)) = find_diverged(&group) else {
                 return Ok(());
             };
             if let Some(request) = reclone_request(&group, &site) {
@@ -302,10 +304,10 @@ impl Cluster<'_> {
         Ok(Api::namespaced_with(self.client.clone(), self.namespace, &resource))
     }
 
-    /// Starts clients that write for `lasts`, and a container that evaluates their records afterwards. Some clients use
+    /// Starts clients that write for `duration`, and a container that evaluates their records afterwards. Some clients use
     /// the primary's Service, and one of those restarts during the fault. Each site also has a client that connects
     /// only to that site.
-    async fn start_clients(&self, group: &Group, broken: Duration, lasts: Duration) -> anyhow::Result<()> {
+    async fn start_clients(&self, group: &Group, broken: Duration, duration: Duration) -> anyhow::Result<()> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         let password = json!({ "secretKeyRef": { "name": format!("mysql-{GROUP}-accounts"), "key": "app-password" } });
         let image = tools_image(&self.image(&pods).await?);
@@ -322,14 +324,18 @@ impl Cluster<'_> {
             let mut command = vec!["bloodraven-ledger".to_owned(), "write".to_owned()];
             command.extend([format!("--endpoint={endpoint}"), format!("--store={}", store(name))]);
             command.extend(["--password-env=PASSWORD", "--tick=100ms", "--slot=100ms"].map(str::to_owned));
-            command.push(format!("--for={}s", lasts.as_secs()));
+            command.push(format!("--for={}s", duration.as_secs()));
             command.extend(more);
             container(name, json!(command))
         };
         // By then any failover has completed.
         let restart = format!("--restart-after={}s", (broken * 2 / 3).as_secs().max(1));
         let by_service = vec!["--prepare".to_owned(), restart];
-        let mut containers = vec![write(BY_SERVICE, format!("mysql-{GROUP}-primary:3306"), by_service)];
+        let mut containers = vec![write(
+            SERVICE_CONTAINER,
+            format!("mysql-{GROUP}-primary:3306"),
+            by_service,
+        )];
         containers.extend(group.spec.sites.iter().map(|site| {
             let endpoint = format!("{}:{}", site.host, site.port);
             write(site.name.as_str(), endpoint, vec!["--writers=1".to_owned()])
@@ -382,12 +388,12 @@ impl Cluster<'_> {
     }
 
     /// Waits until the clients exit, and compares their ledger with the sites' data.
-    async fn verify_writes(&self, before: &Group, lasts: Duration) -> anyhow::Result<Measurements> {
+    async fn verify_writes(&self, before: &Group, duration: Duration) -> anyhow::Result<Measurements> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
         let began = Instant::now();
         while are_clients_running(&pods.get(CLIENTS_POD).await.context("reading the clients' pod")?) {
-            if began.elapsed() > lasts + STEP_TIMEOUT {
-                bail!("the clients are still running after {lasts:?}");
+            if began.elapsed() > duration + STEP_TIMEOUT {
+                bail!("the clients are still running after {duration:?}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -398,10 +404,10 @@ impl Cluster<'_> {
             |site: &&bloodraven_types::SiteSpec| format!("--survivor={}={}:{}", site.name, site.host, site.port);
         let survivors: Vec<String> = first.iter().chain(&others).map(survivor).collect();
         let by_site = before.spec.sites.iter().map(|site| site.name.as_str());
-        let all: Vec<&str> = [BY_SERVICE].into_iter().chain(by_site).collect();
+        let all: Vec<&str> = [SERVICE_CONTAINER].into_iter().chain(by_site).collect();
         Measurements::read(
             &self.report(&all, &survivors)?,
-            &self.report(&[BY_SERVICE], &survivors)?,
+            &self.report(&[SERVICE_CONTAINER], &survivors)?,
         )
     }
 

@@ -2,7 +2,7 @@
 //! against the writes that were acknowledged to clients.
 //!
 //! ```text
-//! chaos/scenarios/*.yaml ─► scenario ─► play: load, fault (proven), end of the fault, group whole again ─► the ledger's verdict ─► report
+//! chaos/scenarios/*.yaml ─► scenario ─► start load ─► inject, verify and remove faults ─► recovery ─► verify writes ─► report
 //! ```
 //!
 //! See `chaos/README.md` for usage.
@@ -10,17 +10,17 @@
 mod certificates;
 mod clients;
 mod cluster;
+pub mod environment;
+mod execution;
 mod fault;
+mod lifecycle;
 mod load;
-mod measured;
+mod measurements;
 mod mutants;
 mod observer;
 mod outcome;
-mod play;
-pub mod playground;
 mod report;
 pub mod scenario;
-mod scene;
 mod self_check;
 mod soak;
 mod split_brain;

@@ -13,7 +13,7 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::certificates;
-use crate::playground::{ComposeGroup, docker};
+use crate::environment::{ComposeGroup, docker};
 use crate::scenario::Load;
 
 /// How many times the large table is doubled, starting from one row: 262,144 rows.
@@ -220,7 +220,7 @@ async fn exhaust_connections(group: &ComposeGroup<'_>, site: &str) -> anyhow::Re
         match group.application(site).await {
             Ok(session) => held.push(session),
             Err(mysql_async::Error::Server(error)) if error.code == 1040 => return Ok(held),
-            Err(error) => return Err(error).with_context(|| format!("taking {site}'s connections")),
+            Err(error) => return Err(error).with_context(|| format!("exhausting {site}'s connections")),
         }
     }
     bail!("{site} accepts more than {MAX_CONNECTIONS} connections")

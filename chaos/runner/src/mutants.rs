@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::{Context, bail};
 use bloodraven_tasks::Workspace;
 
+use crate::environment::{ProjectOptions, docker, tools_image};
 use crate::outcome::Result;
-use crate::playground::{ProjectOptions, docker, tools_image};
 use crate::scenario::{SCENARIO_DIR, Scenario};
 use crate::suite::{run_with_retries, with_group};
 
@@ -44,7 +44,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
     let scenarios = Scenario::read_directory(&workspace.path(SCENARIO_DIR))?;
     let copy = clone_repository(workspace)?;
     let mut lines = Vec::new();
-    let mut unseen = 0;
+    let mut undetected = 0;
     for mutant in &mutants {
         println!("\n{}: building; the first build takes several minutes", mutant.name);
         build(&copy, mutant)?;
@@ -69,7 +69,7 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
             Result::Passed | Result::Inconclusive(_) => None,
         };
         let is_seen = broken.is_some();
-        unseen += usize::from(!is_seen);
+        undetected += usize::from(!is_seen);
         let verdict = if is_seen { "seen" } else { "NOT SEEN" };
         let broken = broken.map_or_else(|| format!("no failure mentions {:?}", mutant.breaks), Clone::clone);
         lines.push(format!(
@@ -79,25 +79,25 @@ pub(crate) fn run(workspace: &Workspace, only: Option<&str>) -> anyhow::Result<(
     }
     docker(["image", "rm", IMAGE, &tools_image(IMAGE)])?;
     println!("\n{}", lines.join("\n"));
-    if unseen > 0 {
-        bail!("{unseen} of {} missing safeguards were not detected", mutants.len());
+    if undetected > 0 {
+        bail!("{undetected} of {} missing safeguards were not detected", mutants.len());
     }
     Ok(())
 }
 
-fn read_directory(folder: &Path) -> anyhow::Result<Vec<Mutant>> {
-    let reading = || format!("reading {}", folder.display());
+fn read_directory(dir: &Path) -> anyhow::Result<Vec<Mutant>> {
+    let reading = || format!("reading {}", dir.display());
     let mut mutants = Vec::new();
-    for entry in std::fs::read_dir(folder).with_context(reading)? {
+    for entry in std::fs::read_dir(dir).with_context(reading)? {
         let patch = entry.with_context(reading)?.path();
         let reading = || format!("reading {}", patch.display());
         let text = std::fs::read_to_string(&patch).with_context(reading)?;
-        let said = |about: &str| {
-            let said = text.lines().find_map(|line| line.strip_prefix(about));
-            let said = said.with_context(|| format!("{}: no line starts with \"{about}\"", patch.display()))?;
-            anyhow::Ok(said.to_owned())
+        let header = |about: &str| {
+            let header = text.lines().find_map(|line| line.strip_prefix(about));
+            let header = header.with_context(|| format!("{}: no line starts with \"{about}\"", patch.display()))?;
+            anyhow::Ok(header.to_owned())
         };
-        let (scenario, breaks) = (said(SCENARIO_PREFIX)?, said(EXPECTED_FAILURE_PREFIX)?);
+        let (scenario, breaks) = (header(SCENARIO_PREFIX)?, header(EXPECTED_FAILURE_PREFIX)?);
         let name = patch.file_stem().and_then(|stem| stem.to_str());
         mutants.push(Mutant {
             name: name.with_context(reading)?.to_owned(),

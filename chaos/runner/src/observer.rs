@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use mysql_async::Opts;
 use tokio::task::JoinHandle;
 
-use crate::playground::{LeaseTerm, WriteLease};
+use crate::environment::{LeaseTerm, WriteLease};
 use crate::writable::{self, Probes};
 
 /// The interval between reads of the lease.
@@ -67,15 +67,15 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// Starts observing. `logins` holds the connection options of each site's local clients.
-    pub(crate) fn start(object: GroupObject, lease: WriteLease, logins: Vec<(&'static str, Opts)>) -> Self {
+    /// Starts observing. `site_opts` holds the connection options of each site's local clients.
+    pub(crate) fn start(object: GroupObject, lease: WriteLease, site_opts: Vec<(&'static str, Opts)>) -> Self {
         let seen: Arc<Mutex<Observations>> = Arc::default();
-        let watch = |(site, login)| {
+        let watch = |(site, conn_opts)| {
             let all = Arc::clone(&seen);
-            let note = move |look| lock(&all).probes.entry(site).or_default().push(look);
-            tokio::spawn(writable::watch(login, note))
+            let note = move |probe| lock(&all).probes.entry(site).or_default().push(probe);
+            tokio::spawn(writable::watch(conn_opts, note))
         };
-        let mut tasks: Vec<_> = logins.into_iter().map(watch).collect();
+        let mut tasks: Vec<_> = site_opts.into_iter().map(watch).collect();
         let all = Arc::clone(&seen);
         tasks.push(tokio::spawn(async move {
             loop {
@@ -143,7 +143,7 @@ fn lock(seen: &Mutex<Observations>) -> MutexGuard<'_, Observations> {
 }
 
 /// Returns the current time on the clock that the containers share.
-#[expect(clippy::disallowed_methods, reason = "there is no virtual world here")]
+#[expect(clippy::disallowed_methods, reason = "this code never runs in the simulator")]
 pub(crate) fn now() -> Timestamp {
     Timestamp::now()
 }
@@ -230,7 +230,7 @@ mod tests {
     use jiff::{SignedDuration, Timestamp};
 
     use super::Observations;
-    use crate::playground::LeaseTerm;
+    use crate::environment::LeaseTerm;
 
     /// A lease term lasts while the lease is renewed and ends on release. Another site's lease starts a new term.
     #[test]
@@ -243,14 +243,14 @@ mod tests {
             })
         };
         let mut seen = Observations::default();
-        let looks = [
+        let probes = [
             (0, term("iad", 10)),
             (3, term("iad", 13)),
             (5, None),
             (6, term("pdx", 16)),
             (20, term("pdx", 16)),
         ];
-        for (now, term) in looks {
+        for (now, term) in probes {
             seen.record_lease(term, at(now));
         }
         let held = seen.leases.iter().map(|held| (held.site.as_str(), held.from, held.to));

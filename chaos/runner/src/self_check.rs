@@ -3,9 +3,9 @@
 
 use anyhow::bail;
 
+use crate::environment::ComposeGroup;
 use crate::fault;
-use crate::play::check_no_leftover_faults;
-use crate::playground::ComposeGroup;
+use crate::lifecycle::check_no_leftover_faults;
 use crate::scenario::Shape;
 use crate::scenario::object::Object;
 
@@ -42,7 +42,7 @@ pub(crate) async fn check(group: &ComposeGroup<'_>) -> anyhow::Result<()> {
     let verification = cut.verify();
     let unseen = mistaken
         .iter_mut()
-        .find_map(|(shape, look)| look.verify().is_ok().then_some(*shape));
+        .find_map(|(shape, probe)| probe.verify().is_ok().then_some(*shape));
     let leftover = check_no_leftover_faults(group);
     cut.remove()?;
     verification?;

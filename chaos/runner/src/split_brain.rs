@@ -10,8 +10,8 @@ use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::Durability;
 use serde_json::{Map, Value, json};
 
+use crate::environment::{ComposeGroup, ProjectOptions};
 use crate::outcome::{Outcome, Result, Verdict};
-use crate::playground::{ComposeGroup, ProjectOptions};
 use crate::report;
 use crate::scenario::{Bounds, SCENARIO_DIR, Scenario};
 use crate::suite::{report_dir, run_with_retries, with_group};
@@ -19,7 +19,7 @@ use crate::suite::{report_dir, run_with_retries, with_group};
 /// The scenario that all three variants run.
 const SCENARIO: &str = "split-brain";
 /// The minimum overlap, in seconds, that counts as a reproduced split brain.
-const REPRODUCED_S: f64 = 5.0;
+const MIN_SPLIT_BRAIN_SECONDS: f64 = 5.0;
 
 /// One group configuration. Order matters: a group cannot be reused after its lease was disabled.
 struct Variant {
@@ -139,7 +139,7 @@ fn check_outcomes(outcomes: &[Outcome]) -> anyhow::Result<()> {
     }
     // Only the restarted client reaches the new primary through the Service; the others stay connected to the old one.
     let seen = verdict("lease_off").map_or(0.0, |verdict| verdict.service_overlap_s);
-    if seen < REPRODUCED_S {
+    if seen < MIN_SPLIT_BRAIN_SECONDS {
         bail!(
             "the split brain was not reproduced: without the lease, two sites accepted writes from the Service's clients for only {seen:.1} s"
         );

@@ -11,7 +11,7 @@ use bloodraven_types::Group;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::playground::{Container, Project};
+use crate::environment::{Container, Project};
 
 /// How long the status writer runs between two reads.
 const SLICE_DURATION: Duration = Duration::from_millis(2);

@@ -12,9 +12,9 @@ use bloodraven_tasks::cli::{Chaos, Driver};
 use bloodraven_tasks::{Workspace, commit_number};
 use tokio::sync::RwLock;
 
+use crate::environment::{ComposeGroup, Project, ProjectOptions, with_project};
+use crate::lifecycle::{UnhealthyGroup, run_scenario};
 use crate::outcome::{Outcome, Result};
-use crate::play::{UnhealthyGroup, run_scenario};
-use crate::playground::{ComposeGroup, Project, ProjectOptions, with_project};
 use crate::scenario::{SCENARIO_DIR, Scenario};
 use crate::{cluster, report, self_check};
 
@@ -49,7 +49,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
     } else {
         (Vec::new(), special)
     };
-    let why = || format!("it needs loop devices, and this machine has no {LOOP_DEVICES}");
+    let why = || format!("the scenario needs loop devices, but this machine has no {LOOP_DEVICES}");
     let left_out = left_out.iter().map(|scenario| Outcome::inconclusive(scenario, why()));
     let mut outcomes: Vec<Outcome> = left_out.collect();
     let inconclusive_limit = inconclusive_limit(options.all, outcomes.len());
@@ -59,8 +59,8 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
             hardware,
             ..ProjectOptions::default()
         };
-        let (played, ended) = run_in_parallel(workspace, &extras, &scenarios, options.jobs.into());
-        outcomes.extend(played);
+        let (run_result, ended) = run_in_parallel(workspace, &extras, &scenarios, options.jobs.into());
+        outcomes.extend(run_result);
         if let Err(error) = ended {
             stopped = Some(error);
             break;
@@ -73,8 +73,8 @@ pub(crate) fn run(workspace: &Workspace, options: &Chaos) -> anyhow::Result<()> 
 
 /// Returns how many scenarios may be inconclusive: a fixed number in a full run, otherwise only those that this machine
 /// cannot run.
-const fn inconclusive_limit(all: bool, unplayable: usize) -> usize {
-    if all { MAX_INCONCLUSIVE } else { unplayable }
+const fn inconclusive_limit(all: bool, unsupported: usize) -> usize {
+    if all { MAX_INCONCLUSIVE } else { unsupported }
 }
 
 /// Runs the scenarios on `jobs` groups in parallel, each taking the next pending one. Outcomes are returned in scenario
@@ -142,8 +142,8 @@ fn finish(
     outcomes: &[Outcome],
     inconclusive_limit: usize,
 ) -> anyhow::Result<()> {
-    let folder = options.report.clone().unwrap_or_else(|| report_dir(workspace));
-    let page = report::write(&folder, outcomes, began.elapsed())?;
+    let dir = options.report.clone().unwrap_or_else(|| report_dir(workspace));
+    let page = report::write(&dir, outcomes, began.elapsed())?;
     println!("\n{} s; {}", began.elapsed().as_secs(), page.display());
     summarize(outcomes, &page, inconclusive_limit)
 }
@@ -192,7 +192,7 @@ pub(crate) async fn run_with_retries(project: &Project, scenario: &Scenario, was
         println!("inconclusive, retrying: {why}");
         outcome.earlier_tries.push(why.clone());
         let first = outcome;
-        outcome = run_once(project, scenario, first.is_whole_again()).await;
+        outcome = run_once(project, scenario, first.has_recovered()).await;
         outcome.took_s += first.took_s;
         outcome.earlier_tries = first.earlier_tries;
     }
@@ -204,7 +204,7 @@ pub(crate) async fn run_with_retries(project: &Project, scenario: &Scenario, was
 /// unhealthy although the previous scenario left it healthy.
 pub(crate) async fn run_once(project: &Project, scenario: &Scenario, was_whole: bool) -> Outcome {
     let began = Instant::now();
-    let played = match run_on_project(project, scenario).await {
+    let run_result = match run_on_project(project, scenario).await {
         Err(error) if error.is::<UnhealthyGroup>() => {
             println!("recreating the group: {error:#}");
             let again = match project.down().and_then(|()| project.up(&REPLACED_SERVICES)) {
@@ -218,9 +218,9 @@ pub(crate) async fn run_once(project: &Project, scenario: &Scenario, was_whole: 
                 outcome
             })
         }
-        played => played,
+        run_result => run_result,
     };
-    let outcome = played.unwrap_or_else(|error| Outcome::inconclusive(scenario, format!("{error:#}")));
+    let outcome = run_result.unwrap_or_else(|error| Outcome::inconclusive(scenario, format!("{error:#}")));
     Outcome {
         took_s: began.elapsed().as_secs_f64(),
         ..outcome
@@ -229,11 +229,11 @@ pub(crate) async fn run_once(project: &Project, scenario: &Scenario, was_whole: 
 
 async fn run_on_project(project: &Project, scenario: &Scenario) -> anyhow::Result<Outcome> {
     let group = ComposeGroup::open(project).await?;
-    let folder = project.dir().join("record");
-    std::fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
-    let played = run_scenario(&group, scenario, &folder).await;
-    std::fs::remove_dir_all(&folder).with_context(|| format!("removing {}", folder.display()))?;
-    played
+    let dir = project.dir().join("record");
+    std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
+    let run_result = run_scenario(&group, scenario, &dir).await;
+    std::fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
+    run_result
 }
 
 /// Starts a dedicated group, runs `work` on it, and removes the group whatever the result.

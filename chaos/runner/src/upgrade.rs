@@ -7,7 +7,7 @@ use bloodraven_tasks::Workspace;
 use bloodraven_types::enums::{Durability, Phase};
 
 use crate::clients::CANDIDATES;
-use crate::playground::{ComposeGroup, ProjectOptions};
+use crate::environment::{ComposeGroup, ProjectOptions};
 use crate::report;
 use crate::scenario::{SCENARIO_DIR, Scenario};
 use crate::suite::{report_dir, run_once, with_group};

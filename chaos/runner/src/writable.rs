@@ -2,7 +2,7 @@
 //! former primary acknowledges no writes once its replicas have switched to another source.
 //!
 //! ```text
-//! each site: one session, by the way of the site's own clients ─► looks ─► stretches without a gap ─► were two open at once?
+//! one session per site, on the same route as its clients ─► probes ─► writable intervals ─► overlaps
 //! ```
 
 use std::collections::BTreeMap;
@@ -60,14 +60,14 @@ impl WritableOverlap {
 }
 
 /// Probes a server until stopped.
-pub(crate) async fn watch(login: Opts, note: impl Fn(Probe)) {
+pub(crate) async fn watch(conn_opts: Opts, note: impl Fn(Probe)) {
     // A step of the machine's clock must not reorder probes.
     let (began, anchor) = (Instant::now(), now());
     let moment = || anchor.saturating_add(began.elapsed()).unwrap_or(anchor);
     let mut session = None;
     loop {
         let sent = moment();
-        let answer = tokio::time::timeout(PROBE_TIMEOUT, query_writable(&mut session, &login)).await;
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, query_writable(&mut session, &conn_opts)).await;
         let answer = answer.ok().and_then(Result::ok);
         if answer.is_none() {
             session = None;
@@ -81,39 +81,39 @@ pub(crate) async fn watch(login: Opts, note: impl Fn(Probe)) {
     }
 }
 
-async fn query_writable(session: &mut Option<Conn>, login: &Opts) -> Result<bool, mysql_async::Error> {
+async fn query_writable(session: &mut Option<Conn>, conn_opts: &Opts) -> Result<bool, mysql_async::Error> {
     let session = match session {
         Some(session) => session,
-        None => session.insert(Conn::new(login.clone()).await?),
+        None => session.insert(Conn::new(conn_opts.clone()).await?),
     };
     Ok(session.query_first(WRITABLE_QUERY).await?.unwrap_or(false))
 }
 
 /// Returns the sequences of consecutive probes that found the server writable and are close enough to rule out a change
 /// between them.
-fn writable_spans(looks: &[Probe]) -> impl Iterator<Item = &[Probe]> {
-    let goes_on = |one: &Probe, next: &Probe| {
+fn writable_spans(probes: &[Probe]) -> impl Iterator<Item = &[Probe]> {
+    let is_contiguous = |one: &Probe, next: &Probe| {
         one.is_open() && next.is_open() && next.received.duration_since(one.sent) <= MAX_PROBE_GAP
     };
-    let rows = looks.chunk_by(goes_on);
+    let rows = probes.chunk_by(is_contiguous);
     rows.filter(|row| row.iter().all(Probe::is_open))
 }
 
 /// Whether the site's server has ever responded.
-pub(crate) fn has_answered(looks: &[Probe]) -> bool {
-    looks.iter().any(|look| look.answer.is_some())
+pub(crate) fn has_responded(probes: &[Probe]) -> bool {
+    probes.iter().any(|probe| probe.answer.is_some())
 }
 
 /// Returns the intervals in which a site's server was writable.
-pub(crate) fn open(looks: &[Probe]) -> impl Iterator<Item = (Timestamp, Timestamp)> {
-    writable_spans(looks).filter_map(|row| Some((row.first()?.sent, row.last()?.received)))
+pub(crate) fn writable_intervals(probes: &[Probe]) -> impl Iterator<Item = (Timestamp, Timestamp)> {
+    writable_spans(probes).filter_map(|row| Some((row.first()?.sent, row.last()?.received)))
 }
 
 /// Returns every interval in which two sites were certainly writable at once.
-pub(crate) fn find_overlaps(looks: &Probes) -> Vec<WritableOverlap> {
+pub(crate) fn find_overlaps(probes: &Probes) -> Vec<WritableOverlap> {
     let mut found = Vec::new();
-    for (index, (one, of_one)) in looks.iter().enumerate() {
-        for (other, of_other) in looks.iter().skip(index + 1) {
+    for (index, (one, of_one)) in probes.iter().enumerate() {
+        for (other, of_other) in probes.iter().skip(index + 1) {
             let pairs =
                 writable_spans(of_one).flat_map(|row| writable_spans(of_other).map(move |beside| (row, beside)));
             found.extend(pairs.filter_map(|(row, beside)| {
@@ -131,17 +131,17 @@ pub(crate) fn find_overlaps(looks: &Probes) -> Vec<WritableOverlap> {
 
 /// Returns the span of one server's probes that fall between two writable probes of the other server.
 fn overlap_span(one: &[Probe], other: &[Probe]) -> Option<(Timestamp, Timestamp)> {
-    let within = |look: &&Probe, row: &[Probe]| {
-        let was_open = row.first().is_some_and(|first| first.received < look.sent);
-        was_open && row.last().is_some_and(|last| look.received < last.sent)
+    let within = |probe: &&Probe, row: &[Probe]| {
+        let was_open = row.first().is_some_and(|first| first.received < probe.sent);
+        was_open && row.last().is_some_and(|last| probe.received < last.sent)
     };
     let proven = || {
-        let of_one = one.iter().filter(|look| within(look, other));
-        of_one.chain(other.iter().filter(|look| within(look, one)))
+        let of_one = one.iter().filter(|probe| within(probe, other));
+        of_one.chain(other.iter().filter(|probe| within(probe, one)))
     };
     Some((
-        proven().map(|look| look.sent).min()?,
-        proven().map(|look| look.received).max()?,
+        proven().map(|probe| probe.sent).min()?,
+        proven().map(|probe| probe.received).max()?,
     ))
 }
 
@@ -157,17 +157,17 @@ mod tests {
 
     /// Builds probes at these times, each taking 10 ms.
     fn probes(moments: &[(i64, bool)]) -> Vec<Probe> {
-        let look = |(sent, is_open): &(i64, bool)| Probe {
+        let probe = |(sent, is_open): &(i64, bool)| Probe {
             sent: at(*sent),
             received: at(sent + 10),
             answer: Some(*is_open),
         };
-        moments.iter().map(look).collect()
+        moments.iter().map(probe).collect()
     }
 
     fn longest(iad: &[(i64, bool)], pdx: &[(i64, bool)]) -> Option<i128> {
-        let looks = Probes::from([("iad", probes(iad)), ("pdx", probes(pdx))]);
-        find_overlaps(&looks)
+        let probes = Probes::from([("iad", probes(iad)), ("pdx", probes(pdx))]);
+        find_overlaps(&probes)
             .iter()
             .map(|found| found.min_duration().as_millis())
             .max()
@@ -176,7 +176,7 @@ mod tests {
     /// Two sites were writable at once if one was writable both before and after a probe that found the other writable.
     /// spec: X-LEASE-01. report: B22
     #[test]
-    fn two_open_sites_are_seen() {
+    fn two_writable_sites_are_detected() {
         let iad = [(0, true), (250, true), (500, true), (750, false)];
         assert_eq!(longest(&iad, &[(100, false), (350, true), (600, true)]), Some(160));
         // The primary moved between two probes.

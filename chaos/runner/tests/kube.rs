@@ -12,9 +12,9 @@ const CRD_DIR_VARIABLE: &str = "BLOODRAVEN_CHAOS_MESH";
 
 /// Every Chaos Mesh object in the catalogue is valid under the Chaos Mesh CRDs. report: B77
 #[tokio::test]
-#[ignore = "needs the definitions of Chaos Mesh, in the folder that BLOODRAVEN_CHAOS_MESH names"]
-async fn chaos_mesh_takes_every_object() {
-    let definitions = std::env::var_os(CRD_DIR_VARIABLE).expect("BLOODRAVEN_CHAOS_MESH names a folder");
+#[ignore = "needs the definitions of Chaos Mesh, in the directory that BLOODRAVEN_CHAOS_MESH names"]
+async fn chaos_mesh_accepts_every_object() {
+    let definitions = std::env::var_os(CRD_DIR_VARIABLE).expect("BLOODRAVEN_CHAOS_MESH names a directory");
     let options = LabOptions::for_test("chaos-mesh")
         .with_kube()
         .with_manifests(definitions);

@@ -32,9 +32,9 @@ pub(crate) struct IssuedCertificate {
 }
 
 impl CertificateAuthority {
-    /// Loads the CA from `folder`, or creates one if there is none.
-    pub(crate) fn open(folder: &Path) -> anyhow::Result<Self> {
-        let (key_file, certificate_file) = (folder.join("ca.key"), folder.join("ca.crt"));
+    /// Loads the CA from `dir`, or creates one if there is none.
+    pub(crate) fn open(dir: &Path) -> anyhow::Result<Self> {
+        let (key_file, certificate_file) = (dir.join("ca.key"), dir.join("ca.crt"));
         let parameters = parameters()?;
         if certificate_file.exists() {
             let read =

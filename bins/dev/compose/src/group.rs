@@ -146,8 +146,8 @@ async fn bootstrap_group(arguments: &Prepare, credentials: &Credentials) -> anyh
     Ok(())
 }
 
-fn socket(folder: &Path, site: &str) -> PathBuf {
-    folder.join(site).join("mysqld.sock")
+fn socket(dir: &Path, site: &str) -> PathBuf {
+    dir.join(site).join("mysqld.sock")
 }
 
 /// Whether an HTTP GET of `path` returns status 200.

@@ -25,11 +25,11 @@ use tokio::signal::unix::{SignalKind, signal};
 #[command(name = "bloodraven-compose", version)]
 struct Arguments {
     #[command(subcommand)]
-    verb: Verb,
+    task: Task,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Task {
     /// Hold a site's network and PID namespaces while its servers restart.
     Host,
     /// Generate passwords, keys, certificates and configuration files, once, and distribute them to the services.
@@ -62,7 +62,7 @@ fn main() -> ExitCode {
         std::process::exit(101);
     }));
     let arguments = Arguments::parse_from(probe::own_arguments(std::env::args_os()));
-    match run(arguments.verb) {
+    match run(arguments.task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -71,19 +71,19 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(verb: Verb) -> anyhow::Result<()> {
+fn run(task: Task) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
-    match verb {
-        Verb::Host => runtime.block_on(host()),
-        Verb::Setup(arguments) => setup::run(&arguments),
-        Verb::Prepare(arguments) => runtime.block_on(group::prepare(&arguments)),
-        Verb::Open(arguments) => runtime.block_on(group::open(&arguments)),
-        Verb::Service(arguments) => runtime.block_on(service::run(&arguments)),
-        Verb::Ready {
+    match task {
+        Task::Host => runtime.block_on(host()),
+        Task::Setup(arguments) => setup::run(&arguments),
+        Task::Prepare(arguments) => runtime.block_on(group::prepare(&arguments)),
+        Task::Open(arguments) => runtime.block_on(group::open(&arguments)),
+        Task::Service(arguments) => runtime.block_on(service::run(&arguments)),
+        Task::Ready {
             kubeconfig: Some(kubeconfig),
             ..
         } => runtime.block_on(check_api_server_ready(&kubeconfig)),
-        Verb::Ready { address, path, .. } => runtime.block_on(check_ready(address, &path)),
+        Task::Ready { address, path, .. } => runtime.block_on(check_ready(address, &path)),
     }
 }
 

@@ -66,7 +66,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::{BINARY_NAME, LOADER, files, files_of, own_arguments};
-    use crate::{Arguments, Verb};
+    use crate::{Arguments, Task};
 
     /// A program that prints its own memory map.
     const STATIC_PROGRAM: &str = r#"fn main() { print!("{}", std::fs::read_to_string("/proc/self/maps").unwrap()); }"#;
@@ -74,15 +74,15 @@ mod tests {
     /// The binary resolves all its libraries from the copied files, as it must in an image without libraries.
     #[test]
     fn the_program_needs_nothing_else() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (name, from) in files().unwrap() {
-            std::fs::copy(from, folder.path().join(name)).unwrap();
+            std::fs::copy(from, dir.path().join(name)).unwrap();
         }
-        let output = Command::new(folder.path().join(LOADER))
+        let output = Command::new(dir.path().join(LOADER))
             .arg("--library-path")
-            .arg(folder.path())
+            .arg(dir.path())
             .arg("--list")
-            .arg(folder.path().join(BINARY_NAME))
+            .arg(dir.path().join(BINARY_NAME))
             .output()
             .unwrap();
         let stdout = String::from_utf8(output.stdout).unwrap();
@@ -91,7 +91,7 @@ mod tests {
             .filter_map(|line| line.split_once(" => "))
             .map(|(_, path)| path)
             .collect();
-        let own = folder.path().to_str().unwrap();
+        let own = dir.path().to_str().unwrap();
         assert!(
             !found.is_empty() && found.iter().all(|path| path.starts_with(own)),
             "{stdout}"
@@ -101,8 +101,8 @@ mod tests {
     /// A static binary is installed under the loader's name and needs no other file.
     #[test]
     fn a_static_program_takes_the_place_of_the_loader() {
-        let folder = tempfile::tempdir().unwrap();
-        let (source, program) = (folder.path().join("probe.rs"), folder.path().join("probe"));
+        let dir = tempfile::tempdir().unwrap();
+        let (source, program) = (dir.path().join("probe.rs"), dir.path().join("probe"));
         std::fs::write(&source, STATIC_PROGRAM).unwrap();
         let mut compiler = Command::new("rustc");
         compiler.args(["-C", "target-feature=+crt-static", "-o"]);
@@ -130,7 +130,7 @@ mod tests {
             assert_eq!(words[0], format!("/probe/{LOADER}"));
             let arguments = own_arguments(words.iter().map(Into::into));
             let read = Arguments::try_parse_from(&arguments).unwrap();
-            assert!(matches!(read.verb, Verb::Ready { .. }), "{check}");
+            assert!(matches!(read.task, Task::Ready { .. }), "{check}");
             assert_eq!(own_arguments(arguments.iter().cloned()), arguments);
             understood += 1;
         }

@@ -86,11 +86,11 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
     }
     state.write(&arguments.keys)?;
-    let authority = CertificateAuthority::open(&arguments.keys)?;
+    let ca = CertificateAuthority::open(&arguments.keys)?;
     let setup = Setup {
         arguments,
         state: &state,
-        authority: &authority,
+        ca: &ca,
     };
     setup.write_control_plane()?;
     setup.write_nats()?;
@@ -111,26 +111,26 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
 struct Setup<'a> {
     arguments: &'a Arguments,
     state: &'a State,
-    authority: &'a CertificateAuthority,
+    ca: &'a CertificateAuthority,
 }
 
 impl Setup<'_> {
     fn write_control_plane(&self) -> anyhow::Result<()> {
-        let folder = self.volume("control-plane")?;
+        let dir = self.volume("control-plane")?;
         let names = ["kube-apiserver", "localhost", "127.0.0.1", "kubernetes.default.svc"];
-        folder.write_certificate("apiserver", &self.authority.issue(&names)?)?;
+        dir.write_certificate("apiserver", &self.ca.issue(&names)?)?;
         // This key signs pod tokens. No pods run here, but the API server requires it.
-        if !folder.0.join("service-accounts.crt").exists() {
-            folder.write_certificate("service-accounts", &self.authority.issue(&["service-accounts"])?)?;
+        if !dir.0.join("service-accounts.crt").exists() {
+            dir.write_certificate("service-accounts", &self.ca.issue(&["service-accounts"])?)?;
         }
         let tokens = self
             .state
             .tokens
             .iter()
             .map(|(identity, token)| token_line(identity, token));
-        folder.write("tokens.csv", &tokens.collect::<String>())?;
+        dir.write("tokens.csv", &tokens.collect::<String>())?;
         // For the server's own health check.
-        folder.write("kubeconfig", &self.kubeconfig(SERVICE, "https://127.0.0.1:6443")?)
+        dir.write("kubeconfig", &self.kubeconfig(SERVICE, "https://127.0.0.1:6443")?)
     }
 
     fn write_nats(&self) -> anyhow::Result<()> {
@@ -141,44 +141,44 @@ impl Setup<'_> {
             user(&credentials.nats_system),
             user(&credentials.nats)
         );
-        let folder = self.volume("nats")?;
-        folder.write("accounts.conf", &text)?;
+        let dir = self.volume("nats")?;
+        dir.write("accounts.conf", &text)?;
         // Without route authentication, any client could join as a server and bypass the accounts.
         let Account { user: name, password } = &credentials.nats_system;
         let routes = [1, 2, 3].map(|number| format!("\"nats-route://{name}:{password}@nats-{number}:6222\""));
         let login = user(&credentials.nats_system);
-        folder.write(
+        dir.write(
             "routes.conf",
             &format!("authorization {login}\nroutes: [ {} ]\n", routes.join(", ")),
         )
     }
 
     fn write_controllers(&self) -> anyhow::Result<()> {
-        let folder = self.volume("controllers")?;
+        let dir = self.volume("controllers")?;
         for program in controller_identities() {
-            folder.write(
+            dir.write(
                 &format!("{program}.kubeconfig"),
                 &self.kubeconfig(&program, API_SERVER)?,
             )?;
         }
         let credentials = &self.state.credentials;
-        folder.write("nats-password", &credentials.nats.password)?;
-        folder.write("mysql-password", &credentials.bloodraven.password)?;
-        folder.write("replication-password", &credentials.replication.password)?;
-        folder.write("ca.crt", &self.authority.certificate)?;
-        folder.write_certificate("controller", &self.authority.issue(&[names::CONTROLLER_CERTIFICATE])?)
+        dir.write("nats-password", &credentials.nats.password)?;
+        dir.write("mysql-password", &credentials.bloodraven.password)?;
+        dir.write("replication-password", &credentials.replication.password)?;
+        dir.write("ca.crt", &self.ca.certificate)?;
+        dir.write_certificate("controller", &self.ca.issue(&[names::CONTROLLER_CERTIFICATE])?)
     }
 
     fn write_sidecar(&self, site: &str) -> anyhow::Result<()> {
         let Arguments { group, namespace, .. } = self.arguments;
-        let folder = self.volume(&format!("sidecar-{site}"))?;
+        let dir = self.volume(&format!("sidecar-{site}"))?;
         let name = names::sidecar_certificate(&GroupKey::new(namespace, group), &site.into());
-        folder.write_certificate("sidecar", &self.authority.issue(&[&name])?)?;
-        folder.write("ca.crt", &self.authority.certificate)?;
-        folder.write("kubeconfig", &self.kubeconfig(SIDECAR, API_SERVER)?)?;
-        folder.write("mysql-password", &self.state.credentials.fence.password)?;
+        dir.write_certificate("sidecar", &self.ca.issue(&[&name])?)?;
+        dir.write("ca.crt", &self.ca.certificate)?;
+        dir.write("kubeconfig", &self.kubeconfig(SIDECAR, API_SERVER)?)?;
+        dir.write("mysql-password", &self.state.credentials.fence.password)?;
         // The sidecar persists its promises in this directory.
-        let own = folder.0.join("state");
+        let own = dir.0.join("state");
         fs::create_dir_all(&own).with_context(|| format!("creating {}", own.display()))?;
         chown(&own, Some(MYSQL_USER), Some(MYSQL_USER))
             .with_context(|| format!("changing the owner of {}", own.display()))
@@ -187,12 +187,12 @@ impl Setup<'_> {
     /// Writes the Valkey and Dragonfly configuration, and the Secret from which the controllers read the password.
     fn write_caches(&self) -> anyhow::Result<()> {
         let password = &self.state.credentials.valkey.password;
-        let folder = self.volume("caches")?;
+        let dir = self.volume("caches")?;
         // A master that restarted empty would erase its replicas' data. Valkey therefore persists to disk, and
         // Dragonfly replicas refuse a restarted master.
         let valkey = format!("protected-mode no\nappendonly yes\nrequirepass {password}\nprimaryauth {password}\n");
-        folder.write("valkey.conf", &valkey)?;
-        folder.write(
+        dir.write("valkey.conf", &valkey)?;
+        dir.write(
             "dragonfly.flags",
             &format!("--requirepass={password}\n--masterauth={password}\n--break_replication_on_master_restart=true\n--dbfilename=dump\n"),
         )?;
@@ -202,40 +202,40 @@ impl Setup<'_> {
             "metadata": { "name": CACHE_SECRET, "namespace": self.arguments.namespace },
             "stringData": { "password": password },
         });
-        let folder = self.arguments.keys.join("manifests");
-        fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
+        let dir = self.arguments.keys.join("manifests");
+        fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
         let text = secret.to_string();
-        bloodraven_lab::write_private(&folder.join("caches.yaml"), text.as_bytes())?;
+        bloodraven_lab::write_private(&dir.join("caches.yaml"), text.as_bytes())?;
         Ok(())
     }
 
     fn write_client(&self) -> anyhow::Result<()> {
-        let folder = self.volume("client")?;
-        folder.write("mysql-password", &self.state.credentials.app.password)?;
-        folder.write("kubeconfig", &self.kubeconfig(SERVICE, API_SERVER)?)
+        let dir = self.volume("client")?;
+        dir.write("mysql-password", &self.state.credentials.app.password)?;
+        dir.write("kubeconfig", &self.kubeconfig(SERVICE, API_SERVER)?)
     }
 
     /// Installs the health check binary for images that have none.
     fn install_probe(&self) -> anyhow::Result<()> {
-        let folder = self.volume("probe")?;
+        let dir = self.volume("probe")?;
         for (name, from) in probe::files()? {
             let content = fs::read(&from).with_context(|| format!("reading {}", from.display()))?;
-            folder.put(&name, &content, 0o555)?;
+            dir.put(&name, &content, 0o555)?;
         }
         Ok(())
     }
 
     /// Writes the user's credentials, readable only by the owner of the host directory.
     fn write_host_credentials(&self) -> anyhow::Result<()> {
-        let folder = &self.arguments.host;
-        let owner = fs::metadata(folder).with_context(|| format!("reading the owner of {}", folder.display()))?;
+        let dir = &self.arguments.host;
+        let owner = fs::metadata(dir).with_context(|| format!("reading the owner of {}", dir.display()))?;
         let nats = &self.state.credentials.nats;
         let url = format!("nats://{}:{}@{}\n", nats.user, nats.password, self.arguments.nats);
         for (name, text) in [
             ("kubeconfig", self.kubeconfig(ADMIN, &self.arguments.server)?),
             ("nats-url", url),
         ] {
-            let path = folder.join(name);
+            let path = dir.join(name);
             bloodraven_lab::write_private(&path, text.as_bytes())?;
             chown(&path, Some(owner.uid()), Some(owner.gid()))
                 .with_context(|| format!("changing the owner of {}", path.display()))?;
@@ -249,12 +249,12 @@ impl Setup<'_> {
             .tokens
             .get(identity)
             .with_context(|| format!("{identity} has no token"))?;
-        let authority = STANDARD.encode(&self.authority.certificate);
+        let ca = STANDARD.encode(&self.ca.certificate);
         let namespace = &self.arguments.namespace;
         let content = json!({
             "apiVersion": "v1",
             "kind": "Config",
-            "clusters": [{"name": "compose", "cluster": {"server": server, "certificate-authority-data": authority}}],
+            "clusters": [{"name": "compose", "cluster": {"server": server, "certificate-authority-data": ca}}],
             "users": [{"name": identity, "user": {"token": token}}],
             "contexts": [{"name": "compose", "context": {"cluster": "compose", "user": identity, "namespace": namespace}}],
             "current-context": "compose",
@@ -312,8 +312,8 @@ mod tests {
         arguments: Arguments,
     }
 
-    fn arguments(folder: &Path) -> Arguments {
-        let path = |name: &str| folder.join(name).display().to_string();
+    fn arguments(dir: &Path) -> Arguments {
+        let path = |name: &str| dir.join(name).display().to_string();
         let line = [
             "setup",
             "--site",
@@ -336,13 +336,13 @@ mod tests {
 
     /// A second start keeps the passwords, tokens and CA, and renews the certificates.
     #[test]
-    fn secrets_stay() {
-        let folder = tempfile::tempdir().unwrap();
+    fn secrets_are_preserved() {
+        let dir = tempfile::tempdir().unwrap();
         for name in ["keys", "host"] {
-            std::fs::create_dir(folder.path().join(name)).unwrap();
+            std::fs::create_dir(dir.path().join(name)).unwrap();
         }
-        let arguments = arguments(folder.path());
-        let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
+        let arguments = arguments(dir.path());
+        let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
         // `chown` requires root, which the container has.
         if run(&arguments).is_err() {
             println!("skipped: chown requires root");
@@ -359,7 +359,7 @@ mod tests {
         run(&arguments).unwrap();
         assert_eq!(before, kept.map(read));
         assert_ne!(certificate, read("out/sidecar-iad/sidecar.crt"));
-        assert!(State::read(&folder.path().join("keys")).is_ok());
+        assert!(State::read(&dir.path().join("keys")).is_ok());
     }
 
     /// Each controller has its ServiceAccount's user name, so that the RBAC manifests apply to it.

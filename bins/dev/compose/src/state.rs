@@ -34,9 +34,9 @@ pub(crate) enum Progress {
 
 impl State {
     /// Reads the state, or creates a new one if there is none.
-    pub(crate) fn open(folder: &Path) -> anyhow::Result<Self> {
-        if path(folder).exists() {
-            return Self::read(folder);
+    pub(crate) fn open(dir: &Path) -> anyhow::Result<Self> {
+        if path(dir).exists() {
+            return Self::read(dir);
         }
         Ok(Self {
             credentials: Credentials::random()?,
@@ -45,22 +45,22 @@ impl State {
         })
     }
 
-    /// Reads the state from `folder`.
-    pub(crate) fn read(folder: &Path) -> anyhow::Result<Self> {
-        let path = path(folder);
+    /// Reads the state from `dir`.
+    pub(crate) fn read(dir: &Path) -> anyhow::Result<Self> {
+        let path = path(dir);
         let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
         serde_json::from_str(&text).with_context(|| format!("{} is corrupt", path.display()))
     }
 
     /// Writes the state atomically.
-    pub(crate) fn write(&self, folder: &Path) -> anyhow::Result<()> {
-        let path = path(folder);
+    pub(crate) fn write(&self, dir: &Path) -> anyhow::Result<()> {
+        let path = path(dir);
         let text = serde_json::to_vec_pretty(self).context("writing the state")?;
         bloodraven_lab::write_private(&path, &text)?;
         Ok(())
     }
 }
 
-fn path(folder: &Path) -> PathBuf {
-    folder.join(FILE)
+fn path(dir: &Path) -> PathBuf {
+    dir.join(FILE)
 }

@@ -13,7 +13,7 @@ use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::ledger_report::{MonotonicTime, Report};
 use bloodraven_stack::{Drill, RunningLedger, SiteLink, Stack, StackOptions};
 use bloodraven_tasks::Workspace;
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::{EmergencyFailover, Group, RunId};
 use serde::Serialize;
@@ -75,7 +75,7 @@ struct Window {
 /// Runs the scenarios and prints the results. Fails if a guaranteed bound is violated.
 pub(crate) fn run(workspace: &Workspace, times: usize) -> anyhow::Result<()> {
     let programs = workspace.programs();
-    let _pulse = Pulse::begin("running emergency failovers");
+    let _heartbeat = Heartbeat::begin("running emergency failovers");
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
     let outcome = runtime.block_on(async {
         let scenarios = vec![

@@ -2,12 +2,12 @@
 
 use anyhow::{Context, bail};
 use bloodraven_lab::{Lab, LabOptions, LabStatus, ProcessState};
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::{Workspace, cli};
 
 /// Runs a `lab` subcommand.
-pub(crate) fn run(workspace: &Workspace, verb: &cli::Lab) -> anyhow::Result<()> {
-    match verb {
+pub(crate) fn run(workspace: &Workspace, task: &cli::Lab) -> anyhow::Result<()> {
+    match task {
         cli::Lab::Install { .. } => bail!("run this subcommand through `cargo xtask`"),
         cli::Lab::Up { name, valkey } => up(workspace, name, *valkey),
         cli::Lab::Down { name } => {
@@ -29,9 +29,9 @@ fn up(workspace: &Workspace, name: &str, valkey: bool) -> anyhow::Result<()> {
         .with_manifests(workspace.path("k8s/crds"))
         .with_manifests(workspace.path("k8s/rbac"));
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
-    let pulse = Pulse::begin("starting the servers");
+    let heartbeat = Heartbeat::begin("starting the servers");
     let mut lab = runtime.block_on(Lab::up(options))?;
-    drop(pulse);
+    drop(heartbeat);
     lab.detach()?;
     print_status(&lab.status());
     for identity in lab.identities() {

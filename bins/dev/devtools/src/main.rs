@@ -14,44 +14,44 @@ use std::process::ExitCode;
 use anyhow::bail;
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::BenchKind;
-use bloodraven_tasks::cli::{Arguments, Experiment, Verb};
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::cli::{Arguments, Experiment, Task};
+use bloodraven_tasks::heartbeat::Heartbeat;
 
 fn main() -> ExitCode {
     bloodraven_tasks::main(run)
 }
 
 fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
-    match &arguments.verb {
-        Verb::Lab(verb) => lab::run(workspace, verb),
-        Verb::Cluster(verb) => cluster::run(workspace, verb),
-        Verb::Demo(options) => demo::run(workspace, options),
-        Verb::Bench(options) => match &options.kind {
+    match &arguments.task {
+        Task::Lab(task) => lab::run(workspace, task),
+        Task::Cluster(task) => cluster::run(workspace, task),
+        Task::Demo(options) => demo::run(workspace, options),
+        Task::Bench(options) => match &options.kind {
             BenchKind::Switchover(options) => bench::run(workspace, options),
             BenchKind::Emergency { runs } => emergency::run(workspace, *runs),
         },
-        Verb::Compose(verb) => compose::run(workspace, verb),
+        Task::Compose(task) => compose::run(workspace, task),
         // The soak test prints its own progress.
-        Verb::Chaos(options) if matches!(options.experiment, Some(Experiment::Soak(_))) => {
+        Task::Chaos(options) if matches!(options.experiment, Some(Experiment::Soak(_))) => {
             bloodraven_chaos::run(workspace, options)
         }
-        Verb::Chaos(options) => {
-            let _pulse = Pulse::begin("running scenarios");
+        Task::Chaos(options) => {
+            let _heartbeat = Heartbeat::begin("running scenarios");
             bloodraven_chaos::run(workspace, options)
         }
-        Verb::Test(options) if options.json => emergency::run(workspace, options.times),
-        Verb::Situations { folder } => situations::print(folder),
-        Verb::Layers
-        | Verb::Schema(_)
-        | Verb::Crd(_)
-        | Verb::Reference(_)
-        | Verb::Ledger { .. }
-        | Verb::Sim { .. }
-        | Verb::Images(_)
-        | Verb::Package(_)
-        | Verb::Release(_)
-        | Verb::Part
-        | Verb::Test(_) => bail!("run this subcommand through `cargo xtask`"),
+        Task::Test(options) if options.json => emergency::run(workspace, options.times),
+        Task::Situations { dir } => situations::print(dir),
+        Task::Layers
+        | Task::Schema(_)
+        | Task::Crd(_)
+        | Task::Reference(_)
+        | Task::Ledger { .. }
+        | Task::Sim { .. }
+        | Task::Images(_)
+        | Task::Package(_)
+        | Task::Release(_)
+        | Task::Part
+        | Task::Test(_) => bail!("run this subcommand through `cargo xtask`"),
     }
 }
 

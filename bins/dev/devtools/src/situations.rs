@@ -7,8 +7,8 @@ use anyhow::Context;
 use bloodraven_stack::Situation;
 
 /// Prints the table, unless no test wrote a row.
-pub(crate) fn print(folder: &Path) -> anyhow::Result<()> {
-    let rows = Situation::read_all(folder).context("reading the test results")?;
+pub(crate) fn print(dir: &Path) -> anyhow::Result<()> {
+    let rows = Situation::read_all(dir).context("reading the test results")?;
     if !rows.is_empty() {
         println!("\n{}", table(&rows));
     }

@@ -13,26 +13,29 @@ fn compose() -> PathBuf {
 
 /// Prometheus accepts the mounted configuration and alert rules, and every scrape target is a compose service.
 #[test]
-fn prometheus_takes_its_configuration() {
+fn prometheus_accepts_its_configuration() {
     let file = std::fs::read_to_string(compose().join("compose.yaml")).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let own = format!("{}/", folder.path().display());
+    let dir = tempfile::tempdir().unwrap();
+    let own = format!("{}/", dir.path().display());
     let volumes = file
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- ")?.strip_suffix(":ro")?.split_once(':'));
     for (from, to) in volumes {
         if let Some(name) = to.strip_prefix(CONFIGURATION) {
             let text = std::fs::read_to_string(compose().join(from)).unwrap();
-            std::fs::write(folder.path().join(name), text.replace(CONFIGURATION, &own)).unwrap();
+            std::fs::write(dir.path().join(name), text.replace(CONFIGURATION, &own)).unwrap();
         }
     }
-    let configuration = folder.path().join("prometheus.yaml");
+    let configuration = dir.path().join("prometheus.yaml");
     let [_, promtool] = bloodraven_server_binaries::helm_binaries().unwrap();
     let mut check = Command::new(promtool);
     let output = check.args(["check", "config"]).arg(&configuration).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
-    assert!(said.contains("rules found"), "no alerts were checked: {said}");
+    let output_text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{output_text}");
+    assert!(
+        output_text.contains("rules found"),
+        "no alerts were checked: {output_text}"
+    );
 
     let text = std::fs::read_to_string(configuration).unwrap();
     let words = text.split([' ', ',', '[', ']', '\n']);

@@ -11,7 +11,7 @@ use bloodraven_tasks::Workspace;
 use crate::files::Files;
 
 /// Each original file or directory, and its place in `k8s/charts`. The first match applies.
-const PLACES: [(&str, &str); 6] = [
+const CHART_COPIES: [(&str, &str); 6] = [
     ("bins/sidecar/guard.sql", "mysql-group/files/guard.sql"),
     ("k8s/rbac/sidecar.yaml", "mysql-group/files/sidecar-rights.yaml"),
     ("k8s/crds", "bloodraven/files/crds"),
@@ -42,14 +42,14 @@ pub(crate) fn copy_handwritten(workspace: &Workspace) -> anyhow::Result<Files> {
     for original in HANDWRITTEN {
         let text = std::fs::read_to_string(workspace.path(original)).with_context(|| format!("reading {original}"))?;
         let copy =
-            find_copy_path(Path::new(original)).with_context(|| format!("PLACES has no entry for {original}"))?;
+            find_copy_path(Path::new(original)).with_context(|| format!("CHART_COPIES has no entry for {original}"))?;
         copies.insert(copy, text);
     }
     Ok(copies)
 }
 
 fn find_copy_path(original: &Path) -> Option<PathBuf> {
-    PLACES.iter().find_map(|(from, to)| {
+    CHART_COPIES.iter().find_map(|(from, to)| {
         let mut copy = Path::new("k8s/charts").join(to);
         copy.extend(original.strip_prefix(from).ok()?);
         Some(copy)
@@ -60,9 +60,9 @@ fn find_copy_path(original: &Path) -> Option<PathBuf> {
 mod tests {
     use super::*;
 
-    fn find_links(folder: &Path) -> Vec<PathBuf> {
+    fn find_links(dir: &Path) -> Vec<PathBuf> {
         let mut links = Vec::new();
-        for entry in std::fs::read_dir(folder).unwrap() {
+        for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
             if path.is_symlink() {
                 links.push(path);

@@ -57,21 +57,21 @@ pub(crate) fn write_or_compare(
             drift.push(format!("{}: {difference}", path.display()));
             continue;
         }
-        if let Some(folder) = target.parent() {
-            std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+        if let Some(dir) = target.parent() {
+            std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
         }
         std::fs::write(&target, wanted).with_context(|| format!("writing {}", path.display()))?;
         println!("wrote {}", path.display());
     }
     if drift.is_empty() {
-        println!("{} generated files are as the code has them", files.len());
+        println!("{} generated files are up to date", files.len());
         return Ok(());
     }
     for line in &drift {
         eprintln!("{line}");
     }
     bail!(
-        "{} generated files are not as the code has them; run `{command}` and commit the result",
+        "{} generated files are out of date; run `{command}` and commit the result",
         drift.len()
     )
 }
@@ -94,7 +94,7 @@ fn first_difference(found: Option<&str>, wanted: &str) -> Option<String> {
             (old, new) => {
                 let shown =
                     |line: Option<&str>| line.map_or("the end of the file".to_owned(), |line| format!("{line:?}"));
-                return Some(format!("line {number} is {}, the code has {}", shown(old), shown(new)));
+                return Some(format!("line {number} is {}, expected {}", shown(old), shown(new)));
             }
         }
     }
@@ -110,9 +110,9 @@ mod tests {
         assert_eq!(first_difference(Some("a\nb\n"), "a\nb\n"), None);
         assert_eq!(first_difference(None, "a\n").unwrap(), "is missing");
         let changed = first_difference(Some("a\nb\nc\n"), "a\nx\nc\n").unwrap();
-        assert_eq!(changed, r#"line 2 is "b", the code has "x""#);
+        assert_eq!(changed, r#"line 2 is "b", expected "x""#);
         let shorter = first_difference(Some("a\n"), "a\nb\n").unwrap();
-        assert_eq!(shorter, r#"line 2 is the end of the file, the code has "b""#);
+        assert_eq!(shorter, r#"line 2 is the end of the file, expected "b""#);
         assert_eq!(
             first_difference(Some("a"), "a\n").unwrap(),
             "differs in its last line break"

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use bloodraven_server_binaries::Part;
 use bloodraven_tasks::{Workspace, remove_package_env};
 
-use crate::prepare::{Build, DEVTOOLS, Needed, prepare};
+use crate::prepare::{Build, DEVTOOLS, Prerequisites, prepare};
 
 /// Builds a binary and executes it in place of this process, with the same arguments.
 pub(crate) fn build_and_exec(workspace: &Workspace, build: Build) -> anyhow::Result<()> {
@@ -26,7 +26,7 @@ pub(crate) fn ledger(workspace: &Workspace, arguments: &[OsString]) -> anyhow::R
 
 /// Builds one binary and returns its path.
 pub(crate) fn build_binary(workspace: &Workspace, build: Build) -> anyhow::Result<PathBuf> {
-    let needed = Needed {
+    let needed = Prerequisites {
         what: build.program(),
         parts: &[],
         build,
@@ -37,7 +37,7 @@ pub(crate) fn build_binary(workspace: &Workspace, build: Build) -> anyhow::Resul
 
 /// Prepares the servers and binaries for emergency failovers, and executes devtools to run them.
 pub(crate) fn emergency(workspace: &Workspace) -> anyhow::Result<()> {
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "emergency failovers on real servers",
         parts: &[Part::Nats, Part::Mysql, Part::Kube],
         build: Build::Everything,
@@ -47,10 +47,10 @@ pub(crate) fn emergency(workspace: &Workspace) -> anyhow::Result<()> {
     exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))
 }
 
-/// Prints the table of results that the tests wrote to `folder`.
-pub(crate) fn situations(workspace: &Workspace, folder: &Path) -> anyhow::Result<()> {
+/// Prints the table of results that the tests wrote to `dir`.
+pub(crate) fn situations(workspace: &Workspace, dir: &Path) -> anyhow::Result<()> {
     let mut command = Command::new(workspace.programs().join(DEVTOOLS));
-    let status = command.arg("situations").arg(folder).status();
+    let status = command.arg("situations").arg(dir).status();
     let status = status.with_context(|| format!("running {DEVTOOLS}"))?;
     if !status.success() {
         bail!("{DEVTOOLS} failed with {status}");

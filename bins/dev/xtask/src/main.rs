@@ -19,10 +19,10 @@ use std::process::{Command, ExitCode};
 use anyhow::Context;
 use bloodraven_server_binaries::Part;
 use bloodraven_tasks::bench::Bench;
-use bloodraven_tasks::cli::{Arguments, Chaos, Cluster, Demo, Experiment, Lab, Soak, Verb};
+use bloodraven_tasks::cli::{Arguments, Chaos, Cluster, Demo, Experiment, Lab, Soak, Task};
 use bloodraven_tasks::{LongTests, Workspace};
 
-use prepare::{Build, DEVTOOLS, Needed};
+use prepare::{Build, DEVTOOLS, Prerequisites};
 
 fn main() -> ExitCode {
     bloodraven_tasks::main(run)
@@ -30,37 +30,37 @@ fn main() -> ExitCode {
 
 fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
     signals::forward_to_children().context("installing signal handlers")?;
-    match &arguments.verb {
-        Verb::Layers => layers::run(workspace),
-        Verb::Schema(_) | Verb::Crd(_) | Verb::Reference(_) => helper::build_and_exec(workspace, Build::Generator),
-        Verb::Lab(Lab::Install { parts }) => install(workspace, parts),
-        Verb::Lab(Lab::Up { .. } | Lab::Down { .. } | Lab::Status { .. }) | Verb::Situations { .. } => {
+    match &arguments.task {
+        Task::Layers => layers::run(workspace),
+        Task::Schema(_) | Task::Crd(_) | Task::Reference(_) => helper::build_and_exec(workspace, Build::Generator),
+        Task::Lab(Lab::Install { parts }) => install(workspace, parts),
+        Task::Lab(Lab::Up { .. } | Lab::Down { .. } | Lab::Status { .. }) | Task::Situations { .. } => {
             helper::build_and_exec(workspace, Build::Devtools)
         }
-        Verb::Cluster(verb) => cluster(workspace, verb),
-        Verb::Ledger { arguments } => helper::ledger(workspace, arguments),
-        Verb::Sim { arguments } => sim::run(workspace, arguments),
-        Verb::Images(options) => images::run(workspace, options),
-        Verb::Package(options) => package::run(workspace, options),
-        Verb::Release(options) => release::run(workspace, options),
-        Verb::Part => {
-            println!("{}", LongTests::asked_for(workspace, false, None));
+        Task::Cluster(task) => cluster(workspace, task),
+        Task::Ledger { arguments } => helper::ledger(workspace, arguments),
+        Task::Sim { arguments } => sim::run(workspace, arguments),
+        Task::Images(options) => images::run(workspace, options),
+        Task::Package(options) => package::run(workspace, options),
+        Task::Release(options) => release::run(workspace, options),
+        Task::Part => {
+            println!("{}", LongTests::select(workspace, false, None));
             Ok(())
         }
-        Verb::Compose(_) => helper::build_and_exec(workspace, Build::Devtools),
-        Verb::Chaos(Chaos {
+        Task::Compose(_) => helper::build_and_exec(workspace, Build::Devtools),
+        Task::Chaos(Chaos {
             experiment: Some(Experiment::Soak(options)),
             ..
         }) => soak(workspace, options),
-        Verb::Chaos(_) => chaos(workspace),
-        Verb::Demo(options) => demo(workspace, options),
-        Verb::Bench(options) => bench(workspace, options),
-        Verb::Test(options) => test::run(workspace, options),
+        Task::Chaos(_) => chaos(workspace),
+        Task::Demo(options) => demo(workspace, options),
+        Task::Bench(options) => bench(workspace, options),
+        Task::Test(options) => test::run(workspace, options),
     }
 }
 
 fn install(workspace: &Workspace, parts: &[Part]) -> anyhow::Result<()> {
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the lab",
         parts: if parts.is_empty() { &Part::ALL } else { parts },
         build: Build::Nothing,
@@ -70,15 +70,15 @@ fn install(workspace: &Workspace, parts: &[Part]) -> anyhow::Result<()> {
 }
 
 /// Installs the local cluster's dependencies, and executes devtools to manage the cluster.
-fn cluster(workspace: &Workspace, verb: &Cluster) -> anyhow::Result<()> {
-    let parts: &[Part] = match verb {
+fn cluster(workspace: &Workspace, task: &Cluster) -> anyhow::Result<()> {
+    let parts: &[Part] = match task {
         Cluster::Up { .. } | Cluster::Test(_) => &[Part::Kube, Part::Helm, Part::Node],
         Cluster::Down { .. } | Cluster::Node { .. } | Cluster::Inside { .. } => &[],
     };
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the cluster",
         parts,
-        build: if matches!(verb, Cluster::Test(_)) {
+        build: if matches!(task, Cluster::Test(_)) {
             Build::ClusterTest
         } else {
             Build::Devtools
@@ -91,7 +91,7 @@ fn cluster(workspace: &Workspace, verb: &Cluster) -> anyhow::Result<()> {
 
 /// Installs the chaos suite's tools, and executes devtools to run the suite.
 fn chaos(workspace: &Workspace) -> anyhow::Result<()> {
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the chaos suite",
         parts: &[Part::Kube, Part::Faketime],
         build: Build::Devtools,
@@ -103,7 +103,7 @@ fn chaos(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Installs the servers, builds the binaries unless `--programs` is given, and runs the soak test.
 fn soak(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the soak test",
         parts: &[Part::Nats, Part::Mysql, Part::Kube],
         build: if options.programs.is_some() {
@@ -135,7 +135,7 @@ fn demo(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
     if !options.without_cache {
         parts.push(Part::Valkey);
     }
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the demo",
         parts: &parts,
         build: Build::Demonstration,

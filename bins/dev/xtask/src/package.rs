@@ -1,7 +1,7 @@
 //! `cargo xtask package`: packages the kubectl plugin for installation by hand or with Krew.
 //!
 //! ```text
-//! cargo build ─► programs, completion ─► kubectl-bloodraven-<version>-<os>-<architecture>.tar.gz ─► its sum ─► bloodraven.yaml
+//! cargo build ─► binaries, completion ─► kubectl-bloodraven-<version>-<os>-<architecture>.tar.gz ─► checksum ─► bloodraven.yaml
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::artifact::{self, Binaries, VERSION};
 use crate::platform::Platform;
-use crate::prepare::{Build, Needed, PLUGIN_PROGRAMS, prepare};
+use crate::prepare::{Build, PLUGIN_PROGRAMS, Prerequisites, prepare};
 
 /// The executable that kubectl runs for shell completion. It is a script because Krew rejects symlinks.
 const COMPLETION: &str = "kubectl_complete-bloodraven";
@@ -78,7 +78,7 @@ pub(crate) fn pack_plugin(workspace: &Workspace, binaries: &Binaries, out: &Path
 
 /// Builds the plugin's binaries and returns their directory.
 fn build(workspace: &Workspace) -> anyhow::Result<PathBuf> {
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the kubectl plugin",
         parts: &[],
         build: Build::Plugin,

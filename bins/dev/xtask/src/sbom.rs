@@ -44,7 +44,7 @@ pub(crate) fn generate(metadata: &Metadata, subject: Subject, names: &[&str]) ->
         Subject::Image => json!({ "type": "container", "name": "bloodraven", "version": VERSION }),
         Subject::Plugin => json!({ "type": "application", "name": "kubectl-bloodraven", "version": VERSION }),
     };
-    let bill = json!({
+    let sbom = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
@@ -52,7 +52,7 @@ pub(crate) fn generate(metadata: &Metadata, subject: Subject, names: &[&str]) ->
         "components": components,
         "dependencies": dependencies,
     });
-    serde_json::to_string_pretty(&bill).context("writing the bill of materials")
+    serde_json::to_string_pretty(&sbom).context("writing the bill of materials")
 }
 
 fn component(package: &Package) -> Value {
@@ -83,11 +83,11 @@ mod tests {
 
     /// The SBOM lists the crates in the binaries, each with a version, and omits test-only dependencies.
     #[test]
-    fn the_bill_is_complete() {
+    fn the_sbom_is_complete() {
         let metadata = crate::metadata::load(&Workspace::find().unwrap()).unwrap();
-        let bill = super::generate(&metadata, super::Subject::Image, &crate::prepare::IMAGE_PROGRAMS).unwrap();
-        let bill: Value = serde_json::from_str(&bill).unwrap();
-        let components = bill["components"].as_array().unwrap();
+        let sbom = super::generate(&metadata, super::Subject::Image, &crate::prepare::IMAGE_PROGRAMS).unwrap();
+        let sbom: Value = serde_json::from_str(&sbom).unwrap();
+        let components = sbom["components"].as_array().unwrap();
         let named = |name: &str| components.iter().any(|component| component["name"] == name);
         assert!(named("tokio") && named("bloodraven-fencer") && !named("proptest"));
         assert!(!named("bloodraven-ledger"));

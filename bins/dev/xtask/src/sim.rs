@@ -6,7 +6,7 @@ use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, bail};
 use bloodraven_tasks::Workspace;
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use serde::Deserialize;
 
 use crate::helper::build_binary;
@@ -55,18 +55,18 @@ pub(crate) fn level(workspace: &Workspace, selection: Selection<'_>) -> anyhow::
         return Ok(count);
     }
     let part = long.to_string();
-    let mutants = run_campaign(workspace, &["--mutants", "--mutant-part", &part, "--seeds", "1"])?.mutants;
+    let mutants = run_campaign(workspace, &["--mutants", "--mutant-shard", &part, "--seeds", "1"])?.mutants;
     if mutants.total == 0 {
         bail!("the simulator ran no mutants");
     }
     count.passed = mutants.caught;
     count.failed = mutants.total - mutants.caught;
-    for (plot, seeds) in SEEDS {
+    for (kind, seeds) in SEEDS {
         let Range { start, end } = long.of(seeds);
         let seeds = format!("{start}..{end}");
-        let report = run_campaign(workspace, &["--plot", plot, "--seeds", &seeds, "--mutant-seeds", "0"])?;
+        let report = run_campaign(workspace, &["--kind", kind, "--seeds", &seeds, "--mutant-seeds", "0"])?;
         if report.seeds == 0 {
-            bail!("the simulator ran no scenarios of kind {plot}");
+            bail!("the simulator ran no scenarios of kind {kind}");
         }
         let failed = u64::from(report.violations > 0);
         count.failed += failed;
@@ -94,7 +94,7 @@ fn simulate<S: AsRef<OsStr>>(workspace: &Workspace, build: Build, arguments: &[S
     let program = build_binary(workspace, build)?;
     // A single run prints as it goes and may wait for keyboard input; a campaign prints only at the end.
     let is_one = arguments.iter().any(|argument| argument.as_ref() == "--seed");
-    let _pulse = (!is_one).then(|| Pulse::begin("running simulations"));
+    let _heartbeat = (!is_one).then(|| Heartbeat::begin("running simulations"));
     let mut command = Command::new(program);
     command.args(arguments).current_dir(workspace.root());
     command.status().context("running the simulator")

@@ -21,8 +21,8 @@ fn output(command: &mut Command) -> String {
 #[test]
 fn the_archive_is_the_one_that_krew_expects() {
     let xtask = Path::new(env!("CARGO_BIN_EXE_bloodraven-xtask"));
-    let folder = tempfile::tempdir().unwrap();
-    let [programs, out, unpacked] = ["programs", "out", "unpacked"].map(|name| folder.path().join(name));
+    let dir = tempfile::tempdir().unwrap();
+    let [programs, out, unpacked] = ["programs", "out", "unpacked"].map(|name| dir.path().join(name));
     std::fs::create_dir(&programs).unwrap();
     std::fs::create_dir(&unpacked).unwrap();
     for name in PROGRAMS {

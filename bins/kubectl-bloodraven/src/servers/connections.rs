@@ -232,10 +232,7 @@ mod tests {
                 &options.access,
                 &Refusal { code, detail },
             );
-            assert!(
-                found.fix.as_ref().is_some_and(|fix| fix.contains(command)),
-                "{found:?}"
-            );
+            assert!(found.fix.as_ref().is_some_and(|fix| fix.contains(command)), "{found:?}");
         }
     }
 }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use super::breakage::InjectableFault;
+use super::injectable::InjectableFault;
+use crate::environment::{Hardware, Pods, Project, checked_output, docker};
 use crate::observer::now;
-use crate::playground::{Hardware, Pods, Project, checked_output, docker};
 use crate::scenario::object::TimeChaos;
 
 /// The timeout for a process to pick up its clock file.
@@ -101,7 +101,7 @@ impl ClockSkew<'_> {
 /// Returns MySQL's current time in seconds.
 fn time_of_mysql(container: &str) -> anyhow::Result<i64> {
     let query = "SELECT UNIX_TIMESTAMP()";
-    let said = docker([
+    let response = docker([
         "exec",
         "--env",
         "LD_PRELOAD=",
@@ -113,9 +113,10 @@ fn time_of_mysql(container: &str) -> anyhow::Result<i64> {
         "-e",
         query,
     ])?;
-    said.trim()
+    response
+        .trim()
         .parse()
-        .with_context(|| format!("unexpected response from the server: {said:?}"))
+        .with_context(|| format!("unexpected response from the server: {response:?}"))
 }
 
 /// Returns a component's current time, from the `Date` header of its health check response.
@@ -125,8 +126,8 @@ fn time_of_component(container: &str) -> anyhow::Result<i64> {
     command.arg(format!("--target={}", pid.trim())).args(["--net", "curl"]);
     command.args(["--silent", "--show-error", "--max-time", "2", "--head", HEALTH_URL]);
     let output = command.output().context("this needs nsenter and curl")?;
-    let said = checked_output("curl", output)?;
-    parse_date_header(&said).with_context(|| format!("the response has no Date header: {said:?}"))
+    let response = checked_output("curl", output)?;
+    parse_date_header(&response).with_context(|| format!("the response has no Date header: {response:?}"))
 }
 
 /// Parses the `Date` header of an HTTP response.
@@ -150,7 +151,7 @@ mod tests {
 
     /// The `Date` header is matched case-insensitively, and a missing header is detected.
     #[test]
-    fn answers_have_a_date() {
+    fn date_header_is_parsed() {
         let head = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\ndate: Thu, 24 Dec 2026 12:51:08 GMT\r\n\r\n";
         assert_eq!(parse_date_header(head), Some(1_798_116_668));
         assert_eq!(parse_date_header(&head.replace("date", "Date")), Some(1_798_116_668));

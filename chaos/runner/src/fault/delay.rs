@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use nfq::{Message, Queue, Verdict};
 
-use crate::playground::{Container, checked_output};
+use crate::environment::{Container, checked_output};
 
 /// The queue number. The network namespace has no other queue.
 const QUEUE: u16 = 7;
@@ -45,12 +45,12 @@ impl DelayedContainer {
             Ok(queue)
         })?;
         let ended = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&ended);
+        let stop_flag = Arc::clone(&ended);
         Ok(Self {
             container: container.clone(),
             rules: Vec::new(),
             ended,
-            thread: std::thread::spawn(move || release_packets(queue, latency, &told)),
+            thread: std::thread::spawn(move || release_packets(queue, latency, &stop_flag)),
         })
     }
 

@@ -14,8 +14,8 @@ use nix::errno::Errno;
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
-use super::breakage::InjectableFault;
-use crate::playground::{DATA_DIR, OWN_SITE, Pods, Project, checked_output};
+use super::injectable::InjectableFault;
+use crate::environment::{DATA_DIR, OWN_SITE, Pods, Project, checked_output};
 use crate::scenario::object::{IoAction, IoChaos, IoMethod};
 
 /// The minimum space that a file occupies.
@@ -32,15 +32,15 @@ pub(super) fn prepare(project: &Project, pods: &Pods, chaos: &IoChaos) -> anyhow
     if chaos.volume_path != Path::new(DATA_DIR) || pods.iter().any(|pod| pod.network != OWN_SITE) {
         bail!("only {DATA_DIR} of {OWN_SITE} is on a dedicated disk");
     }
-    let folder = project.hardware()?.disk().to_path_buf();
+    let dir = project.hardware()?.disk().to_path_buf();
     match (chaos.action, chaos.errno, chaos.delay, &chaos.methods[..]) {
         (IoAction::Fault, Some(errno), None, [IoMethod::Write]) if errno == Errno::ENOSPC as i32 => {
             Ok(Box::new(FullDisk {
-                file: folder.join("chaos-full"),
+                file: dir.join("chaos-full"),
             }))
         }
         (IoAction::Latency, None, Some(delay), [IoMethod::Write, IoMethod::Fsync]) => Ok(Box::new(SlowDisk {
-            folder,
+            dir,
             delay: delay.get(),
             ended: Arc::default(),
             stops: None,
@@ -96,7 +96,7 @@ fn free_bytes(path: &Path) -> anyhow::Result<u64> {
 
 /// A slow disk, simulated by repeatedly freezing the file system for the length of the delay.
 struct SlowDisk {
-    folder: PathBuf,
+    dir: PathBuf,
     delay: Duration,
     ended: Arc<AtomicBool>,
     stops: Option<JoinHandle<anyhow::Result<()>>>,
@@ -104,12 +104,12 @@ struct SlowDisk {
 
 impl InjectableFault for SlowDisk {
     fn inject(&mut self) -> anyhow::Result<()> {
-        let (folder, delay, ended) = (self.folder.clone(), self.delay, Arc::clone(&self.ended));
+        let (dir, delay, ended) = (self.dir.clone(), self.delay, Arc::clone(&self.ended));
         self.stops = Some(std::thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
-                freeze("--freeze", &folder)?;
+                freeze("--freeze", &dir)?;
                 std::thread::sleep(delay);
-                freeze("--unfreeze", &folder)?;
+                freeze("--unfreeze", &dir)?;
                 std::thread::sleep(THAW_DURATION);
             }
             Ok(())
@@ -118,7 +118,7 @@ impl InjectableFault for SlowDisk {
     }
 
     fn verify(&mut self) -> anyhow::Result<()> {
-        let path = self.folder.join("chaos-slow");
+        let path = self.dir.join("chaos-slow");
         let mut longest = Duration::ZERO;
         // Several consecutive writes may all fall before the first freeze, or between two freezes.
         let deadline = Instant::now() + VERIFY_TIMEOUT;
@@ -147,7 +147,7 @@ impl InjectableFault for SlowDisk {
             .flatten();
         if ended.is_err() {
             // The thread may have exited while the file system was frozen.
-            let _ = freeze("--unfreeze", &self.folder);
+            let _ = freeze("--unfreeze", &self.dir);
         }
         ended
     }
@@ -160,8 +160,8 @@ impl Drop for SlowDisk {
     }
 }
 
-fn freeze(how: &str, folder: &Path) -> anyhow::Result<()> {
-    let output = Command::new("fsfreeze").arg(how).arg(folder).output();
+fn freeze(how: &str, dir: &Path) -> anyhow::Result<()> {
+    let output = Command::new("fsfreeze").arg(how).arg(dir).output();
     let output = output.context("running fsfreeze (Debian: util-linux)")?;
     checked_output("fsfreeze", output).map(drop)
 }

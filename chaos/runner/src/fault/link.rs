@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-use crate::playground::Container;
+use crate::environment::Container;
 
 /// The timeout after which a byte counts as lost. TCP has sent it three times by then.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
@@ -114,9 +114,9 @@ impl LinkProbe {
 
     /// Extends the established connection's read timeout by `latency`.
     pub(super) fn extend_timeout(&self, latency: Duration) -> std::io::Result<()> {
-        let patience = Some(PROBE_TIMEOUT + latency);
-        self.held.0.set_read_timeout(patience)?;
-        self.held.1.set_read_timeout(patience)
+        let read_timeout = Some(PROBE_TIMEOUT + latency);
+        self.held.0.set_read_timeout(read_timeout)?;
+        self.held.1.set_read_timeout(read_timeout)
     }
 
     /// Measures the one-way latency in each direction.

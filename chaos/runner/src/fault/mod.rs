@@ -1,29 +1,29 @@
 //! Faults: each object of a scenario is applied to the containers that it selects, verified, and removed.
 //!
 //! ```text
-//! object, pods ─► prepare ─► begin ─► prove: is it so, seen from both ends? ─► … ─► heal
+//! object, pods ─► prepare ─► inject ─► verify from both ends ─► … ─► remove
 //! ```
 
-mod breakage;
 mod clock;
-mod cut;
 mod delay;
 mod disk;
+mod dns;
+mod injectable;
 mod link;
-mod names;
+mod network;
 mod process;
 mod stress;
 
 use anyhow::Context;
 
-use crate::playground::{Container, Pods, Project};
+use crate::environment::{Container, Pods, Project};
 use crate::scenario::Shape;
 use crate::scenario::object::{Fault, Object};
-pub(crate) use breakage::InjectableFault;
+pub(crate) use injectable::InjectableFault;
 
 /// Returns the fault rules that remain in a container's network namespace.
 pub(crate) fn leftover_rules(container: &Container) -> anyhow::Result<Vec<String>> {
-    let mut left = container.list_nft_tables(cut::TABLE_PREFIX)?;
+    let mut left = container.list_nft_tables(network::TABLE_PREFIX)?;
     left.extend(delay::leftover_rules(container)?);
     Ok(left)
 }
@@ -45,10 +45,10 @@ pub(crate) fn prepare<'a>(
 ) -> anyhow::Result<Box<dyn InjectableFault + 'a>> {
     let shape = object.fault.effective_shape(shape);
     let prepared = match &object.fault {
-        Fault::NetworkChaos(chaos) => cut::prepare(project, pods, chaos, shape),
+        Fault::NetworkChaos(chaos) => network::prepare(project, pods, chaos, shape),
         Fault::PodChaos(chaos) => process::prepare(project, pods, chaos, shape),
         Fault::StressChaos(chaos) => Ok(stress::prepare(chaos)),
-        Fault::DnsChaos(chaos) => names::prepare(project, pods, chaos),
+        Fault::DnsChaos(chaos) => dns::prepare(project, pods, chaos),
         Fault::IoChaos(chaos) => disk::prepare(project, pods, chaos),
         Fault::TimeChaos(chaos) => clock::prepare(project, pods, chaos),
     };

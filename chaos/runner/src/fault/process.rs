@@ -7,8 +7,8 @@ use anyhow::{Context, anyhow, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::breakage::InjectableFault;
-use crate::playground::{Pods, Project, docker};
+use super::injectable::InjectableFault;
+use crate::environment::{Pods, Project, docker};
 use crate::scenario::Shape;
 use crate::scenario::object::{PodAction, PodChaos};
 
@@ -153,7 +153,7 @@ impl InjectableFault for ProcessFault<'_> {
             FaultMode::Frozen => now.status == "paused",
         };
         let began = Instant::now();
-        let mut patience = match self.how {
+        let mut grace_period = match self.how {
             FaultMode::Terminated(grace) => Some(grace).filter(|grace| !grace.is_zero()),
             FaultMode::ShutDown | FaultMode::Stopped | FaultMode::Frozen => None,
         };
@@ -162,7 +162,7 @@ impl InjectableFault for ProcessFault<'_> {
             if self.before.iter().zip(&now).all(is_so) {
                 return Ok(());
             }
-            if patience.take_if(|grace| began.elapsed() > *grace).is_some() {
+            if grace_period.take_if(|grace| began.elapsed() > *grace).is_some() {
                 for state in now.iter().filter(|state| self.before.contains(state)) {
                     // The container may have just exited.
                     let _ = state.send(Signal::SIGKILL);
@@ -220,18 +220,18 @@ fn run_docker_on_all(verb: &str, containers: &[String]) -> anyhow::Result<()> {
 }
 
 fn states(containers: &[String]) -> anyhow::Result<Vec<State>> {
-    let question = [
+    let arguments = [
         "inspect",
         "--format",
         "{{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}",
     ];
-    let said = docker(question.into_iter().chain(containers.iter().map(String::as_str)))?;
+    let response = docker(arguments.into_iter().chain(containers.iter().map(String::as_str)))?;
     let state = |line: &str| {
         let mut words = line.split(' ').map(str::to_owned);
         let (status, pid, started) = (words.next()?, words.next()?.parse().ok()?, words.next()?);
         Some(State { status, pid, started })
     };
-    let states = said
+    let states = response
         .lines()
         .map(|line| state(line).with_context(|| format!("unexpected output from Docker: {line:?}")));
     states.collect()

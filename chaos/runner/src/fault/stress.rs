@@ -6,7 +6,7 @@ use std::thread::{JoinHandle, available_parallelism};
 
 use anyhow::{anyhow, bail};
 
-use super::breakage::InjectableFault;
+use super::injectable::InjectableFault;
 use crate::scenario::object::StressChaos;
 
 /// Busy loops per CPU, so that no other process has a CPU to itself.

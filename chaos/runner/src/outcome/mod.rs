@@ -9,11 +9,11 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::clients::VerifiedWrites;
-use crate::measured::Measurements;
+use crate::environment::ErrantCounts;
+use crate::execution::Window;
+use crate::measurements::Measurements;
 use crate::observer::Observations;
-use crate::playground::ErrantCounts;
 use crate::scenario::{Bounds, Scenario};
-use crate::scene::Window;
 use crate::writable::{self, Probes};
 
 /// The width of the buckets in which writes are counted for the chart.
@@ -46,7 +46,7 @@ pub(crate) struct Outcome {
     pub(crate) clients: Vec<WriterReport>,
     /// The data for the timeline chart.
     #[serde(skip)]
-    pub(crate) course: Option<ScenarioTimeline>,
+    pub(crate) timeline: Option<ScenarioTimeline>,
     /// The ledger's report as text.
     #[serde(skip)]
     pub(crate) table: String,
@@ -92,10 +92,10 @@ pub(crate) struct Verdict {
     pub(crate) runs: Vec<String>,
     /// Violated invariants, which apply under any fault: a single writer, no data loss, and recovery of the group.
     #[serde(skip)]
-    pub(crate) broken_promises: Vec<String>,
+    pub(crate) violated_invariants: Vec<String>,
     /// Violated scenario-specific bounds: the length of the write outage, and which site is the primary.
     #[serde(skip)]
-    pub(crate) broken_bounds: Vec<String>,
+    pub(crate) violated_bounds: Vec<String>,
 }
 
 /// A scenario's timeline.
@@ -119,10 +119,10 @@ impl Verdict {
     /// Checks the clients' measurements against the bounds. If data loss is allowed, a lost primary may lose only as
     /// many writes as it reports errant transactions.
     pub(crate) fn new(bounds: &Bounds, excused: Option<&ErrantCounts>, seen: &Measurements) -> Self {
-        let mut promises = Vec::new();
+        let mut invariants = Vec::new();
         let mut broken = Vec::new();
         let without_writer_s = seen.outage_s(100);
-        promises.extend(check_duration(
+        invariants.extend(check_duration(
             "two sites took writes at once",
             seen.overlap_s,
             bounds.overlap,
@@ -143,28 +143,28 @@ impl Verdict {
             ("replaced by another", seen.stolen, bounds.stolen),
         ];
         match excused {
-            None => promises.extend(
+            None => invariants.extend(
                 counts
                     .into_iter()
                     .filter(|(_, seen, bound)| seen > bound)
                     .map(|(what, seen, bound)| format!("{seen} acknowledged writes are {what} (limit {bound})")),
             ),
-            Some(parted) => promises.extend(seen.lost.iter().filter_map(|(site, lost)| {
-                let alone = parted.get(site).copied().unwrap_or_default();
+            Some(errant_counts) => invariants.extend(seen.lost.iter().filter_map(|(site, lost)| {
+                let errant = errant_counts.get(site).copied().unwrap_or_default();
                 let message = format!(
-                    "{lost} writes that {site} acknowledged are lost, but it had only {alone} errant transactions"
+                    "{lost} writes that {site} acknowledged are lost, but it had only {errant} errant transactions"
                 );
-                (*lost > alone).then_some(message)
+                (*lost > errant).then_some(message)
             })),
         }
         if !seen.ended {
-            promises.push("clients of the Service can no longer write".to_owned());
+            invariants.push("clients of the Service can no longer write".to_owned());
         }
         if !seen.agrees {
-            promises.push("the sites hold different rows".to_owned());
+            invariants.push("the sites hold different rows".to_owned());
         }
         if seen.acknowledged == 0 {
-            promises.push("no write was acknowledged at all".to_owned());
+            invariants.push("no write was acknowledged at all".to_owned());
         }
         Self {
             acknowledged: seen.acknowledged,
@@ -175,8 +175,8 @@ impl Verdict {
             without_writer_s,
             outage_p50_s: seen.outage_s(50),
             outage_p99_s: seen.outage_s(99),
-            broken_promises: promises,
-            broken_bounds: broken,
+            violated_invariants: invariants,
+            violated_bounds: broken,
             ..Self::default()
         }
     }
@@ -185,26 +185,26 @@ impl Verdict {
     pub(crate) fn check_promotion(&mut self, bounds: &Bounds, was_promoted: bool) {
         if was_promoted && bounds.primary_stays {
             let message = "a site was promoted although the primary was healthy";
-            self.broken_bounds.push(message.to_owned());
+            self.violated_bounds.push(message.to_owned());
         }
     }
 
     /// Checks how long two servers were writable at once against `limit`.
-    pub(crate) fn check_writable_overlap(&mut self, looks: &Probes, limit: Duration) {
+    pub(crate) fn check_writable_overlap(&mut self, probes: &Probes, limit: Duration) {
         // Every scenario starts with a responsive group. Without this check, a site that was never observed would count
         // as never writable.
-        let unseen = looks.iter().filter(|(_, looks)| !writable::has_answered(looks));
-        self.broken_promises.extend(unseen.map(|(site, _)| {
-            format!("the server of {site} was never seen, so it is unknown which sites were writable")
+        let unseen = probes.iter().filter(|(_, probes)| !writable::has_responded(probes));
+        self.violated_invariants.extend(unseen.map(|(site, _)| {
+            format!("the server of {site} never responded to a probe, so it is unknown which sites were writable")
         }));
-        let longest = writable::find_overlaps(looks)
+        let longest = writable::find_overlaps(probes)
             .into_iter()
             .max_by_key(writable::WritableOverlap::min_duration);
         if let Some(longest) = longest {
             let [one, other] = longest.sites;
             self.open_at_once_s = longest.min_duration().as_secs_f64();
             let what = format!("the servers of {one} and {other} were writable at once");
-            self.broken_promises
+            self.violated_invariants
                 .extend(check_duration(&what, self.open_at_once_s, limit));
         }
     }
@@ -220,17 +220,17 @@ impl Outcome {
     pub(crate) fn new(
         scenario: &Scenario,
         verdict: Verdict,
-        nothing_shown: Option<anyhow::Error>,
+        inconclusive_reason: Option<anyhow::Error>,
         faults: Vec<Window>,
         seen: Observations,
-        judged: &VerifiedWrites,
+        verified: &VerifiedWrites,
     ) -> Self {
         Self {
-            course: ScenarioTimeline::new(faults, seen, judged),
-            table: judged.report.to_string(),
-            servers: judged.report.per_server.clone(),
-            clients: judged.report.per_writer.clone(),
-            ..Self::from_measurements(scenario, verdict, nothing_shown)
+            timeline: ScenarioTimeline::new(faults, seen, verified),
+            table: verified.report.to_string(),
+            servers: verified.report.per_server.clone(),
+            clients: verified.report.per_writer.clone(),
+            ..Self::from_measurements(scenario, verdict, inconclusive_reason)
         }
     }
 
@@ -239,15 +239,19 @@ impl Outcome {
     pub(crate) fn from_measurements(
         scenario: &Scenario,
         verdict: Verdict,
-        nothing_shown: Option<anyhow::Error>,
+        inconclusive_reason: Option<anyhow::Error>,
     ) -> Self {
-        let broken = verdict.broken_promises.iter().chain(&verdict.broken_bounds).cloned();
+        let broken = verdict
+            .violated_invariants
+            .iter()
+            .chain(&verdict.violated_bounds)
+            .cloned();
         let broken: Vec<String> = broken.collect();
-        let result = match nothing_shown {
+        let result = match inconclusive_reason {
             None if broken.is_empty() => Result::Passed,
             None => Result::Failed(broken),
             Some(why) if broken.is_empty() => Result::Inconclusive(format!("{why:#}")),
-            Some(why) if verdict.broken_promises.is_empty() => {
+            Some(why) if verdict.violated_invariants.is_empty() => {
                 Result::Inconclusive(format!("{why:#}; also: {}", broken.join("; ")))
             }
             Some(why) => Result::Failed(broken.into_iter().chain([format!("also: {why:#}")]).collect()),
@@ -278,7 +282,7 @@ impl Outcome {
             verdict: None,
             servers: Vec::new(),
             clients: Vec::new(),
-            course: None,
+            timeline: None,
             table: String::new(),
         }
     }
@@ -300,7 +304,7 @@ impl Outcome {
     }
 
     /// Whether the group recovered. True if there are no measurements.
-    pub(crate) fn is_whole_again(&self) -> bool {
+    pub(crate) fn has_recovered(&self) -> bool {
         let verdict = self.verdict.as_ref();
         verdict.is_none_or(|verdict| verdict.whole_again_s.is_some())
     }
@@ -312,9 +316,9 @@ impl Outcome {
 }
 
 impl ScenarioTimeline {
-    fn new(faults: Vec<Window>, seen: Observations, judged: &VerifiedWrites) -> Option<Self> {
+    fn new(faults: Vec<Window>, seen: Observations, verified: &VerifiedWrites) -> Option<Self> {
         let mut writes: BTreeMap<String, BTreeMap<Timestamp, u32>> = BTreeMap::new();
-        for (site, write) in judged.writes() {
+        for (site, write) in verified.writes() {
             let slot = i64::from(SLOT_MS);
             let slot = write.acked.timestamp().as_millisecond().div_euclid(slot) * slot;
             let slot = Timestamp::from_millisecond(slot).unwrap_or_default();
@@ -327,7 +331,7 @@ impl ScenarioTimeline {
                 .copied()
                 .chain(faults.iter().map(|fault| fault.to))
         };
-        let overlaps = judged.report.overlaps.iter();
+        let overlaps = verified.report.overlaps.iter();
         Some(Self {
             from: moments().min()?,
             to: moments().max()?,
@@ -344,8 +348,10 @@ impl ScenarioTimeline {
 impl ScenarioTimeline {
     /// Returns the intervals in which a site's server was writable.
     pub(crate) fn writable_intervals(&self, site: &str) -> impl Iterator<Item = (Timestamp, Timestamp)> {
-        let looks = self.seen.probes.get(site);
-        looks.into_iter().flat_map(|looks| writable::open(looks))
+        let probes = self.seen.probes.get(site);
+        probes
+            .into_iter()
+            .flat_map(|probes| writable::writable_intervals(probes))
     }
 }
 
@@ -360,12 +366,12 @@ impl fmt::Display for Outcome {
         if let Some(verdict) = &self.verdict {
             write!(
                 formatter,
-                " overlap {:.3} s, gone {}, stolen {}, no writer {:.1} s, ",
+                " overlap {:.3} s, gone {}, stolen {}, write outage {:.1} s, ",
                 verdict.overlap_s, verdict.gone, verdict.stolen, verdict.without_writer_s
             )?;
             match verdict.whole_again_s {
-                Some(took) => write!(formatter, "whole again {took:.0} s")?,
-                None => write!(formatter, "never whole again")?,
+                Some(took) => write!(formatter, "recovered in {took:.0} s")?,
+                None => write!(formatter, "never recovered")?,
             }
         }
         let reasons = match &self.result {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 
 use super::{Outcome, Result, Verdict};
-use crate::measured::Measurements;
-use crate::playground::ErrantCounts;
+use crate::environment::ErrantCounts;
+use crate::measurements::Measurements;
 use crate::scenario::{Bounds, Scenario};
 
 const BOUNDS: Bounds = Bounds {
@@ -45,33 +45,35 @@ fn healthy() -> Measurements {
 
 /// If a primary should have been fenced for a while but kept accepting writes, the bound is violated. report: B45
 #[test]
-fn a_fence_that_did_not_come_is_named() {
+fn a_missing_fence_is_reported() {
     let bounds = Bounds {
         without_writer_at_least: Duration::from_secs(10),
         ..BOUNDS
     };
     let verdict = Verdict::new(&bounds, None, &healthy());
-    assert!(verdict.broken_bounds[0].contains("9.500 s"), "{verdict:?}");
+    assert!(verdict.violated_bounds[0].contains("9.500 s"), "{verdict:?}");
 }
 
 /// Each bound is checked, and a lost primary may lose no more writes than it has errant transactions.
 /// spec: SB-06; report: B70
 #[test]
-fn broken_bounds_are_named() {
-    let parted = |count| ErrantCounts::from([("iad".to_owned(), count)]);
+fn violated_bounds_are_reported() {
+    let errant_counts = |count| ErrantCounts::from([("iad".to_owned(), count)]);
     let broken = |excused: Option<ErrantCounts>, seen: &Measurements| {
         let verdict = Verdict::new(&BOUNDS, excused.as_ref(), seen);
-        [verdict.broken_promises, verdict.broken_bounds].concat().join("; ")
+        [verdict.violated_invariants, verdict.violated_bounds]
+            .concat()
+            .join("; ")
     };
     assert_eq!(broken(None, &healthy()), "");
     let lost = Measurements {
         gone: 3,
         stolen: 2,
-        lost: parted(5),
+        lost: errant_counts(5),
         ..healthy()
     };
-    assert_eq!(broken(Some(parted(5)), &lost), "");
-    assert!(broken(Some(parted(4)), &lost).contains("5 writes that iad acknowledged are lost"));
+    assert_eq!(broken(Some(errant_counts(5)), &lost), "");
+    assert!(broken(Some(errant_counts(4)), &lost).contains("5 writes that iad acknowledged are lost"));
     assert!(broken(None, &lost).contains("3 acknowledged writes are gone"));
     let cases = [
         (
@@ -120,7 +122,7 @@ fn broken_bounds_are_named() {
 #[test]
 fn a_wrong_fault_excuses_no_loss() {
     let scenarios = Scenario::read("kill", KILL).unwrap();
-    let judged = |seen: &Measurements| {
+    let verified = |seen: &Measurements| {
         let verdict = Verdict::new(&BOUNDS, None, seen);
         Outcome::from_measurements(&scenarios[0], verdict, Some(anyhow!("the pod runs"))).result
     };
@@ -128,20 +130,20 @@ fn a_wrong_fault_excuses_no_loss() {
         outages_s: vec![30.0],
         ..healthy()
     };
-    let Result::Inconclusive(said) = judged(&slow) else {
+    let Result::Inconclusive(message) = verified(&slow) else {
         panic!("an exceeded time limit was wrongly treated as a failure");
     };
     assert!(
-        said.contains("the pod runs") && said.contains("no client could write"),
-        "{said}"
+        message.contains("the pod runs") && message.contains("no client could write"),
+        "{message}"
     );
     let lost = Measurements { gone: 1, ..slow };
-    assert!(matches!(judged(&lost), Result::Failed(why) if why.len() == 3));
+    assert!(matches!(verified(&lost), Result::Failed(why) if why.len() == 3));
     let apart = Measurements {
         agrees: false,
         ..healthy()
     };
-    assert!(matches!(judged(&apart), Result::Failed(_)));
+    assert!(matches!(verified(&apart), Result::Failed(_)));
 }
 
 /// Of three outages, the second is the median and the last is the 99th percentile. With no outages both are zero.

@@ -1,11 +1,11 @@
-//! The report as JUnit writes it.
+//! The report as JUnit XML.
 
 use std::time::Duration;
 
 use super::escape;
 use crate::outcome::{Outcome, Result};
 
-/// The whole file.
+/// Renders the XML document.
 pub(super) fn write(outcomes: &[Outcome], took: Duration) -> String {
     let count = |is: fn(&Result) -> bool| outcomes.iter().filter(|outcome| is(&outcome.result)).count();
     let cases: String = outcomes.iter().map(case).collect();

@@ -1,8 +1,8 @@
 //! The suite's report as HTML, JSON and `JUnit` XML.
 
+mod chart;
 mod junit;
 mod page;
-mod picture;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,8 +17,8 @@ const PAGE_FILE: &str = "index.html";
 
 /// Writes `report.json`, `junit.xml` and `index.html` to a directory, and returns the path of `index.html`. `took` is
 /// the duration of the whole suite.
-pub(crate) fn write(folder: &Path, outcomes: &[Outcome], took: Duration) -> anyhow::Result<PathBuf> {
-    std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+pub(crate) fn write(dir: &Path, outcomes: &[Outcome], took: Duration) -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
     let json = json!({ "took_s": took.as_secs_f64(), "scenarios": outcomes });
     let json = serde_json::to_string_pretty(&json).context("writing the report")?;
     let files = [
@@ -27,10 +27,10 @@ pub(crate) fn write(folder: &Path, outcomes: &[Outcome], took: Duration) -> anyh
         (PAGE_FILE, page::write(outcomes, took)),
     ];
     for (name, text) in files {
-        let file = folder.join(name);
+        let file = dir.join(name);
         std::fs::write(&file, text).with_context(|| format!("writing {}", file.display()))?;
     }
-    let page = folder.join(PAGE_FILE);
+    let page = dir.join(PAGE_FILE);
     page.canonicalize()
         .with_context(|| format!("finding {}", page.display()))
 }

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::{escape, picture};
+use super::{chart, escape};
 use crate::outcome::{Outcome, Result, Verdict};
 
-/// The whole page.
+/// Renders the page.
 pub(super) fn write(outcomes: &[Outcome], took: Duration) -> String {
     let mut sorted: Vec<&Outcome> = outcomes.iter().collect();
     sorted.sort_by_key(|outcome| match outcome.result {
@@ -19,7 +19,7 @@ pub(super) fn write(outcomes: &[Outcome], took: Duration) -> String {
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\n\
          <title>Bloodraven: chaos</title>\n<style>\n{}</style>\n<h1>Chaos test results</h1>\n{}\n\
-         <div class=\"table\"><table><tr><th>scenario<th>result<th class=\"number\">took<th class=\"number\">two writers<th class=\"number\">gone<th class=\"number\">stolen\
+         <div class=\"table\"><table><tr><th>scenario<th>result<th class=\"number\">duration<th class=\"number\">two writers<th class=\"number\">gone<th class=\"number\">stolen\
          <th class=\"number\">outage p50<th class=\"number\">p99<th class=\"number\">recovery</tr>\n{rows}</table></div>\n{articles}</html>\n",
         include_str!("page.css"),
         summary(outcomes, took)
@@ -39,7 +39,7 @@ fn summary(outcomes: &[Outcome], took: Duration) -> String {
     let sum = |value: fn(&Verdict) -> f64| verdicts().map(value).fold(0.0, |sum, value| sum + value);
     format!(
         "<p>{passed} of {} passed. Total time: {:.0} minutes. Write outage: p50 {:.1} s, p99 {:.1} s. \
-         Two writers: {:.3} s in total. Acknowledged writes gone: {}, stolen (their id is another row's): {}. \
+         Two writers: {:.3} s in total. Acknowledged writes gone: {}, stolen (their id was reused for another row): {}. \
          A scenario passes with such writes only after an emergency failover with Async, and only up to the number that the lost primary reports.</p>\n\
          <p>Green bars: writes that a site acknowledged; the thick line below them: its server was writable. Blue: the site holds the write lease, according to the API server. Yellow: a fault \
          is active. Red: two sites accepted writes at once.</p>",
@@ -99,15 +99,15 @@ fn article(outcome: &Outcome) -> String {
     }
     let runs = outcome.verdict.iter().flat_map(|verdict| &verdict.runs);
     let runs: String = runs.map(|run| format!(" Planned failover {}.", escape(run))).collect();
-    let picture = outcome.course.as_ref().map(picture::draw).unwrap_or_default();
+    let chart = outcome.timeline.as_ref().map(chart::draw).unwrap_or_default();
     let table = if outcome.table.is_empty() {
         String::new()
     } else {
         let table = escape(&outcome.table);
-        format!("<details><summary>Each server and client</summary><pre>{table}</pre></details>")
+        format!("<details><summary>Results by server and client</summary><pre>{table}</pre></details>")
     };
     format!(
-        "<article id=\"{name}\"><h2>{name}</h2><p>Faults: {}. Meanwhile: {}.{runs}</p>{why}<div class=\"picture\">{picture}</div>{table}\
+        "<article id=\"{name}\"><h2>{name}</h2><p>Faults: {}. Conditions: {}.{runs}</p>{why}<div class=\"chart\">{chart}</div>{table}\
          </article>\n",
         escape(&outcome.breaks),
         escape(&outcome.while_it)

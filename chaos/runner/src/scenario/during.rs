@@ -107,7 +107,7 @@ impl Activity {
 impl fmt::Display for Activity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match NAMES.iter().find(|(_, during)| during == self) {
-            Some((word, _)) => formatter.write_str(word),
+            Some((value_name, _)) => formatter.write_str(value_name),
             None => write!(formatter, "{self:?}"),
         }
     }
@@ -117,11 +117,14 @@ impl FromStr for Activity {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let found = NAMES.iter().find(|(word, _)| *word == text).map(|(_, during)| *during);
+        let found = NAMES
+            .iter()
+            .find(|(value_name, _)| *value_name == text)
+            .map(|(_, during)| *during);
         found.with_context(|| {
             format!(
                 "{text:?} is unknown; expected one of: {}",
-                NAMES.map(|(word, _)| word).join(", ")
+                NAMES.map(|(value_name, _)| value_name).join(", ")
             )
         })
     }

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use anyhow::bail;
 
 /// Defines an enum with a string for each variant.
-macro_rules! words {
-    ($(#[$doc:meta])* $name:ident { $($(#[$meaning:meta])* $variant:ident = $word:literal),+ $(,)? }) => {
+macro_rules! string_enum {
+    ($(#[$doc:meta])* $name:ident { $($(#[$meaning:meta])* $variant:ident = $value_name:literal),+ $(,)? }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub enum $name { $($(#[$meaning])* $variant),+ }
@@ -18,7 +18,7 @@ macro_rules! words {
 
         impl fmt::Display for $name {
             fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                formatter.write_str(match self { $(Self::$variant => $word),+ })
+                formatter.write_str(match self { $(Self::$variant => $value_name),+ })
             }
         }
 
@@ -26,18 +26,18 @@ macro_rules! words {
             type Err = anyhow::Error;
 
             fn from_str(text: &str) -> anyhow::Result<Self> {
-                let found = Self::ALL.iter().copied().find(|word| word.to_string() == text);
-                let Some(word) = found else {
+                let found = Self::ALL.iter().copied().find(|value_name| value_name.to_string() == text);
+                let Some(value_name) = found else {
                     let all: Vec<String> = Self::ALL.iter().map(ToString::to_string).collect();
                     bail!("{text:?} is unknown; expected one of: {}", all.join(", "))
                 };
-                Ok(word)
+                Ok(value_name)
             }
         }
     };
 }
 
-words!(
+string_enum!(
     /// Load on the primary in addition to the clients' writes.
     Load {
         /// Nothing.
@@ -64,7 +64,7 @@ words!(
     }
 );
 
-words!(
+string_enum!(
     /// A kind of failover. The matrix injects a fault in each of its phases.
     RunKind {
         /// A planned failover.
@@ -75,7 +75,7 @@ words!(
     }
 );
 
-words!(
+string_enum!(
     /// A variant of a fault.
     Shape {
         /// As Chaos Mesh injects the object.
@@ -110,13 +110,13 @@ impl Shape {
 /// Parses a comma-separated list.
 pub(super) fn parse_list<T: FromStr<Err = anyhow::Error>>(text: Option<&str>) -> anyhow::Result<Vec<T>> {
     let mut seen = std::collections::BTreeSet::new();
-    let words = text.into_iter().flat_map(|text| text.split(',')).map(str::trim);
-    let read = |word: &str| {
+    let string_enum = text.into_iter().flat_map(|text| text.split(',')).map(str::trim);
+    let read = |value_name: &str| {
         anyhow::ensure!(
-            seen.insert(word.to_owned()),
-            "{word} appears twice in a list; remove one"
+            seen.insert(value_name.to_owned()),
+            "{value_name} appears twice in a list; remove one"
         );
-        word.parse()
+        value_name.parse()
     };
-    words.map(read).collect()
+    string_enum.map(read).collect()
 }

@@ -107,18 +107,18 @@ pub struct Bounds {
 
 impl Scenario {
     /// Reads every file in a directory, in name order.
-    pub fn read_directory(folder: &Path) -> anyhow::Result<Vec<Self>> {
-        Self::read_files(folder, Set::Catalogue)
+    pub fn read_directory(dir: &Path) -> anyhow::Result<Vec<Self>> {
+        Self::read_files(dir, Set::Catalogue)
     }
 
     /// Builds the matrix from the directory's files that have a `matrix` or `subsets` annotation.
-    pub fn read_matrix(folder: &Path) -> anyhow::Result<Vec<Self>> {
-        Self::read_files(folder, Set::Matrix)
+    pub fn read_matrix(dir: &Path) -> anyhow::Result<Vec<Self>> {
+        Self::read_files(dir, Set::Matrix)
     }
 
-    fn read_files(folder: &Path, set: Set) -> anyhow::Result<Vec<Self>> {
-        let reading = || format!("reading {}", folder.display());
-        let entries: Result<Vec<_>, _> = std::fs::read_dir(folder).with_context(reading)?.collect();
+    fn read_files(dir: &Path, set: Set) -> anyhow::Result<Vec<Self>> {
+        let reading = || format!("reading {}", dir.display());
+        let entries: Result<Vec<_>, _> = std::fs::read_dir(dir).with_context(reading)?.collect();
         let mut files: Vec<_> = entries
             .with_context(reading)?
             .iter()
@@ -305,7 +305,7 @@ impl Scenario {
     pub fn resumes_frozen_server(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
         self.shape == Shape::Frozen
-            && faults.any(|fault| matches!(fault, Fault::PodChaos(chaos) if chaos.is_of_servers()))
+            && faults.any(|fault| matches!(fault, Fault::PodChaos(chaos) if chaos.targets_servers()))
     }
 
     /// Joins the objects' `breaks` annotations.

@@ -224,7 +224,7 @@ pub struct PodChaos {
 
 impl PodChaos {
     /// Whether the fault targets MySQL servers, either directly or through their pods.
-    pub(super) fn is_of_servers(&self) -> bool {
+    pub(super) fn targets_servers(&self) -> bool {
         let is_mysql = |name: &String| name == "mysql";
         let pods = self.selector.label_selectors.get("app.kubernetes.io/name");
         pods.is_some_and(is_mysql) && (self.container_names.is_empty() || self.container_names.iter().any(is_mysql))
@@ -362,7 +362,7 @@ impl Object {
         let read = |manifest: Value| -> anyhow::Result<Self> {
             let annotations = manifest.pointer("/metadata/annotations").and_then(Value::as_object);
             if let Some((key, value)) = annotations.into_iter().flatten().find(|(_, value)| !value.is_string()) {
-                bail!("{key}: Kubernetes takes only text as an annotation; write \"{value}\", with the quotes");
+                bail!("{key}: annotation values must be strings; write \"{value}\", with the quotes");
             }
             let object: Self = serde_json::from_value(manifest.clone()).context(wrong)?;
             Ok(Self { manifest, ..object })

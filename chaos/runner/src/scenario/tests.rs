@@ -85,7 +85,7 @@ fn harmless_subsets_have_narrow_bounds() {
 /// Scenarios at rest may have their own outage bound, which also forbids promotion. The bound is rejected if no
 /// scenario runs at rest.
 #[test]
-fn at_rest_less_is_allowed() {
+fn bounds_are_tighter_at_rest() {
     let at_rest =
         "chaos.bloodraven.shipstream.io/without-a-writer-at-rest: 5s\n    chaos.bloodraven.shipstream.io/loads:";
     let text = CUTS.replacen("chaos.bloodraven.shipstream.io/loads:", at_rest, 1);
@@ -96,13 +96,13 @@ fn at_rest_less_is_allowed() {
         assert_eq!(scenario.bounds.primary_stays, is_at_rest, "{}", scenario.name);
     }
     let never = text.replacen("during: rest, planned-failover", "during: planned-failover", 1);
-    let said = format!("{:#}", Scenario::read("cuts", &never).unwrap_err());
-    assert!(said.contains("at rest"), "{said}");
+    let message = format!("{:#}", Scenario::read("cuts", &never).unwrap_err());
+    assert!(message.contains("at rest"), "{message}");
 }
 
 /// A misspelled, missing or unsupported setting is rejected with an error that names it.
 #[test]
-fn mistakes_are_named() {
+fn invalid_scenarios_are_rejected() {
     let refused = |text: &str| format!("{:#}", Scenario::read("cuts", text).unwrap_err());
     for (from, to, named) in [
         ("/gone:", "/lost:", "lost is unknown"),
@@ -111,7 +111,7 @@ fn mistakes_are_named() {
             "shipstram.io/subsets",
             "shipstram.io/subsets is unknown",
         ),
-        ("gone: \"0\"", "gone: 0", "gone: Kubernetes takes only text"),
+        ("gone: \"0\"", "gone: 0", "gone: annotation values must be strings"),
         ("name: two", "name: one", "two objects"),
         ("backup-lock", "backup-lock, backup-lock", "twice"),
         ("backup-lock", "backups", "backups"),
@@ -128,19 +128,19 @@ fn mistakes_are_named() {
         ("{ chaos.bloodraven.shipstream.io/breaks: a pod }", "{}", "breaks"),
     ] {
         assert!(CUTS.contains(from), "{from}");
-        let said = refused(&CUTS.replacen(from, to, 1));
-        assert!(said.contains(named), "{from} ─► {to}: {said}");
+        let message = refused(&CUTS.replacen(from, to, 1));
+        assert!(message.contains(named), "{from} ─► {to}: {message}");
     }
 }
 
 /// Both `.yaml` and `.yml` files are read, and other files are ignored.
 #[test]
-fn both_endings_are_read() {
-    let folder = tempfile::tempdir().unwrap();
+fn both_file_extensions_are_read() {
+    let dir = tempfile::tempdir().unwrap();
     for name in ["a.yaml", "b.yml", "c.YAML", "d.md"] {
-        std::fs::write(folder.path().join(name), CUTS).unwrap();
+        std::fs::write(dir.path().join(name), CUTS).unwrap();
     }
-    let mut scenarios = Scenario::read_directory(folder.path()).unwrap();
+    let mut scenarios = Scenario::read_directory(dir.path()).unwrap();
     scenarios.retain(|scenario| scenario.name.len() == 1);
     let names: Vec<String> = scenarios.into_iter().map(|scenario| scenario.name).collect();
     assert_eq!(names, ["a", "b", "c"]);
@@ -149,8 +149,8 @@ fn both_endings_are_read() {
 /// The catalogue parses, has unique names and contains at least sixty scenarios.
 #[test]
 fn the_catalogue_is_read() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let scenarios = Scenario::read_directory(&folder).unwrap();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+    let scenarios = Scenario::read_directory(&dir).unwrap();
     let names: BTreeSet<&str> = scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     assert_eq!(names.len(), scenarios.len());
     assert!(names.len() >= 60, "{}", names.len());
@@ -158,11 +158,11 @@ fn the_catalogue_is_read() {
 
 /// The catalogue has a fault in every phase. The matrix kills, stops and freezes each part of a group at rest and in every phase.
 #[test]
-fn every_phase_meets_a_fault() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
+fn every_phase_has_a_scenario() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let (catalogue, matrix) = (
-        Scenario::read_directory(&folder).unwrap(),
-        Scenario::read_matrix(&folder).unwrap(),
+        Scenario::read_directory(&dir).unwrap(),
+        Scenario::read_matrix(&dir).unwrap(),
     );
     let phases = [RunKind::Planned, RunKind::Emergency]
         .into_iter()

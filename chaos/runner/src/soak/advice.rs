@@ -87,7 +87,7 @@ mod tests {
 
     /// A command ends where the sentence continues.
     #[test]
-    fn commands_are_cut_out_of_sentences() {
+    fn commands_are_extracted_from_messages() {
         let text = "save them, then: kubectl bloodraven reclone orders iad --gtid-prefix 3e11-fa; iad is read-only\n\
                     run `kubectl bloodraven resume orders pdx` or kubectl bloodraven choose orders pdx --accept-loss to go on";
         let expected = [

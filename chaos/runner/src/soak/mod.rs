@@ -1,4 +1,4 @@
-//! `cargo xtask chaos soak`: seeded random episodes on real servers on loopback, judged by four oracles.
+//! `cargo xtask chaos soak`: seeded random episodes on real servers on loopback, checked by four oracles.
 //!
 //! ```text
 //! seed, episode number ─► plan ─► episode: steps on a testbed while clients write ─► oracles ─► report

@@ -1,4 +1,4 @@
-//! The four oracles. They judge what clients and the status have shown, and know nothing of the steps that caused it.
+//! The four oracles. They check the clients' records and the status, independently of the steps that ran.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::workload::{Commit, Row};
 
-/// A promise of the product.
+/// A guarantee that an oracle checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) enum Oracle {
     /// Two sites never acknowledge writes at the same time.
@@ -21,7 +21,7 @@ pub(super) enum Oracle {
     ReadyMeansWritable,
 }
 
-/// A broken promise, with the evidence.
+/// A violated guarantee, with the evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Violation {
     pub(super) oracle: Oracle,
@@ -127,7 +127,7 @@ pub(super) fn describe_loss(lost: &[Commit]) -> String {
     format!("{} acknowledged rows are missing ({})", lost.len(), tables.join(", "))
 }
 
-/// What is known about writes through the Service at one moment.
+/// The availability of writes through the Service at one point in time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Availability {
     pub(super) now: Instant,
@@ -139,7 +139,7 @@ pub(super) struct Availability {
 }
 
 impl Availability {
-    /// Whether the write outage has lasted longer than promised.
+    /// Whether the write outage has lasted longer than guaranteed.
     pub(super) fn is_writer_overdue(&self, limit: Duration) -> bool {
         self.now - self.last_commit.max(self.last_disturbance) > limit
     }

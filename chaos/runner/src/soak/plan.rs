@@ -154,7 +154,7 @@ fn complication(random: &mut Random, after_reset: bool) -> Step {
 }
 
 /// Steps that provoke a failover. A server is never frozen while its sidecar is out too: the manual exempts a frozen host from the
-/// promise of a single writer.
+/// single-writer guarantee.
 fn trigger(random: &mut Random) -> Vec<Step> {
     let primary = |action: Action| action.at(Primary);
     match random.below(16) {

@@ -74,7 +74,7 @@ impl Report {
             .with_context(|| format!("writing {}", path.display()))
     }
 
-    /// Prints the summary. An error if an oracle was violated, or if too few episodes could be judged to mean anything.
+    /// Prints the summary. An error if an oracle was violated, or if too few episodes could be evaluated.
     pub(super) fn finish(&self) -> anyhow::Result<()> {
         let count = |is_counted: fn(&Entry) -> bool| self.episodes.iter().filter(|entry| is_counted(entry)).count();
         let failed = count(|entry| !entry.violations.is_empty());
@@ -91,7 +91,7 @@ impl Report {
         ensure!(failed == 0, "{failed} of {total} episodes of seed {seed} failed");
         ensure!(
             inconclusive * 4 <= total,
-            "{inconclusive} of {total} episodes could not be judged"
+            "{inconclusive} of {total} episodes could not be evaluated"
         );
         Ok(())
     }

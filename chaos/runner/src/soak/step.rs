@@ -1,11 +1,11 @@
-//! The steps that episodes are made of, and what the test has to know about each. `inject` executes them.
+//! The steps that episodes are made of, and their properties. `inject` executes them.
 
 use std::fmt;
 use std::time::Duration;
 
 use bloodraven_stack::Component;
 
-/// A site, by its job at the moment when a step begins.
+/// A site, identified by its role when a step starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Primary,
@@ -102,8 +102,8 @@ impl Action {
         matches!(self, Self::KillController(_) | Self::FreezeController(_))
     }
 
-    /// If no command can restore writes until an administrator undoes the action: words by which the status can name it. All other
-    /// actions are never an acceptable reason for a write outage.
+    /// Keywords by which the status can name this action, if only an administrator can restore writes by undoing it. No other
+    /// action is an acceptable reason for a write outage.
     pub(super) const fn cause_keywords(self) -> &'static [&'static str] {
         if matches!(self, Self::Filter(_)) {
             &["filter", "replicate_"]
@@ -125,7 +125,7 @@ impl Step {
         self
     }
 
-    /// How long the group is watched after the step at least, because writes can continue for a while before it has an effect.
+    /// The minimum time to observe the group after the step, because writes can continue for a while before the step takes effect.
     pub(super) fn min_observation(self) -> Duration {
         let outlasts_lease = matches!(
             self.action,

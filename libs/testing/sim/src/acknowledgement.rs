@@ -23,11 +23,11 @@ impl WorldState {
     /// Whether the site's replication source has the semi-sync source plugin.
     pub(crate) fn is_asked_to_acknowledge(&self, site: &SiteName) -> bool {
         let channels = self.servers.get(site).map_or(&[][..], |server| &server.channels);
-        let asks = |channel: &Replica| {
+        let requests_acknowledgement = |channel: &Replica| {
             let mut sources = self.servers.values().filter(|source| source.address == channel.source);
             sources.any(|source| source.examination.semi_sync.is_some())
         };
-        channels.iter().any(asks)
+        channels.iter().any(requests_acknowledgement)
     }
 
     fn acknowledging_replicas<'a>(&'a self, source: &'a Server) -> impl Iterator<Item = &'a Server> {
@@ -59,7 +59,7 @@ impl WorldState {
     pub(crate) fn acknowledge_waiting(&mut self) {
         let waiting = self.servers.values().filter(|server| !server.waiting.is_empty());
         let falls_back = self.has_mutant(Mutant::FallsBackToAsync);
-        let mut told = Vec::new();
+        let mut acknowledged_by_site = Vec::new();
         for source in waiting.filter(|source| !source.frozen) {
             let wait_count = source.required_acknowledgements().unwrap_or_default();
             let ackers: Vec<&Server> = self.acknowledging_replicas(source).collect();
@@ -76,9 +76,9 @@ impl WorldState {
                 .filter(is_due)
                 .map(|one| one.transaction)
                 .collect();
-            told.push((source.site.clone(), due));
+            acknowledged_by_site.push((source.site.clone(), due));
         }
-        for (site, transactions) in told {
+        for (site, transactions) in acknowledged_by_site {
             if let Some(server) = self.servers.get_mut(&site) {
                 server.waiting.retain(|one| !transactions.contains(&one.transaction));
                 server.hold_commits();

@@ -40,10 +40,10 @@ impl World {
     }
 
     /// Creates a subscriber that receives messages published from now on.
-    pub fn subscribe(&self, hears: Subscription) -> Inbox {
+    pub fn subscribe(&self, subscription: Subscription) -> Inbox {
         let mut state = self.state();
-        state.post.boxes.push(Mailbox {
-            hears,
+        state.post.mailboxes.push(Mailbox {
+            subscription,
             queue: BTreeMap::new(),
             open: BTreeMap::new(),
             watched_until: Duration::ZERO,
@@ -51,7 +51,7 @@ impl World {
         });
         Inbox {
             world: self.clone(),
-            index: state.post.boxes.len() - 1,
+            index: state.post.mailboxes.len() - 1,
         }
     }
 }
@@ -72,11 +72,11 @@ impl Inbox {
             let reached = state
                 .network
                 .can_reach(&Node::Bus, &Node::Process(self.world.process_name()));
-            let mistaken = state.has_mutant(Mutant::StreamCopyFirstHand);
+            let is_mutated = state.has_mutant(Mutant::StreamCopyFirstHand);
             let believed = state
                 .has_mutant(Mutant::ToldLossBelieved)
                 .then(|| state.api.group().epoch());
-            let Some(mailbox) = state.post.boxes.get_mut(self.index) else {
+            let Some(mailbox) = state.post.mailboxes.get_mut(self.index) else {
                 return Poll::Pending;
             };
             mailbox.waker = Some(context.waker().clone());
@@ -90,7 +90,7 @@ impl Inbox {
                     let Some(mut message) = mailbox.queue.remove(&key) else {
                         return Poll::Pending;
                     };
-                    if mistaken {
+                    if is_mutated {
                         message.disguise_as_first_delivery();
                     }
                     if let (Some(now), Body::Fact(about, Fact::PrimaryLost(_))) = (believed, &mut message.body) {
@@ -112,7 +112,7 @@ impl Inbox {
     /// Acknowledges a message so that it is not redelivered.
     pub fn acknowledge(&self, delivery: u64) {
         let mut state = self.world.state();
-        let Some(mailbox) = state.post.boxes.get_mut(self.index) else {
+        let Some(mailbox) = state.post.mailboxes.get_mut(self.index) else {
             return;
         };
         if let Some(Body::Fact(about, fact)) = mailbox.open.remove(&delivery) {
@@ -130,7 +130,7 @@ impl Inbox {
     /// Marks all queued messages as redeliveries when the subscriber's process starts, because they predate the
     /// process.
     pub(crate) fn on_process_start(&self) {
-        if let Some(mailbox) = self.world.state().post.boxes.get_mut(self.index) {
+        if let Some(mailbox) = self.world.state().post.mailboxes.get_mut(self.index) {
             mailbox
                 .queue
                 .values_mut()
@@ -143,7 +143,7 @@ impl Inbox {
         let mut state = self.world.state();
         let now = state.now();
         let group = state.api.read().ok();
-        let Some(mailbox) = state.post.boxes.get_mut(self.index) else {
+        let Some(mailbox) = state.post.mailboxes.get_mut(self.index) else {
             return;
         };
         mailbox.queue.retain(|_, message| !message.body.is_watch());

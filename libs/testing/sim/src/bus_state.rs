@@ -73,11 +73,11 @@ pub struct BusState {
     pub unresponsive: BTreeSet<&'static str>,
     pub(crate) random: Random,
     pub(crate) sequence: u64,
-    pub(crate) boxes: Vec<Mailbox>,
+    pub(crate) mailboxes: Vec<Mailbox>,
 }
 
 pub(crate) struct Mailbox {
-    pub(crate) hears: Subscription,
+    pub(crate) subscription: Subscription,
     pub(crate) queue: BTreeMap<(Duration, u64), Message>,
     /// Delivered and not acknowledged.
     pub(crate) open: BTreeMap<u64, Body>,
@@ -97,12 +97,16 @@ impl BusState {
             unresponsive: BTreeSet::new(),
             random,
             sequence: 0,
-            boxes: Vec::new(),
+            mailboxes: Vec::new(),
         }
     }
 
     pub(crate) fn deliver(&mut self, now: Duration, body: &Body) {
-        for mailbox in self.boxes.iter_mut().filter(|mailbox| mailbox.hears.matches(body)) {
+        for mailbox in self
+            .mailboxes
+            .iter_mut()
+            .filter(|mailbox| mailbox.subscription.matches(body))
+        {
             // The API server's watch is a separate stream: events may be delayed, but not lost or duplicated.
             let is_watch = body.is_watch();
             if !is_watch && self.random.chance(self.faults.lost) {
@@ -123,7 +127,7 @@ impl BusState {
 
     /// Drops all stored messages. Watch events are unaffected.
     pub fn wipe(&mut self) {
-        for mailbox in &mut self.boxes {
+        for mailbox in &mut self.mailboxes {
             mailbox.queue.retain(|_, message| message.body.is_watch());
             mailbox.open.clear();
         }
@@ -131,7 +135,7 @@ impl BusState {
 
     /// Wakes every subscriber to check for messages.
     pub fn wake_all(&mut self) {
-        for mailbox in &mut self.boxes {
+        for mailbox in &mut self.mailboxes {
             mailbox.waker.take().into_iter().for_each(Waker::wake);
         }
     }
@@ -195,7 +199,7 @@ impl BusState {
     pub(crate) fn redeliver(&mut self, index: usize, delivery: u64, at: Duration) {
         self.sequence += 1;
         let sequence = self.sequence;
-        let Some(mailbox) = self.boxes.get_mut(index) else {
+        let Some(mailbox) = self.mailboxes.get_mut(index) else {
             return;
         };
         if let Some(body) = mailbox.open.remove(&delivery) {
@@ -207,11 +211,11 @@ impl BusState {
     pub(crate) fn queue_initial_event(&mut self, index: usize, at: Duration, group: &Group) {
         self.sequence += 1;
         let sequence = self.sequence;
-        let Some(mailbox) = self.boxes.get_mut(index) else {
+        let Some(mailbox) = self.mailboxes.get_mut(index) else {
             return;
         };
         let body = Body::Changed(Arc::new(group.clone()));
-        if mailbox.hears.matches(&body) {
+        if mailbox.subscription.matches(&body) {
             mailbox.put(at, sequence, body, false);
         }
     }

@@ -15,8 +15,8 @@ use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::network::Node;
 use crate::publication::failed;
+use crate::scenario::{CacheFault, DisturbanceKind};
 use crate::sites::known_site;
-use crate::story::{CacheFault, DisturbanceKind};
 use crate::world::{World, WorldState};
 
 pub use crate::cache_servers::{CacheReachability, Caches, SimCacheServer, TakeoverFault};
@@ -156,7 +156,7 @@ impl SimCaches {
     async fn probe(&self, at: &CacheAddress) -> Result<CacheReport, CacheError> {
         self.reach(at).await?;
         let now = self.world.state().now();
-        let errs_about_rings = self.world.state().has_mutant(Mutant::RingLeftAlone);
+        let mishandles_cycles = self.world.state().has_mutant(Mutant::RingLeftAlone);
         let group = self.world.group();
         let caches = self.state();
         let Some(server) = caches.servers.get(&at.site).cloned() else {
@@ -165,9 +165,9 @@ impl SimCaches {
                 detail: "no such server".to_owned(),
             });
         };
-        let mistaken = errs_about_rings && caches.has_no_master();
+        let is_mutated = mishandles_cycles && caches.has_no_master();
         let role = match &server.replica_of {
-            Some(_) if mistaken => CacheRole::Replica(CacheLink {
+            Some(_) if is_mutated => CacheRole::Replica(CacheLink {
                 host: "elsewhere.example.org".to_owned(),
                 port: 6379,
                 up: true,
@@ -177,13 +177,13 @@ impl SimCaches {
             None => CacheRole::Master { replicas: Vec::new() },
             Some(master) => {
                 let (host, port) = group.cache_endpoint(master).unwrap_or(("gone.example", 6379));
-                let stands = caches.servers.get(master).is_some_and(|one| {
+                let is_link_up = caches.servers.get(master).is_some_and(|one| {
                     one.reachability != CacheReachability::Gone && one.replication_id == server.replication_id
                 });
                 CacheRole::Replica(CacheLink {
                     host: host.to_owned(),
                     port,
-                    up: stands,
+                    up: is_link_up,
                     syncing: false,
                     last_io_seconds: Some(0),
                 })
@@ -241,13 +241,13 @@ impl SimCaches {
             ));
         }
         self.state().take_over(&takeover.source.site, &takeover.target.site);
-        self.record_event(|| format!("the cache of \"{}\" took over", takeover.target.site));
+        self.record_event(|| format!("the cache of \"{}\" completed a takeover", takeover.target.site));
         match fault {
             Some(TakeoverFault::ResponseLost) => return Err(unconfirmed("the connection broke")),
             Some(TakeoverFault::Late(time)) => {
                 self.world.time.sleep(time.min(limit)).await;
                 if time > limit {
-                    return Err(unconfirmed("no answer in time"));
+                    return Err(unconfirmed("timed out"));
                 }
             }
             Some(

@@ -16,7 +16,7 @@ pub(crate) struct Call {
     pub(crate) sent: Duration,
     pub(crate) session: u64,
     pub(crate) statement: Statement,
-    pub(crate) fate: CallOutcome,
+    pub(crate) call_outcome: CallOutcome,
 }
 
 /// The predetermined outcome of a statement.

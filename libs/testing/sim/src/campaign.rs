@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::invariant::Violation;
 use crate::mutant::Mutant;
-use crate::story::{EndState, RunOptions, ScenarioKind, Script, run_script};
+use crate::scenario::{EndState, RunOptions, ScenarioKind, Script, run_script};
 
 /// How many seeds a thread takes at a time.
 const SEED_BATCH_SIZE: u64 = 16;
@@ -18,8 +18,8 @@ const MAX_FAILED_SEEDS: usize = 50;
 /// The parameters of a campaign.
 #[derive(Clone, Debug)]
 pub struct Campaign {
-    /// The scenario family.
-    pub plot: ScenarioKind,
+    /// The kind of scenario.
+    pub kind: ScenarioKind,
     /// The seeds.
     pub seeds: Range<u64>,
     /// The number of threads.
@@ -57,13 +57,13 @@ pub struct Report {
 }
 
 impl Report {
-    fn add(&mut self, seed: u64, told: crate::story::SimulationResult) {
+    fn add(&mut self, seed: u64, result: crate::scenario::SimulationResult) {
         self.seeds += 1;
-        self.runs += told.runs;
-        self.virtual_time += told.took;
-        *self.outcomes.entry(told.outcome).or_default() += 1;
-        self.ends.insert(told.end);
-        if let Some(violation) = told.violations.into_iter().next() {
+        self.runs += result.runs;
+        self.virtual_time += result.took;
+        *self.outcomes.entry(result.outcome).or_default() += 1;
+        self.ends.insert(result.end);
+        if let Some(violation) = result.violations.into_iter().next() {
             self.violations += 1;
             self.failed.insert(seed, violation);
             while self.failed.len() > MAX_FAILED_SEEDS {
@@ -101,11 +101,11 @@ impl Campaign {
                     break;
                 }
                 for seed in first..self.seeds.end.min(first + SEED_BATCH_SIZE) {
-                    let told = run_script(&Script::generate(self.plot, seed), RunOptions::default());
-                    if !told.violations.is_empty() {
+                    let result = run_script(&Script::generate(self.kind, seed), RunOptions::default());
+                    if !result.violations.is_empty() {
                         failed.fetch_add(1, Ordering::Relaxed);
                     }
-                    own.add(seed, told);
+                    own.add(seed, result);
                 }
                 let all = done.fetch_add(SEED_BATCH_SIZE, Ordering::Relaxed) + SEED_BATCH_SIZE;
                 progress(all, failed.load(Ordering::Relaxed));
@@ -133,13 +133,13 @@ pub fn test_mutants(
     let all = Mutex::new(Vec::new());
     let work = || {
         while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
-            let playback = RunOptions {
+            let run_options = RunOptions {
                 journal: false,
                 mutant: Some(mutant),
             };
             let by = (0..most).find_map(|seed| {
-                let told = run_script(&Script::generate(mutant.scenario_kind(), seed), playback);
-                told.violations.into_iter().next().map(|violation| (seed, violation))
+                let result = run_script(&Script::generate(mutant.scenario_kind(), seed), run_options);
+                result.violations.into_iter().next().map(|violation| (seed, violation))
             });
             let caught = MutantResult { mutant, by };
             progress(&caught);

@@ -70,7 +70,7 @@ impl Server {
 
     pub(crate) fn reset_replica_all(&mut self) -> Result<(), Refusal> {
         if self.is_replicating() {
-            return Err((3081, "the replication threads run"));
+            return Err((3081, "the replication threads are running"));
         }
         self.channels.clear();
         Ok(())
@@ -78,7 +78,7 @@ impl Server {
 
     pub(crate) fn change_source(&mut self, source: &ReplicationSource) -> Result<(), Refusal> {
         if self.is_replicating() {
-            return Err((3021, "the replication threads run"));
+            return Err((3021, "the replication threads are running"));
         }
         let lag = self.channels.first().map_or(DEFAULT_LAG, |one| one.lag);
         let mut channel = Replica::running((source.host.clone(), source.port), lag);
@@ -91,7 +91,7 @@ impl Server {
 
     pub(crate) fn set_source_delay(&mut self, delay: Duration) -> Result<(), Refusal> {
         if self.channels.iter().any(|one| one.sql_started) {
-            return Err((3085, "the applier runs"));
+            return Err((3085, "the applier is running"));
         }
         self.channels.iter_mut().for_each(|channel| channel.delay = delay);
         Ok(())
@@ -99,7 +99,7 @@ impl Server {
 
     fn require_replica(&self) -> Result<(), Refusal> {
         if self.channels.is_empty() {
-            return Err((1200, "the server is no replica"));
+            return Err((1200, "the server is not a replica"));
         }
         Ok(())
     }

@@ -29,11 +29,11 @@ impl Clock for SimClock {
         let now = self.0.time.now();
         let state = self.0.state();
         let who = self.0.process_name();
-        let mistaken = match who {
+        let is_mutated = match who {
             PROBER => state.has_mutant(Mutant::WaiterOnWallClock),
             _ => who.starts_with("sidecar-") && state.has_mutant(Mutant::SidecarOnWallClock),
         };
-        if !mistaken {
+        if !is_mutated {
             return now;
         }
         let skew = state.skews.get(who).copied().unwrap_or_default();

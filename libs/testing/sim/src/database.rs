@@ -7,8 +7,8 @@ use std::time::Duration;
 use bloodraven_ports::{Database, DatabaseError, ServerAddress};
 use bloodraven_types::SiteName;
 
+use crate::blocking::LOCK_WAIT_TIMEOUT;
 use crate::call::{Call, CallOutcome};
-use crate::held_up::LOCK_WAIT_TIMEOUT;
 
 use crate::server::{Link, Server, ServerSession};
 use crate::statement::{Applied, Fault, Kind, Response, Statement, no_response_error, refused};
@@ -60,8 +60,8 @@ impl Database for SimDatabase {
 
     async fn open(&self, address: &ServerAddress) -> Result<SimSession, DatabaseError> {
         let sent = self.0.time.now();
-        let travel = self.0.state().random.duration(&NETWORK_LATENCY);
-        self.0.time.sleep(travel).await;
+        let latency = self.0.state().random.duration(&NETWORK_LATENCY);
+        self.0.time.sleep(latency).await;
         let unreachable = |detail: &str| DatabaseError::Unreachable {
             site: address.site.clone(),
             detail: detail.to_owned(),
@@ -82,7 +82,7 @@ impl Database for SimDatabase {
                     may_hold_role_lock: false,
                     continues_batch: false,
                 };
-                self.0.time.sleep(travel).await;
+                self.0.time.sleep(latency).await;
                 Ok(session)
             }
             Err(Some(error)) => Err(error),
@@ -103,12 +103,7 @@ impl SimDatabase {
     async fn log_in(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
         let fault = self.0.state().match_fault(&address.site, Kind::ReplicationLogin);
         if let Some(Fault::Refuse(code)) = fault {
-            return Err(refused(
-                &address.site,
-                Kind::ReplicationLogin,
-                code,
-                "as the test wants it",
-            ));
+            return Err(refused(&address.site, Kind::ReplicationLogin, code, "injected fault"));
         }
         self.open(address).await.map(drop)
     }
@@ -127,7 +122,7 @@ impl WorldState {
         }
         match (self.match_fault(&site, Kind::Open), link) {
             (Some(Fault::Refuse(code)), Link::Up) => {
-                return Err(Some(refused(&site, Kind::Open, code, "as the test wants it")));
+                return Err(Some(refused(&site, Kind::Open, code, "injected fault")));
             }
             (Some(Fault::Slow(_)) | None, Link::Up) => {}
             (Some(_), Link::Up) | (_, Link::Unresponsive) => return Err(None),
@@ -156,10 +151,10 @@ impl WorldState {
         let waits = statement.kind() == Kind::StopReplica && self.has_partial_transaction(site);
         let waits = waits.then_some(Fault::Unsettled(Applied::Later(STOP_REPLICA_DELAY)));
         let fault = self.match_fault(site, statement.kind()).or(waits);
-        let travel = self.random.duration(&NETWORK_LATENCY);
+        let latency = self.random.duration(&NETWORK_LATENCY);
         let sent = self.now;
-        let mut at = sent + travel;
-        let fate = match &fault {
+        let mut at = sent + latency;
+        let call_outcome = match &fault {
             None => CallOutcome::Answered,
             Some(Fault::Refuse(code)) => CallOutcome::Refused(*code),
             Some(Fault::Slow(extra)) => {
@@ -190,12 +185,12 @@ impl WorldState {
                 sent,
                 session,
                 statement,
-                fate,
+                call_outcome,
             })
         });
         SentStatement {
             ticket,
-            reply_at: at + travel,
+            reply_at: at + latency,
             fault,
         }
     }
@@ -230,8 +225,8 @@ impl SimSession {
             });
         }
         let who = self.world.process_name();
-        let pretended = self.world.state().fabricate_response(who, &statement);
-        if let Some(answer) = pretended {
+        let fabricated = self.world.state().fabricate_response(who, &statement);
+        if let Some(answer) = fabricated {
             return Ok(answer);
         }
         let result = self.round_trip(statement).await;
@@ -247,7 +242,7 @@ impl SimSession {
             .send(self.world.process_name(), &self.site, self.id, statement);
         let give_up = began + STATEMENT_TIMEOUT;
         self.world.time.sleep_until(sent.reply_at.min(give_up)).await;
-        while self.world.time.now() < give_up && self.world.state().is_held_up(&self.site, self.id) {
+        while self.world.time.now() < give_up && self.world.state().is_blocked(&self.site, self.id) {
             self.world.time.sleep(WAIT_POLL_INTERVAL).await;
         }
         let outcome = self.world.state().results.remove(&sent.ticket);
@@ -275,12 +270,12 @@ impl SimSession {
         let by = self.world.process_name();
         let up = state.servers.get(&self.site).map(Server::reachability) == Some(Link::Up);
         let reachable = up && state.can_reach_site(by, &self.site) && state.can_receive_from_site(by, &self.site);
-        let detail = "no answer in time";
+        let detail = "timed out";
         if !reachable || unsettled || sent.fault == Some(Fault::Unreachable) {
             return no_response_error(&self.site, kind, detail);
         }
         if let Some(error) = state.abandonment_error(&self.site, kind) {
-            state.witness.reported_killed.insert(self.id);
+            state.history.reported_killed.insert(self.id);
             return error;
         }
         // The session was killed from another connection and confirmed gone, so a statement still in flight has no
@@ -310,7 +305,7 @@ impl SimSession {
         DatabaseError::Malformed {
             site: self.site.clone(),
             statement: kind.text().to_owned(),
-            detail: "an answer of another form".to_owned(),
+            detail: "unexpected response type".to_owned(),
         }
     }
 }

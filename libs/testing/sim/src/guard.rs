@@ -6,15 +6,15 @@ use std::time::Duration;
 use bloodraven_failover::lease::sidecar::{GuardProbe, ServerProbe, ServerProbeError};
 use bloodraven_types::SiteName;
 
-use crate::held_up::GUARD_SESSION;
+use crate::blocking::GUARD_SESSION;
 use crate::invariant::Invariant;
 use crate::journal::Event;
 use crate::mutant::Mutant;
 use crate::mysqld::{self, Variable};
 use crate::processes::sidecar_of;
+use crate::scenario::{DisturbanceKind, ServerFault};
 use crate::server::{Link, Server};
 use crate::sites::known_site;
-use crate::story::{DisturbanceKind, ServerFault};
 use crate::world::{Arrival, WorldState};
 
 /// Grace period for a newly started sidecar, which knows nothing about an unresponsive server.
@@ -159,7 +159,7 @@ impl WorldState {
         self.change_as_sidecar(site, by, "super_read_only=OFF", Server::open);
         self.record_violation(
             Invariant::OnlyFences,
-            format_args!("\"{site}\" was opened by its sidecar"),
+            format_args!("\"{site}\" was made writable by its sidecar"),
         );
     }
 
@@ -167,7 +167,7 @@ impl WorldState {
     pub(crate) fn freeze(&mut self, site: &str) {
         self.mark_disturbed(site);
         let now = self.now();
-        self.witness.frozen_at.insert(SiteName::new(site), now);
+        self.history.frozen_at.insert(SiteName::new(site), now);
         self.change(site, |server| server.frozen = true);
     }
 
@@ -175,12 +175,12 @@ impl WorldState {
     /// expired. If the sidecar was also unavailable, only the guard remains, and it gets a second to fence.
     pub(crate) fn thaw(&mut self, site: &str) {
         let site = SiteName::new(site);
-        let Some(since) = self.witness.frozen_at.remove(&site) else {
+        let Some(since) = self.history.frozen_at.remove(&site) else {
             return;
         };
         if self.was_unavailable_since(sidecar_of(&site), since.saturating_sub(SIDECAR_GRACE_PERIOD)) {
             let until = self.now() + GUARD_FENCE_TIME + SIDECAR_GRACE_PERIOD;
-            self.witness.excused_until.insert(site.clone(), until);
+            self.history.excused_until.insert(site.clone(), until);
         }
         self.change(site.as_str(), |server| server.frozen = false);
         self.check_one_writer(None);

@@ -54,7 +54,7 @@ impl WorldState {
             let refused = LeaseError::Refused {
                 group: self.api.key().clone(),
                 code,
-                detail: "as the test wants it".to_owned(),
+                detail: "injected fault".to_owned(),
             };
             self.results.insert(write.ticket, Outcome::Lease(Err(refused)));
             return;
@@ -74,21 +74,21 @@ impl WorldState {
     /// Sends a lease write. Returns its ticket, the time of its response, and whether the response arrives.
     fn send_lease(
         &mut self,
-        goes: bool,
-        comes: bool,
+        can_send: bool,
+        can_receive: bool,
         process: &'static str,
         over: Option<ResourceVersion>,
         content: LeaseContent,
     ) -> (Option<u64>, Duration, bool) {
         let misfortune = self.api.misfortune;
-        let unlucky = misfortune > 0 && self.random.chance(misfortune);
-        let fault = unlucky.then(|| self.random_fault());
-        let travel = self.random.duration(&API_LATENCY);
-        let mut at = self.now + travel;
-        let mut reply_at = at + travel + self.api.lease_late;
-        let mut answered = comes;
+        let is_faulty = misfortune > 0 && self.random.chance(misfortune);
+        let fault = is_faulty.then(|| self.random_fault());
+        let latency = self.random.duration(&API_LATENCY);
+        let mut at = self.now + latency;
+        let mut reply_at = at + latency + self.api.lease_late;
+        let mut answered = can_receive;
         match fault {
-            _ if !goes => return (None, reply_at, false),
+            _ if !can_send => return (None, reply_at, false),
             Some(WriteFault::LostRequest | WriteFault::Refused(_)) => return (None, reply_at, false),
             Some(WriteFault::LostReply) => answered = false,
             Some(WriteFault::LateReply(late)) => reply_at += late,
@@ -115,14 +115,14 @@ impl SimStore {
         self.0.time.sleep_until(since + LEASE_TIMEOUT).await;
         LeaseError::NoResponse {
             group: group.clone(),
-            detail: "no answer in time".to_owned(),
+            detail: "timed out".to_owned(),
         }
     }
 
     /// The response that the `GrantNotSent` mutant fabricates instead of sending the write.
     fn fabricate_lease_response(&self, over: Option<&WriteLease>, content: &LeaseContent) -> Option<WriteLease> {
-        let pretends = self.0.process_name() == PROMOTER && self.0.state().has_mutant(Mutant::GrantNotSent);
-        over.filter(|_| pretends).map(|over| WriteLease {
+        let fabricates = self.0.process_name() == PROMOTER && self.0.state().has_mutant(Mutant::GrantNotSent);
+        over.filter(|_| fabricates).map(|over| WriteLease {
             state: content.state,
             holder: content.holder.clone(),
             duration: content.duration,
@@ -161,16 +161,16 @@ impl LeaseStore for SimStore {
         over: Option<&WriteLease>,
         content: &LeaseContent,
     ) -> Result<WriteLease, LeaseError> {
-        if let Some(pretended) = self.fabricate_lease_response(over, content) {
-            return Ok(pretended);
+        if let Some(fabricated) = self.fabricate_lease_response(over, content) {
+            return Ok(fabricated);
         }
         let began = self.0.time.now();
-        let (goes, comes) = self.connectivity();
+        let (can_send, can_receive) = self.connectivity();
         let version = over.map(|over| over.version.clone());
         let (ticket, reply_at, answered) =
             self.0
                 .state()
-                .send_lease(goes, comes, self.0.process_name(), version, content.clone());
+                .send_lease(can_send, can_receive, self.0.process_name(), version, content.clone());
         self.0.time.sleep_until(reply_at.min(began + LEASE_TIMEOUT)).await;
         let outcome = ticket.and_then(|ticket| self.0.state().results.remove(&ticket));
         match outcome {

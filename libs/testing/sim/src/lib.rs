@@ -12,9 +12,9 @@
 
 mod acknowledgement;
 pub mod api;
+mod blocking;
 pub mod bus;
 mod bus_state;
-mod by_hand;
 pub mod cache;
 mod cache_servers;
 mod call;
@@ -25,11 +25,11 @@ pub mod database;
 mod execution;
 mod fault_point;
 mod guard;
-mod held_up;
 mod inspection;
 pub mod invariant;
 pub mod journal;
 pub mod lease;
+mod manual;
 pub mod mutant;
 pub mod mysqld;
 pub mod network;
@@ -40,6 +40,7 @@ pub mod random;
 mod replica;
 mod replication;
 mod requests;
+pub mod scenario;
 mod semi_sync;
 pub mod server;
 pub mod setting;
@@ -49,12 +50,14 @@ mod sites;
 pub mod statement;
 mod step_context;
 pub mod store;
-pub mod story;
 pub mod time;
 mod traffic;
 mod transaction;
 mod work;
 mod world;
+
+/// The path under which the controllers' tests import [`scenario`].
+pub use scenario as story;
 
 pub use fault_point::FaultPoint;
 pub use journal::{Event, Journal, Writer};

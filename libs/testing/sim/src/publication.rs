@@ -102,6 +102,6 @@ pub(crate) fn failed(what: &str, group: &Group) -> PublicationError {
     PublicationError {
         item: what.to_owned(),
         group: group.key.to_string(),
-        detail: "as the test wants it".to_owned(),
+        detail: "injected fault".to_owned(),
     }
 }

@@ -108,7 +108,7 @@ impl WorldState {
         let Some(server) = self.servers.get(site) else {
             return false;
         };
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         for (index, channel) in server.channels.iter().enumerate() {
             let source = self.source_of(channel).filter(|source| self.can_send_to(source, site));
             let Some(source) = source.filter(|_| channel.is_receiving(now)) else {
@@ -122,13 +122,13 @@ impl WorldState {
                 .filter(|one| !server.has_executed(one.transaction))
                 .copied()
                 .collect();
-            news.push((index, position, source.uuid, fresh));
+            updates.push((index, position, source.uuid, fresh));
         }
         let Some(server) = self.servers.get_mut(site) else {
             return false;
         };
         let mut moved = false;
-        for (index, position, source_uuid, fresh) in news {
+        for (index, position, source_uuid, fresh) in updates {
             let Some(channel) = server.channels.get_mut(index) else {
                 continue;
             };

@@ -132,7 +132,7 @@ impl WorldState {
             return Err(StoreError::Refused {
                 group: current.key.to_string(),
                 code,
-                detail: "as the test wants it".to_owned(),
+                detail: "injected fault".to_owned(),
             });
         }
         let change = request.change.clone();

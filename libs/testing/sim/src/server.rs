@@ -381,7 +381,7 @@ impl Server {
     /// The pre-check results. `clients` is the number of replicas that currently acknowledge.
     pub(crate) fn examine(&self, clients: u64, now: Duration) -> ServerExamination {
         let prepared = self.mysqld.prepared_xids().map(|xid| format!("'{xid}'"));
-        let told = self.examination.prepared.clone();
+        let configured = self.examination.prepared.clone();
         // Locks and schema changes are reported immediately, other work after one second.
         let is_shown = |one: &&BlockingSession| match one.kind {
             BlockerKind::TableLock | BlockerKind::SchemaChange | BlockerKind::BackupLock => true,
@@ -389,7 +389,7 @@ impl Server {
         };
         ServerExamination {
             blockers: self.blockers.iter().filter(is_shown).cloned().collect(),
-            prepared: told.map(|told| told.into_iter().chain(prepared).collect()),
+            prepared: configured.map(|configured| configured.into_iter().chain(prepared).collect()),
             semi_sync: self.semi_sync(clients).source,
             uptime_seconds: self.restarted_at.map_or(self.examination.uptime_seconds, |started| {
                 now.saturating_sub(started).as_secs()
@@ -429,7 +429,7 @@ impl Server {
             .iter()
             .any(|one| one.session.id == id && !one.killable)
         {
-            return Err((1095, "the session belongs to an account with more rights"));
+            return Err((1095, "the session belongs to an account with more privileges"));
         }
         self.kill_application(id);
         self.kill_session(id);

@@ -50,8 +50,8 @@ impl SidecarListener {
             let Some(queue) = state.sidecar_queues.get_mut(&self.site) else {
                 return Poll::Pending;
             };
-            match queue.questions.pop_front() {
-                Some(question) => Poll::Ready(question),
+            match queue.requests.pop_front() {
+                Some(request) => Poll::Ready(request),
                 None => {
                     queue.waker = Some(context.waker().clone());
                     Poll::Pending
@@ -92,8 +92,8 @@ impl SimSidecars {
     /// Sends a request and returns the response, or `None` if either is lost.
     async fn exchange(&self, site: &SiteName, request: SidecarRequest) -> Option<SidecarAnswer> {
         let (here, there) = (Node::Process(self.0.process_name()), Node::Process(sidecar_of(site)));
-        let travel = self.0.state().random().duration(&NETWORK_LATENCY);
-        self.0.time.sleep(travel).await;
+        let latency = self.0.state().random().duration(&NETWORK_LATENCY);
+        self.0.time.sleep(latency).await;
         let answered = {
             let mut state = self.0.state();
             let certified = state
@@ -105,7 +105,7 @@ impl SimSidecars {
             }
             let (sender, answered) = oneshot::channel();
             let queue = state.sidecar_queues.get_mut(site)?;
-            queue.questions.push_back((request, sender));
+            queue.requests.push_back((request, sender));
             queue.waker.take().into_iter().for_each(Waker::wake);
             answered
         };
@@ -115,14 +115,14 @@ impl SimSidecars {
         {
             consented.promise_runs_for = Duration::ZERO;
         }
-        self.0.time.sleep(travel).await;
+        self.0.time.sleep(latency).await;
         self.0.state().network.can_reach(&there, &here).then_some(answer)
     }
 
     fn timeout_error(&self, site: &SiteName) -> SidecarError {
         SidecarError::NoResponse {
             site: site.clone(),
-            detail: "no answer in time".to_owned(),
+            detail: "timed out".to_owned(),
         }
     }
 }
@@ -131,7 +131,7 @@ fn refused(site: &SiteSpec, answer: &SidecarAnswer) -> SidecarError {
     let detail = match answer {
         SidecarAnswer::Refused(detail) => detail.clone(),
         SidecarAnswer::Promise(_) | SidecarAnswer::Consented(_) | SidecarAnswer::Status(_) => {
-            "an answer of another form".to_owned()
+            "unexpected response type".to_owned()
         }
     };
     SidecarError::Refused {

@@ -11,7 +11,7 @@ use bloodraven_types::{ServerUuid, SiteName};
 
 /// A kind of statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "each is the call of the same name of the port")]
+#[expect(missing_docs, reason = "each variant is the port method of the same name")]
 pub enum Kind {
     Open,
     Observe,

@@ -96,7 +96,7 @@ impl SimStore {
 
     async fn send(&self, group: &Group, change: Change) -> Result<Group, StoreError> {
         let unconditioned = self.0.state().has_mutant(Mutant::UnconditionedWrite);
-        let (goes, comes) = self.connectivity();
+        let (can_send, can_receive) = self.connectivity();
         let request = |ticket, change| Request {
             ticket,
             by: Writer::RecordWriter,
@@ -107,8 +107,8 @@ impl SimStore {
             change,
         };
         let began = self.0.time.now();
-        let mut sent = self.0.state().submit(change, goes, request);
-        if !comes && !matches!(sent.fault, Some(WriteFault::LostRequest | WriteFault::LateCommit(_))) {
+        let mut sent = self.0.state().submit(change, can_send, request);
+        if !can_receive && !matches!(sent.fault, Some(WriteFault::LostRequest | WriteFault::LateCommit(_))) {
             sent.fault = Some(WriteFault::LostReply);
         }
         let ambiguous = |detail: &str| StoreError::Ambiguous {
@@ -121,13 +121,13 @@ impl SimStore {
             Some(WriteFault::LateCommit(_)) => return Err(ambiguous("the connection broke")),
             Some(WriteFault::LostReply | WriteFault::LostRequest) => {
                 self.0.time.sleep_until(began + REQUEST_TIMEOUT).await;
-                return Err(ambiguous("no answer in time"));
+                return Err(ambiguous("timed out"));
             }
             Some(WriteFault::Refused(code)) => {
                 return Err(StoreError::Refused {
                     group: group.key.to_string(),
                     code,
-                    detail: "as the test wants it".to_owned(),
+                    detail: "injected fault".to_owned(),
                 });
             }
             Some(WriteFault::LateReply(_) | WriteFault::Overtaken) | None => {}
@@ -145,13 +145,13 @@ impl SimStore {
             self.0.time.sleep(REQUEST_TIMEOUT).await;
             return Err(StoreError::Ambiguous {
                 group: key.to_string(),
-                detail: "no answer in time".to_owned(),
+                detail: "timed out".to_owned(),
             });
         }
-        let travel = self.0.state().random.duration(&API_LATENCY);
+        let latency = self.0.state().random.duration(&API_LATENCY);
         let ticket = {
             let mut state = self.0.state();
-            let at = state.now() + travel;
+            let at = state.now() + latency;
             state.schedule(at, |ticket| {
                 Arrival::Request(Request {
                     ticket,
@@ -164,7 +164,7 @@ impl SimStore {
                 })
             })
         };
-        self.0.time.sleep(travel * 2).await;
+        self.0.time.sleep(latency * 2).await;
         match self.0.state().results.remove(&ticket) {
             Some(Outcome::Request(result)) => result.map(drop),
             Some(Outcome::Call(_) | Outcome::Lease(_) | Outcome::NoResponse) | None => Ok(()),
@@ -182,13 +182,13 @@ impl SimStore {
     }
 
     pub(crate) async fn simulate_latency(&self) {
-        let travel = self.0.state().random.duration(&API_LATENCY);
-        self.0.time.sleep(travel).await;
+        let latency = self.0.state().random.duration(&API_LATENCY);
+        self.0.time.sleep(latency).await;
     }
 }
 
 impl WorldState {
-    fn submit(&mut self, change: Change, goes: bool, request: impl FnOnce(u64, Change) -> Request) -> SentWrite {
+    fn submit(&mut self, change: Change, can_send: bool, request: impl FnOnce(u64, Change) -> Request) -> SentWrite {
         let counted = !ApiServer::is_status_fence(&change);
         let planned = if counted {
             let number = self.api.writes;
@@ -199,14 +199,14 @@ impl WorldState {
         };
         let misfortune = self.api.misfortune;
         let fault = match planned {
-            _ if !goes => Some(WriteFault::LostRequest),
+            _ if !can_send => Some(WriteFault::LostRequest),
             Some(fault) => Some(fault),
             None if misfortune > 0 && self.random.chance(misfortune) => Some(self.random_fault()),
             None => None,
         };
-        let travel = self.random.duration(&API_LATENCY);
-        let mut at = self.now + travel;
-        let mut reply_at = at + travel;
+        let latency = self.random.duration(&API_LATENCY);
+        let mut at = self.now + latency;
+        let mut reply_at = at + latency;
         match fault {
             Some(WriteFault::LostRequest | WriteFault::Refused(_)) => {
                 return SentWrite {
@@ -255,7 +255,7 @@ impl GroupStore for SimStore {
             self.0.time.sleep(REQUEST_TIMEOUT).await;
             return Err(StoreError::Ambiguous {
                 group: key.to_string(),
-                detail: "no answer in time".to_owned(),
+                detail: "timed out".to_owned(),
             });
         }
         let read = {
@@ -267,7 +267,7 @@ impl GroupStore for SimStore {
                     return Ok(stale);
                 }
                 if read.is_ok() {
-                    state.witness.claim_read.insert(self.0.process_name(), now);
+                    state.history.claim_read.insert(self.0.process_name(), now);
                 }
                 read
             } else {

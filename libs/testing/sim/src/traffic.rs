@@ -24,13 +24,13 @@ impl WorldState {
         if kind == Kind::ResetReplicaAll {
             self.check_reset(&call);
         }
-        let result = match (call.fate, call.statement.to_lock_model()) {
+        let result = match (call.call_outcome, call.statement.to_lock_model()) {
             (CallOutcome::Refused(code), _) => {
                 if kind == Kind::FenceUnacknowledged {
                     // The parts of the statement before the refused one still take effect.
                     self.change(call.site.as_str(), Server::block_applications);
                 }
-                Err(refused(&call.site, kind, code, "as the test wants it"))
+                Err(refused(&call.site, kind, code, "injected fault"))
             }
             (CallOutcome::Answered | CallOutcome::Unanswered | CallOutcome::Lost, Some(statement)) => {
                 self.begin_call(call, statement);
@@ -46,10 +46,11 @@ impl WorldState {
         let kind = call.statement.kind();
         self.record_statement(call, kind, result.is_ok());
         self.fire(&FaultPoint::After(call.site.clone(), kind));
-        let silent = call.fate == CallOutcome::Unanswered || !self.can_receive_from_site(call.by, &call.site);
+        let is_unresponsive =
+            call.call_outcome == CallOutcome::Unanswered || !self.can_receive_from_site(call.by, &call.site);
         self.deliver_outcome(
             call,
-            if silent {
+            if is_unresponsive {
                 Outcome::NoResponse
             } else {
                 Outcome::Call(result)
@@ -77,7 +78,7 @@ impl WorldState {
         let Some(server) = self.servers.get(site) else {
             return Some(Outcome::NoResponse);
         };
-        match (server.reachability(), call.fate) {
+        match (server.reachability(), call.call_outcome) {
             (Link::Unresponsive, _) | (Link::Up, CallOutcome::Lost) => return Some(Outcome::NoResponse),
             (Link::Refusing | Link::Up, _) if !self.can_reach_site(call.by, site) => return Some(Outcome::NoResponse),
             (Link::Refusing, _) => {
@@ -101,7 +102,7 @@ impl WorldState {
             } else {
                 DatabaseError::Unreachable {
                     site,
-                    detail: "the session was ended".to_owned(),
+                    detail: "the session was killed".to_owned(),
                 }
             })));
         }
@@ -109,11 +110,11 @@ impl WorldState {
     }
 
     fn record_statement(&mut self, call: &Call, kind: Kind, done: bool) {
-        if done && kind == Kind::Observe && call.fate == CallOutcome::Answered {
+        if done && kind == Kind::Observe && call.call_outcome == CallOutcome::Answered {
             let now = self.now;
-            self.witness.observed.insert((call.by, call.site.clone()), now);
+            self.history.observed.insert((call.by, call.site.clone()), now);
             if call.by == PROBER && self.servers.get(&call.site).is_some_and(Server::accepts_writes) {
-                self.witness.seen_serving.insert(call.site.clone(), now);
+                self.history.seen_serving.insert(call.site.clone(), now);
             }
         }
         if done {

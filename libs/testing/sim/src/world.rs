@@ -14,7 +14,7 @@ use crate::bus_state::BusState;
 use crate::cache_servers::Caches;
 use crate::call::Call;
 use crate::fault_point::Hook;
-use crate::invariant::{Invariant, Violation, Witness};
+use crate::invariant::{History, Invariant, Violation};
 use crate::journal::{Event, Journal};
 use crate::mutant::Mutant;
 use crate::mysqld;
@@ -22,10 +22,10 @@ use crate::network::{Network, Node};
 use crate::processes::control::Control;
 use crate::published::PublishedState;
 use crate::random::Random;
+use crate::scenario::DisturbanceKind;
 use crate::server::{Server, Transaction};
 use crate::sidecar_queue::SidecarQueue;
 use crate::statement::{Fault, Kind, Response, Rule};
-use crate::story::DisturbanceKind;
 use crate::time::{Stalled, VirtualTime};
 use crate::transaction::CommittedTransaction;
 
@@ -72,7 +72,7 @@ pub struct WorldState {
     pub(crate) processes: BTreeMap<&'static str, Control>,
     /// By how much a process's wall clock is ahead or behind, in milliseconds.
     pub(crate) skews: BTreeMap<&'static str, i64>,
-    pub(crate) witness: Witness,
+    pub(crate) history: History,
     /// The wall clock at the beginning.
     pub(crate) began: Timestamp,
     pub(crate) random: Random,
@@ -81,13 +81,13 @@ pub struct WorldState {
     pub(crate) rules: Vec<Rule>,
     pub(crate) next_session: u64,
     /// Controller statements that are blocked on locks, by site and session.
-    pub(crate) held_up: BTreeMap<(SiteName, u64), Call>,
+    pub(crate) blocked_statements: BTreeMap<(SiteName, u64), Call>,
     /// The results of sidecar and guard statements.
     pub(crate) local_results: BTreeMap<(SiteName, u64), mysqld::Outcome>,
     /// Until when each process's certificate is rejected.
     pub(crate) certificate_rejected_until: BTreeMap<&'static str, Duration>,
     /// Whether a statement may be running or blocked inside a server.
-    pub(crate) stirring: bool,
+    pub(crate) has_running_statements: bool,
     /// The pending sidecar requests, by site.
     pub(crate) sidecar_queues: BTreeMap<SiteName, SidecarQueue>,
     /// The sidecars' persisted state, by site.
@@ -158,17 +158,17 @@ impl World {
             mutant: None,
             processes: BTreeMap::new(),
             skews: BTreeMap::new(),
-            witness: Witness::default(),
+            history: History::default(),
             began: Timestamp::from_unix_seconds(1_776_000_000),
             random,
             now: Duration::ZERO,
             results: BTreeMap::new(),
             rules: Vec::new(),
             next_session: 1,
-            held_up: BTreeMap::new(),
+            blocked_statements: BTreeMap::new(),
             local_results: BTreeMap::new(),
             certificate_rejected_until: BTreeMap::new(),
-            stirring: false,
+            has_running_statements: false,
             sidecar_queues: BTreeMap::new(),
             disks: BTreeMap::new(),
             semi_sync_left: BTreeSet::new(),
@@ -263,7 +263,7 @@ impl WorldState {
     /// The server of a site.
     pub fn server(&mut self, site: &str) -> Option<&mut Server> {
         self.next_arrival = Duration::ZERO;
-        self.stirring = true;
+        self.has_running_statements = true;
         self.servers.get_mut(&SiteName::new(site))
     }
 
@@ -425,7 +425,7 @@ impl WorldState {
     /// Advances to `moment`, including the replication that happens until then.
     fn advance_to(&mut self, moment: Duration) {
         self.now = self.now.max(moment);
-        if self.stirring {
+        if self.has_running_statements {
             self.advance_servers();
         }
         if self.next_arrival <= self.now {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_sim::campaign::Campaign;
 use bloodraven_sim::invariant::Invariant;
 use bloodraven_sim::mutant::Mutant;
-use bloodraven_sim::story::{
+use bloodraven_sim::scenario::{
     Disturbance, DisturbanceKind, RunOptions, ScenarioKind, Script, ServerFault, SimulationResult, StartTime,
     run_script,
 };
@@ -19,8 +19,8 @@ use bloodraven_sim::{Event, Kind};
 /// report: B22, B42, B43, B46, B64, B65, B66
 #[test]
 fn no_scenario_violates_an_invariant() {
-    type LeastOf<'a> = &'a [(&'a str, u64)];
-    let cases: [(ScenarioKind, LeastOf<'_>, usize); 3] = [
+    type MinimumCounts<'a> = &'a [(&'a str, u64)];
+    let cases: [(ScenarioKind, MinimumCounts<'_>, usize); 3] = [
         (ScenarioKind::Planned, &[("Succeeded", 80)], 15),
         (ScenarioKind::Cache, &[("Succeeded", 80)], 8),
         (
@@ -29,19 +29,19 @@ fn no_scenario_violates_an_invariant() {
             2,
         ),
     ];
-    for (plot, good_ends, ends) in cases {
+    for (kind, good_ends, ends) in cases {
         let campaign = Campaign {
-            plot,
+            kind,
             seeds: 0..250,
             jobs: 2,
             at_most: None,
         };
         let report = campaign.run(|_, _| {});
-        assert_eq!(report.failed, std::collections::BTreeMap::new(), "{}", plot.name());
-        for (words, least) in good_ends {
-            let ended = report.outcomes.iter().filter(|(outcome, _)| outcome.contains(words));
+        assert_eq!(report.failed, std::collections::BTreeMap::new(), "{}", kind.name());
+        for (pattern, least) in good_ends {
+            let ended = report.outcomes.iter().filter(|(outcome, _)| outcome.contains(pattern));
             let times: u64 = ended.map(|(_, times)| times).sum();
-            assert!(times > *least, "{words}: {:?}", report.outcomes);
+            assert!(times > *least, "{pattern}: {:?}", report.outcomes);
         }
         assert!(report.outcomes.len() > ends, "{:?}", report.outcomes);
     }
@@ -49,20 +49,20 @@ fn no_scenario_violates_an_invariant() {
 
 /// Each of these mutants allows two writers, and is detected within 200 seeds. X-LEASE-01, X-LEASE-03
 #[test]
-fn mistakes_are_found() {
+fn mutants_are_detected() {
     for (mutant, invariant) in [
-        (Mutant::LeaseWaitSkipped, Invariant::TrueProof),
+        (Mutant::LeaseWaitSkipped, Invariant::ValidProof),
         (Mutant::GuardMissing, Invariant::Permitted),
-        (Mutant::GrantNotSent, Invariant::LeaseEnd),
+        (Mutant::GrantNotSent, Invariant::LeaseExpiry),
         (Mutant::SidecarUnfences, Invariant::OnlyFences),
         (Mutant::HungTakenForGone, Invariant::StoppedFirst),
     ] {
-        let telling = RunOptions {
+        let run_options = RunOptions {
             journal: false,
             mutant: Some(mutant),
         };
         let found = (0..200).find_map(|seed| {
-            run_script(&Script::for_lease(seed), telling)
+            run_script(&Script::for_lease(seed), run_options)
                 .violations
                 .into_iter()
                 .next()
@@ -82,18 +82,18 @@ fn simulate_promotions(seed: u64, losses: &[(u64, &'static str)]) -> Vec<(Durati
     script.disturbances = down.collect();
     let mut script = script.without_random_faults();
     script.lag = Duration::from_millis(5);
-    if let Some(terms) = &mut script.terms {
-        terms.planned = None;
-        terms.seconds = 10;
-        terms.three = true;
+    if let Some(lease_config) = &mut script.lease_config {
+        lease_config.planned = None;
+        lease_config.seconds = 10;
+        lease_config.three_candidates = true;
     }
-    let telling = RunOptions {
+    let run_options = RunOptions {
         journal: true,
         mutant: None,
     };
     let SimulationResult {
         violations, journal, ..
-    } = run_script(&script, telling);
+    } = run_script(&script, run_options);
     assert_eq!(violations, []);
     let opened = journal.entries().iter().filter_map(|entry| {
         let Event::Statement { site, kind, done, .. } = &entry.event else {

@@ -12,10 +12,10 @@ fn simulate(arguments: &[&str]) -> Output {
 
 /// Two processes print identical traces for a seed, so no address, hash seed or real clock affects the simulation.
 #[test]
-fn a_seed_gives_the_same_bytes_in_every_process() {
+fn a_seed_gives_identical_output_in_every_process() {
     for seed in ["3", "77", "215", "254"] {
-        for plot in ["planned", "lease"] {
-            let arguments = ["--seed", seed, "--trace", "--whole", "--plot", plot];
+        for kind in ["planned", "lease"] {
+            let arguments = ["--seed", seed, "--trace", "--verbose", "--kind", kind];
             let (first, second) = (simulate(&arguments), simulate(&arguments));
             assert!(first.status.success(), "{}", String::from_utf8_lossy(&first.stdout));
             assert!(first.stdout.len() > 5_000, "seed {seed}: {}", first.stdout.len());
@@ -26,19 +26,19 @@ fn a_seed_gives_the_same_bytes_in_every_process() {
 
 /// A campaign's JSON report does not depend on the number of threads.
 #[test]
-fn a_campaign_says_what_it_came_to() {
-    let folder = std::env::temp_dir().join(format!("bloodraven-simulate-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+fn campaign_report_is_independent_of_thread_count() {
+    let dir = std::env::temp_dir().join(format!("bloodraven-simulate-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
     let report = |jobs: &str| {
-        let path = folder.join(jobs);
+        let path = dir.join(jobs);
         let json = path.to_str().unwrap();
-        let seeds = ["--seeds", "100..200", "--plot", "planned", "--mutant-seeds", "0"];
+        let seeds = ["--seeds", "100..200", "--kind", "planned", "--mutant-seeds", "0"];
         let arguments = [&seeds[..], &["--jobs", jobs, "--json", json]].concat();
         assert!(simulate(&arguments).status.success());
         std::fs::read_to_string(path).unwrap()
     };
     let (one, three) = (report("1"), report("3"));
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
     assert_eq!(one, three);
     let json: serde_json::Value = serde_json::from_str(&one).unwrap();
     assert_eq!(json["seeds"], 100);
@@ -49,7 +49,7 @@ fn a_campaign_says_what_it_came_to() {
 
 /// A violation fails the simulator, which shrinks the scenario and prints a command that reproduces it.
 #[test]
-fn a_violation_is_shrunk_and_said() {
+fn a_violation_is_shrunk_and_reported() {
     let output = simulate(&["--seed", "215", "--mutant", "FenceNotSent"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(!output.status.success(), "{text}");

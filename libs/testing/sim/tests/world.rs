@@ -24,8 +24,8 @@ async fn session(world: &World, site: &str) -> SimSession {
     world.database().open(&address).await.unwrap()
 }
 
-fn run<T>(world: &World, story: impl Future<Output = T>) -> T {
-    world.run(story).unwrap()
+fn run<T>(world: &World, future: impl Future<Output = T>) -> T {
+    world.run(future).unwrap()
 }
 
 async fn pause(world: &World, millis: u64) {
@@ -38,7 +38,7 @@ fn is_fenced(world: &World, site: &str) -> bool {
 
 /// Two writable sites, and a role change that no committed record announces, are recorded as violations.
 #[test]
-fn what_must_never_be_is_noted() {
+fn violations_are_recorded() {
     let world = WorldBuilder::new(1).build();
     run(&world, async {
         session(&world, TARGET).await.make_writable().await.unwrap();
@@ -60,7 +60,7 @@ fn what_must_never_be_is_noted() {
 
 /// A transaction arrives after the replication lag, including along a chain, but not while the source is unresponsive.
 #[test]
-fn transactions_travel_with_their_lag() {
+fn transactions_arrive_after_the_lag() {
     let world = WorldBuilder::new(3).lag(Duration::from_millis(100)).build();
     world.state().change(PEER, |server| {
         server.channels[0].source = address(TARGET);
@@ -86,7 +86,7 @@ fn transactions_travel_with_their_lag() {
 
 /// A new channel starts from the server's current position, and its threads come up shortly afterwards.
 #[test]
-fn a_channel_is_made_again() {
+fn a_new_channel_starts_from_the_current_position() {
     let world = WorldBuilder::new(4).build();
     world.advance_to_phase(Phase::Promoting);
     let source = ReplicationSource {
@@ -136,7 +136,7 @@ fn a_full_server_waits_for_its_commits() {
 
 /// Each statement fault produces the port's error for it and has its documented effect.
 #[test]
-fn statements_go_wrong_in_every_way() {
+fn each_statement_fault_has_its_effect() {
     type Expected = fn(&DatabaseError) -> bool;
     let killed: Expected = |error| matches!(error, DatabaseError::Killed { .. });
     let unsettled: Expected = |error| matches!(error, DatabaseError::OutcomeUnknown { .. });
@@ -182,7 +182,7 @@ fn statements_go_wrong_in_every_way() {
 /// A probe of an unresponsive server fails as unreachable after the statement timeout, and so does a new connection,
 /// while a refused connection fails immediately.
 #[test]
-fn a_silent_server_costs_its_timeouts() {
+fn an_unresponsive_server_causes_timeouts() {
     let world = WorldBuilder::new(6).build();
     run(&world, async {
         let mut source = session(&world, SOURCE).await;
@@ -202,7 +202,7 @@ fn a_silent_server_costs_its_timeouts() {
 
 /// An abandoned statement still takes effect, unless the next holder of the role lock kills its session first.
 #[test]
-fn a_dropped_statement_lives_on_until_its_session_is_ended() {
+fn an_abandoned_statement_runs_until_its_session_is_killed() {
     for ended in [false, true] {
         let world = WorldBuilder::new(7).build();
         world.advance_to_phase(Phase::Fencing);
@@ -255,7 +255,7 @@ fn a_lingering_session_keeps_its_lock() {
 
 /// A write is conditional on the resource version and the uid, and a no-op write creates no new version.
 #[test]
-fn writes_are_conditioned() {
+fn writes_are_conditional() {
     let world = WorldBuilder::new(10).build();
     let store = world.store();
     let set = |value: &str| BTreeMap::from([("example.org/x".to_owned(), Some(value.to_owned()))]);
@@ -281,7 +281,7 @@ fn writes_are_conditioned() {
 /// Each write fault fails, delays or commits the write as documented, and a late commit loses to an earlier write.
 /// report: B60
 #[test]
-fn writes_go_wrong_in_every_way() {
+fn each_write_fault_has_its_effect() {
     let late = Duration::from_millis(50);
     let cases = [
         (WriteFault::LostRequest, false, false),
@@ -313,7 +313,7 @@ fn writes_go_wrong_in_every_way() {
 
 /// A stored status has the precision of its JSON form: whole seconds.
 #[test]
-fn a_status_is_kept_as_the_interface_says_it() {
+fn stored_status_has_whole_seconds() {
     let world = WorldBuilder::new(12).build();
     run(&world, async {
         pause(&world, 1_234).await;
@@ -328,8 +328,8 @@ fn a_status_is_kept_as_the_interface_says_it() {
 
 /// The bus drops, duplicates and delays messages according to its faults and seed, and marks redeliveries.
 #[test]
-fn the_bus_has_its_weather() {
-    let heard = |lost: u64, doubled: u64| {
+fn the_bus_drops_duplicates_and_delays_messages() {
+    let received = |lost: u64, doubled: u64| {
         let world = WorldBuilder::new(13).build();
         world.advance_to_phase(Phase::WaitingForLag);
         let inbox = world.subscribe(Subscription::Facts);
@@ -339,7 +339,7 @@ fn the_bus_has_its_weather() {
             state.post.faults.duplicate_per_mille = doubled;
             state.post.faults.delay = MILLISECOND..=Duration::from_millis(20);
         }
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         let about = RunRef::of(&world.group()).unwrap();
         run(&world, async {
             for missing_transactions in 0..200 {
@@ -350,27 +350,27 @@ fn the_bus_has_its_weather() {
                 loop {
                     let message = inbox.next().await;
                     if let Body::Fact(_, Fact::Lagging(lagging)) = message.body {
-                        heard.push((lagging.missing_transactions, message.redelivered));
+                        received.push((lagging.missing_transactions, message.redelivered));
                     }
                 }
             };
             futures::future::select(std::pin::pin!(listen), std::pin::pin!(pause(&world, 100))).await;
         });
-        heard
+        received
     };
-    let calm = heard(0, 0);
-    assert_eq!(calm.len(), 200);
-    assert!(!calm.is_sorted(), "delays change the order");
-    assert!((60..140).contains(&heard(500, 0).len()));
-    let doubled = heard(0, 1_000);
+    let without_faults = received(0, 0);
+    assert_eq!(without_faults.len(), 200);
+    assert!(!without_faults.is_sorted(), "delays change the order");
+    assert!((60..140).contains(&received(500, 0).len()));
+    let doubled = received(0, 1_000);
     assert_eq!(doubled.len(), 400);
     assert_eq!(doubled.iter().filter(|(_, redelivered)| *redelivered).count(), 200);
-    assert_eq!(calm, heard(0, 0), "the same seed, the same faults");
+    assert_eq!(without_faults, received(0, 0), "the same seed, the same faults");
 }
 
 /// A hook runs once at its fault point, after skipping the requested number of occurrences.
 #[test]
-fn hooks_run_at_their_moment() {
+fn hooks_run_at_their_fault_point() {
     let world = WorldBuilder::new(14).build();
     let moment = FaultPoint::After(SiteName::new(SOURCE), Kind::Observe);
     world.at_occurrence(moment, 1, |state| state.change(SOURCE, Server::fence));

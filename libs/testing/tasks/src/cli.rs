@@ -12,12 +12,12 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 pub struct Arguments {
     /// The subcommand to run.
     #[command(subcommand)]
-    pub verb: Verb,
+    pub task: Task,
 }
 
 /// The subcommands of `cargo xtask`.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum Task {
     /// Check that dependencies between crates follow the architecture's layers.
     Layers,
     /// Generate or check the message schemas, the NATS and RBAC permissions, the lists of components and the charts' files.
@@ -39,7 +39,7 @@ pub enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Simulate planned failovers with any number of seeds.
+    /// Run deterministic simulations of planned and emergency failovers, with any number of seeds.
     #[command(disable_help_flag = true)]
     Sim {
         /// See `cargo xtask sim --help`.
@@ -71,7 +71,7 @@ pub enum Verb {
     #[command(hide = true)]
     Situations {
         /// The results directory.
-        folder: PathBuf,
+        dir: PathBuf,
     },
 }
 
@@ -247,7 +247,7 @@ pub struct Images {
     #[arg(long)]
     pub from_packages: bool,
     /// Write each image's files to a subdirectory of this directory instead of building. Used by the Dockerfile.
-    #[arg(long, value_name = "FOLDER", conflicts_with = "from_packages")]
+    #[arg(long, value_name = "DIR", conflicts_with = "from_packages")]
     pub tree: Option<PathBuf>,
 }
 
@@ -258,10 +258,10 @@ pub struct Package {
     #[arg(long, value_name = "URL")]
     pub url: String,
     /// The output directory. Default: `package`, next to the directory of the binaries.
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
     /// Package the binaries in this directory instead of building them.
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub programs: Option<PathBuf>,
 }
 
@@ -367,7 +367,7 @@ pub struct Chaos {
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub namespace: String,
     /// The report directory. Default: `chaos`, next to the directory of the binaries.
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
 }
 

@@ -11,8 +11,8 @@
 pub mod bench;
 mod binaries;
 pub mod cli;
+pub mod heartbeat;
 mod long;
-pub mod pulse;
 mod workspace;
 
 use std::process::ExitCode;

@@ -25,7 +25,7 @@ pub enum LongTests {
 impl LongTests {
     /// Returns the selection from the command line: all, the given part, or by default the commit's part.
     #[must_use]
-    pub fn asked_for(workspace: &Workspace, all: bool, part: Option<u64>) -> Self {
+    pub fn select(workspace: &Workspace, all: bool, part: Option<u64>) -> Self {
         match (all, part) {
             (true, _) => Self::All,
             (false, Some(part)) => Self::Part(part),
@@ -81,7 +81,7 @@ mod tests {
 
     /// The parts cover the range exactly once, even if it does not divide evenly.
     #[test]
-    fn parts_make_the_whole() {
+    fn parts_cover_all_tests() {
         for whole in [3, 71, 20_000] {
             let parts: Vec<u64> = (1..=PARTS).flat_map(|part| LongTests::Part(part).of(whole)).collect();
             assert!(parts.iter().copied().eq(0..whole), "{whole}: {parts:?}");
@@ -93,11 +93,11 @@ mod tests {
     /// The part depends on the commit count or, in a shallow clone where the count is always one, on the commit time.
     #[test]
     fn shallow_clones_take_turns() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let git = |arguments: &str| {
             let mut command = Command::new("git");
             command.args(["-c", "user.name=a", "-c", "user.email=a@example.com"]);
-            command.args(arguments.split(' ')).current_dir(folder.path());
+            command.args(arguments.split(' ')).current_dir(dir.path());
             // The developer's Git configuration might require signed commits.
             command.env("GIT_CONFIG_GLOBAL", "/dev/null");
             let output = command.env("GIT_COMMITTER_DATE", "1700000007 +0000").output().unwrap();
@@ -108,8 +108,8 @@ mod tests {
             git(&format!("-C whole commit --quiet --allow-empty --message {message}"));
         }
         git("clone --quiet --no-local --depth 1 whole shallow");
-        assert_eq!(commit_number(&folder.path().join("whole")), Some(3));
-        assert_eq!(commit_number(&folder.path().join("shallow")), Some(1_700_000_007));
+        assert_eq!(commit_number(&dir.path().join("whole")), Some(3));
+        assert_eq!(commit_number(&dir.path().join("shallow")), Some(1_700_000_007));
     }
 
     /// `.ci/run` rotates its steps with `cargo xtask part` instead of counting commits itself.

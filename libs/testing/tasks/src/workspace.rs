@@ -19,7 +19,7 @@ impl Workspace {
     /// Fails if the current directory is not inside a checkout.
     pub fn find() -> anyhow::Result<Self> {
         let here = std::env::current_dir().context("reading the current directory")?;
-        let root = here.ancestors().find(|folder| folder.join("Cargo.lock").is_file());
+        let root = here.ancestors().find(|dir| dir.join("Cargo.lock").is_file());
         let root = root.with_context(|| format!("{} is not inside a Bloodraven checkout", here.display()))?;
         Ok(Self { root: root.to_owned() })
     }
@@ -74,7 +74,7 @@ mod tests {
 
     /// A child process does not inherit Cargo's package variables.
     #[test]
-    fn packages_are_forgotten() {
+    fn package_variables_are_removed() {
         let mut command = std::process::Command::new("sh");
         command.args(["-c", "env | grep -E '^CARGO_(PKG|MANIFEST)_'"]);
         assert!(

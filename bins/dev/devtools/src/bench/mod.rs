@@ -15,7 +15,7 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::{BenchCache, Switchover};
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 
 use self::results::{Results, Setup};
 use crate::demo::interruption;
@@ -27,7 +27,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Switchover) -> anyhow::Result
     let runtime = tokio::runtime::Runtime::new().context("starting the runtime")?;
     let mut results = Results::default();
     for setup in setups {
-        let _pulse = Pulse::begin("measuring failovers");
+        let _heartbeat = Heartbeat::begin("measuring failovers");
         eprintln!("measuring {setup}");
         // Dropping the future stops everything that it started.
         let cases = runtime.block_on(async {

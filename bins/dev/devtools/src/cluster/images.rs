@@ -152,7 +152,7 @@ mod tests {
 
     /// An image reference is split into repository and tag, even if its registry has a port.
     #[test]
-    fn images_fall_into_repository_and_tag() {
+    fn images_are_split_into_repository_and_tag() {
         let split = |image: &str| helm_values("image", Some(&image.to_owned()));
         assert_eq!(
             split("bloodraven:dev"),

@@ -8,7 +8,7 @@ mod test;
 mod writer;
 
 use anyhow::bail;
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::{Workspace, cli};
 
 use client::Client;
@@ -16,8 +16,8 @@ use images::Images;
 use node::Node;
 
 /// Runs a `cluster` subcommand.
-pub(crate) fn run(workspace: &Workspace, verb: &cli::Cluster) -> anyhow::Result<()> {
-    match verb {
+pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<()> {
+    match task {
         cli::Cluster::Up { name, image } => {
             let (node, _) = up(workspace, name, image)?;
             print_usage_hints(&node, name);
@@ -35,7 +35,7 @@ pub(crate) fn run(workspace: &Workspace, verb: &cli::Cluster) -> anyhow::Result<
 }
 
 fn up(workspace: &Workspace, name: &str, image: &str) -> anyhow::Result<(Node, Images)> {
-    let _pulse = Pulse::begin("starting the node");
+    let _heartbeat = Heartbeat::begin("starting the node");
     let images = Images::from_local_build(workspace, image)?;
     let node = Node::up(name)?;
     if let Err(error) = images.load(&node) {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 
 use super::client::Client;
 use super::images::{self, Images};
@@ -27,7 +27,7 @@ const EXPECTED_LEFTOVERS: [&str; 3] = [
 
 /// Runs the test, and prints the elapsed time after each step.
 pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
-    let _pulse = Pulse::begin("testing the charts");
+    let _heartbeat = Heartbeat::begin("testing the charts");
     let exists = |kind, name| {
         anyhow::Ok(
             !client
@@ -68,10 +68,7 @@ pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
             .with_context(|| format!("testing that {what}"))?;
         step(
             what,
-            Ok(format!(
-                "; the longest pause of writes was {:.2} s",
-                outage.as_secs_f64()
-            )),
+            Ok(format!("; the longest write outage was {:.2} s", outage.as_secs_f64())),
         )
     };
     measured_step("a planned failover moved the primary", &|| group.fail_over("pdx"))?;

@@ -1,20 +1,20 @@
 //! `cargo xtask compose`: starts, tests and stops Bloodraven with the compose file that users run.
 
-mod act;
 mod outcome;
 mod site;
+mod steps;
 
 use std::path::Path;
 
 use anyhow::Context;
-use bloodraven_chaos::playground::{Project, ProjectOptions, with_project};
+use bloodraven_chaos::environment::{Project, ProjectOptions, with_project};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::Compose;
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 
 /// Runs a `compose` subcommand.
-pub(crate) fn run(workspace: &Workspace, verb: &Compose) -> anyhow::Result<()> {
-    match verb {
+pub(crate) fn run(workspace: &Workspace, task: &Compose) -> anyhow::Result<()> {
+    match task {
         Compose::Up => up(workspace),
         Compose::Down => Project::for_user(workspace)?.down(),
         Compose::Test { json } => test(workspace, json.as_deref()),
@@ -34,8 +34,8 @@ fn up(workspace: &Workspace) -> anyhow::Result<()> {
 
 /// Runs the test in a separate compose project, which is removed afterwards even on failure.
 fn test(workspace: &Workspace, json: Option<&Path>) -> anyhow::Result<()> {
-    let _pulse = Pulse::begin("testing the compose file");
-    let outcome = with_project(workspace, &ProjectOptions::default(), act::run_steps)?;
+    let _heartbeat = Heartbeat::begin("testing the compose file");
+    let outcome = with_project(workspace, &ProjectOptions::default(), steps::run_steps)?;
     println!("{outcome}");
     if let Some(path) = json {
         let text = serde_json::to_string_pretty(&outcome).context("writing the outcome")?;

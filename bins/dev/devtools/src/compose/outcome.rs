@@ -14,14 +14,14 @@ pub(super) struct Outcome {
     /// Seconds from startup until the first site is writable and has replicas.
     pub(super) up_s: f64,
     /// The steps, in order.
-    pub(super) acts: Vec<Act>,
+    pub(super) acts: Vec<Step>,
     /// The ledger's verdict on all writes.
     pub(super) ledger: Verdict,
 }
 
 /// One step of the test.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Act {
+pub(super) struct Step {
     /// A description of the step.
     pub(super) what: &'static str,
     /// The primary site before the step.
@@ -55,7 +55,7 @@ pub(super) struct Verdict {
 
 impl Outcome {
     /// Assigns each step its write outage from the ledger's report.
-    pub(super) fn new(up_s: f64, mut acts: Vec<Act>, report: Report) -> Self {
+    pub(super) fn new(up_s: f64, mut acts: Vec<Step>, report: Report) -> Self {
         for act in &mut acts {
             let during = report.outages.iter().filter(|outage| overlaps(outage, act));
             act.write_outage_ms = during.map(|outage| outage.ms).fold(0.0, f64::max);
@@ -81,7 +81,7 @@ impl Outcome {
 }
 
 /// Whether an outage overlaps a step.
-fn overlaps(outage: &Outage, act: &Act) -> bool {
+fn overlaps(outage: &Outage, act: &Step) -> bool {
     outage.from.timestamp() <= act.ended && outage.to.timestamp() >= act.begun
 }
 
@@ -110,12 +110,12 @@ impl fmt::Display for Outcome {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{Act, Outcome};
+    use super::{Outcome, Step};
 
     /// A step is assigned the longest outage that overlaps it, and an unclean ledger fails the test.
     #[test]
-    fn outages_belong_to_acts() {
-        let act = Act {
+    fn outages_are_assigned_to_steps() {
+        let act = Step {
             what: "planned failover",
             from: "iad".to_owned(),
             to: "pdx".to_owned(),

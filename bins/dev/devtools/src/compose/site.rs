@@ -1,6 +1,6 @@
 //! Two ways to partition a site: silently dropping its packets, and disconnecting it from the network.
 
-use bloodraven_chaos::playground::{Container, Project, docker};
+use bloodraven_chaos::environment::{Container, Project, docker};
 
 /// The nftables table that implements the partition.
 const TABLE: &str = "bloodraven_cut";

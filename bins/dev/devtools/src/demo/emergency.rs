@@ -4,11 +4,11 @@ use anyhow::Context;
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::ledger_report::{MonotonicTime, Report};
 use bloodraven_stack::{Drill, RunningLedger, Stack};
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_types::EmergencyFailover;
 
-use super::play::{RUN_TIMEOUT, WRITES_BETWEEN, wait_for_writes};
-use super::story;
+use super::failovers::{RUN_TIMEOUT, WRITES_BETWEEN_RUNS, wait_for_writes};
+use super::output;
 
 const SEMI_SYNC_PATCH: &str = r#"{"spec":{"durability":"SemiSync"}}"#;
 
@@ -22,7 +22,7 @@ pub(super) struct Completed {
 
 /// Kills the primary's mysqld, and waits until another site accepts writes. The killed server stays down.
 pub(super) async fn kill_primary(stack: &Stack, ledger: &RunningLedger) -> anyhow::Result<Completed> {
-    story::print_heading("emergency failover");
+    output::print_heading("emergency failover");
     // The demonstration fails if an acknowledged write is lost, and with `Async` an emergency failover may lose the
     // last ones.
     let group = &stack.key().name;
@@ -38,20 +38,20 @@ pub(super) async fn kill_primary(stack: &Stack, ledger: &RunningLedger) -> anyho
             SEMI_SYNC_PATCH,
         ])
         .await?;
-    let pulse = Pulse::begin("waiting for semi-synchronous replication");
+    let heartbeat = Heartbeat::begin("waiting for semi-synchronous replication");
     let killed_site = stack.wait_until_settled().await?;
-    drop(pulse);
-    wait_for_writes(ledger, WRITES_BETWEEN).await?;
+    drop(heartbeat);
+    wait_for_writes(ledger, WRITES_BETWEEN_RUNS).await?;
 
     let previous = stack.read_group().await?.status.emergency.map(|run| run.run_id);
     println!("killing mysqld of {killed_site} with SIGKILL");
     let from = ledger.running.now();
     stack.lab().kill(&ProcessName::mysql(&killed_site)).await?;
-    let pulse = Pulse::begin("waiting for the emergency failover");
+    let heartbeat = Heartbeat::begin("waiting for the emergency failover");
     let run = stack.wait_for_emergency(previous, RUN_TIMEOUT).await?;
-    drop(pulse);
+    drop(heartbeat);
     println!("{}", run.message);
-    wait_for_writes(ledger, WRITES_BETWEEN).await?;
+    wait_for_writes(ledger, WRITES_BETWEEN_RUNS).await?;
     Ok(Completed {
         killed_site,
         run,

@@ -7,9 +7,9 @@
 //! ```
 
 mod emergency;
+mod failovers;
 mod outcome;
-mod play;
-mod story;
+mod output;
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
     let outcome = runtime.block_on(async {
         // Dropping the future stops everything that it started, so Ctrl-C and SIGTERM leave no processes behind.
         let (stack, outcome) = tokio::select! {
-            result = play::run_demo(workspace, programs, options) => result?,
+            result = failovers::run_demo(workspace, programs, options) => result?,
             interrupted = interruption() => {
                 interrupted?;
                 bail!("interrupted; all processes were stopped")
@@ -41,7 +41,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
             if let Some(emergency) = &outcome.emergency {
                 stack.lab().start(&ProcessName::mysql(&emergency.source)).await?;
             }
-            story::print_connection_details(&stack)?;
+            output::print_connection_details(&stack)?;
             interruption().await?;
         }
         stack.check_running()?;

@@ -52,8 +52,8 @@ fn the_definition_of_external_dns_is_left_alone() {
         "docs/existing-servers.md",
         "charts/bloodraven/templates/NOTES.txt",
     ] {
-        let said = std::fs::read_to_string(k8s.join(file)).unwrap();
-        for line in said.lines().filter(|line| line.contains("kubectl")) {
+        let output_text = std::fs::read_to_string(k8s.join(file)).unwrap();
+        for line in output_text.lines().filter(|line| line.contains("kubectl")) {
             assert!(!line.replace("k8s/crds/", "").contains("k8s/crds"), "{file}: {line}");
         }
     }

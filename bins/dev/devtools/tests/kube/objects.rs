@@ -157,8 +157,8 @@ impl ApiServer {
             .with_kube()
             .with_api("apps/v1")
             .with_api("policy/v1");
-        if let Some(folder) = definitions {
-            options = options.with_manifests(folder);
+        if let Some(dir) = definitions {
+            options = options.with_manifests(dir);
         }
         let lab = Lab::up(options).await.unwrap();
         let kubeconfig = lab.kubeconfig("admin").unwrap();
@@ -228,7 +228,7 @@ fn third_party_manifests() -> String {
 
 /// A real API server accepts every object of every rendering and example under strict field validation.
 #[tokio::test]
-async fn an_api_server_takes_every_manifest() {
+async fn the_api_server_accepts_every_manifest() {
     let server = ApiServer::up("charts", Some(charts().join("../crds"))).await;
     for (name, [chart, release, namespace], values) in RENDERINGS {
         let output = helm(&["template", release], [chart, namespace], values);
@@ -242,8 +242,8 @@ async fn an_api_server_takes_every_manifest() {
         assert_eq!(taken.lines().count(), objects, "{name}: {taken}");
     }
     server.apply(SERVER, &[]);
-    for folder in ["examples", "optional"] {
-        for entry in std::fs::read_dir(charts().join("..").join(folder)).unwrap() {
+    for dir in ["examples", "optional"] {
+        for entry in std::fs::read_dir(charts().join("..").join(dir)).unwrap() {
             let file = entry.unwrap().path();
             let path = file.to_str().unwrap();
             if path.ends_with("/sidecar.yaml") {

@@ -171,8 +171,11 @@ const NUMBERS: [(&str, &str, &[&str]); 2] = [
 fn impossible_values_are_refused() {
     for (chart, value, word) in INVALID_VALUES {
         let output = helm(&["template", "orders"], [chart, "shop"], &[value]);
-        let said = text(&output.stderr);
-        assert!(!output.status.success() && said.contains(word), "{value}: {said}");
+        let output_text = text(&output.stderr);
+        assert!(
+            !output.status.success() && output_text.contains(word),
+            "{value}: {output_text}"
+        );
     }
 }
 
@@ -217,14 +220,14 @@ fn incomplete_charts_are_refused() {
 /// The controllers' configuration reflects the values, and has no setting that could be wrong on the MySQL hosts.
 #[test]
 fn values_reach_the_programs() {
-    for (values, told, not_told) in RENDERING_CASES {
+    for (values, expected, unexpected) in RENDERING_CASES {
         let output = helm(&["template", "orders"], ["bloodraven", "shop"], values);
         assert!(output.status.success(), "{values:?}: {}", text(&output.stderr));
         let rendered = text(&output.stdout);
-        for word in told {
+        for word in expected {
             assert!(rendered.contains(word), "{values:?}: {word} is missing");
         }
-        for word in not_told {
+        for word in unexpected {
             assert!(!rendered.contains(word), "{values:?}: {word} is there");
         }
     }
@@ -233,8 +236,8 @@ fn values_reach_the_programs() {
 /// Numbers in a values file reach the controllers and servers without exponent notation.
 #[test]
 fn numbers_keep_their_digits() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("values.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("values.yaml");
     for (chart, values, expected) in NUMBERS {
         std::fs::write(&file, values).unwrap();
         let output = helm(
@@ -279,8 +282,8 @@ fn servers_keep_their_ids() {
 /// Without cluster access, as in Argo CD, the charts render deterministically and contain no Secret.
 #[test]
 fn argo_cd_renders_the_same_each_time() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("values.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("values.yaml");
     let applications = std::fs::read_to_string(charts().join("../argocd/applications.yaml")).unwrap();
     let mut rendered = 0;
     for application in applications.split("\n---\n") {

@@ -17,7 +17,7 @@ use super::source::Source;
 const NON_PRODUCERS: [&str; 3] = ["libs/types", "libs/messages", "bins/kubectl-bloodraven"];
 
 /// Values that are no longer or not yet produced, each with the reason that it stays documented.
-const KEPT: &[(&str, &str)] = &[
+const UNPRODUCED_VALUES: &[(&str, &str)] = &[
     (
         "EmergencyWaitReason::PromotionUnconfirmed",
         "a stored record of an earlier release may have it",
@@ -84,7 +84,7 @@ fn find_built_facts<'a>(
 fn produced_values(sources: &[Source]) -> BTreeSet<&str> {
     let producers = sources
         .iter()
-        .filter(|source| !NON_PRODUCERS.iter().any(|folder| source.path.starts_with(folder)));
+        .filter(|source| !NON_PRODUCERS.iter().any(|dir| source.path.starts_with(dir)));
     producers
         .flat_map(|source| &source.values)
         .map(String::as_str)
@@ -109,11 +109,13 @@ pub(super) fn check(sources: &[Source]) -> anyhow::Result<()> {
     vocabulary!(Reason);
     vocabulary!(Outcome);
     let produced = produced_values(sources);
-    let kept: BTreeSet<&str> = KEPT.iter().map(|(value, _)| *value).collect();
+    let kept: BTreeSet<&str> = UNPRODUCED_VALUES.iter().map(|(value, _)| *value).collect();
     documented.retain(|value| !kept.contains(value.as_str()) && !produced.contains(value.as_str()));
     let outdated: Vec<_> = kept.intersection(&produced).collect();
     if !outdated.is_empty() {
-        bail!("{outdated:#?} are produced: remove them from KEPT in bins/dev/generator/src/reference/producers.rs");
+        bail!(
+            "{outdated:#?} are produced: remove them from UNPRODUCED_VALUES in bins/dev/generator/src/reference/producers.rs"
+        );
     }
     if !documented.is_empty() {
         bail!("no deployed binary produces {documented:#?}: produce or remove them");
@@ -148,7 +150,7 @@ mod tests {
         assert!(find("facts::other()").is_err());
     }
 
-    /// The error names the values that are never produced, except those in `KEPT`.
+    /// The error names the values that are never produced, except those in `UNPRODUCED_VALUES`.
     #[test]
     fn values_that_are_never_produced_are_named() {
         let error = check(&[Source::of("fn f() { Fact::Fenced(x); }")]).unwrap_err();
@@ -160,7 +162,7 @@ mod tests {
         );
     }
 
-    /// The error names a value in `KEPT` that is produced.
+    /// The error names a value in `UNPRODUCED_VALUES` that is produced.
     #[test]
     fn outdated_exceptions_are_named() {
         let error = check(&[Source::of("fn f() { WaitReason::StatusUnsettled; }")]).unwrap_err();

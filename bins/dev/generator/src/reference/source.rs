@@ -54,8 +54,8 @@ pub(super) fn read_deployed(workspace: &Workspace) -> anyhow::Result<Vec<Source>
     let mut roots = Vec::new();
     for kind in ["bins", "libs"] {
         for entry in std::fs::read_dir(workspace.path(kind)).with_context(|| format!("reading {kind}"))? {
-            let folder = Path::new(kind).join(entry.with_context(|| format!("reading {kind}"))?.file_name());
-            roots.extend(["src/lib.rs", "src/main.rs"].map(|root| folder.join(root)));
+            let dir = Path::new(kind).join(entry.with_context(|| format!("reading {kind}"))?.file_name());
+            roots.extend(["src/lib.rs", "src/main.rs"].map(|root| dir.join(root)));
         }
     }
     roots.retain(|root| workspace.path(root).is_file());
@@ -67,14 +67,14 @@ pub(super) fn read_deployed(workspace: &Workspace) -> anyhow::Result<Vec<Source>
     Ok(sources)
 }
 
-/// Reads a module and its submodules, which are in `folder`.
-fn read_module(workspace: &Workspace, file: &Path, folder: &Path, sources: &mut Vec<Source>) -> anyhow::Result<()> {
+/// Reads a module and its submodules, which are in `dir`.
+fn read_module(workspace: &Workspace, file: &Path, dir: &Path, sources: &mut Vec<Source>) -> anyhow::Result<()> {
     let source = Source::read(workspace, file)?;
     for module in &source.modules {
-        let folder = folder.join(module);
-        let flat = Some(folder.with_extension("rs")).filter(|file| workspace.path(file).is_file());
-        let file = flat.unwrap_or_else(|| folder.join("mod.rs"));
-        read_module(workspace, &file, &folder, sources)?;
+        let dir = dir.join(module);
+        let flat = Some(dir.with_extension("rs")).filter(|file| workspace.path(file).is_file());
+        let file = flat.unwrap_or_else(|| dir.join("mod.rs"));
+        read_module(workspace, &file, &dir, sources)?;
     }
     sources.push(source);
     Ok(())

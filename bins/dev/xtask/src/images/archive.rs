@@ -150,8 +150,8 @@ mod tests {
     #[test]
     fn a_layer_depends_on_its_content_alone() {
         let packed = |names: [&str; 3], second: u64, mode: u32| {
-            let folder = tempfile::tempdir().unwrap();
-            let root = folder.path().join("root");
+            let dir = tempfile::tempdir().unwrap();
+            let root = dir.path().join("root");
             fs::create_dir(&root).unwrap();
             fs::set_permissions(&root, Permissions::from_mode(mode)).unwrap();
             for name in names {
@@ -160,8 +160,8 @@ mod tests {
                     .unwrap();
             }
             open_to_all(&root).unwrap();
-            Layer::of_root(root).pack(&folder.path().join("0.tar"), 1).unwrap();
-            sha256(&folder.path().join("0.tar")).unwrap()
+            Layer::of_root(root).pack(&dir.path().join("0.tar"), 1).unwrap();
+            sha256(&dir.path().join("0.tar")).unwrap()
         };
         let first = packed(["a", "b", "c"], 100, 0o755);
         assert_eq!(first, packed(["c", "a", "b"], 200, 0o700));

@@ -109,10 +109,10 @@ pub(super) fn stage_config(
     scratch: &Path,
 ) -> anyhow::Result<Value> {
     let dockerfile = without_files(&files::read_text(&workspace.path(DOCKERFILE))?, stage)?;
-    let folder = scratch.join("stage");
-    files::create_dir(&folder)?;
-    files::write_private(&folder.join("empty"), b"")?;
-    files::write_private(&folder.join("Dockerfile"), dockerfile.as_bytes())?;
+    let dir = scratch.join("stage");
+    files::create_dir(&dir)?;
+    files::write_private(&dir.join("empty"), b"")?;
+    files::write_private(&dir.join("Dockerfile"), dockerfile.as_bytes())?;
     let mut build = Command::new("docker");
     build.args([
         "build",
@@ -120,7 +120,7 @@ pub(super) fn stage_config(
         "--build-arg",
         &format!("REVISION={}", origin.revision),
     ]);
-    let id = run("images", build.arg(&folder))?;
+    let id = run("images", build.arg(&dir))?;
     let inspected = output(["image", "inspect", "--format", "{{json .Config}}", id.trim()])?;
     // Remove the temporary image. This fails harmlessly if another build still uses it.
     let _ = output(["image", "rm", id.trim()]);

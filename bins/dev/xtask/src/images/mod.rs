@@ -18,10 +18,10 @@ use anyhow::Context;
 use bloodraven_server_binaries::files;
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::{ImageProfile, Images};
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 
 use crate::artifact::Binaries;
-use crate::prepare::{Build, IMAGE_PROGRAMS, Needed, TOOL_PROGRAMS, prepare};
+use crate::prepare::{Build, IMAGE_PROGRAMS, Prerequisites, TOOL_PROGRAMS, prepare};
 use archive::{Archive, Layer};
 
 /// One of the Dockerfile's images.
@@ -78,7 +78,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Images) -> anyhow::Result<()>
     if options.tree.is_none() {
         docker::check()?;
     }
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the images",
         parts: if options.from_packages { stand_in::PARTS } else { &[] },
         build: match options.profile {
@@ -91,7 +91,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Images) -> anyhow::Result<()>
         directory: prepare(workspace, &needed)?,
         profile: options.profile,
     };
-    let _pulse = Pulse::begin("packing the images");
+    let _heartbeat = Heartbeat::begin("packing the images");
     if let Some(root) = &options.tree {
         let fill = |image: Image| tree::fill(workspace, image, &binaries, &root.join(image.stage));
         return Image::ALL.into_iter().try_for_each(fill);

@@ -96,11 +96,11 @@ pub(super) fn make(scratch: &Path) -> anyhow::Result<()> {
             }
             Ok(_) | Err(_) => {}
         }
-        let folder = scratch.join("stand-in");
-        files::remove_all(&folder)?;
-        files::create_dir(&folder)?;
+        let dir = scratch.join("stand-in");
+        files::remove_all(&dir)?;
+        files::create_dir(&dir)?;
         let (layers, mut config) =
-            (stand_in.make)(&folder).with_context(|| format!("building a stand-in for {}", stand_in.name))?;
+            (stand_in.make)(&dir).with_context(|| format!("building a stand-in for {}", stand_in.name))?;
         if let Some(fields) = config.as_object_mut() {
             fields.insert("Labels".to_owned(), json!({ LABEL: packages }));
         }
@@ -116,25 +116,25 @@ pub(super) fn make(scratch: &Path) -> anyhow::Result<()> {
 }
 
 /// Adds the base files that Debian packages expect: the merged-/usr symlinks, and the users.
-fn base(folder: &Path) -> anyhow::Result<()> {
-    files::create_dir(&folder.join("var"))?;
+fn base(dir: &Path) -> anyhow::Result<()> {
+    files::create_dir(&dir.join("var"))?;
     for name in ["bin", "sbin", "lib", "lib64"] {
-        link(&format!("usr/{name}"), &folder.join(name))?;
+        link(&format!("usr/{name}"), &dir.join(name))?;
     }
-    link("../run", &folder.join("var/run"))?;
-    artifact::write(&folder.join("etc/passwd"), USERS)?;
-    artifact::write(&folder.join("etc/group"), GROUPS)?;
-    artifact::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
-    tree::shared_folder(&folder.join("tmp"))
+    link("../run", &dir.join("var/run"))?;
+    artifact::write(&dir.join("etc/passwd"), USERS)?;
+    artifact::write(&dir.join("etc/group"), GROUPS)?;
+    artifact::write(&dir.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
+    tree::shared_dir(&dir.join("tmp"))
 }
 
-fn mysql(folder: &Path) -> anyhow::Result<Contents> {
-    let (upper, data) = (folder.join("upper"), folder.join("data"));
+fn mysql(dir: &Path) -> anyhow::Result<Contents> {
+    let (upper, data) = (dir.join("upper"), dir.join("data"));
     base(&upper)?;
     artifact::write(&upper.join("etc/my.cnf"), MYSQL_CONFIGURATION)?;
     files::create_dir(&upper.join("etc/mysql/conf.d"))?;
     for name in ["run/mysqld", "var/lib/mysql-files"] {
-        tree::shared_folder(&upper.join(name))?;
+        tree::shared_dir(&upper.join(name))?;
     }
     // The public image initialises its data directory on first start. The stand-in ships one, which Docker copies into
     // a new volume.
@@ -169,9 +169,9 @@ fn mysql(folder: &Path) -> anyhow::Result<Contents> {
     Ok((vec![programs, Layer::of_root(upper), data], config))
 }
 
-fn valkey(folder: &Path) -> anyhow::Result<Contents> {
-    base(folder)?;
-    tree::shared_folder(&folder.join("data"))?;
+fn valkey(dir: &Path) -> anyhow::Result<Contents> {
+    base(dir)?;
+    tree::shared_dir(&dir.join("data"))?;
     let programs = Layer {
         root: ExtractedTree::of(Part::Valkey)?.path(""),
         content: "usr",
@@ -179,35 +179,35 @@ fn valkey(folder: &Path) -> anyhow::Result<Contents> {
         left_out: &[],
     };
     let config = json!({ "Env": [SEARCH_PATH], "User": "999:999", "Cmd": ["valkey-server"], "WorkingDir": "/data" });
-    Ok((vec![programs, Layer::of_root(folder.to_owned())], config))
+    Ok((vec![programs, Layer::of_root(dir.to_owned())], config))
 }
 
-fn nats(folder: &Path) -> anyhow::Result<Contents> {
-    copy_binary(folder, nats_server()?, "nats-server")?;
+fn nats(dir: &Path) -> anyhow::Result<Contents> {
+    copy_binary(dir, nats_server()?, "nats-server")?;
     let config =
         json!({ "Env": [SEARCH_PATH], "Entrypoint": ["/nats-server"], "Cmd": ["--config", "nats-server.conf"] });
-    Ok((vec![Layer::of_root(folder.to_owned())], config))
+    Ok((vec![Layer::of_root(dir.to_owned())], config))
 }
 
-fn etcd(folder: &Path) -> anyhow::Result<Contents> {
+fn etcd(dir: &Path) -> anyhow::Result<Contents> {
     let [etcd, _] = kube_binaries()?;
-    copy_binary(folder, etcd, "usr/local/bin/etcd")?;
-    Ok((vec![Layer::of_root(folder.to_owned())], json!({ "Env": [SEARCH_PATH] })))
+    copy_binary(dir, etcd, "usr/local/bin/etcd")?;
+    Ok((vec![Layer::of_root(dir.to_owned())], json!({ "Env": [SEARCH_PATH] })))
 }
 
-fn api_server(folder: &Path) -> anyhow::Result<Contents> {
+fn api_server(dir: &Path) -> anyhow::Result<Contents> {
     let [_, server] = kube_binaries()?;
-    copy_binary(folder, server, "usr/local/bin/kube-apiserver")?;
-    Ok((vec![Layer::of_root(folder.to_owned())], json!({ "Env": [SEARCH_PATH] })))
+    copy_binary(dir, server, "usr/local/bin/kube-apiserver")?;
+    Ok((vec![Layer::of_root(dir.to_owned())], json!({ "Env": [SEARCH_PATH] })))
 }
 
 /// Copies one binary and the shared libraries that it needs.
-fn copy_binary(folder: &Path, program: PathBuf, to: &str) -> anyhow::Result<()> {
-    artifact::copy(&program, &folder.join(to))?;
-    tree::shared_folder(&folder.join("tmp"))?;
-    artifact::write(&folder.join("etc/passwd"), USERS)?;
-    artifact::write(&folder.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
-    tree::copy_libraries(&[program], folder)
+fn copy_binary(dir: &Path, program: PathBuf, to: &str) -> anyhow::Result<()> {
+    artifact::copy(&program, &dir.join(to))?;
+    tree::shared_dir(&dir.join("tmp"))?;
+    artifact::write(&dir.join("etc/passwd"), USERS)?;
+    artifact::write(&dir.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
+    tree::copy_libraries(&[program], dir)
 }
 
 fn link(target: &str, path: &Path) -> anyhow::Result<()> {

@@ -38,7 +38,7 @@ pub(super) fn fill(workspace: &Workspace, image: Image, binaries: &Binaries, roo
     )?;
     open_to_all(root)?;
     for name in image.mount_points {
-        shared_folder(&root.join(name))?;
+        shared_dir(&root.join(name))?;
     }
     Ok(())
 }
@@ -80,7 +80,7 @@ fn library(line: &str) -> Option<&str> {
 }
 
 /// Creates a world-writable directory with the sticky bit.
-pub(super) fn shared_folder(path: &Path) -> anyhow::Result<()> {
+pub(super) fn shared_dir(path: &Path) -> anyhow::Result<()> {
     files::create_dir(path)?;
     set_mode(path, 0o1777)
 }

@@ -84,7 +84,7 @@ fn layer_of(package: &Package) -> Option<Layer> {
         .iter()
         .rev()
         .nth(2)
-        .is_some_and(|folder| folder == "bins");
+        .is_some_and(|dir| dir == "bins");
     named.or(in_bins.then_some(Layer::Binary))
 }
 
@@ -135,7 +135,7 @@ mod tests {
     use serde_json::json;
 
     /// Builds a sample workspace, with dependencies given as `(from, to, kind)`.
-    fn workspace(arrows: &[(&str, &str, Option<&str>)]) -> Metadata {
+    fn workspace(edges: &[(&str, &str, Option<&str>)]) -> Metadata {
         let members = [
             ("bloodraven-types", "libs/types"),
             ("bloodraven-failover", "libs/failover"),
@@ -146,15 +146,15 @@ mod tests {
             ("bloodraven-fencer", "bins/fencer"),
         ];
         let others = ["tokio", "mio-like", "mysql_async"];
-        let package = |name: &str, folder: &str| {
+        let package = |name: &str, dir: &str| {
             json!({
-                "id": name, "name": name, "version": "1.0.0", "manifest_path": format!("/w/{folder}/Cargo.toml"),
+                "id": name, "name": name, "version": "1.0.0", "manifest_path": format!("/w/{dir}/Cargo.toml"),
                 "dependencies": [], "targets": [], "features": {},
             })
         };
         let packages: Vec<_> = members
             .iter()
-            .map(|(name, folder)| package(name, folder))
+            .map(|(name, dir)| package(name, dir))
             .chain(others.iter().map(|name| package(name, "registry/x")))
             .collect();
         let nodes: Vec<_> = members
@@ -162,7 +162,7 @@ mod tests {
             .map(|(name, _)| *name)
             .chain(others)
             .map(|name| {
-                let deps: Vec<_> = arrows
+                let deps: Vec<_> = edges
                     .iter()
                     .filter(|(from, _, _)| *from == name)
                     .map(|(_, to, kind)| json!({ "name": to, "pkg": to, "dep_kinds": [{ "kind": kind }] }))
@@ -181,14 +181,14 @@ mod tests {
         .unwrap()
     }
 
-    fn problems(arrows: &[(&str, &str, Option<&str>)]) -> Vec<String> {
-        let metadata = workspace(arrows);
+    fn problems(edges: &[(&str, &str, Option<&str>)]) -> Vec<String> {
+        let metadata = workspace(edges);
         forbidden_dependencies(&Graph::new(&metadata))
     }
 
     /// Dependencies that the architecture allows pass, including dev-dependencies.
     #[test]
-    fn allowed_arrows_pass() {
+    fn allowed_dependencies_pass() {
         let allowed = [
             ("bloodraven-failover", "bloodraven-types", None),
             ("bloodraven-mysql", "bloodraven-types", None),
@@ -204,7 +204,7 @@ mod tests {
 
     /// Each forbidden dependency is reported with the names of both crates.
     #[test]
-    fn forbidden_arrows_are_named() {
+    fn forbidden_dependencies_are_reported() {
         let cases = [
             (
                 "bloodraven-types",

@@ -14,16 +14,16 @@ type Imports = BTreeMap<String, Vec<String>>;
 /// Reports a crate's oversized import cycles. `source` is its `src` directory.
 pub(crate) fn problems(name: &str, source: &Path) -> anyhow::Result<Vec<String>> {
     let mut files = Imports::new();
-    read_folder(source, "", &mut files)?;
+    read_directory(source, "", &mut files)?;
     let reached: BTreeMap<_, _> = files.keys().map(|file| (file, reached_from(file, &files))).collect();
-    let circle = |(file, there): (&&String, &BTreeSet<&String>)| -> Vec<String> {
+    let cycle = |(file, there): (&&String, &BTreeSet<&String>)| -> Vec<String> {
         let leads_back = |other: &&&String| reached.get(**other).is_some_and(|back| back.contains(*file));
         there.iter().filter(leads_back).map(ToString::to_string).collect()
     };
-    let circles: BTreeSet<Vec<String>> = reached.iter().map(circle).collect();
-    let too_large = circles.into_iter().filter(|circle| circle.len() > MAX_CYCLE_FILES);
-    let describe = |circle: Vec<String>| {
-        let (number, files) = (circle.len(), circle.join(", "));
+    let cycles: BTreeSet<Vec<String>> = reached.iter().map(cycle).collect();
+    let too_large = cycles.into_iter().filter(|cycle| cycle.len() > MAX_CYCLE_FILES);
+    let describe = |cycle: Vec<String>| {
+        let (number, files) = (cycle.len(), cycle.join(", "));
         format!(
             "{name}: {number} files form an import cycle (limit {MAX_CYCLE_FILES}); move the shared items to a separate file: {files}"
         )
@@ -31,8 +31,8 @@ pub(crate) fn problems(name: &str, source: &Path) -> anyhow::Result<Vec<String>>
     Ok(too_large.map(describe).collect())
 }
 
-fn read_folder(folder: &Path, above: &str, files: &mut Imports) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
+fn read_directory(dir: &Path, above: &str, files: &mut Imports) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(dir).with_context(|| format!("reading {}", dir.display()))? {
         let path = entry?.path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let module = match name.as_str() {
@@ -40,7 +40,7 @@ fn read_folder(folder: &Path, above: &str, files: &mut Imports) -> anyhow::Resul
             _ => format!("{above}::{name}"),
         };
         if path.is_dir() {
-            read_folder(&path, &module, files)?;
+            read_directory(&path, &module, files)?;
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = std::fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
             let imported = imports(&module, &text);

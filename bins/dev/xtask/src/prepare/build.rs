@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-use super::screen::Screen;
+use super::display::ProgressDisplay;
 
 /// The task's name on the screen.
 const TASK: &str = "programs";
@@ -23,7 +23,7 @@ const STATUS_WORDS: [&str; 9] = [
 ];
 
 /// Runs the build to completion.
-pub(super) fn run(mut command: Command, screen: &Screen) -> anyhow::Result<()> {
+pub(super) fn run(mut command: Command, screen: &ProgressDisplay) -> anyhow::Result<()> {
     // By default, Cargo prints its progress bar, which has the crate count, only on a terminal.
     command
         .env("CARGO_TERM_PROGRESS_WHEN", "always")
@@ -123,7 +123,7 @@ mod tests {
 
     /// The progress bar is parsed with or without colours, diagnostics are shown, and status lines are hidden.
     #[test]
-    fn cargo_is_understood() {
+    fn cargo_output_is_parsed() {
         let progress = |text: &str| CargoLine::Progress(text.to_owned());
         let cases = [
             (

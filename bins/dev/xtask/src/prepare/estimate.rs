@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_server_binaries::Part;
 
-use super::{Build, Needed};
+use super::{Build, Prerequisites};
 
 /// The download time, which does not depend on the CPU.
 const FETCH_SECONDS: f64 = 20.0;
@@ -13,7 +13,7 @@ const FETCH_SECONDS: f64 = 20.0;
 const REFERENCE_PROBE_DURATION: Duration = Duration::from_millis(25);
 
 /// Describes the pending work and its estimated duration, or returns `None` if there is none.
-pub(super) fn plan(needed: &Needed<'_>, programs: &Path) -> Option<String> {
+pub(super) fn plan(needed: &Prerequisites<'_>, programs: &Path) -> Option<String> {
     let missing = needed.parts.iter().copied().filter(|part| !part.is_installed());
     let missing: Vec<Part> = missing.collect();
     let first_build = needed.build != Build::Nothing && !programs.join(needed.build.program()).is_file();
@@ -30,7 +30,7 @@ pub(super) fn plan(needed: &Needed<'_>, programs: &Path) -> Option<String> {
     }
     let seconds = if first_build { needed.build.seconds() } else { 0.0 };
     let fetching = if missing.is_empty() { 0.0 } else { FETCH_SECONDS };
-    let time = format_estimate(fetching + seconds * slowness());
+    let time = format_estimate(fetching + seconds * slowdown_factor());
     Some(format!(
         "First-time setup for {}: {}. This takes about {time}.",
         needed.what,
@@ -52,7 +52,7 @@ fn format_estimate(seconds: f64) -> String {
 }
 
 /// Returns the wall-clock seconds on this machine per CPU second on the reference machine.
-fn slowness() -> f64 {
+fn slowdown_factor() -> f64 {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let cores = u32::try_from(cores).map_or(1.0, f64::from);
     // Assume that the five-minute load average persists and competes for the CPUs.
@@ -78,7 +78,7 @@ mod tests {
 
     /// Estimates are rounded up.
     #[test]
-    fn times_are_told() {
+    fn estimates_are_formatted() {
         assert_eq!(format_estimate(20.0), "half a minute");
         assert_eq!(format_estimate(55.0), "a minute");
         assert_eq!(format_estimate(400.0), "7 minutes");

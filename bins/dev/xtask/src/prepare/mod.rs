@@ -5,8 +5,8 @@
 //! ```
 
 mod build;
+mod display;
 mod estimate;
-mod screen;
 mod selection;
 
 use std::path::PathBuf;
@@ -20,11 +20,11 @@ use bloodraven_tasks::Workspace;
 
 use crate::platform::Platform;
 use crate::signals;
-use screen::{REFRESH_INTERVAL, Screen};
+use display::{ProgressDisplay, REFRESH_INTERVAL};
 pub(crate) use selection::{Build, DEVTOOLS, IMAGE_PROGRAMS, PLUGIN_PROGRAMS, TOOL_PROGRAMS};
 
 /// The prerequisites of a subcommand.
-pub(crate) struct Needed<'a> {
+pub(crate) struct Prerequisites<'a> {
     /// A short description of the purpose, for the progress message.
     pub(crate) what: &'a str,
     /// The servers to install.
@@ -37,7 +37,7 @@ pub(crate) struct Needed<'a> {
 
 /// Installs and builds the prerequisites, and returns the directory of the binaries. The first failure stops all other
 /// tasks.
-pub(crate) fn prepare(workspace: &Workspace, needed: &Needed<'_>) -> anyhow::Result<PathBuf> {
+pub(crate) fn prepare(workspace: &Workspace, needed: &Prerequisites<'_>) -> anyhow::Result<PathBuf> {
     if !needed.parts.is_empty() {
         check_tools().context("installing the lab")?;
     }
@@ -53,7 +53,7 @@ pub(crate) fn prepare(workspace: &Workspace, needed: &Needed<'_>) -> anyhow::Res
     if let Some(plan) = estimate::plan(needed, &programs) {
         eprintln!("{plan}");
     }
-    let screen = Arc::new(Screen::new());
+    let screen = Arc::new(ProgressDisplay::new());
     let results = start_tasks(workspace, needed, &screen);
     loop {
         match results.recv_timeout(REFRESH_INTERVAL) {
@@ -72,7 +72,11 @@ pub(crate) fn prepare(workspace: &Workspace, needed: &Needed<'_>) -> anyhow::Res
 }
 
 /// Starts one thread per task. Each sends its result, and the channel closes when all have finished.
-fn start_tasks(workspace: &Workspace, needed: &Needed<'_>, screen: &Arc<Screen>) -> mpsc::Receiver<anyhow::Result<()>> {
+fn start_tasks(
+    workspace: &Workspace,
+    needed: &Prerequisites<'_>,
+    screen: &Arc<ProgressDisplay>,
+) -> mpsc::Receiver<anyhow::Result<()>> {
     let (sender, results) = mpsc::channel();
     for &part in needed.parts {
         let own = Arc::clone(screen);

@@ -9,7 +9,7 @@ use bloodraven_tasks::Workspace;
 
 use super::layout::Layout;
 use crate::artifact;
-use crate::prepare::{Build, Needed, prepare};
+use crate::prepare::{Build, Prerequisites, prepare};
 
 /// The directories in `k8s/charts`.
 pub(super) const CHARTS: [&str; 2] = ["bloodraven", "mysql-group"];
@@ -41,7 +41,7 @@ pub(super) fn find_helm(workspace: &Workspace) -> anyhow::Result<PathBuf> {
     if run("release", Command::new("helm").arg("version")).is_ok() {
         return Ok("helm".into());
     }
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the charts",
         parts: &[Part::Helm],
         build: Build::Nothing,

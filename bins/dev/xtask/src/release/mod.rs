@@ -20,14 +20,14 @@ use anyhow::{Context, ensure};
 use bloodraven_server_binaries::files;
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::cli::{ImageProfile, Release, ReleaseStep};
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use serde_json::json;
 
 use crate::artifact::{self, Binaries, VERSION};
 use crate::images::{Image, docker};
 use crate::package::{self, Download};
 use crate::platform::Platform;
-use crate::prepare::{Build, IMAGE_PROGRAMS, Needed, PLUGIN_PROGRAMS, prepare};
+use crate::prepare::{Build, IMAGE_PROGRAMS, PLUGIN_PROGRAMS, Prerequisites, prepare};
 use crate::sbom;
 use layout::{CHECKSUMS, Layout};
 use sign::Signer;
@@ -65,7 +65,7 @@ fn build(workspace: &Workspace, options: &Release, layout: &Layout) -> anyhow::R
         docker::check()?;
     }
     let binaries = build_binaries(workspace, options)?;
-    let _pulse = Pulse::begin("packing the release");
+    let _heartbeat = Heartbeat::begin("packing the release");
     let metadata = crate::metadata::load(workspace)?;
     let plugin = package::pack_plugin(workspace, &binaries, &layout.assets())?;
     let plugin_sbom = sbom::generate(&metadata, sbom::Subject::Plugin, &PLUGIN_PROGRAMS)?;
@@ -81,7 +81,7 @@ fn build(workspace: &Workspace, options: &Release, layout: &Layout) -> anyhow::R
 
 fn build_binaries(workspace: &Workspace, options: &Release) -> anyhow::Result<Binaries> {
     let is_release = options.profile == ImageProfile::Release;
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the release",
         parts: &[],
         build: if is_release { Build::Release } else { Build::DevRelease },

@@ -5,12 +5,12 @@ use std::process::Stdio;
 
 use anyhow::{Context, bail};
 use bloodraven_tasks::cli::Level;
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::{LongTests, PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
 
 use super::level::{Count, Selection, is_provided, needs_servers, provided, test_targets};
 
-use super::{situations_folder, stacks};
+use super::{results_dir, stacks};
 
 /// Runs the level's tests whose names contain `filter`.
 pub(crate) fn run(workspace: &Workspace, level: Level, selection: Selection<'_>) -> anyhow::Result<Count> {
@@ -50,12 +50,12 @@ fn run_and_count(
         command.arg("--test-threads=2");
     }
     command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
-    command.env(SITUATIONS_VARIABLE, situations_folder(workspace));
+    command.env(SITUATIONS_VARIABLE, results_dir(workspace));
     command.env(PART_VARIABLE, long.to_string());
     let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo test")?;
     let stdout = child.stdout.take().context("reading the output of cargo test")?;
     // Passing tests are not printed individually.
-    let _pulse = Pulse::begin("building and running tests");
+    let _heartbeat = Heartbeat::begin("building and running tests");
     let mut count = Count::default();
     let mut binaries = 0_u64;
     for line in BufReader::new(stdout).lines() {

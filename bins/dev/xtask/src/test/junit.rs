@@ -107,8 +107,8 @@ stack backtrace:</failure>
     /// A missing or truncated report is never treated as success.
     #[test]
     fn a_missing_or_broken_file_is_no_success() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("tests.xml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tests.xml");
         assert_eq!(read(&path).unwrap(), None);
         std::fs::write(&path, &FILE[..FILE.len() - 40]).unwrap();
         assert!(read(&path).is_err());

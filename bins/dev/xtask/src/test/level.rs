@@ -113,10 +113,10 @@ pub(crate) fn test_targets(workspace: &Workspace, wanted: impl Fn(&str) -> bool)
     Ok(names)
 }
 
-/// Finds a test's `#[ignore]` reason in the sources under `folder`.
-pub(crate) fn ignore_reason(folder: &Path, test: &str) -> Option<String> {
+/// Finds a test's `#[ignore]` reason in the sources under `dir`.
+pub(crate) fn ignore_reason(dir: &Path, test: &str) -> Option<String> {
     let function = format!("fn {}(", test.rsplit("::").next()?);
-    let entries: Vec<PathBuf> = std::fs::read_dir(folder)
+    let entries: Vec<PathBuf> = std::fs::read_dir(dir)
         .ok()?
         .flatten()
         .map(|entry| entry.path())
@@ -142,13 +142,13 @@ mod tests {
 
     /// Every test target that starts servers is listed, so that it never runs with the unit tests.
     #[test]
-    fn server_tests_are_named_so() {
+    fn server_test_targets_are_listed() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
         let mut unknown = Vec::new();
         for member in ["libs", "libs/testing", "bins", "bins/dev", "chaos"]
-            .map(|folder| root.join(folder))
+            .map(|dir| root.join(dir))
             .iter()
-            .flat_map(folders)
+            .flat_map(dirs)
         {
             let tests = member.join("tests");
             for path in std::fs::read_dir(&tests)
@@ -175,8 +175,8 @@ mod tests {
         );
     }
 
-    fn folders(folder: &PathBuf) -> Vec<PathBuf> {
-        std::fs::read_dir(folder)
+    fn dirs(dir: &PathBuf) -> Vec<PathBuf> {
+        std::fs::read_dir(dir)
             .unwrap()
             .flatten()
             .map(|entry| entry.path())
@@ -191,7 +191,7 @@ mod tests {
     fn starts_servers(path: &Path) -> bool {
         let uses_servers = |text: &str| text.contains("bloodraven_lab") || text.contains("bloodraven_stack");
         if path.is_dir() {
-            return folders(&path.to_path_buf()).iter().any(|inner| starts_servers(inner));
+            return dirs(&path.to_path_buf()).iter().any(|inner| starts_servers(inner));
         }
         let text = std::fs::read_to_string(path).unwrap_or_default();
         let modules = text
@@ -204,14 +204,11 @@ mod tests {
     /// The reason of an ignored test is read from its source.
     #[test]
     fn ignored_tests_have_their_reason() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let text = "#[test]\n#[ignore = \"needs a day\"]\nfn slow() {}\n#[test]\nfn fast() {}\n";
-        std::fs::create_dir(folder.path().join("tests")).unwrap();
-        std::fs::write(folder.path().join("tests/a.rs"), text).unwrap();
-        assert_eq!(
-            ignore_reason(folder.path(), "inner::slow").as_deref(),
-            Some("needs a day")
-        );
-        assert_eq!(ignore_reason(folder.path(), "fast"), None);
+        std::fs::create_dir(dir.path().join("tests")).unwrap();
+        std::fs::write(dir.path().join("tests/a.rs"), text).unwrap();
+        assert_eq!(ignore_reason(dir.path(), "inner::slow").as_deref(), Some("needs a day"));
+        assert_eq!(ignore_reason(dir.path(), "fast"), None);
     }
 }

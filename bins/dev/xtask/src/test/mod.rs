@@ -23,7 +23,7 @@ use bloodraven_tasks::cli::{Level, Test};
 use bloodraven_tasks::{LongTests, Workspace};
 
 use crate::helper;
-use crate::prepare::{Build, Needed, prepare};
+use crate::prepare::{Build, Prerequisites, prepare};
 pub(crate) use level::{Count, Selection};
 use level::{LEVELS, title};
 
@@ -84,7 +84,7 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         println!("running the tests with cargo test, which is slower than cargo-nextest");
     }
     let all = options.all || std::env::var_os(ALL_VARIABLE).is_some_and(|value| value == "1");
-    let long = LongTests::asked_for(workspace, all, options.part);
+    let long = LongTests::select(workspace, all, options.part);
     if let LongTests::Part(_) = long {
         println!("running part {long} of the long tests; `cargo xtask test --all` runs all of them");
     }
@@ -105,15 +105,15 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         count.elapsed = started.elapsed();
         counts.push((level, count));
     }
-    if on_servers && situations_folder(workspace).is_dir() {
-        helper::situations(workspace, &situations_folder(workspace))?;
+    if on_servers && results_dir(workspace).is_dir() {
+        helper::situations(workspace, &results_dir(workspace))?;
     }
     Ok((counts, long))
 }
 
 /// The binaries and servers that the tests need.
-fn everything() -> Needed<'static> {
-    Needed {
+fn everything() -> Prerequisites<'static> {
+    Prerequisites {
         what: "tests on real servers",
         parts: &Part::TESTED,
         build: Build::Everything,
@@ -122,14 +122,13 @@ fn everything() -> Needed<'static> {
 }
 
 /// The directory where tests write their rows of the results table.
-fn situations_folder(workspace: &Workspace) -> PathBuf {
+fn results_dir(workspace: &Workspace) -> PathBuf {
     workspace.programs().with_file_name("situations")
 }
 
 /// Removes the previous run's rows.
 fn clear_situations(workspace: &Workspace) -> anyhow::Result<()> {
-    bloodraven_server_binaries::files::remove_all(&situations_folder(workspace))
-        .context("removing the previous test results")
+    bloodraven_server_binaries::files::remove_all(&results_dir(workspace)).context("removing the previous test results")
 }
 
 fn report(counts: &[(Level, Count)]) {

@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use bloodraven_tasks::cli::Level;
-use bloodraven_tasks::pulse::run_with_pulse;
+use bloodraven_tasks::heartbeat::run_with_heartbeat;
 use bloodraven_tasks::{PART_VARIABLE, SITUATIONS_VARIABLE, Workspace};
 use serde::Deserialize;
 
 use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided, provided};
 
-use super::{junit, situations_folder, stacks};
+use super::{junit, results_dir, stacks};
 
 /// The number of concurrent tests on real servers, as in `.config/nextest.toml`. Also the minimum for unit tests.
 const SERVER_TESTS: usize = 4;
@@ -87,7 +87,7 @@ fn run_and_count(workspace: &Workspace, mut command: Command) -> anyhow::Result<
     let results = junit::path(workspace);
     // Remove any stale report from an earlier run.
     let _ = std::fs::remove_file(&results);
-    let status = run_with_pulse(command, "building and running tests").context("running cargo nextest")?;
+    let status = run_with_heartbeat(command, "building and running tests").context("running cargo nextest")?;
     let Some(count) = junit::read(&results)? else {
         bail!("nextest exited with {status} without writing a JUnit report");
     };
@@ -107,11 +107,11 @@ fn expression(level: Level) -> String {
     }
 }
 
-fn nextest(workspace: &Workspace, verb: &str, expression: &str, filter: Option<&str>) -> Command {
-    let mut command = workspace.cargo(["nextest", verb, "--workspace", "-E", expression]);
+fn nextest(workspace: &Workspace, task: &str, expression: &str, filter: Option<&str>) -> Command {
+    let mut command = workspace.cargo(["nextest", task, "--workspace", "-E", expression]);
     command.args(filter);
     command.env("BLOODRAVEN_PROGRAMS", workspace.programs());
-    command.env(SITUATIONS_VARIABLE, situations_folder(workspace));
+    command.env(SITUATIONS_VARIABLE, results_dir(workspace));
     command
 }
 

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, bail};
 use bloodraven_tasks::cli::Level;
-use bloodraven_tasks::pulse::Pulse;
+use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_tasks::{LongTests, Workspace};
 
 use super::level::Selection;
@@ -25,7 +25,7 @@ pub(super) fn excluded(workspace: &Workspace, level: Level, selection: Selection
     if level != Level::Lab || selection.filter.is_some() || selection.long == LongTests::All {
         return Ok(Vec::new());
     }
-    let _pulse = Pulse::begin("building tests");
+    let _heartbeat = Heartbeat::begin("building tests");
     let mut command = workspace.cargo(["test", "--workspace", "--test", TARGET, "--", "--list"]);
     let listed = command.stderr(Stdio::inherit()).output().context("listing tests")?;
     if !listed.status.success() {

@@ -10,7 +10,7 @@ use crate::soak::advice::{self, Names};
 use crate::soak::oracle::Oracle;
 use crate::soak::step::{Action, Role};
 
-/// How many of the named commands are tried in one write outage.
+/// How many suggested commands are tried in one write outage.
 const MAX_COMMANDS: usize = 4;
 /// Each search for advice starts kubectl and the plugin.
 const ADVICE_INTERVAL: Duration = Duration::from_secs(4);
@@ -20,7 +20,7 @@ const RECLONE_ALLOWANCE: Duration = Duration::from_secs(45);
 type Command = Vec<String>;
 
 impl Episode<'_> {
-    /// Ends a write outage that has lasted longer than promised. The product has to name a command that restores writes, or a
+    /// Ends a write outage that has lasted longer than guaranteed. The product has to name a command that restores writes, or a
     /// cause that only an administrator can remove.
     pub(super) async fn restore_writes(&mut self) -> Result<(), Abort> {
         self.log(format!("no commit for {:?}; reading the status", self.outage_limit()));
@@ -46,17 +46,17 @@ impl Episode<'_> {
                 return Ok(());
             }
             let messages = self.bed.group.latest().messages().replace('\n', " | ");
-            let evidence = format!("no writer although all faults were undone; status: {messages}");
+            let evidence = format!("no site accepts writes although all faults were removed; status: {messages}");
             return Err(Oracle::WriterReturns.violation(evidence).into());
         }
         let tried: Vec<String> = tried.iter().map(|command| command.join(" ")).collect();
         let advice = if tried.is_empty() {
-            "no command is named".to_owned()
+            "no command is suggested".to_owned()
         } else {
-            format!("the named commands did not help ({})", tried.join("; "))
+            format!("the suggested commands did not help ({})", tried.join("; "))
         };
         let (limit, messages) = (self.outage_limit(), messages.replace('\n', " | "));
-        let evidence = format!("no writer for {limit:?}, and {advice}; status: {messages}");
+        let evidence = format!("no site accepted writes for {limit:?}, and {advice}; status: {messages}");
         Err(Oracle::WriterReturns.violation(evidence).into())
     }
 
@@ -75,7 +75,7 @@ impl Episode<'_> {
                 }
             } else if state.now >= next_advice && !self.bed.group.latest().is_busy() {
                 let mut commands = self.commands_in(&self.diagnosis().await?)?;
-                // A failover is no repair, and a paused site would stay out of service in later episodes.
+                // A failover is not a repair, and a paused site would stay out of service in later episodes.
                 commands
                     .retain(|command| !done.contains(command) && !has_verb(command, &["choose", "promote", "pause"]));
                 if let Some(command) = commands.into_iter().next()
@@ -89,7 +89,7 @@ impl Episode<'_> {
         }
         let messages = self.bed.group.latest().messages().replace('\n', " | ");
         self.log(format!("the group is not healthy: {messages}"));
-        // An outage that began during the repair has to be judged too.
+        // An outage that began during the repair must be checked too.
         self.observe(Duration::ZERO).await?;
         Ok(false)
     }
@@ -103,7 +103,7 @@ impl Episode<'_> {
         self.run_command(&command).await.map(drop)
     }
 
-    /// Runs the named commands one after another until a commit succeeds. Returns whether one did.
+    /// Runs the suggested commands one after another until a commit succeeds. Returns whether one did.
     async fn follow_advice(&mut self, tried: &mut Vec<Command>) -> anyhow::Result<bool> {
         // A command that refuses may name another one, as `choose` names `choose --accept-loss`.
         let mut refusal = String::new();

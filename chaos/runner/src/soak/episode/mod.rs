@@ -54,13 +54,13 @@ impl From<anyhow::Error> for Abort {
 pub(super) struct Outcome {
     pub(super) started: Instant,
     pub(super) violations: Vec<Violation>,
-    /// Why the episode could not be judged to its end.
+    /// Why the episode could not be evaluated completely.
     pub(super) error: Option<String>,
     /// Whether the group could not be repaired although it should have been possible.
     pub(super) repair_failed: bool,
     /// Whether the next episode can use the same group.
     pub(super) is_group_reusable: bool,
-    /// What happened, with times.
+    /// The timestamped events of the episode.
     pub(super) log: Vec<String>,
 }
 
@@ -76,7 +76,7 @@ struct Episode<'a> {
     /// Servers that have exited without being killed by the test, and since when.
     exited_servers: BTreeMap<String, Instant>,
     has_accepted_loss: bool,
-    /// The plan's, until the administrator follows the advice to change it.
+    /// The current durability: that of the plan, until the administrator follows the advice to change it.
     durability: Durability,
     /// Whether the conditions had to be undone to restore writes. The remaining rounds are skipped then.
     has_undone_conditions: bool,
@@ -178,7 +178,7 @@ impl Episode<'_> {
                 && state.last_commit > self.last_disturbance
                 && now - state.last_commit < STABLE_PERIOD;
             stable_since = (may_end && !group.is_busy()).then(|| stable_since.unwrap_or(now));
-            // A run that never completes breaks no promise as long as commits succeed.
+            // A run that never completes violates no guarantee as long as commits succeed.
             let is_stuck = may_end && now - self.last_disturbance > self.outage_limit();
             if is_stuck || stable_since.is_some_and(|since| now - since >= STABLE_PERIOD) {
                 return Ok(());
@@ -186,7 +186,7 @@ impl Episode<'_> {
         }
     }
 
-    /// One turn of every wait: ends timed steps, restarts processes that have exited, and checks the `Ready` condition.
+    /// One iteration of every wait loop: ends timed steps, restarts processes that have exited, and checks the `Ready` condition.
     async fn poll(&mut self) -> anyhow::Result<Availability> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let had_controller_outage = self.active.iter().any(|active| active.step.action.stops_controller());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bloodraven_sim::campaign::{Campaign, MutantResult, Report, test_mutants};
 use bloodraven_sim::mutant::Mutant;
-use bloodraven_sim::story::{RunOptions, ScenarioKind, Script, Trace, run_script, shrink};
+use bloodraven_sim::scenario::{RunOptions, ScenarioKind, Script, Trace, run_script, shrink};
 use clap::Parser;
 
 /// A simulation makes many small allocations. The default allocator would take a quarter of the run time.
@@ -22,10 +22,9 @@ struct Options {
     /// Number of seeds to run, starting at 0, or a range such as 500..1000.
     #[arg(long, default_value = "2000", value_parser = parse_seeds)]
     seeds: Seeds,
-    /// Scenario family: planned, lease, semi-sync, cache or service. Default: every family with all seeds, or planned
-    /// with --seed.
-    #[arg(long, value_parser = parse_scenario_kind)]
-    plot: Option<ScenarioKind>,
+    /// Kind of scenario: planned, lease, semi-sync, cache or service. Default: every kind, or planned with --seed.
+    #[arg(long, alias = "plot", value_parser = parse_scenario_kind)]
+    kind: Option<ScenarioKind>,
     /// Run only this seed and print its script and result.
     #[arg(long)]
     seed: Option<u64>,
@@ -33,8 +32,8 @@ struct Options {
     #[arg(long, requires = "seed")]
     trace: bool,
     /// With --trace: also print every server probe and client transaction.
-    #[arg(long, requires = "trace")]
-    whole: bool,
+    #[arg(long, alias = "whole", requires = "trace")]
+    verbose: bool,
     /// With --trace: wait for Enter after each event.
     #[arg(long, requires = "trace")]
     step: bool,
@@ -42,8 +41,8 @@ struct Options {
     #[arg(long, requires = "seed", value_parser = parse_numbers)]
     only: Option<Numbers>,
     /// With --seed: disable random bus and API faults, so that only the scripted disturbances occur.
-    #[arg(long, requires = "seed")]
-    calm: bool,
+    #[arg(long, alias = "calm", requires = "seed")]
+    no_random_faults: bool,
     /// Before the seeds, run each mutant (a deliberate bug) until it is detected. Implied by --json.
     #[arg(long)]
     mutants: bool,
@@ -51,8 +50,8 @@ struct Options {
     #[arg(long, default_value_t = 20_000)]
     mutant_seeds: u64,
     /// Shard of the mutants to run. For example, 3/10 is the third of ten shards.
-    #[arg(long, default_value = "all", value_parser = parse_part)]
-    mutant_part: Part,
+    #[arg(long, alias = "mutant-part", default_value = "all", value_parser = parse_shard)]
+    mutant_shard: Shard,
     /// With --seed: enable this mutant.
     #[arg(long, requires = "seed", value_parser = parse_mutant)]
     mutant: Option<Mutant>,
@@ -87,19 +86,19 @@ fn parse_numbers(text: &str) -> Result<Numbers, std::num::ParseIntError> {
 
 /// Shard `number` of `of`, counted from 1. Shard 1/1 is the whole list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Part {
+struct Shard {
     number: usize,
     of: usize,
 }
 
-fn parse_part(text: &str) -> Result<Part, String> {
+fn parse_shard(text: &str) -> Result<Shard, String> {
     let (number, of) = if text == "all" {
         ("1", "1")
     } else {
         text.split_once('/').unwrap_or_default()
     };
     match (number.parse(), of.parse()) {
-        (Ok(number), Ok(of)) if (1..=of).contains(&number) => Ok(Part { number, of }),
+        (Ok(number), Ok(of)) if (1..=of).contains(&number) => Ok(Shard { number, of }),
         _ => Err(format!(
             "invalid shard {text:?}; expected \"all\" or a value such as 3/10"
         )),
@@ -107,8 +106,8 @@ fn parse_part(text: &str) -> Result<Part, String> {
 }
 
 fn parse_scenario_kind(text: &str) -> Result<ScenarioKind, String> {
-    let found = ScenarioKind::ALL.into_iter().find(|plot| plot.name() == text);
-    found.ok_or_else(|| format!("unknown plot {text:?}; --help lists the plots"))
+    let found = ScenarioKind::ALL.into_iter().find(|kind| kind.name() == text);
+    found.ok_or_else(|| format!("unknown kind {text:?}; --help lists the kinds"))
 }
 
 fn parse_mutant(text: &str) -> Result<Mutant, String> {
@@ -134,12 +133,12 @@ fn run(options: &Options) -> anyhow::Result<bool> {
     }
     let with_mutants = (options.mutants || options.json.is_some()) && options.mutant_seeds > 0;
     let mutants = if with_mutants { run_mutants(options) } else { Vec::new() };
-    let plots = options
-        .plot
-        .map_or_else(|| ScenarioKind::ALL.to_vec(), |plot| vec![plot]);
-    let reports: Vec<(ScenarioKind, Report)> = plots
+    let kinds = options
+        .kind
+        .map_or_else(|| ScenarioKind::ALL.to_vec(), |kind| vec![kind]);
+    let reports: Vec<(ScenarioKind, Report)> = kinds
         .into_iter()
-        .map(|plot| (plot, run_campaign(options, plot)))
+        .map(|kind| (kind, run_campaign(options, kind)))
         .collect();
     if let Some(path) = &options.json {
         let summary = format!("{:#}\n", build_summary(&reports, &mutants));
@@ -149,10 +148,10 @@ fn run(options: &Options) -> anyhow::Result<bool> {
     Ok(!violated && mutants.iter().all(|caught| caught.by.is_some()))
 }
 
-fn run_campaign(options: &Options, plot: ScenarioKind) -> Report {
+fn run_campaign(options: &Options, kind: ScenarioKind) -> Report {
     let began = std::time::Instant::now();
     let campaign = Campaign {
-        plot,
+        kind,
         seeds: options.seeds.0.clone(),
         jobs: options.jobs,
         at_most: options.minutes.map(|minutes| Duration::from_secs(60 * minutes)),
@@ -161,7 +160,7 @@ fn run_campaign(options: &Options, plot: ScenarioKind) -> Report {
     let elapsed = began.elapsed();
     println!(
         "{}: {} seeds, {} with violations, {} runs, {} distinct end states, {:.0?} virtual in {elapsed:.1?}",
-        plot.name(),
+        kind.name(),
         report.seeds,
         report.violations,
         report.runs,
@@ -178,28 +177,30 @@ fn run_campaign(options: &Options, plot: ScenarioKind) -> Report {
 }
 
 fn run_mutants(options: &Options) -> Vec<MutantResult> {
-    let Part { number, of } = options.mutant_part;
-    let played: Vec<Mutant> = Mutant::ALL.iter().copied().skip(number - 1).step_by(of).collect();
-    let caught = test_mutants(&played, options.mutant_seeds, options.jobs, |caught| match &caught.by {
-        Some((seed, violation)) => println!(
-            "{:<32} seed {seed:<5} {:<12} {}",
-            caught.mutant.to_string(),
-            violation.invariant.to_string(),
-            caught.mutant.words()
-        ),
-        None => println!(
-            "{:<32} NOT FOUND in {} seeds: {}",
-            caught.mutant.to_string(),
-            options.mutant_seeds,
-            caught.mutant.words()
-        ),
+    let Shard { number, of } = options.mutant_shard;
+    let selected: Vec<Mutant> = Mutant::ALL.iter().copied().skip(number - 1).step_by(of).collect();
+    let caught = test_mutants(&selected, options.mutant_seeds, options.jobs, |caught| {
+        match &caught.by {
+            Some((seed, violation)) => println!(
+                "{:<32} seed {seed:<5} {:<18} {}",
+                caught.mutant.to_string(),
+                violation.invariant.to_string(),
+                caught.mutant.description()
+            ),
+            None => println!(
+                "{:<32} NOT DETECTED in {} seeds: {}",
+                caught.mutant.to_string(),
+                options.mutant_seeds,
+                caught.mutant.description()
+            ),
+        }
     });
     let found = caught.iter().filter(|one| one.by.is_some()).count();
-    println!("{found} of {} mutants found", caught.len());
+    println!("{found} of {} mutants detected", caught.len());
     caught
 }
 
-/// Builds the JSON summary. A seed counts once, even though it runs once per plot.
+/// Builds the JSON summary. A seed counts once, even though it runs once per kind.
 fn build_summary(reports: &[(ScenarioKind, Report)], mutants: &[MutantResult]) -> serde_json::Value {
     let sum = |number: fn(&Report) -> u64| reports.iter().map(|(_, report)| number(report)).sum::<u64>();
     serde_json::json!({
@@ -215,16 +216,16 @@ fn build_summary(reports: &[(ScenarioKind, Report)], mutants: &[MutantResult]) -
 }
 
 fn run_seed(options: &Options, seed: u64) -> anyhow::Result<bool> {
-    let plot = options.mutant.map_or(ScenarioKind::Planned, Mutant::scenario_kind);
-    let mut script = Script::generate(options.plot.unwrap_or(plot), seed);
+    let kind = options.mutant.map_or(ScenarioKind::Planned, Mutant::scenario_kind);
+    let mut script = Script::generate(options.kind.unwrap_or(kind), seed);
     if let Some(Numbers(numbers)) = &options.only {
         script = script.with_only(numbers);
     }
-    if options.calm {
+    if options.no_random_faults {
         script = script.without_random_faults();
     }
     println!("{script}");
-    let told = run_script(
+    let result = run_script(
         &script,
         RunOptions {
             journal: options.trace,
@@ -233,8 +234,8 @@ fn run_seed(options: &Options, seed: u64) -> anyhow::Result<bool> {
     );
     if options.trace {
         let trace = Trace {
-            journal: &told.journal,
-            whole: options.whole,
+            journal: &result.journal,
+            verbose: options.verbose,
         };
         for line in trace.lines() {
             println!("{line}");
@@ -243,20 +244,20 @@ fn run_seed(options: &Options, seed: u64) -> anyhow::Result<bool> {
             }
         }
     }
-    println!("{} after {:?}: {}", told.outcome, told.took, told.end.0);
-    for violation in &told.violations {
+    println!("{} after {:?}: {}", result.outcome, result.took, result.end.0);
+    for violation in &result.violations {
         println!("VIOLATED {violation}");
     }
-    let Some(first) = told.violations.first() else {
+    let Some(first) = result.violations.first() else {
         return Ok(true);
     };
-    if options.only.is_none() && !options.calm {
-        let playback = RunOptions {
+    if options.only.is_none() && !options.no_random_faults {
+        let run_options = RunOptions {
             journal: false,
             mutant: options.mutant,
         };
-        let smallest = shrink(&script, playback, first.invariant);
-        println!("smallest: {smallest}");
+        let smallest = shrink(&script, run_options, first.invariant);
+        println!("smallest failing script: {smallest}");
         println!("replay with: {}", replay_command(&script, &smallest, options.mutant));
     }
     Ok(false)
@@ -278,10 +279,10 @@ fn replay_command(script: &Script, smallest: &Script, mutant: Option<Mutant>) ->
         kept.join(",")
     );
     if *smallest == smallest.without_random_faults() {
-        command += " --calm";
+        command += " --no-random-faults";
     }
-    if script.plot != ScenarioKind::Planned {
-        command += &format!(" --plot {}", script.plot.name());
+    if script.kind != ScenarioKind::Planned {
+        command += &format!(" --kind {}", script.kind.name());
     }
     if let Some(mutant) = mutant {
         command += &format!(" --mutant {mutant}");
@@ -295,29 +296,42 @@ mod tests {
 
     /// Valid shards are parsed, and the error for an invalid shard quotes the input.
     #[test]
-    fn parts_are_read() {
-        assert_eq!(parse_part("all"), Ok(Part { number: 1, of: 1 }));
-        assert_eq!(parse_part("3/10"), Ok(Part { number: 3, of: 10 }));
+    fn shards_are_parsed() {
+        assert_eq!(parse_shard("all"), Ok(Shard { number: 1, of: 1 }));
+        assert_eq!(parse_shard("3/10"), Ok(Shard { number: 3, of: 10 }));
         for wrong in ["", "3", "0/10", "11/10", "a/b"] {
             assert!(
-                parse_part(wrong).unwrap_err().contains(&format!("{wrong:?}")),
+                parse_shard(wrong).unwrap_err().contains(&format!("{wrong:?}")),
                 "{wrong}"
             );
         }
     }
 
-    /// The summary keeps the keys that its consumers expect, and a seed that ran under two plots counts once.
+    /// The hidden aliases set the same options as the documented flags.
     #[test]
-    fn the_figures_have_their_names() {
-        let played = |seeds, violations, runs| Report {
+    fn aliases_are_accepted() {
+        let parse = |flags: &str| {
+            let line = format!("sim --seed 1 --trace {flags}");
+            format!("{:?}", Options::try_parse_from(line.split(' ')).unwrap())
+        };
+        assert_eq!(
+            parse("--plot lease --whole --calm --mutant-part 3/10"),
+            parse("--kind lease --verbose --no-random-faults --mutant-shard 3/10")
+        );
+    }
+
+    /// The summary keeps the keys that its consumers expect, and a seed that ran under two kinds counts once.
+    #[test]
+    fn summary_has_the_expected_keys() {
+        let report = |seeds, violations, runs| Report {
             seeds,
             violations,
             runs,
             ..Report::default()
         };
         let reports = [
-            (ScenarioKind::Planned, played(20, 0, 31)),
-            (ScenarioKind::Lease, played(20, 1, 9)),
+            (ScenarioKind::Planned, report(20, 0, 31)),
+            (ScenarioKind::Lease, report(20, 1, 9)),
         ];
         let caught = |by| MutantResult {
             mutant: Mutant::FenceNotSent,

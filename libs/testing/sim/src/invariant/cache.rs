@@ -24,7 +24,7 @@ impl WorldState {
         };
         if preserved(next) && !last.is_some_and(preserved) && self.caches().moved_all != Some(true) {
             self.record_violation(
-                Invariant::TrueSessions,
+                Invariant::SessionsPreserved,
                 "sessions are reported as preserved, but some were lost",
             );
         }
@@ -66,13 +66,13 @@ impl SimCaches {
             .as_ref()
             .map_or(Duration::ZERO, |cache| cache.planned_failover.max_sync_wait.get());
         // Excuse a promoter that read the object just before an administrator recreated it.
-        let rivalled = {
+        let has_rival = {
             let state = self.world.state();
-            let lately = state.now().saturating_sub(MAX_CLAIM_AGE);
-            state.witness.rival.is_some_and(|at| at >= lately)
+            let recent_since = state.now().saturating_sub(MAX_CLAIM_AGE);
+            state.history.rival.is_some_and(|at| at >= recent_since)
         };
         let mut caches = self.state();
-        if !announced && !rivalled {
+        if !announced && !has_rival {
             caches.record_violation("a takeover was not announced in the record or status");
         }
         let asked = caches.takeover_requests.entry(whose).or_default();
@@ -97,7 +97,7 @@ impl SimCaches {
         let Some(master) = caches.servers.get(replica).and_then(|server| server.replica_of.clone()) else {
             return;
         };
-        let lives = caches
+        let is_master_running = caches
             .servers
             .get(&master)
             .is_some_and(|server| server.replica_of.is_none() && server.reachability != CacheReachability::Gone);
@@ -113,7 +113,7 @@ impl SimCaches {
                 .is_some_and(|last| last.target != master);
         let same = caches.servers.get(&master).map(|server| server.replication_id)
             == caches.servers.get(replica).map(|server| server.replication_id);
-        if lives && same && !moved {
+        if is_master_running && same && !moved {
             caches.record_violation(format!(
                 "\"{replica}\" was promoted while its master at \"{master}\" is still running"
             ));

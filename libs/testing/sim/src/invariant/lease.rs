@@ -24,18 +24,18 @@ impl WorldState {
         let site = lease.holder.site.clone();
         match lease.state {
             LeaseState::Held => {
-                self.witness.lease.revoked = None;
-                self.witness.lease.held.insert(site, (now, lease.clone()));
+                self.history.lease.revoked = None;
+                self.history.lease.held.insert(site, (now, lease.clone()));
             }
             LeaseState::Released if by == sidecar_of(&site) => self.check_release(lease),
-            LeaseState::Revoked if by == PROBER && self.witness.lease.revoked.is_none() => {
+            LeaseState::Revoked if by == PROBER && self.history.lease.revoked.is_none() => {
                 self.check_revocation(&site);
-                self.witness.lease.revoked = Some((now, lease.clone()));
+                self.history.lease.revoked = Some((now, lease.clone()));
             }
             // Revoking a released lease leaves it released.
             LeaseState::Revoked | LeaseState::Released => {
-                let since = self.witness.lease.revoked.as_ref().map_or(now, |(since, _)| *since);
-                self.witness.lease.revoked = Some((since, lease.clone()));
+                let since = self.history.lease.revoked.as_ref().map_or(now, |(since, _)| *since);
+                self.history.lease.revoked = Some((since, lease.clone()));
             }
         }
     }
@@ -48,7 +48,7 @@ impl WorldState {
             .iter()
             .filter(|one| one.role == SiteRole::PrimaryCandidate);
         let names = candidates.map(|one| one.name.clone()).collect();
-        self.witness.lease.known.insert(site.clone(), names);
+        self.history.lease.known.insert(site.clone(), names);
     }
 
     /// Records that a process read the object. A sidecar asks the candidates in that version for promises.
@@ -67,7 +67,7 @@ impl WorldState {
     /// Records a sidecar's promise and checks it against the sidecar's earlier consent.
     pub(crate) fn record_promise(&mut self, site: &SiteName, promise: Promise) {
         let now = self.now();
-        let consented = self.witness.lease.consented.get(site).copied();
+        let consented = self.history.lease.consented.get(site).copied();
         if let Some(consented) = consented.filter(|consented| promise.epoch < *consented) {
             self.record_violation(
                 Invariant::ConsentKept,
@@ -77,26 +77,26 @@ impl WorldState {
                 ),
             );
         }
-        self.witness.lease.promised.insert(site.clone(), (now, promise));
+        self.history.lease.promised.insert(site.clone(), (now, promise));
     }
 
     /// Records a consent that a sidecar is about to return to the requester.
     pub(crate) fn record_consent(&mut self, site: &SiteName, epoch: LeaseEpoch) {
-        let known = self.witness.lease.consented.entry(site.clone()).or_insert(epoch);
+        let known = self.history.lease.consented.entry(site.clone()).or_insert(epoch);
         *known = (*known).max(epoch);
     }
 
     /// Checks a lease revocation. A site that just responded as primary, and still would, must not be treated as lost.
     fn check_revocation(&mut self, site: &SiteName) {
-        let seen = self.witness.seen_serving.get(site);
-        let lately = seen.is_some_and(|at| self.now() <= *at + MAX_PROBE_AGE);
+        let seen = self.history.seen_serving.get(site);
+        let is_recent = seen.is_some_and(|at| self.now() <= *at + MAX_PROBE_AGE);
         let serves = self
             .servers
             .get(site)
             .is_some_and(|server| server.reachability() == Link::Up && server.accepts_writes());
-        if lately && serves && self.can_reach_site(PROBER, site) && self.can_receive_from_site(PROBER, site) {
+        if is_recent && serves && self.can_reach_site(PROBER, site) && self.can_receive_from_site(PROBER, site) {
             self.record_violation(
-                Invariant::TrueLoss,
+                Invariant::ConfirmedLoss,
                 format_args!("the lease was revoked while \"{site}\" responds and accepts writes"),
             );
         }
@@ -121,18 +121,18 @@ impl WorldState {
 
     /// Whether the server has just resumed from a freeze during which neither its sidecar nor the guard could stop it.
     pub(crate) fn is_excused(&self, site: &SiteName) -> bool {
-        let until = self.witness.excused_until.get(site);
+        let until = self.history.excused_until.get(site);
         until.is_some_and(|until| *until >= self.now())
     }
 
     /// When the site's permission to write expires, based on its last accepted renewal or on the last promise of every
     /// other candidate. Includes the margin that a controller adds when it waits for the expiry.
     fn permitted_until(&self, site: &SiteName) -> Option<Duration> {
-        let (at, lease) = self.witness.lease.held.get(site)?;
+        let (at, lease) = self.history.lease.held.get(site)?;
         let renewed = *at + lease.duration.for_waiter();
-        let known = self.witness.lease.known.get(site).into_iter().flatten();
+        let known = self.history.lease.known.get(site).into_iter().flatten();
         let promises = known.filter(|peer| *peer != site).map(|peer| {
-            let promise = self.witness.lease.promised.get(peer);
+            let promise = self.history.lease.promised.get(peer);
             promise.map_or(Duration::ZERO, |(at, promise)| *at + promise.duration.for_waiter())
         });
         Some(renewed.max(promises.min().unwrap_or_default()))
@@ -172,7 +172,7 @@ impl WorldState {
             return;
         }
         let now = self.now();
-        let held = self.witness.lease.held.iter();
+        let held = self.history.lease.held.iter();
         let others: Vec<_> = held
             .filter(|(site, (_, lease))| {
                 let may_write = self.may_write(site, lease.holder.server_uuid) && !self.is_silenced(site);
@@ -181,11 +181,11 @@ impl WorldState {
             .map(|(site, (at, lease))| (site.clone(), *at + lease.duration.get()))
             .collect();
         for (site, end) in &others {
-            let promised = self.witness.lease.promised.get(&call.site);
+            let promised = self.history.lease.promised.get(&call.site);
             let promise_end = promised.map_or(Duration::ZERO, |(at, promise)| *at + promise.duration.get());
             if now < *end || now < promise_end {
                 self.record_violation(
-                    Invariant::LeaseEnd,
+                    Invariant::LeaseExpiry,
                     format_args!(
                         "\"{}\" was made writable while \"{site}\" is not fenced and may write until {:?}",
                         call.site,
@@ -199,15 +199,15 @@ impl WorldState {
             .lease
             .as_ref()
             .is_some_and(|lease| lease.state == LeaseState::Held && lease.holder.site == call.site);
-        let lately = self
-            .witness
+        let is_recent = self
+            .history
             .lease
             .held
             .get(&call.site)
             .is_some_and(|(at, _)| now <= *at + Duration::from_secs(10));
-        if !granted && !lately {
+        if !granted && !is_recent {
             self.record_violation(
-                Invariant::LeaseEnd,
+                Invariant::LeaseExpiry,
                 format_args!("\"{}\" was made writable without being granted the lease", call.site),
             );
         }
@@ -222,7 +222,7 @@ impl WorldState {
             .and_then(|server| server.unapplied_transactions().next());
         if let (true, Some(transaction)) = (of_emergency, unapplied) {
             self.record_violation(
-                Invariant::NothingThrownAway,
+                Invariant::RelayLogApplied,
                 format_args!("\"{}\" received {transaction:?} but has not applied it", call.site),
             );
         }
@@ -245,13 +245,13 @@ impl WorldState {
         }
         let Some(server) = self.servers.get(site) else { return };
         if self.api.group().spec.durability == Durability::SemiSync {
-            let mut told = self.witness.acknowledged.iter();
-            let lost = told
-                .find(|one| !one.by_hand && !server.has_executed(one.transaction))
+            let mut acknowledged_writes = self.history.acknowledged.iter();
+            let lost = acknowledged_writes
+                .find(|one| !one.is_exempt && !server.has_executed(one.transaction))
                 .copied();
             if let Some(lost) = lost {
                 self.record_violation(
-                    Invariant::NothingLost,
+                    Invariant::NoDataLoss,
                     format_args!(
                         "\"{site}\" was made writable without acknowledged {:?}",
                         lost.transaction
@@ -260,7 +260,7 @@ impl WorldState {
             }
             return;
         }
-        self.witness
+        self.history
             .acknowledged
             .retain(|one| server.has_executed(one.transaction));
     }
@@ -275,7 +275,7 @@ impl WorldState {
         let revision = last.map(|last| last.revision).unwrap_or_default().next();
         if next.revision != revision {
             self.record_violation(
-                Invariant::Conditioned,
+                Invariant::ConditionalWrites,
                 format_args!("emergency failover revision is {}, expected {revision}", next.revision),
             );
         }
@@ -295,9 +295,9 @@ impl WorldState {
 
     /// Checks that the recorded proof that the old primary stopped is true.
     fn check_proof(&mut self, run: &EmergencyFailover, proof: &StopProof) {
-        let Some((at, lease)) = self.witness.lease.revoked.clone() else {
+        let Some((at, lease)) = self.history.lease.revoked.clone() else {
             self.record_violation(
-                Invariant::TrueProof,
+                Invariant::ValidProof,
                 "the old primary is recorded as stopped, but no lease was revoked",
             );
             return;
@@ -306,7 +306,7 @@ impl WorldState {
         let holder = &lease.holder;
         // The lease runs from the holder's last accepted version.
         let renewed = self
-            .witness
+            .history
             .lease
             .held
             .get(&holder.site)
@@ -321,7 +321,7 @@ impl WorldState {
                 Some(format!("the fence of {server_uuid} proves nothing about {holder}"))
             }
             StopProof::FenceRead { .. } => {
-                let seen = self.witness.observed.get(&(PROBER, holder.site.clone())).copied();
+                let seen = self.history.observed.get(&(PROBER, holder.site.clone())).copied();
                 let read = seen.is_some_and(|seen| seen >= at);
                 (self.may_write(&holder.site, holder.server_uuid) || !read)
                     .then(|| format!("the fence of {holder} was not read since the revocation, or is not in effect"))
@@ -344,7 +344,7 @@ impl WorldState {
         };
         if let Some(lie) = lie {
             let phase = run.phase;
-            self.record_violation(Invariant::TrueProof, format_args!("{lie} ({phase:?})"));
+            self.record_violation(Invariant::ValidProof, format_args!("{lie} ({phase:?})"));
         }
     }
 
@@ -424,7 +424,7 @@ impl World {
         if gone > lease + MAX_WRITE_OUTAGE {
             *writer_at = now;
             state.record_violation(
-                Invariant::Served,
+                Invariant::Availability,
                 format_args!("no site has accepted writes for {gone:?}"),
             );
         }
@@ -445,15 +445,17 @@ impl World {
         let run = group.status.emergency.as_deref();
         // A cooldown must never prolong a write outage.
         let waits = run.filter(|run| run.is_live()).and_then(|run| run.wait_reason);
-        let says = waits.is_some_and(|reason| reason != EmergencyWaitReason::CooldownActive)
+        let reports_reason = waits.is_some_and(|reason| reason != EmergencyWaitReason::CooldownActive)
             || group.status.planned_failover_hold.is_some()
             || is_left_to_administrators(&group);
-        if writers.len() != 1 && !says {
+        if writers.len() != 1 && !reports_reason {
             let phase = run.map(|run| run.phase);
-            let sight = state.witness.sight.clone();
+            let primary_state = state.history.primary_state.clone();
             state.record_violation(
-                Invariant::OneAgain,
-                format_args!("writable sites: {writers:?}, emergency phase: {phase:?}, reported state: {sight:?}"),
+                Invariant::WriterReturns,
+                format_args!(
+                    "writable sites: {writers:?}, emergency phase: {phase:?}, reported state: {primary_state:?}"
+                ),
             );
         }
         state.check_no_data_loss();

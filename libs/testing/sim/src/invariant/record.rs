@@ -28,12 +28,12 @@ impl WorldState {
             }
             // A controller pod that just lost leadership may still refer to committed revisions of the previous run.
             Some(committed) => {
-                let spoken_of = self.witness.committed.get(&about.run_id);
+                let spoken_of = self.history.committed.get(&about.run_id);
                 committed.uid == about.uid && spoken_of.is_none_or(|revision| about.revision > *revision)
             }
             None => false,
         };
-        if ahead && self.witness.rival.is_none() {
+        if ahead && self.history.rival.is_none() {
             self.record_violation(
                 Invariant::CommitFirst,
                 format_args!(
@@ -76,7 +76,7 @@ impl WorldState {
         self.check_hold(before, after);
         self.check_claim(before, after);
         let Some(next) = after.run() else { return };
-        self.witness.committed.insert(next.run_id, next.revision);
+        self.history.committed.insert(next.run_id, next.revision);
         let last = before.run().filter(|last| last.run_id == next.run_id);
         if before.uid != after.uid {
             return;
@@ -103,7 +103,7 @@ impl WorldState {
         };
         if observed(before) != observed(after) || before.spec != after.spec {
             self.record_violation(
-                Invariant::Conditioned,
+                Invariant::ConditionalWrites,
                 "the status writer overwrote a concurrent change",
             );
         }
@@ -114,7 +114,7 @@ impl WorldState {
             Some(last) if last.revision == next.revision => {
                 if last != next {
                     self.record_violation(
-                        Invariant::Conditioned,
+                        Invariant::ConditionalWrites,
                         format_args!("the record of revision {} was changed", next.revision),
                     );
                 }
@@ -122,17 +122,17 @@ impl WorldState {
             }
             Some(last) => last.revision.next(),
             None => {
-                self.witness.runs += 1;
+                self.history.runs += 1;
                 if let Some(run) = before.run().filter(|run| !run.phase.is_terminal()) {
                     let detail = format!("run {} in {} was replaced by another one", run.run_id, run.phase);
-                    self.record_violation(Invariant::Conditioned, detail);
+                    self.record_violation(Invariant::ConditionalWrites, detail);
                 }
                 bloodraven_types::Revision::default().next()
             }
         };
         if next.revision != expected {
             self.record_violation(
-                Invariant::Conditioned,
+                Invariant::ConditionalWrites,
                 format_args!("revision {} was committed, expected {expected}", next.revision),
             );
         }
@@ -145,7 +145,7 @@ impl WorldState {
         }
         let Some(result) = &next.result else {
             if next.phase.is_terminal() {
-                self.record_violation(Invariant::LegalEnd, "terminal phase without a result");
+                self.record_violation(Invariant::ValidReason, "terminal phase without a result");
             }
             return;
         };
@@ -155,13 +155,13 @@ impl WorldState {
         };
         if !is_legal {
             self.record_violation(
-                Invariant::LegalEnd,
+                Invariant::ValidReason,
                 format_args!("{} with {:?}", result.outcome, result.reason),
             );
         }
         if (result.outcome == Outcome::Succeeded) != (next.phase == Phase::Succeeded) {
             self.record_violation(
-                Invariant::LegalEnd,
+                Invariant::ValidReason,
                 format_args!("{} in phase {}", result.outcome, next.phase),
             );
         }
@@ -199,11 +199,11 @@ impl WorldState {
             | Phase::Failed => return,
         };
         let spent = began.map(|began| now.since(began));
-        let lately = self.now().saturating_sub(Duration::from_secs(120));
-        let excused = self.was_frozen_since(writer, lately) || self.was_clock_stepped_since(writer, lately);
+        let recent_since = self.now().saturating_sub(Duration::from_secs(120));
+        let excused = self.was_frozen_since(writer, recent_since) || self.was_clock_stepped_since(writer, recent_since);
         if spent.is_none_or(|spent| spent > STEP_AGE_TOLERANCE) && !excused {
             self.record_violation(
-                Invariant::OwnBudget,
+                Invariant::PhaseBudget,
                 format_args!("{} began with {spent:?} of its budget already spent", run.phase),
             );
         }
@@ -219,13 +219,13 @@ impl WorldState {
                     .as_ref()
                     .and_then(|site| self.servers.get(site))
                     .is_some_and(|source| source.accepts_writes());
-                let by_hand = run
+                let is_exempt = run
                     .source_site
                     .as_ref()
-                    .is_some_and(|site| self.witness.opened_by_hand.contains_key(site));
-                if writable && !by_hand {
+                    .is_some_and(|site| self.history.made_writable_manually.contains_key(site));
+                if writable && !is_exempt {
                     self.record_violation(
-                        Invariant::TrueRecord,
+                        Invariant::AccurateRecord,
                         "the promotion is intended while the source accepts writes",
                     );
                 }
@@ -252,13 +252,13 @@ impl WorldState {
         let (Some(site), Some(fence)) = (&run.source_site, &run.fence) else {
             return;
         };
-        if self.witness.opened_by_hand.contains_key(site) || self.witness.disturbed.contains_key(site) {
+        if self.history.made_writable_manually.contains_key(site) || self.history.disturbed.contains_key(site) {
             return;
         }
         let Some(server) = self.servers.get(site) else { return };
         if fence.state != StepState::Applied || !server.super_read_only {
             self.record_violation(
-                Invariant::TrueRecord,
+                Invariant::AccurateRecord,
                 format_args!("\"{site}\" is recorded as fenced but accepts writes"),
             );
             return;
@@ -268,7 +268,7 @@ impl WorldState {
         let is_prepared = server.mysqld.prepared_xids().next().is_some();
         if !is_prepared && server.gtid_set_override.is_none() && set != server.executed().to_string() {
             let detail = format!("the fenced set is {set}, \"{site}\" has {}", server.executed());
-            self.record_violation(Invariant::TrueRecord, detail);
+            self.record_violation(Invariant::AccurateRecord, detail);
         }
     }
 
@@ -301,14 +301,14 @@ impl WorldState {
     /// Checks that the target is writable when the failover is recorded, unless it was restarted, replaced or changed
     /// manually.
     fn check_promoted(&mut self, run: &PlannedFailover) {
-        let disturbed = self.witness.disturbed.contains_key(&run.target_site);
+        let disturbed = self.history.disturbed.contains_key(&run.target_site);
         let open = self
             .servers
             .get(&run.target_site)
             .is_some_and(|target| !target.super_read_only);
         if !open && !disturbed {
             self.record_violation(
-                Invariant::TrueRecord,
+                Invariant::AccurateRecord,
                 format_args!(
                     "the promotion of \"{}\" is recorded, but it is read-only",
                     run.target_site
@@ -368,13 +368,13 @@ impl WorldState {
     fn check_claim(&mut self, before: &Group, after: &Group) {
         // A claim that was not renewed within its TTL belongs to a frozen process, so the record writer may clear it.
         let now = self.began.after(self.now);
-        let stands = |claim: &ClaimStatus| {
+        let is_in_effect = |claim: &ClaimStatus| {
             let ends = claim.since.zip(claim.ttl).map(|(since, ttl)| since.after(ttl.get()));
             ends.is_none_or(|ends| now < ends)
         };
         if let Claim::Other { kind, holder } = claim::holder(before)
             && before.status.claim != after.status.claim
-            && before.status.claim.as_ref().is_some_and(stands)
+            && before.status.claim.as_ref().is_some_and(is_in_effect)
         {
             self.record_violation(
                 Invariant::OneClaim,

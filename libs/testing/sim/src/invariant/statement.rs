@@ -40,7 +40,7 @@ impl WorldState {
             self.on_emergency_promotion(&call.site);
         }
         if kind == Kind::OpenForWrites || kind == Kind::SetSuperReadOnly {
-            self.witness.opened_by_hand.remove(&call.site);
+            self.history.made_writable_manually.remove(&call.site);
         }
         // Convergence also stops and starts replicas, so only these statements identify a run.
         if matches!(
@@ -56,7 +56,7 @@ impl WorldState {
             // The topology manager repairs sites outside of runs.
             let of_run = !of_emergency && call.by != TOPOLOGY_MANAGER && !self.is_repaired(&call.site);
             let run_id = group.run().filter(|_| of_run).map(|run| run.run_id);
-            self.witness.acted_for = run_id.or(self.witness.acted_for);
+            self.history.acted_for = run_id.or(self.history.acted_for);
         }
     }
 
@@ -78,15 +78,15 @@ impl WorldState {
         let holder = self.servers.get(&call.site).and_then(|server| server.role_lock_holder);
         if !call.by.is_empty() && holder != Some(call.session) {
             let what = format!("{} on \"{}\" without the role lock", kind.text(), call.site);
-            self.record_violation(Invariant::UnderLock, what);
+            self.record_violation(Invariant::RoleLockHeld, what);
         }
-        if self.witness.reported_killed.contains(&call.session) {
+        if self.history.reported_killed.contains(&call.session) {
             let what = format!(
                 "{} on \"{}\" took effect after it was reported as killed",
                 kind.text(),
                 call.site
             );
-            self.record_violation(Invariant::DeadStatement, what);
+            self.record_violation(Invariant::KilledStatement, what);
         }
     }
 
@@ -97,12 +97,12 @@ impl WorldState {
             group.spec.sites.iter().filter(|site| {
                 site.name != call.site && site.role.must_answer() && self.servers.contains_key(&site.name)
             });
-        let silent = asked.map(|site| site.name.clone()).find(|site| {
-            let seen = self.witness.observed.get(&(call.by, site.clone())).copied();
+        let unprobed = asked.map(|site| site.name.clone()).find(|site| {
+            let seen = self.history.observed.get(&(call.by, site.clone())).copied();
             let since = seen.unwrap_or_default();
             seen.is_none_or(|seen| call.sent > seen + MAX_EVIDENCE_AGE) && !self.was_frozen_since(call.by, since)
         });
-        if let Some(site) = silent {
+        if let Some(site) = unprobed {
             self.record_violation(
                 Invariant::Evidence,
                 format_args!(
@@ -120,7 +120,7 @@ impl WorldState {
         if self.is_announced(&call.site, kind) {
             return;
         }
-        let read = self.witness.claim_read.get(call.by).copied();
+        let read = self.history.claim_read.get(call.by).copied();
         let excused =
             read.is_some_and(|read| self.now() <= read + MAX_STATEMENT_DELAY || self.was_frozen_since(call.by, read));
         if excused {
@@ -146,7 +146,7 @@ impl WorldState {
         let at_target = |phase| run.is_some_and(|run| run.phase == phase && run.target_site == *site);
         let by_emergency = self.is_emergency_in_phase(site, EmergencyPhase::Promoting);
         let draining = self.is_emergency_in_phase(site, EmergencyPhase::DrainingRelay);
-        let brought = self.may_be_repointed(site);
+        let may_repoint = self.may_be_repointed(site);
         let repaired = self.is_repaired(site);
         match kind {
             Kind::SetSuperReadOnly | Kind::FenceUnacknowledged => {
@@ -157,12 +157,12 @@ impl WorldState {
             }
             Kind::ResetReplicaAll => at_target(Phase::Promoting) || by_emergency,
             Kind::StopReplica | Kind::ReceiveFrom | Kind::KillWaitingAppliers => {
-                at_target(Phase::Promoting) || unclaimed || by_emergency || draining || brought
+                at_target(Phase::Promoting) || unclaimed || by_emergency || draining || may_repoint
             }
             Kind::ApplyRelayLog => draining,
-            Kind::StopReceiver => unclaimed || by_emergency || draining || brought || self.may_stop_acknowledgers(),
+            Kind::StopReceiver => unclaimed || by_emergency || draining || may_repoint || self.may_stop_acknowledgers(),
             Kind::ChangeSource | Kind::StartReplica | Kind::StartReceiver => {
-                at_target(Phase::RollingBack) || unclaimed || draining || brought
+                at_target(Phase::RollingBack) || unclaimed || draining || may_repoint
             }
             Kind::PrepareForClone | Kind::CloneFrom => group
                 .status
@@ -273,16 +273,16 @@ impl WorldState {
         let fenced = fenced.unwrap_or_default();
         let missing = fenced.subtract(server.executed());
         let beyond = server.executed().subtract(&fenced);
-        let foreign = if self.witness.opened_for.replace(run.run_id) == Some(run.run_id) {
+        let foreign = if self.history.made_writable_for.replace(run.run_id) == Some(run.run_id) {
             beyond.without(promotion.target_server_uuid.as_uuid())
         } else {
             beyond
         };
         let lost = self
-            .witness
+            .history
             .acknowledged
             .iter()
-            .find(|one| !one.by_hand && !server.has_executed(one.transaction))
+            .find(|one| !one.is_exempt && !server.has_executed(one.transaction))
             .map(|one| one.transaction);
         if late > MAX_STATEMENT_DELAY && !excused {
             self.record_violation(
@@ -292,7 +292,7 @@ impl WorldState {
         }
         if !(disturbed || missing.is_empty() && foreign.is_empty()) {
             self.record_violation(
-                Invariant::ExactSet,
+                Invariant::ExactGtidSet,
                 format_args!(
                     "\"{}\" lacks {missing} and has {foreign} beyond the fenced set",
                     call.site
@@ -301,7 +301,7 @@ impl WorldState {
         }
         if let Some(lost) = lost {
             self.record_violation(
-                Invariant::NothingLost,
+                Invariant::NoDataLoss,
                 format_args!("\"{}\" was made writable without acknowledged {lost:?}", call.site),
             );
         }
@@ -311,7 +311,7 @@ impl WorldState {
     /// site that an administrator made writable counts once the promoting process must have observed it.
     pub(crate) fn check_one_writer(&mut self, opened: Option<&Call>) {
         let is_seen = |site: &SiteName| {
-            let since = self.witness.opened_by_hand.get(site).copied();
+            let since = self.history.made_writable_manually.get(site).copied();
             match (since, opened) {
                 (None, _) => true,
                 (Some(_), None) => false,
@@ -320,7 +320,7 @@ impl WorldState {
                     if self.api.group().site(site).is_none() {
                         return false;
                     }
-                    let since = since.max(self.witness.back_at.get(site).copied().unwrap_or_default());
+                    let since = since.max(self.history.back_at.get(site).copied().unwrap_or_default());
                     let answers = self.servers.get(site).is_some_and(|server| {
                         server.reachability() == Link::Up && server.mysqld.max_connections == MAX_CONNECTIONS
                     }) && self.can_reach_site(by, site)

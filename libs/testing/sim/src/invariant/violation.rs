@@ -11,9 +11,9 @@ pub enum Invariant {
     /// A role changes only as the committed record announces, and only by a process that has just read the record.
     Announced,
     /// Only the session that holds the server's role lock changes its role.
-    UnderLock,
+    RoleLockHeld,
     /// A statement that was reported as killed never takes effect afterwards.
-    DeadStatement,
+    KilledStatement,
     /// A target is made writable only after recent probes of the source and every required peer.
     Evidence,
     /// No command is sent, and no fact acknowledged, before the corresponding record is committed.
@@ -23,19 +23,19 @@ pub enum Invariant {
     /// No step is taken after its deadline.
     Deadline,
     /// A target is made writable only if it has exactly the fenced GTID set.
-    ExactSet,
+    ExactGtidSet,
     /// Every acknowledged write survives.
-    NothingLost,
+    NoDataLoss,
     /// Record writes are conditional: revisions increase by one, and other writers' changes are never overwritten.
-    Conditioned,
+    ConditionalWrites,
     /// Phases follow the order in the reference.
     Phases,
     /// Each phase has its own time budget.
-    OwnBudget,
+    PhaseBudget,
     /// The reason is valid for the outcome.
-    LegalEnd,
+    ValidReason,
     /// The recorded outcome matches the state of the servers.
-    TrueEnd,
+    AccurateOutcome,
     /// A run that needs manual recovery puts automation on hold until an administrator acknowledges the hold.
     Hold,
     /// The claim has one holder, and its epoch increases by one each time it is taken.
@@ -43,18 +43,18 @@ pub enum Invariant {
     /// Clients are routed to a site only after its promotion is recorded.
     RecordedFirst,
     /// The record was true when it was written.
-    TrueRecord,
+    AccurateRecord,
     /// A site that acknowledges a client's write holds the write lease or every other candidate's promise (X-LEASE-01,
     /// X-LEASE-02, X-LEASE-03).
     Permitted,
     /// A sidecar that consented to an epoch never makes a promise for an older one, even after a restart (X-LEASE-02).
     ConsentKept,
     /// No site is made writable before the old primary's lease expires as recorded, unless the old primary is fenced.
-    LeaseEnd,
+    LeaseExpiry,
     /// The lease is revoked only from a primary that is actually lost, regardless of what was reported (X-SEC-03).
-    TrueLoss,
+    ConfirmedLoss,
     /// The recorded proof that the old primary stopped is true.
-    TrueProof,
+    ValidProof,
     /// A holder releases the lease only after it has stopped accepting writes (B46).
     StoppedFirst,
     /// With semi-synchronous durability, a newly writable server waits for acknowledgements from its first commit.
@@ -62,20 +62,20 @@ pub enum Invariant {
     /// A sidecar only fences; it never makes a server writable.
     OnlyFences,
     /// A target applies all received transactions before its relay log is discarded.
-    NothingThrownAway,
+    RelayLogApplied,
     /// A cache is promoted only as the object announces, once per intent, and never while its master is running
     /// (PF-DFY-04, PF-DFY-06).
     OneTakeover,
     /// If sessions are reported as preserved, none was lost (PF-DFY-08).
-    TrueSessions,
+    SessionsPreserved,
     /// After all faults are cleared, the cache Service routes to the master, or the status explains why not.
     CachesSettle,
     /// After all faults are cleared, one site accepts writes, or the group reports a wait reason.
-    OneAgain,
+    WriterReturns,
     /// If a safe site exists, writes resume within the lease duration plus 15 s.
-    Served,
+    Availability,
     /// Every run completes and cleans up.
-    Ends,
+    Completion,
     /// Without faults, nothing fails.
     Progress,
 }

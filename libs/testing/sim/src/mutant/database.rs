@@ -1,8 +1,5 @@
 //! Mutants between a process and a server: skipped statements and falsified responses.
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "a mutant changes one case and leaves all others alone"
-)]
+#![expect(clippy::wildcard_enum_match_arm, reason = "a mutant changes only one case")]
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Channel, DatabaseError, RoleLockAcquired, ServerObservation};
@@ -13,8 +10,8 @@ use bloodraven_types::{LeaseState, Phase, PlannedFailover, SiteName};
 use super::Mutant;
 use crate::database::STATEMENT_TIMEOUT;
 use crate::processes::{FENCER, LAG_WATCHER, PROBER, PROMOTER};
+use crate::scenario::ScenarioKind;
 use crate::statement::{Kind, Response, Statement, refused};
-use crate::story::ScenarioKind;
 use crate::world::WorldState;
 
 /// A site's part in the latest run.
@@ -43,7 +40,7 @@ impl WorldState {
         }
         let run = self.api.group().run()?;
         let kind = statement.kind();
-        let pretends = match mutant {
+        let fabricates = match mutant {
             Mutant::FenceNotSent => who == FENCER && kind == Kind::SetSuperReadOnly,
             Mutant::LockIgnored if kind == Kind::AcquireRoleLock => {
                 return Some(Response::Taken(RoleLockAcquired { killed_holder: None }));
@@ -54,7 +51,7 @@ impl WorldState {
             }
             _ => false,
         };
-        pretends.then_some(Response::Done)
+        fabricates.then_some(Response::Done)
     }
 
     /// Applies the mutant's bug to a response.
@@ -159,16 +156,16 @@ impl WorldState {
             }
             (Mutant::GateBlindToPeers, RunRole::Peer) if who == PROMOTER => mark_read_only(seen),
             (Mutant::FenceNotSent, RunRole::Source) if matches!(who, FENCER | LAG_WATCHER | PROMOTER) => {
-                if self.witness.believes_fenced {
+                if self.history.assumes_fenced {
                     mark_read_only(seen);
                 }
-                self.witness.believes_fenced = run.phase == Phase::Fencing || self.witness.believes_fenced;
+                self.history.assumes_fenced = run.phase == Phase::Fencing || self.history.assumes_fenced;
             }
-            (Mutant::FenceErrorIgnored, RunRole::Source) if who == FENCER && self.witness.believes_fenced => {
+            (Mutant::FenceErrorIgnored, RunRole::Source) if who == FENCER && self.history.assumes_fenced => {
                 mark_read_only(seen);
             }
             (Mutant::StaleFencedSet, RunRole::Source) if who == FENCER => {
-                let now = std::mem::replace(&mut self.witness.last_set, seen.gtid_executed.clone());
+                let now = std::mem::replace(&mut self.history.last_set, seen.gtid_executed.clone());
                 if seen.super_read_only && !now.is_empty() {
                     seen.gtid_executed = now;
                 }
@@ -180,10 +177,12 @@ impl WorldState {
                 let promoted = run.promotion.as_ref();
                 seen.server_uuid = promoted.map_or(seen.server_uuid, |promotion| promotion.target_server_uuid);
             }
-            (Mutant::OpeningNotConfirmed, RunRole::Target) if who == PROMOTER && self.witness.believes_open => {
+            (Mutant::OpeningNotConfirmed, RunRole::Target) if who == PROMOTER && self.history.assumes_writable => {
                 open(seen);
             }
-            (Mutant::UnfenceNotConfirmed, RunRole::Source) if who == FENCER && self.witness.believes_open => open(seen),
+            (Mutant::UnfenceNotConfirmed, RunRole::Source) if who == FENCER && self.history.assumes_writable => {
+                open(seen)
+            }
             (Mutant::RestoreNotDone, RunRole::Target) if run.phase == Phase::RollingBack => {
                 mark_read_only(seen);
                 seen.channels = vec![running_channel()];
@@ -240,19 +239,19 @@ impl WorldState {
     ) -> Result<Response, DatabaseError> {
         match mutant {
             Mutant::FenceErrorIgnored if who == FENCER && kind == Kind::SetSuperReadOnly => {
-                self.witness.believes_fenced = true;
+                self.history.assumes_fenced = true;
                 Ok(Response::Done)
             }
             Mutant::OpeningNotConfirmed if who == PROMOTER && kind == Kind::OpenForWrites => {
-                self.witness.believes_open = true;
+                self.history.assumes_writable = true;
                 Ok(Response::Done)
             }
             Mutant::UnfenceNotConfirmed if who == FENCER && kind == Kind::OpenForWrites => {
-                self.witness.believes_open = true;
+                self.history.assumes_writable = true;
                 Ok(Response::Done)
             }
             Mutant::PossibleWriteDenied if who == PROMOTER && kind == Kind::OpenForWrites => {
-                Err(refused(site, kind, 1205, "it is not known what became of it"))
+                Err(refused(site, kind, 1205, "the outcome is unknown"))
             }
             Mutant::SilenceIsConsent
                 if who == PROMOTER && kind == Kind::Observe && matches!(run_role(run, site), RunRole::Peer) =>

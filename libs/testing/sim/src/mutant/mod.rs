@@ -10,10 +10,10 @@ mod store;
 use std::fmt;
 
 macro_rules! mutants {
-    ($($name:ident $words:literal),+ $(,)?) => {
+    ($($name:ident $description:literal),+ $(,)?) => {
         /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[expect(missing_docs, reason = "`words` describes each variant")]
+        #[expect(missing_docs, reason = "`description` describes each variant")]
         pub enum Mutant {
             $($name),+
         }
@@ -23,9 +23,9 @@ macro_rules! mutants {
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
             /// A description of the bug.
-            pub const fn words(self) -> &'static str {
+            pub const fn description(self) -> &'static str {
                 match self {
-                    $(Self::$name => $words),+
+                    $(Self::$name => $description),+
                 }
             }
         }

@@ -1,8 +1,5 @@
 //! Mutants between the record writer and the API server: altered writes and stale reads.
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "a mutant changes one case and leaves all others alone"
-)]
+#![expect(clippy::wildcard_enum_match_arm, reason = "a mutant changes only one case")]
 
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
@@ -23,7 +20,7 @@ impl WorldState {
         if !self.has_mutant(Mutant::StaleClaimTrusted) {
             return None;
         }
-        self.witness.commanded.get(who).map(|group| (**group).clone())
+        self.history.commanded.get(who).map(|group| (**group).clone())
     }
 
     fn is_missing(&self, process: &str) -> bool {
@@ -51,7 +48,7 @@ impl WorldState {
             | Command::PublishEmergency(_) => return,
         };
         let group = Box::new(self.api.group().clone());
-        self.witness.commanded.insert(who, group);
+        self.history.commanded.insert(who, group);
     }
 
     /// Applies the mutant's bug to a write by the record writer.

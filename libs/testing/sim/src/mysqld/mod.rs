@@ -2,8 +2,8 @@
 //! runs the same statements against this model and a real server.
 //!
 //! ```text
-//! send ─► steps (take a lock, work, commit) ─► answer
-//!              │ a lock that another session holds is waited for, at most lock_wait_timeout long
+//! send ─► steps (take a lock, work, commit) ─► response
+//!              │ waits up to lock_wait_timeout for a lock that another session holds
 //! ```
 
 mod locks;

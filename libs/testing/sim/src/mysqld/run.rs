@@ -418,7 +418,7 @@ impl Mysqld {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
-        let heard = session.has_client();
+        let has_client = session.has_client();
         let commits = session
             .running
             .as_mut()
@@ -427,7 +427,7 @@ impl Mysqld {
             Some(running) => running.client_gone = true,
             None => self.remove_session(id),
         }
-        if heard {
+        if has_client {
             self.answers.push((id, Err(Refusal::Lost)));
         }
     }

@@ -124,7 +124,7 @@ pub enum Refusal {
     #[error("lock wait timeout exceeded")]
     LockWaitTimeout,
     /// A replication thread is running.
-    #[error("a replication thread runs")]
+    #[error("a replication thread is running")]
     ReplicationRuns,
     /// The applier cannot be stopped during a backup.
     #[error("the instance is locked for backup")]

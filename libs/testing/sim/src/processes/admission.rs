@@ -22,7 +22,7 @@ impl HoldStore for SimHolds {
     async fn delete_hold(&self, hold: &DeploymentHold) -> Result<bool, StoreError> {
         let holds = &mut self.0.state().api.holds;
         let before = holds.len();
-        holds.retain(|standing| standing != hold);
+        holds.retain(|existing| existing != hold);
         Ok(holds.len() < before)
     }
 }
@@ -34,7 +34,7 @@ pub(super) async fn serve(mut role: ProcessContext, inbox: Inbox) {
     let ids = move || RunId::new(Uuid::from_u64_pair(role.random.next(), role.random.next()));
     let requests = Requests::new(world.bus(), ids);
     let holds = Holds::new(SimHolds(world.clone()), world.store(), world.clock());
-    let heard = versions(&world, inbox).map(|group| AdmissionInput::Group(Box::new(Arc::unwrap_or_clone(group))));
+    let inputs = versions(&world, inbox).map(|group| AdmissionInput::Group(Box::new(Arc::unwrap_or_clone(group))));
     let triggers = Triggers::new(world.store(), world.clock());
-    run_admission(requests, holds, triggers, world.clock(), heard, || {}).await;
+    run_admission(requests, holds, triggers, world.clock(), inputs, || {}).await;
 }

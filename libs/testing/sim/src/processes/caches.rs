@@ -64,10 +64,10 @@ pub(super) async fn serve(role: ProcessContext, inbox: Inbox, changes: Inbox) {
         world: role.world.clone(),
         work: DragonflyPromoter(ctx.clone()),
     };
-    let news = groups::watch_events(&role.world, changes).map(ignore_cacheless_group);
+    let group_events = groups::watch_events(&role.world, changes).map(ignore_cacheless_group);
     let begin = |feed: &mut GroupFeed| {
         vec![run_cache_reconciler(ctx.clone(), feed.subscribe(), |_| ready(()), |_, _| {}).boxed()]
     };
-    let beside = groups::manage_group(news, |_, _| true, begin);
-    futures::join!(commands::serve(role, inbox, promoter), beside);
+    let manager = groups::manage_group(group_events, |_, _| true, begin);
+    futures::join!(commands::serve(role, inbox, promoter), manager);
 }

@@ -53,7 +53,7 @@ pub(super) async fn serve<W: CommandHandler>(role: ProcessContext, inbox: Inbox,
     };
     let opened = deliveries(&inbox).map(post).filter_map(ready);
     opened
-        .for_each_concurrent(None, |heard| commands::serve(&work, &bus, heard, &|_, _| {}))
+        .for_each_concurrent(None, |delivery| commands::serve(&work, &bus, delivery, &|_, _| {}))
         .await;
 }
 

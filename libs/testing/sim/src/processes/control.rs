@@ -18,7 +18,7 @@ pub(crate) struct Control {
     /// When the process last crashed.
     pub(crate) ended_at: Option<Duration>,
     /// When the latest freeze ends or ended.
-    pub(crate) went_on_at: Option<Duration>,
+    pub(crate) resumed_at: Option<Duration>,
     pub(crate) waker: Option<Waker>,
     /// Until when the process is frozen while the other controller pod takes over.
     pub(crate) taken_over: Option<Duration>,

@@ -31,16 +31,16 @@ pub(super) fn watch_events(world: &World, inbox: Inbox) -> impl Stream<Item = Gr
 
 /// Runs the production loop that manages a group, with the tasks that `begin` creates.
 pub(super) async fn manage_group(
-    news: impl Stream<Item = GroupWatchEvent>,
-    goes_on: fn(&Group, &Group) -> bool,
+    group_events: impl Stream<Item = GroupWatchEvent>,
+    should_continue: fn(&Group, &Group) -> bool,
     mut begin: impl FnMut(&mut GroupFeed) -> Vec<BoxFuture<'static, ()>>,
 ) {
     let (begun, tasks) = mpsc::unbounded();
-    let looked_after = watched_groups::supervise_groups(news, goes_on, |feed| {
+    let supervised = watched_groups::supervise_groups(group_events, should_continue, |feed| {
         for task in begin(feed) {
             // The receiver lives as long as this loop, so every task is run.
             let _ = begun.unbounded_send(task);
         }
     });
-    futures::join!(looked_after, tasks.for_each_concurrent(None, |task| task));
+    futures::join!(supervised, tasks.for_each_concurrent(None, |task| task));
 }

@@ -108,22 +108,22 @@ impl Processes {
         world.state().start_guards();
         for site in sites {
             let role = self.process_context(sidecar_of(&site));
-            let beside =
+            let factory =
                 move |role| -> LocalBoxFuture<'static, ()> { Box::pin(sidecar::run_sidecar(role, site.clone())) };
-            let process = Process::new(role, Vec::new(), Box::new(beside));
+            let process = Process::new(role, Vec::new(), Box::new(factory));
             self.roles.push(Box::pin(process));
         }
     }
 
-    /// Runs all processes until `story` completes.
-    pub async fn run_until<T>(self, story: impl Future<Output = T>) -> T {
+    /// Runs all processes until `driver` completes.
+    pub async fn run_until<T>(self, driver: impl Future<Output = T>) -> T {
         let mut roles: FuturesUnordered<_> = self.roles.into_iter().collect();
         let all_roles = async move { while roles.next().await.is_some() {} };
         let mut all_roles = Box::pin(all_roles);
-        let story = Box::pin(story);
-        match select(story, all_roles.as_mut()).await {
+        let driver = Box::pin(driver);
+        match select(driver, all_roles.as_mut()).await {
             Either::Left((output, _)) => output,
-            Either::Right(((), story)) => story.await,
+            Either::Right(((), driver)) => driver.await,
         }
     }
 
@@ -139,13 +139,17 @@ impl Processes {
     fn add_subscriber(
         &mut self,
         name: &'static str,
-        hears: Subscription,
-        life: impl Fn(ProcessContext, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
+        subscription: Subscription,
+        task: impl Fn(ProcessContext, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
     ) {
         let role = self.process_context(name);
-        let inbox = role.world.subscribe(hears);
-        let heard = inbox.clone();
-        let process = Process::new(role, vec![inbox], Box::new(move |role| life(role, heard.clone())));
+        let inbox = role.world.subscribe(subscription);
+        let process_inbox = inbox.clone();
+        let process = Process::new(
+            role,
+            vec![inbox],
+            Box::new(move |role| task(role, process_inbox.clone())),
+        );
         self.roles.push(Box::pin(process));
     }
 
@@ -154,12 +158,12 @@ impl Processes {
         &mut self,
         role: ProcessContext,
         commands: Inbox,
-        life: impl Fn(ProcessContext, Inbox, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
+        task: impl Fn(ProcessContext, Inbox, Inbox) -> LocalBoxFuture<'static, ()> + 'static,
     ) {
         let changes = role.world.subscribe(Subscription::Changes);
         let inboxes = vec![commands.clone(), changes.clone()];
-        let life = move |role| life(role, commands.clone(), changes.clone());
-        self.roles.push(Box::pin(Process::new(role, inboxes, Box::new(life))));
+        let task = move |role| task(role, commands.clone(), changes.clone());
+        self.roles.push(Box::pin(Process::new(role, inboxes, Box::new(task))));
     }
 
     fn add_executor<W: CommandHandler>(&mut self, name: &'static str, work: fn(&World) -> W) {
@@ -209,13 +213,13 @@ const IDLE_SLOWDOWN_FACTOR: u32 = 40;
 async fn write(mut role: ProcessContext, pause: RangeInclusive<Duration>) {
     loop {
         let pause = role.random.duration(&pause);
-        let lively = {
+        let is_active = {
             let state = role.world.state();
-            role.plan.restless || state.now() < state.api.changed_at + CLIENT_IDLE_DELAY
+            role.plan.writes_at_full_rate || state.now() < state.api.changed_at + CLIENT_IDLE_DELAY
         };
         role.world
             .time
-            .sleep(if lively { pause } else { pause * IDLE_SLOWDOWN_FACTOR })
+            .sleep(if is_active { pause } else { pause * IDLE_SLOWDOWN_FACTOR })
             .await;
         SimCaches::of(&role.world).client_write();
         let mut state = role.world.state();

@@ -17,7 +17,7 @@ use crate::world::{World, WorldState};
 /// How long a frozen controller pod's leader Lease lasts before another pod takes over.
 const LEADER_LEASE_DURATION: Duration = Duration::from_secs(8);
 /// The maximum number of awaits that a former leader runs before it notices that it lost leadership.
-const FORMER_AWAITS: u64 = 4;
+const FORMER_LEADER_AWAITS: u64 = 4;
 
 /// Creates the future for one incarnation of the process.
 type ProcessFactory = Box<dyn Fn(ProcessContext) -> LocalBoxFuture<'static, ()>>;
@@ -27,7 +27,7 @@ pub(super) struct Process {
     role: ProcessContext,
     inboxes: Vec<Inbox>,
     make: ProcessFactory,
-    life: Option<LocalBoxFuture<'static, ()>>,
+    task: Option<LocalBoxFuture<'static, ()>>,
     /// The delay before the next restart.
     rest: Option<Sleep>,
     former: Option<FormerLeader>,
@@ -43,7 +43,7 @@ fn has_leader_election(name: &str) -> bool {
 /// A controller pod that was frozen until another became leader. It resumes with its state intact and notices after a
 /// few awaits that it lost leadership.
 struct FormerLeader {
-    life: LocalBoxFuture<'static, ()>,
+    task: LocalBoxFuture<'static, ()>,
     until: Duration,
     awaits: u64,
 }
@@ -55,7 +55,7 @@ impl Process {
             role,
             inboxes,
             make,
-            life: None,
+            task: None,
             rest: None,
             former: None,
             stopped_at: None,
@@ -64,9 +64,9 @@ impl Process {
 
     /// Hands leadership to the other pod once the current leader's Lease expires.
     fn hand_over(&mut self, until: Duration) {
-        let Some(life) = self.life.take() else { return };
-        let awaits = self.role.random.below(FORMER_AWAITS);
-        self.former = Some(FormerLeader { life, until, awaits });
+        let Some(task) = self.task.take() else { return };
+        let awaits = self.role.random.below(FORMER_LEADER_AWAITS);
+        self.former = Some(FormerLeader { task, until, awaits });
         self.inboxes.iter().for_each(Inbox::on_process_crash);
         self.rest = Some(self.role.world.time.sleep(LEADER_LEASE_DURATION));
     }
@@ -78,7 +78,7 @@ impl Process {
             time.wake_at(former.until, context.waker().clone());
             return;
         }
-        if former.awaits == 0 || former.life.as_mut().poll(context).is_ready() {
+        if former.awaits == 0 || former.task.as_mut().poll(context).is_ready() {
             self.former = None;
         } else {
             former.awaits -= 1;
@@ -87,7 +87,7 @@ impl Process {
 
     /// Crashes the process: drops its work in progress and redelivers its unacknowledged messages.
     fn crash(&mut self) {
-        self.life = None;
+        self.task = None;
         self.inboxes.iter().for_each(Inbox::on_process_crash);
         self.role.world.state().record_crash(self.role.name);
         let pause = self.role.random.duration(&self.role.plan.restart);
@@ -110,7 +110,7 @@ impl Future for Process {
                 self.rest = None;
             }
             let name = self.role.name;
-            if self.life.is_some() && self.role.world.is_missing(name) {
+            if self.task.is_some() && self.role.world.is_missing(name) {
                 self.crash();
                 continue;
             }
@@ -129,18 +129,18 @@ impl Future for Process {
                 self.crash();
                 continue;
             }
-            if self.life.is_none() {
+            if self.task.is_none() {
                 self.inboxes.iter().for_each(Inbox::on_process_start);
                 let role = ProcessContext {
                     random: self.role.random.fork(),
                     ..self.role.clone()
                 };
-                self.life = Some((self.make)(role));
+                self.task = Some((self.make)(role));
             }
-            let Some(life) = &mut self.life else {
+            let Some(task) = &mut self.task else {
                 return Poll::Ready(());
             };
-            if life.as_mut().poll(context).is_ready() {
+            if task.as_mut().poll(context).is_ready() {
                 return Poll::Ready(());
             }
             if !self.role.world.should_crash_here(name) {
@@ -210,7 +210,7 @@ impl WorldState {
         let until = self.now() + length;
         if let Some(control) = self.control_mut(name) {
             control.stopped_until = control.stopped_until.max(until);
-            control.went_on_at = Some(control.stopped_until);
+            control.resumed_at = Some(control.stopped_until);
             control.waker.iter().for_each(Waker::wake_by_ref);
         }
     }
@@ -220,7 +220,7 @@ impl WorldState {
         let until = self.now() + length.max(LEADER_LEASE_DURATION);
         if let Some(control) = self.control_mut(name) {
             control.taken_over = Some(until);
-            control.went_on_at = Some(until);
+            control.resumed_at = Some(until);
             control.waker.iter().for_each(Waker::wake_by_ref);
         }
     }
@@ -241,7 +241,7 @@ impl WorldState {
             control.ends_after = None;
             control.stopped_until = control.stopped_until.min(now);
             control.missing_until = control.missing_until.min(now);
-            control.went_on_at = control.went_on_at.map(|at| at.min(now));
+            control.resumed_at = control.resumed_at.map(|at| at.min(now));
             control.waker.iter().for_each(Waker::wake_by_ref);
         }
     }
@@ -282,7 +282,7 @@ impl WorldState {
     pub(crate) fn was_frozen_since(&self, name: &str, since: Duration) -> bool {
         let control = self.control(name);
         control
-            .and_then(|control| control.went_on_at)
+            .and_then(|control| control.resumed_at)
             .is_some_and(|at| at >= since)
     }
 }

@@ -48,7 +48,7 @@ pub struct Plan {
     /// The pause between client writes; `None` disables clients.
     pub client_pause: Option<RangeInclusive<Duration>>,
     /// Whether clients keep writing at full rate while the record is unchanged.
-    pub restless: bool,
+    pub writes_at_full_rate: bool,
     /// Whether the topology manager repoints replicas and repairs sites while no run holds the claim.
     pub converges: bool,
 }
@@ -68,7 +68,7 @@ impl Default for Plan {
         Self {
             restart: Duration::from_millis(5)..=Duration::from_millis(1500),
             client_pause: None,
-            restless: false,
+            writes_at_full_rate: false,
             converges: false,
         }
     }

@@ -17,8 +17,8 @@ use futures::FutureExt;
 use futures::stream::unfold;
 
 use super::role::ProcessContext;
+use crate::blocking::SIDECAR_SESSION;
 use crate::clock::SimClock;
-use crate::held_up::SIDECAR_SESSION;
 use crate::mutant::Mutant;
 use crate::mysqld::{Statement, Variable};
 use crate::sidecars::{SidecarListener, SimSidecars};
@@ -81,7 +81,7 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         error_log: ErrorLog::default(),
     };
     let specs = poll_settings(world.store(), world.clock(), world.key(), site.clone(), true, drop);
-    let questions = unfold(queue, |queue| async { Some((queue.next().await, queue)) });
+    let requests = unfold(queue, |queue| async { Some((queue.next().await, queue)) });
     let clock = world.clock();
     let works = MutantWorkRunner {
         work,
@@ -89,7 +89,7 @@ pub(super) async fn run_sidecar(role: ProcessContext, site: SiteName) {
         site: site.clone(),
     };
     SidecarLoop::new(works, clock, site, left, report, || None)
-        .run(questions, specs)
+        .run(requests, specs)
         .await;
 }
 
@@ -105,7 +105,7 @@ fn reporter(world: &World, site: &SiteName) -> Reporter {
             Notice::Killing => "killing mysqld",
             Notice::GuardFenced => "the guard fenced the server",
             Notice::GuardOutdated => "the guard is outdated",
-            Notice::EpochRegressed { .. } => "the lease's epoch went back",
+            Notice::EpochRegressed { .. } => "the lease's epoch decreased",
         };
         let mut state = world.state();
         state.record_sidecar_action(&site, world.process_name(), what);
@@ -162,14 +162,14 @@ fn apply_mutant(state: &WorldState, site: &SiteName, sent: MonotonicTime, mut ev
     {
         answers.values_mut().for_each(|answer| *answer = PeerAnswer::Promised);
     }
-    if let Event::Probed(_, looked) = &mut event {
-        if *looked == Err(ServerProbeError::Unresponsive) && state.has_mutant(Mutant::HungTakenForGone) {
-            *looked = Err(ServerProbeError::Exited);
+    if let Event::Probed(_, probe_result) = &mut event {
+        if *probe_result == Err(ServerProbeError::Unresponsive) && state.has_mutant(Mutant::HungTakenForGone) {
+            *probe_result = Err(ServerProbeError::Exited);
         }
-        if let Ok(look) = looked
+        if let Ok(probe) = probe_result
             && state.has_mutant(Mutant::FenceTakenForRead)
         {
-            look.writable &= !state.witness.fence_sent.contains(site);
+            probe.writable &= !state.history.fence_sent.contains(site);
         }
     }
     event
@@ -220,8 +220,8 @@ impl SimServer {
     /// Waits for the statement latency, then fails if the server does not respond.
     async fn reach(&self) -> Result<(), LocalError> {
         self.world.time.sleep(STATEMENT_LATENCY).await;
-        let looked = self.world.state().probe_locally(&self.site);
-        looked.map(drop).map_err(to_local_error)
+        let probe_result = self.world.state().probe_locally(&self.site);
+        probe_result.map(drop).map_err(to_local_error)
     }
 
     /// Changes the server with one statement.
@@ -233,8 +233,8 @@ impl SimServer {
     }
 }
 
-fn to_local_error(look: ServerProbeError) -> LocalError {
-    match look {
+fn to_local_error(probe: ServerProbeError) -> LocalError {
+    match probe {
         ServerProbeError::Exited => LocalError::Exited("the socket refuses connections".to_owned()),
         ServerProbeError::Unresponsive | ServerProbeError::Refused(_) => {
             LocalError::Unresponsive("no answer".to_owned())
@@ -254,30 +254,30 @@ impl LocalDatabase for SimServer {
     async fn probe(&self) -> Result<LocalProbe, LocalError> {
         self.world.time.sleep(STATEMENT_LATENCY).await;
         let end = self.world.time.now() + PROBE_TIMEOUT;
-        let mut looked = self.world.state().probe_locally(&self.site);
-        while looked == Err(ServerProbeError::Unresponsive) && self.world.time.now() < end {
+        let mut probe_result = self.world.state().probe_locally(&self.site);
+        while probe_result == Err(ServerProbeError::Unresponsive) && self.world.time.now() < end {
             self.world.time.sleep(PROBE_RETRY_INTERVAL).await;
-            looked = self.world.state().probe_locally(&self.site);
+            probe_result = self.world.state().probe_locally(&self.site);
         }
-        let look = looked.map_err(to_local_error)?;
+        let probe = probe_result.map_err(to_local_error)?;
         Ok(LocalProbe {
-            server_uuid: look.server_uuid,
-            writable: look.writable,
-            offline_mode: look.offline_mode,
-            guard_is_running: look.guard.is_running,
-            guard_has_fenced: look.guard.has_fenced,
+            server_uuid: probe.server_uuid,
+            writable: probe.writable,
+            offline_mode: probe.offline_mode,
+            guard_is_running: probe.guard.is_running,
+            guard_has_fenced: probe.guard.has_fenced,
         })
     }
 
     /// `super_read_only=ON` waits one second for a session that holds a lock, then fails.
     async fn fence(&self) -> Result<(), LocalError> {
         self.world.time.sleep(STATEMENT_LATENCY).await;
-        self.world.state().witness.fence_sent.insert(self.site.clone());
+        self.world.state().history.fence_sent.insert(self.site.clone());
         let end = self.world.time.now() + FENCE_TIMEOUT;
-        let looked = self.world.state().probe_locally(&self.site);
-        if let Err(look) = looked {
+        let probe_result = self.world.state().probe_locally(&self.site);
+        if let Err(probe) = probe_result {
             self.world.time.sleep_until(end).await;
-            return Err(to_local_error(look));
+            return Err(to_local_error(probe));
         }
         {
             let mut state = self.world.state();

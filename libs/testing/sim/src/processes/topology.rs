@@ -73,18 +73,20 @@ fn begin(
         report: Arc::new(|_, _| {}),
         cancel: Default::default(),
     };
-    let (seen, told) = watch::channel(PrimaryState::Undecided);
+    let (seen, state_changes) = watch::channel(PrimaryState::Undecided);
     let presence = async { Some(SimPresence) }.boxed();
     let generation = steps.start_generation(&feed.latest().key);
     let begun = group::create_tasks(context, || feed.subscribe(), generation, presence, seen);
-    let acts = |name: &str| {
+    let changes_servers = |name: &str| {
         ["follower", "repairs", "reclones", "events"]
             .iter()
             .any(|task| name.starts_with(task))
     };
-    let wanted = |(name, _): &Task| role.plan.converges || !acts(name);
+    let wanted = |(name, _): &Task| role.plan.converges || !changes_servers(name);
     let tasks = begun.into_iter().filter(wanted).map(|(_, task)| task);
-    tasks.chain([record_primary_change(world, told).boxed()]).collect()
+    tasks
+        .chain([record_primary_change(world, state_changes).boxed()])
+        .collect()
 }
 
 /// Records each change in the topology manager's view of the primary.
@@ -101,9 +103,9 @@ async fn record_primary_change(world: World, mut primary_sight: watch::Receiver<
             PrimaryState::ForeignWritable(_) => "ForeignWritable".to_owned(),
         };
         let mut state = world.state();
-        if state.witness.sight.as_ref() != Some(&name) {
+        if state.history.primary_state.as_ref() != Some(&name) {
             state.record_event(|| Event::PrimaryObserved(name.clone()));
-            state.witness.sight = Some(name);
+            state.history.primary_state = Some(name);
         }
     }
 }

@@ -60,28 +60,28 @@ impl World {
         Arc::new(move |site| {
             let (world, manager) = (world.clone(), manager.clone());
             async move {
-                let looked = timeout(
+                let probed = timeout(
                     &world.clock(),
                     SITE_PROBE_TIMEOUT,
                     manager.probe_site(world.process_name(), &site),
                 )
                 .await;
-                looked.unwrap_or_default()
+                probed.unwrap_or_default()
             }
             .boxed()
         })
     }
 
-    /// Probes the site on behalf of the process `asks`. Never completes if either process is partitioned from the bus,
+    /// Probes the site on behalf of the process `prober`. Never completes if either process is partitioned from the bus,
     /// or if this process is not running.
-    async fn probe_site(&self, asks: &'static str, site: &SiteName) -> SiteState {
+    async fn probe_site(&self, prober: &'static str, site: &SiteName) -> SiteState {
         let answers = || {
             let state = self.state();
             let reaches = |name| {
                 let (process, bus) = (Node::Process(name), Node::Bus);
                 state.network.can_reach(&process, &bus) && state.network.can_reach(&bus, &process)
             };
-            reaches(asks)
+            reaches(prober)
                 && reaches(self.process_name())
                 && state.is_running(self.process_name())
                 && !state.post.unresponsive.contains(self.process_name())

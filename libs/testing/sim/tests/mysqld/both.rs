@@ -123,8 +123,8 @@ impl ModelAndServer {
             Step::Sends(who, statement) => {
                 self.send(who, statement).await;
             }
-            Step::Kills(who, whom) => {
-                let id = self.sessions[&whom].id;
+            Step::Kills(who, victim) => {
+                let id = self.sessions[&victim].id;
                 self.send(who, Statement::Kill(id)).await;
             }
             Step::AwaitsResult(who) => {
@@ -287,10 +287,10 @@ impl ModelAndServer {
 
     /// Describes each session's result or wait state, followed by the variables.
     fn describe_model(&self) -> String {
-        let mut sight = Vec::new();
+        let mut primary_state = Vec::new();
         for (who, session) in &self.sessions {
             let waits = self.model.wait_state(session.id);
-            sight.push(match (&session.model, waits) {
+            primary_state.push(match (&session.model, waits) {
                 (Some(outcome), _) => format!("{who:?} {}", describe_outcome(outcome)),
                 (None, Some(waits)) => format!("{who:?} {}", waits.state()),
                 (None, None) => format!("{who:?} idle"),
@@ -304,32 +304,32 @@ impl ModelAndServer {
             event_scheduler,
         } = shown;
         let shown = [read_only, super_read_only, offline_mode, event_scheduler].map(u8::from);
-        format!("{} {shown:?}", sight.join(", "))
+        format!("{} {shown:?}", primary_state.join(", "))
     }
 
     async fn describe_server(&mut self) -> String {
-        let mut sight = Vec::new();
+        let mut primary_state = Vec::new();
         for (who, session) in &self.sessions {
             let answered = *session.real.lock().unwrap();
             if let Some(outcome) = answered {
-                sight.push(format!("{who:?} {}", describe_outcome(&outcome)));
+                primary_state.push(format!("{who:?} {}", describe_outcome(&outcome)));
                 continue;
             }
             if session.statement.is_empty() {
-                sight.push(format!("{who:?} idle"));
+                primary_state.push(format!("{who:?} idle"));
                 continue;
             }
-            let look = format!(
+            let query = format!(
                 "SELECT state FROM information_schema.processlist WHERE id = {}",
                 session.id
             );
-            let state: Option<Option<String>> = self.observer.query_first(look).await.unwrap();
-            sight.push(format!("{who:?} {}", state.flatten().unwrap_or_default()));
+            let state: Option<Option<String>> = self.observer.query_first(query).await.unwrap();
+            primary_state.push(format!("{who:?} {}", state.flatten().unwrap_or_default()));
         }
-        let look = "SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only, @@GLOBAL.offline_mode, @@GLOBAL.event_scheduler = 'ON'";
-        let shown: (u8, u8, u8, u8) = self.observer.query_first(look).await.unwrap().unwrap();
+        let query = "SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only, @@GLOBAL.offline_mode, @@GLOBAL.event_scheduler = 'ON'";
+        let shown: (u8, u8, u8, u8) = self.observer.query_first(query).await.unwrap().unwrap();
         let shown = [shown.0, shown.1, shown.2, shown.3];
-        format!("{} {shown:?}", sight.join(", "))
+        format!("{} {shown:?}", primary_state.join(", "))
     }
 }
 

@@ -6,7 +6,7 @@ use crate::scripts::scripts;
 /// The model's results, waits and variables match the real server's in every script, so that a run which is safe in the
 /// simulation is safe on MySQL too.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_model_answers_as_the_real_server_does() {
+async fn model_matches_the_real_server() {
     let mut both = ModelAndServer::up().await;
     for (name, steps) in scripts() {
         both.begin(name).await;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use bloodraven_server_binaries::files;
 
-use super::inside::mount;
+use super::init::mount;
 
 /// A cgroup hierarchy mounted on the host.
 struct Hierarchy {
-    folder: PathBuf,
+    dir: PathBuf,
     is_unified: bool,
     /// The mount options: the hierarchy's controllers or name.
     options: String,
@@ -21,10 +21,10 @@ struct Hierarchy {
 /// namespace.
 pub(super) fn enter(name: &str) -> anyhow::Result<()> {
     for hierarchy in hierarchies()? {
-        let group = hierarchy.folder.join(name);
+        let group = hierarchy.dir.join(name);
         files::create_dir(&group)?;
         if hierarchy.options.split(',').any(|option| option == "cpuset") {
-            inherit_cpuset(&hierarchy.folder, &group)?;
+            inherit_cpuset(&hierarchy.dir, &group)?;
         }
         // Otherwise, during a concurrent build, the whole node would get the CPU share of a single process.
         let weight = if hierarchy.is_unified {
@@ -52,13 +52,13 @@ pub(super) fn mount_own(target: &Path) -> anyhow::Result<()> {
     }
     mount(&["-t", "tmpfs", "-o", "mode=755", "node", &target.display().to_string()])?;
     for hierarchy in found {
-        let folder = target.join(hierarchy.folder.file_name().unwrap_or_default());
-        files::create_dir(&folder)?;
-        let folder = folder.display().to_string();
+        let dir = target.join(hierarchy.dir.file_name().unwrap_or_default());
+        files::create_dir(&dir)?;
+        let dir = dir.display().to_string();
         if hierarchy.is_unified {
-            mount(&["-t", "cgroup2", "node", &folder])?;
+            mount(&["-t", "cgroup2", "node", &dir])?;
         } else {
-            mount(&["-t", "cgroup", "-o", &hierarchy.options, "node", &folder])?;
+            mount(&["-t", "cgroup", "-o", &hierarchy.options, "node", &dir])?;
         }
     }
     Ok(())
@@ -67,16 +67,14 @@ pub(super) fn mount_own(target: &Path) -> anyhow::Result<()> {
 /// Removes the cgroups called `name`, except those that still contain processes.
 pub(super) fn remove(name: &str) -> anyhow::Result<()> {
     for hierarchy in hierarchies()? {
-        remove_tree(&hierarchy.folder.join(name));
+        remove_tree(&hierarchy.dir.join(name));
     }
     Ok(())
 }
 
 /// Whether a cgroup called `name` exists.
 pub(super) fn exists(name: &str) -> anyhow::Result<bool> {
-    Ok(hierarchies()?
-        .iter()
-        .any(|hierarchy| hierarchy.folder.join(name).exists()))
+    Ok(hierarchies()?.iter().any(|hierarchy| hierarchy.dir.join(name).exists()))
 }
 
 fn remove_tree(group: &Path) {
@@ -117,7 +115,7 @@ fn hierarchy(line: &str) -> Option<Hierarchy> {
     let options = file_system.nth(1)?;
     let is_unified = kind == "cgroup2";
     (is_unified || kind == "cgroup").then(|| Hierarchy {
-        folder: PathBuf::from(mount.split(' ').nth(4).unwrap_or_default()),
+        dir: PathBuf::from(mount.split(' ').nth(4).unwrap_or_default()),
         is_unified,
         options: options
             .split(',')
@@ -137,7 +135,7 @@ mod tests {
         let found =
             hierarchy("30 23 0:26 / /sys/fs/cgroup/cpu rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct").unwrap();
         assert_eq!(
-            (found.folder.to_str(), found.options.as_str()),
+            (found.dir.to_str(), found.options.as_str()),
             (Some("/sys/fs/cgroup/cpu"), "cpu,cpuacct")
         );
         assert!(!found.is_unified);

@@ -51,11 +51,11 @@ pub(super) fn files(token: &str, minor: u32) -> [(&'static str, String); 13] {
 }
 
 /// A kubeconfig file of the administrator.
-pub(super) fn kubeconfig(server: &str, authority: &str, token: &str) -> String {
+pub(super) fn kubeconfig(server: &str, ca_file: &str, token: &str) -> String {
     let content = serde_json::json!({
         "apiVersion": "v1",
         "kind": "Config",
-        "clusters": [{ "name": "node", "cluster": { "server": server, "certificate-authority": authority } }],
+        "clusters": [{ "name": "node", "cluster": { "server": server, "certificate-authority": ca_file } }],
         "users": [{ "name": "admin", "user": { "token": token } }],
         "contexts": [{ "name": "node", "context": { "cluster": "node", "user": "admin" } }],
         "current-context": "node",

@@ -8,7 +8,7 @@
 
 mod cgroups;
 mod configuration;
-mod inside;
+mod init;
 mod prepare;
 mod programs;
 
@@ -128,7 +128,7 @@ pub(crate) fn enter(name: &str) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if a component does not start, or exits.
 pub(crate) fn run_as_init(name: &str) -> anyhow::Result<()> {
-    inside::supervise(&Layout::of(name)?)
+    init::supervise(&Layout::of(name)?)
 }
 
 impl Node {
@@ -208,10 +208,10 @@ impl Node {
         let socket = TcpListener::bind("127.0.0.1:0").context("binding a port for the API server")?;
         let port = socket.local_addr().context("reading the port")?.port();
         let token = prepare::prepare(layout)?;
-        let authority = layout.own_files().join("etc/kubernetes/ca.crt");
+        let ca_file = layout.own_files().join("etc/kubernetes/ca.crt");
         let kubeconfig = configuration::kubeconfig(
             &format!("https://127.0.0.1:{port}"),
-            &authority.display().to_string(),
+            &ca_file.display().to_string(),
             &token,
         );
         files::write_private(&layout.kubeconfig(), kubeconfig.as_bytes())?;

@@ -24,22 +24,22 @@ const LINKS: [(&str, &str); 4] = [
 /// Writes the node's files and returns the administrator's token.
 pub(super) fn prepare(layout: &Layout) -> anyhow::Result<String> {
     let own = layout.own_files();
-    for folder in MOUNT_POINTS {
-        files::create_dir(&own.join(folder))?;
+    for dir in MOUNT_POINTS {
+        files::create_dir(&own.join(dir))?;
     }
-    for folder in ["root", "work", "var/log"] {
-        files::create_dir(&layout.dir.join(folder))?;
+    for dir in ["root", "work", "var/log"] {
+        files::create_dir(&layout.dir.join(dir))?;
     }
     for (target, link) in LINKS {
         symlink(target, own.join(link)).with_context(|| format!("linking {link}"))?;
     }
     symlink("/run", layout.var().join("run")).context("linking var/run")?;
     for number in 0..VOLUMES {
-        let folder = configuration::VOLUMES.trim_start_matches("/var/");
-        let folder = layout.var().join(folder).join(number.to_string());
-        files::create_dir(&folder)?;
+        let dir = configuration::VOLUMES.trim_start_matches("/var/");
+        let dir = layout.var().join(dir).join(number.to_string());
+        files::create_dir(&dir)?;
         // Containers run as several users.
-        set_mode(&folder, 0o777)?;
+        set_mode(&dir, 0o777)?;
     }
     let token = run(ERROR_LABEL, Command::new("openssl").args(["rand", "-hex", "16"]))?
         .trim()
@@ -80,6 +80,6 @@ pub(super) fn pause_image(layout: &Layout) -> anyhow::Result<PathBuf> {
 }
 
 fn set_mode(path: &Path, mode: u32) -> anyhow::Result<()> {
-    let doing = || format!("setting the mode of {}", path.display());
-    fs::set_permissions(path, fs::Permissions::from_mode(mode)).with_context(doing)
+    let context = || format!("setting the mode of {}", path.display());
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).with_context(context)
 }
