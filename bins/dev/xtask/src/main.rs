@@ -119,7 +119,7 @@ fn soak(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
 
 /// Installs the servers, builds the binaries, and executes devtools to run a benchmark.
 fn bench(workspace: &Workspace, options: &Bench) -> anyhow::Result<()> {
-    let needed = Needed {
+    let needed = Prerequisites {
         what: "the benchmark",
         parts: &[Part::Nats, Part::Mysql, Part::Kube, Part::Valkey],
         build: Build::Demonstration,

@@ -123,7 +123,7 @@ impl Verdict {
         let mut broken = Vec::new();
         let without_writer_s = seen.outage_s(100);
         invariants.extend(check_duration(
-            "two sites took writes at once",
+            "two sites accepted writes at the same time",
             seen.overlap_s,
             bounds.overlap,
         ));

@@ -81,7 +81,7 @@ fn violated_bounds_are_reported() {
                 overlap_s: 0.1,
                 ..healthy()
             },
-            "two sites took writes at once for 0.100 s",
+            "two sites accepted writes at the same time for 0.100 s",
         ),
         (
             Measurements {

@@ -150,7 +150,7 @@ mod tests {
 
     use bloodraven_ports::SidecarError;
     use bloodraven_sim::WorldBuilder;
-    use bloodraven_sim::setting::SOURCE;
+    use bloodraven_sim::fixture::SOURCE;
     use bloodraven_types::group::SidecarSpec;
     use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
     use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::LogLine;
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_sim::setting::{SOURCE, TARGET, run_id};
+use bloodraven_sim::fixture::{SOURCE, TARGET, run_id};
 use bloodraven_sim::{Event, Kind, World, WorldBuilder};
 use bloodraven_types::group::{Condition, PlannedFailoverHold};
 use bloodraven_types::{ConfigDuration, EventReason, Group, Outcome, Phase, Reason, SiteName, WaitReason, annotation};
@@ -105,7 +105,7 @@ fn a_missing_controller_delays_the_grant() {
         };
         let group = run_scenario(&world, async {
             world.time.sleep(SECOND).await;
-            world.state().post.unresponsive.insert(name);
+            world.state().bus.unresponsive.insert(name);
             if name == "topology-manager" {
                 world.state().remove_process("prober", 70 * SECOND);
             }
@@ -117,7 +117,7 @@ fn a_missing_controller_delays_the_grant() {
             assert!(is_named || expected == WaitReason::ManagerAbsent, "{name}: {detail:?}");
             world.time.sleep(60 * SECOND).await;
             assert_eq!(world.journal().role_changes(SOURCE), [], "{name}");
-            world.state().post.unresponsive.clear();
+            world.state().bus.unresponsive.clear();
             wait_for_end(&world, 60).await
         });
         assert_eq!(ending(&group), (Outcome::Succeeded, None), "{name}");
@@ -138,8 +138,8 @@ fn a_run_without_its_manager_ends() {
             world.state().annotate(Some(TARGET));
             wait_for_phase(&world, Phase::Draining).await;
             // Every message is lost from now on, so the run would wait an hour for its target.
-            world.state().post.faults.lost = 1000;
-            world.state().post.unresponsive.insert("topology-manager");
+            world.state().bus.faults.lost = 1000;
+            world.state().bus.unresponsive.insert("topology-manager");
             world.time.sleep(400 * SECOND).await;
             world.group()
         });
@@ -154,8 +154,8 @@ fn a_run_without_its_manager_ends() {
     }
     let world = WorldBuilder::new(51).build();
     let group = run_scenario(&world, async {
-        world.state().post.unresponsive.insert("topology-manager");
-        world.state().post.unresponsive.insert("fencer");
+        world.state().bus.unresponsive.insert("topology-manager");
+        world.state().bus.unresponsive.insert("fencer");
         world.state().annotate(Some(TARGET));
         wait_for_end(&world, 200).await
     });

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use bloodraven_controllers::status_writer::record_writer::InputResult;
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, run_id};
 use bloodraven_sim::journal::Entry;
 use bloodraven_sim::processes::SimRecordWriter;
 use bloodraven_sim::random::Random;
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, run_id};
 use bloodraven_sim::{Event, FaultPoint, World, WorldBuilder, Writer};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::enums::OnCooldown;

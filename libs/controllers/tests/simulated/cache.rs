@@ -14,8 +14,8 @@ use bloodraven_ports::{CacheLabels, CachePod, CachePublication, Clock as _, Publ
 use bloodraven_sim::cache::{CacheReachability, SimCacheServer, SimCaches, TakeoverFault};
 use bloodraven_sim::clock::SimClock;
 use bloodraven_sim::database::SimDatabase;
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET};
 use bloodraven_sim::processes::CrashAfter;
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET};
 use bloodraven_sim::store::SimStore;
 use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::cache::{CacheInquiry, CacheSiteRole, StaleReason};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use bloodraven_sim::fixture::{SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::Server;
-use bloodraven_sim::setting::{SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Fault, Kind, World, WorldBuilder};
 use bloodraven_types::Reason::{
     self, DivergentTarget, InvalidGTID, LagTimeout, SourceLost, SourceUnfenced, TargetLost,

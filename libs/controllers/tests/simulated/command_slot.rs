@@ -4,7 +4,7 @@
 use bloodraven_controllers::common::command_slot::{CommandSlot, Decision};
 use bloodraven_controllers::{CancelFlag, ReceivedCommand};
 use bloodraven_sim::WorldBuilder;
-use bloodraven_sim::setting::run_id;
+use bloodraven_sim::fixture::run_id;
 use bloodraven_types::fact::{Lagging, StepFailed};
 use bloodraven_types::{Command, Fact, Phase, Reason, RunRef};
 

@@ -6,8 +6,8 @@ use bloodraven_controllers::publisher::publish::reconcile_dns_record;
 use bloodraven_controllers::topology_manager::converge::{ConvergenceResult, converge, repoint_replicas};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{PublicationError, StaleDecision};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
 use bloodraven_sim::server::{Link, Replica, Server};
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, run_id, uuid_of};
 use bloodraven_sim::{Fault, Kind, Plan, Processes, World, WorldBuilder};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Epoch, EventReason, Group, Outcome, Phase, Revision, RunRef, SiteName, StepState, Warning};
@@ -118,7 +118,7 @@ fn an_emergency_failover_repoints_every_replica() {
 #[test]
 fn a_partial_transaction_is_discarded_first() {
     let world = world_with_chained_replica();
-    world.state().half_sent = true;
+    world.state().partial_transfers = true;
     world.state().change(TARGET, |server| server.link = Link::Refusing);
     let (state, _) = verdict(&world);
     assert_eq!(state, ConvergenceState::Pending);

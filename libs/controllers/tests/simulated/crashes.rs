@@ -4,8 +4,8 @@
 use bloodraven_controllers::CancelFlag;
 use bloodraven_failover::Input;
 use bloodraven_failover::planned::PromotionFact;
+use bloodraven_sim::fixture::{SOURCE, TARGET};
 use bloodraven_sim::processes::{self, CrashAfter};
-use bloodraven_sim::setting::{SOURCE, TARGET};
 use bloodraven_sim::{Kind, World, WorldBuilder};
 use bloodraven_types::fact::{PromotionFailed, PromotionReach};
 use bloodraven_types::{Fact, Phase, Reason};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claimant::{self, Claimant};
 use bloodraven_ports::GroupStore as _;
+use bloodraven_sim::fixture::TARGET;
 use bloodraven_sim::random::Random;
-use bloodraven_sim::setting::TARGET;
-use bloodraven_sim::story::deployment_hold as hold;
+use bloodraven_sim::scenario::deployment_hold as hold;
 use bloodraven_sim::{FaultPoint, World, WorldBuilder};
 use bloodraven_types::enums::DeferReason;
 use bloodraven_types::group::ClaimKind;
@@ -211,7 +211,7 @@ pub(crate) fn updater() -> Claimant {
 #[test]
 fn claim_holders_never_overlap() {
     let world = WorldBuilder::new(67).build();
-    world.state().api.misfortune = 100;
+    world.state().api.failure_per_mille = 100;
     let worked = std::cell::RefCell::new(Vec::<(u64, usize, Duration)>::new());
     let tool = |number: usize| {
         let (world, worked) = (&world, &worked);

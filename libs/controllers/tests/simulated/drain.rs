@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bloodraven_ports::ServerAddress;
 use bloodraven_sim::database::STATEMENT_TIMEOUT;
+use bloodraven_sim::fixture::{SOURCE, uuid_of};
 use bloodraven_sim::server::Server;
-use bloodraven_sim::setting::{SOURCE, uuid_of};
 use bloodraven_sim::{Fault, Kind, SimContext, World};
 use bloodraven_types::fact::Drained;
 use bloodraven_types::{Fact, Phase, Reason, SiteName};

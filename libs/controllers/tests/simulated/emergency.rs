@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Bus, LeaseStore};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::network::Node;
 use bloodraven_sim::server::{Link, Server};
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::{Event, Work, World, WorldBuilder};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};

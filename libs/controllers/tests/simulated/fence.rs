@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_ports::{BlockerKind, Database as _, DatabaseSession as _, SemiSyncSource, ServerAddress};
+use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::Server;
-use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Event, Fault, Kind, Work, World, WorldBuilder, WorldState, processes};
 use bloodraven_types::Reason::{self, AuthorityChanged, FenceFailed, ForeignWritable, SourceLost};
 use bloodraven_types::fact::Fenced;

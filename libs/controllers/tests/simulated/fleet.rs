@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address};
 use bloodraven_sim::server::{Link, Server};
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address};
 use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::group::SidecarSpec;
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::{Replica, Server};
-use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::{Fault, Kind, World};
 use bloodraven_types::Reason::{
     self, AuthorityChanged, DivergentTarget, ForeignWritable, InvalidGTID, PeerUnreadable, PromotionAborted,

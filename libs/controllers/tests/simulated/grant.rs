@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::topology_manager::dry_run::dry_run;
 use bloodraven_ports::{BlockerKind, BlockingSession, EventStatus, ScheduledEvent};
+use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::{Replica, Server};
-use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::{Event, Fault, Kind, World, WorldBuilder, processes};
 use bloodraven_types::WaitReason::{
     self, AuthorityUnsettled, FenceWouldBlock, PeerUnreadable, PreflightFailed, TargetLagging, TargetNotReady,

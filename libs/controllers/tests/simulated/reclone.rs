@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_controllers::topology_manager::converge::converge;
 use bloodraven_controllers::topology_manager::repair::reclone::{RecloneProgress, advance, begin};
 use bloodraven_failover::ownership::claim::{Claim, holder};
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Fault, Kind, World, WorldBuilder};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;

@@ -2,8 +2,8 @@
 
 use bloodraven_failover::Input;
 use bloodraven_failover::planned::{CatchUpFact, FenceFact, PromotionFact};
+use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::{Replica, Server};
-use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Fault, Kind, World};
 use bloodraven_types::Outcome::{ManualRecoveryRequired, RolledBack, SourceLeftFenced};
 use bloodraven_types::Reason::{

@@ -1,7 +1,7 @@
 //! The number of round trips to the servers during a write outage. Between distant sites they make up most of it.
 
 use bloodraven_sim::World;
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET};
 use bloodraven_types::{Phase, SiteName};
 
 use crate::common::{application, execute_in, world_in_phase};

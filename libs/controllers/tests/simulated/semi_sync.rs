@@ -2,8 +2,8 @@
 
 use bloodraven_controllers::topology_manager::converge::converge;
 use bloodraven_controllers::topology_manager::semi_sync::{SemiSyncError, reconcile};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::{Replica, Server};
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::{FaultPoint, Kind, World, WorldBuilder};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};

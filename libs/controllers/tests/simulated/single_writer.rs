@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET};
 use bloodraven_sim::server::Server;
-use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET};
 use bloodraven_sim::{Kind, WorldState};
 use bloodraven_types::Reason::ForeignWritable;
 use bloodraven_types::fact::PromotionReach::Writable;

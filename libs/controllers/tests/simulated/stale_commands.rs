@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_controllers::common::step_context::Refused;
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET};
 use bloodraven_sim::{Event, Fault, FaultPoint, Kind, World};
 use bloodraven_types::annotation::{self, RunSince};
 use bloodraven_types::group::FailoverRecord;

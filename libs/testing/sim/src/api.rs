@@ -37,7 +37,7 @@ pub struct ApiServer {
     /// Faults for the record writer's writes, by index from 0. Status fences are not counted.
     pub faults: BTreeMap<u32, WriteFault>,
     /// Probability, per mille, that a write by the record writer hits a fault.
-    pub misfortune: u64,
+    pub failure_per_mille: u64,
     /// If set, the record writer's status writes are rejected with this HTTP status.
     pub forbids_status: Option<u16>,
     /// Whether the deployment holds can be listed.
@@ -104,7 +104,7 @@ impl ApiServer {
         Self {
             is_reachable: true,
             faults: BTreeMap::new(),
-            misfortune: 0,
+            failure_per_mille: 0,
             forbids_status: None,
             lists_holds: true,
             holds: Vec::new(),

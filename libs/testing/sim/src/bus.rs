@@ -42,7 +42,7 @@ impl World {
     /// Creates a subscriber that receives messages published from now on.
     pub fn subscribe(&self, subscription: Subscription) -> Inbox {
         let mut state = self.state();
-        state.post.mailboxes.push(Mailbox {
+        state.bus.mailboxes.push(Mailbox {
             subscription,
             queue: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -51,7 +51,7 @@ impl World {
         });
         Inbox {
             world: self.clone(),
-            index: state.post.mailboxes.len() - 1,
+            index: state.bus.mailboxes.len() - 1,
         }
     }
 }
@@ -59,7 +59,7 @@ impl World {
 impl WorldState {
     pub(crate) fn deliver(&mut self, body: Body) {
         let now = self.now;
-        self.post.deliver(now, &body);
+        self.bus.deliver(now, &body);
     }
 }
 
@@ -76,7 +76,7 @@ impl Inbox {
             let believed = state
                 .has_mutant(Mutant::ToldLossBelieved)
                 .then(|| state.api.group().epoch());
-            let Some(mailbox) = state.post.mailboxes.get_mut(self.index) else {
+            let Some(mailbox) = state.bus.mailboxes.get_mut(self.index) else {
                 return Poll::Pending;
             };
             mailbox.waker = Some(context.waker().clone());
@@ -112,7 +112,7 @@ impl Inbox {
     /// Acknowledges a message so that it is not redelivered.
     pub fn acknowledge(&self, delivery: u64) {
         let mut state = self.world.state();
-        let Some(mailbox) = state.post.mailboxes.get_mut(self.index) else {
+        let Some(mailbox) = state.bus.mailboxes.get_mut(self.index) else {
             return;
         };
         if let Some(Body::Fact(about, fact)) = mailbox.open.remove(&delivery) {
@@ -124,13 +124,13 @@ impl Inbox {
     pub fn redeliver_after(&self, delivery: u64, delay: Duration) {
         let mut state = self.world.state();
         let at = state.now() + delay;
-        state.post.redeliver(self.index, delivery, at);
+        state.bus.redeliver(self.index, delivery, at);
     }
 
     /// Marks all queued messages as redeliveries when the subscriber's process starts, because they predate the
     /// process.
     pub(crate) fn on_process_start(&self) {
-        if let Some(mailbox) = self.world.state().post.mailboxes.get_mut(self.index) {
+        if let Some(mailbox) = self.world.state().bus.mailboxes.get_mut(self.index) {
             mailbox
                 .queue
                 .values_mut()
@@ -143,16 +143,16 @@ impl Inbox {
         let mut state = self.world.state();
         let now = state.now();
         let group = state.api.read().ok();
-        let Some(mailbox) = state.post.mailboxes.get_mut(self.index) else {
+        let Some(mailbox) = state.bus.mailboxes.get_mut(self.index) else {
             return;
         };
         mailbox.queue.retain(|_, message| !message.body.is_watch());
         let open: Vec<u64> = mailbox.open.keys().copied().collect();
         for delivery in open {
-            state.post.redeliver(self.index, delivery, now + REDELIVERY_DELAY);
+            state.bus.redeliver(self.index, delivery, now + REDELIVERY_DELAY);
         }
         if let Some(group) = group {
-            state.post.queue_initial_event(self.index, now, &group);
+            state.bus.queue_initial_event(self.index, now, &group);
         }
     }
 }
@@ -213,7 +213,7 @@ impl Bus for SimBus {
             Actor::TopologyManager(_) => "topology-manager",
         };
         let state = self.0.state();
-        if state.post.unresponsive.contains(name) {
+        if state.bus.unresponsive.contains(name) {
             PresenceReply::Absent
         } else {
             PresenceReply::Ready(Some(state.wall_clock_of(name)))
@@ -224,8 +224,7 @@ impl Bus for SimBus {
         let promoter = {
             let state = self.0.state();
             let reaches_bus = |who| state.network.can_reach(&Node::Process(who), &Node::Bus);
-            let is_there =
-                !state.post.unresponsive.contains("dragonfly-promoter") && reaches_bus(self.0.process_name());
+            let is_there = !state.bus.unresponsive.contains("dragonfly-promoter") && reaches_bus(self.0.process_name());
             state.caches().promoter.clone().filter(|_| is_there)
         };
         let caches = SimCaches::of(&self.0);

@@ -80,8 +80,8 @@ impl WorldState {
         over: Option<ResourceVersion>,
         content: LeaseContent,
     ) -> (Option<u64>, Duration, bool) {
-        let misfortune = self.api.misfortune;
-        let is_faulty = misfortune > 0 && self.random.chance(misfortune);
+        let failure_per_mille = self.api.failure_per_mille;
+        let is_faulty = failure_per_mille > 0 && self.random.chance(failure_per_mille);
         let fault = is_faulty.then(|| self.random_fault());
         let latency = self.random.duration(&API_LATENCY);
         let mut at = self.now + latency;

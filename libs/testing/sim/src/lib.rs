@@ -24,6 +24,7 @@ pub mod clock;
 pub mod database;
 mod execution;
 mod fault_point;
+pub mod fixture;
 mod guard;
 mod inspection;
 pub mod invariant;
@@ -43,7 +44,6 @@ mod requests;
 pub mod scenario;
 mod semi_sync;
 pub mod server;
-pub mod setting;
 mod sidecar_queue;
 pub mod sidecars;
 mod sites;
@@ -56,13 +56,10 @@ mod transaction;
 mod work;
 mod world;
 
-/// The path under which the controllers' tests import [`scenario`].
-pub use scenario as story;
-
 pub use fault_point::FaultPoint;
+pub use fixture::WorldBuilder;
 pub use journal::{Event, Journal, Writer};
 pub use processes::{Plan, Processes};
-pub use setting::WorldBuilder;
 pub use statement::{Applied, Fault, Kind};
 pub use step_context::SimContext;
 pub use work::Work;

@@ -44,7 +44,7 @@ impl WorldState {
     /// fenced for a planned failover has sent everything.
     pub(crate) fn has_partial_transaction(&self, site: &SiteName) -> bool {
         let planned = self.api.group().run().is_some_and(|run| run.phase.needs_claim());
-        if planned || !self.half_sent {
+        if planned || !self.partial_transfers {
             return false;
         }
         let lost = |channel: &Replica| {

@@ -197,11 +197,11 @@ impl WorldState {
         } else {
             None
         };
-        let misfortune = self.api.misfortune;
+        let failure_per_mille = self.api.failure_per_mille;
         let fault = match planned {
             _ if !can_send => Some(WriteFault::LostRequest),
             Some(fault) => Some(fault),
-            None if misfortune > 0 && self.random.chance(misfortune) => Some(self.random_fault()),
+            None if failure_per_mille > 0 && self.random.chance(failure_per_mille) => Some(self.random_fault()),
             None => None,
         };
         let latency = self.random.duration(&API_LATENCY);

@@ -51,7 +51,7 @@ pub struct WorldState {
     /// The API server.
     pub api: ApiServer,
     /// The bus.
-    pub post: BusState,
+    pub bus: BusState,
     /// Labels and DNS.
     pub published: PublishedState,
     /// The caches, if the group has any. Code that holds this lock must not access the rest of the world.
@@ -61,7 +61,7 @@ pub struct WorldState {
     /// Probability, per mille, that a server does not notice a client disconnect.
     pub lingering: u64,
     /// Whether a primary that is lost was in the middle of sending a transaction.
-    pub half_sent: bool,
+    pub partial_transfers: bool,
     /// The partitions between processes, servers, the API server and the bus.
     pub network: Network,
     /// The round trips that controllers have made on open sessions, by site.
@@ -139,7 +139,7 @@ impl World {
     /// A world with a group and its servers.
     pub fn new(seed: u64, group: Group, servers: Vec<Server>) -> Self {
         let mut random = Random::new(seed);
-        let post = BusState::new(random.fork());
+        let bus = BusState::new(random.fork());
         let state = WorldState {
             journal: Journal::default(),
             servers: servers
@@ -147,12 +147,12 @@ impl World {
                 .map(|server| (server.site.clone(), server))
                 .collect(),
             api: ApiServer::new(group),
-            post,
+            bus,
             published: PublishedState::default(),
             caches: Arc::default(),
             expected_writers: 1,
             lingering: 0,
-            half_sent: false,
+            partial_transfers: false,
             round_trips: BTreeMap::new(),
             network: Network::default(),
             mutant: None,

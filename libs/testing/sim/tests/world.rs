@@ -10,8 +10,8 @@ use bloodraven_ports::{
 use bloodraven_sim::api::WriteFault;
 use bloodraven_sim::bus::{Body, Subscription};
 use bloodraven_sim::database::{STATEMENT_TIMEOUT, SimSession};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::{Link, Server};
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::{Applied, Fault, FaultPoint, Kind, World, WorldBuilder};
 use bloodraven_types::fact::{Fact, Lagging};
 use bloodraven_types::{Phase, RunRef, SiteName};
@@ -335,9 +335,9 @@ fn the_bus_drops_duplicates_and_delays_messages() {
         let inbox = world.subscribe(Subscription::Facts);
         {
             let mut state = world.state();
-            state.post.faults.lost = lost;
-            state.post.faults.duplicate_per_mille = doubled;
-            state.post.faults.delay = MILLISECOND..=Duration::from_millis(20);
+            state.bus.faults.lost = lost;
+            state.bus.faults.duplicate_per_mille = doubled;
+            state.bus.faults.delay = MILLISECOND..=Duration::from_millis(20);
         }
         let mut received = Vec::new();
         let about = RunRef::of(&world.group()).unwrap();

@@ -70,7 +70,10 @@ impl Situation {
     pub fn violations(&self) -> Vec<String> {
         let mut broken = Vec::new();
         if self.overlap_ms > 0.0 {
-            broken.push(format!("two sites took writes at once for {:.0} ms", self.overlap_ms));
+            broken.push(format!(
+                "two sites accepted writes at the same time for {:.0} ms",
+                self.overlap_ms
+            ));
         }
         if self.gone > 0 && !self.may_lose {
             broken.push(format!("{} acknowledged writes are lost", self.gone));

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::Server;
-use bloodraven_sim::setting::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};

@@ -8,7 +8,7 @@ use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::topology_manager::TopologyManager;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_sim::setting::{PEER, READER, SOURCE, TARGET, address};
+use bloodraven_sim::fixture::{PEER, READER, SOURCE, TARGET, address};
 use bloodraven_sim::{Fault, Kind, WorldBuilder, processes};
 use bloodraven_types::WaitReason::{ManagerRetiring, PeerUnreadable, PredecessorBusy};
 use bloodraven_types::{Phase, SiteName, SiteRole};

@@ -84,7 +84,7 @@ impl World {
             reaches(prober)
                 && reaches(self.process_name())
                 && state.is_running(self.process_name())
-                && !state.post.unresponsive.contains(self.process_name())
+                && !state.bus.unresponsive.contains(self.process_name())
         };
         if !answers() {
             return pending().await;

@@ -9,9 +9,9 @@ use bloodraven_types::enums::OnSyncTimeout;
 use super::disturbance::{CacheFault, Disturbance, DisturbanceKind, ProcessFault, StartTime};
 use super::script::{ScenarioKind, Script, random_duration};
 use crate::cache::TakeoverFault;
+use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::processes::{DRAGONFLY_PROMOTER, STATUS_WRITER};
 use crate::random::Random;
-use crate::setting::{PEER, SOURCE, TARGET};
 
 impl Script {
     /// Generates the cache script for a seed.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bloodraven_types::Phase;
 
 use super::disturbance::{Disturbance, DisturbanceKind, ProcessFault, ServerFault, StartTime};
+use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::processes::{FENCER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER};
 use crate::random::Random;
-use crate::setting::{PEER, SOURCE, TARGET};
 use crate::statement::{Applied, Fault, Kind};
 
 /// Picks a random scenario.

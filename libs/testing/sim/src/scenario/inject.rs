@@ -16,11 +16,11 @@ use uuid::Uuid;
 
 use super::disturbance::{ApiFault, CacheFault, DisturbanceKind, ObjectChange, ProcessFault, ServerFault};
 use crate::bus::Body;
+use crate::fixture::{SOURCE, sidecar_spec, uuid_of};
 use crate::journal::Event;
 use crate::mysqld::MAX_CONNECTIONS;
 use crate::network::Node;
 use crate::server::{Application, Link, Replica, Server};
-use crate::setting::{SOURCE, sidecar_spec, uuid_of};
 use crate::statement::Rule;
 use crate::world::WorldState;
 
@@ -48,7 +48,7 @@ impl WorldState {
             }
             DisturbanceKind::Process(process, ProcessFault::ClockStepped(by)) => self.step_clock(process, *by),
             DisturbanceKind::Cut(from, to, _) => self.network.cut(from.clone(), to.clone()),
-            DisturbanceKind::BusWiped => self.post.wipe(),
+            DisturbanceKind::BusWiped => self.bus.wipe(),
             DisturbanceKind::FalseLossReport => self.report_false_loss(self.api.group().epoch()),
             DisturbanceKind::StaleLossReport => self.report_false_loss(Epoch::default()),
             DisturbanceKind::Api(what) => self.disturb_api(what),
@@ -210,7 +210,7 @@ impl WorldState {
                         self.mark_reachable(site);
                     }
                 }
-                self.post.wake_all();
+                self.bus.wake_all();
                 self.next_arrival = Duration::ZERO;
             }
             DisturbanceKind::Api(what) => match what {
@@ -348,7 +348,7 @@ impl WorldState {
         self.certificate_rejected_until.clear();
         self.lingering = 0;
         self.api.is_reachable = true;
-        self.api.misfortune = 0;
+        self.api.failure_per_mille = 0;
         self.api.faults.clear();
         self.api.forbids_status = None;
         self.api.forbids_annotations = None;
@@ -356,9 +356,9 @@ impl WorldState {
         self.api.lease_late = Duration::ZERO;
         self.published.labels_fail = false;
         self.published.dns_fails = false;
-        self.post.faults.lost = 0;
-        self.post.faults.duplicate_per_mille = 0;
-        self.post.faults.delay = Duration::from_micros(200)..=Duration::from_micros(800);
+        self.bus.faults.lost = 0;
+        self.bus.faults.duplicate_per_mille = 0;
+        self.bus.faults.delay = Duration::from_micros(200)..=Duration::from_micros(800);
         let sites: Vec<SiteName> = self.servers.keys().cloned().collect();
         for site in sites {
             self.change(site.as_str(), |server| {
@@ -376,7 +376,7 @@ impl WorldState {
         self.clear_cache_faults();
         self.release_rival();
         self.release_processes();
-        self.post.wake_all();
+        self.bus.wake_all();
     }
 }
 

@@ -8,10 +8,10 @@ use bloodraven_types::enums::EmergencyPhase;
 
 use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::script::{ScenarioKind, Script, one_of, random_work};
+use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::network::Node;
 use crate::processes::{LAG_WATCHER, PROBER, PROMOTER, STATUS_WRITER, TOPOLOGY_MANAGER, sidecar_of};
 use crate::random::Random;
-use crate::setting::{PEER, SOURCE, TARGET};
 
 /// Start of the fault window.
 pub(super) const FAULT_WINDOW_START: Duration = Duration::from_secs(4);
@@ -75,7 +75,7 @@ impl Script {
             script.delay = random.duration(&(Duration::from_millis(1)..=Duration::from_millis(800)));
         }
         if random.chance(250) {
-            script.misfortune = random.below(200);
+            script.failure_per_mille = random.below(200);
         }
         let at = random.duration(&(FAULT_WINDOW_START..=Duration::from_secs(12)));
         script.disturbances = random_primary_loss(&mut random, at);

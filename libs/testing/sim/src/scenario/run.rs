@@ -9,11 +9,11 @@ use bloodraven_types::annotation;
 use super::disturbance::StartTime;
 use super::lease::LEASE_FAULT_WINDOW_END;
 use super::script::{FAULT_WINDOW_END, REQUEST_AT, ScenarioKind, Script};
+use crate::fixture::{WorldBuilder, sidecar_spec};
 use crate::invariant::{COMPLETION_TIMEOUT, Expectation, Invariant, LEASE_RECOVERY_TIMEOUT, Violation};
 use crate::journal::Journal;
 use crate::mutant::Mutant;
 use crate::processes::{Plan, Processes};
-use crate::setting::{WorldBuilder, sidecar_spec};
 use crate::world::{Trigger, World, WorldState};
 
 /// Interval between checks for whether the run has completed.
@@ -143,11 +143,11 @@ fn build_world(script: &Script, run_options: RunOptions) -> World {
     }
     state.mutant = run_options.mutant;
     state.lingering = script.lingering;
-    state.half_sent = script.seed.is_multiple_of(3);
-    state.api.misfortune = script.misfortune;
-    state.post.faults.lost = script.lost;
-    state.post.faults.duplicate_per_mille = script.duplicate_per_mille;
-    state.post.faults.delay = Duration::from_micros(200)..=script.delay.max(Duration::from_micros(800));
+    state.partial_transfers = script.seed.is_multiple_of(3);
+    state.api.failure_per_mille = script.failure_per_mille;
+    state.bus.faults.lost = script.lost;
+    state.bus.faults.duplicate_per_mille = script.duplicate_per_mille;
+    state.bus.faults.delay = Duration::from_micros(200)..=script.delay.max(Duration::from_micros(800));
     for disturbance in &script.disturbances {
         match disturbance.when {
             StartTime::At(at) => state.schedule_disturbance(at, disturbance.what.clone()),
@@ -329,7 +329,7 @@ fn end_state(state: &WorldState, outcome: &str) -> EndState {
             server.site,
             u8::from(server.read_only),
             u8::from(server.super_read_only),
-            u8::from(server.uuid == crate::setting::uuid_of(server.site.as_str())),
+            u8::from(server.uuid == crate::fixture::uuid_of(server.site.as_str())),
             running.count(),
             server.channels.len()
         );

@@ -11,13 +11,13 @@ use super::combinations::random_scenario;
 use super::disturbance::{ApiFault, Disturbance, DisturbanceKind, ObjectChange, ProcessFault, ServerFault, StartTime};
 use super::lease::LeaseScenarioConfig;
 use crate::api::WriteFault;
+use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::mutant::Mutant;
 use crate::network::Node;
 use crate::processes::{
     ADMISSION, FENCER, LABELS, LAG_WATCHER, PROBER, PROMOTER, PUBLISHER, STATUS_WRITER, TOPOLOGY_MANAGER,
 };
 use crate::random::Random;
-use crate::setting::{PEER, SOURCE, TARGET};
 use crate::statement::{Applied, Fault, Kind};
 use crate::work::Work;
 
@@ -67,7 +67,7 @@ pub struct Script {
     /// Maximum message delay.
     pub delay: Duration,
     /// Probability, per mille, that a record write hits a fault.
-    pub misfortune: u64,
+    pub failure_per_mille: u64,
     /// Probability, per mille, that a server does not notice a client disconnect.
     pub lingering: u64,
     /// The scheduled disturbances.
@@ -164,7 +164,7 @@ impl Script {
             lost: 0,
             duplicate_per_mille: 0,
             delay: Duration::from_millis(2),
-            misfortune: 0,
+            failure_per_mille: 0,
             lingering: 0,
             disturbances: Vec::new(),
             has_permanent_faults: false,
@@ -194,7 +194,7 @@ impl Script {
                 script.lost = random.below(120);
                 script.duplicate_per_mille = random.below(250);
                 script.delay = random.duration(&(Duration::from_millis(1)..=Duration::from_secs(3)));
-                script.misfortune = random.below(150);
+                script.failure_per_mille = random.below(150);
                 2 + random.below(8)
             }
         };
@@ -206,7 +206,7 @@ impl Script {
             script.delay = random.duration(&(Duration::from_millis(1)..=Duration::from_millis(800)));
         }
         if random.chance(200) {
-            script.misfortune = random.below(120);
+            script.failure_per_mille = random.below(120);
         }
         if random.chance(150) {
             script.request = format!("{TARGET}:maxLagWait={}s", 1 + random.below(30));
@@ -238,7 +238,7 @@ impl Script {
 
     /// Whether the script injects no faults.
     pub fn is_quiet(&self) -> bool {
-        self.disturbances.is_empty() && self.lost == 0 && self.duplicate_per_mille == 0 && self.misfortune == 0
+        self.disturbances.is_empty() && self.lost == 0 && self.duplicate_per_mille == 0 && self.failure_per_mille == 0
     }
 }
 
@@ -256,7 +256,7 @@ impl fmt::Display for Script {
             self.lost,
             self.duplicate_per_mille,
             self.delay,
-            self.misfortune
+            self.failure_per_mille
         )?;
         if let Some(lease_config) = &self.lease_config {
             writeln!(

@@ -10,10 +10,10 @@ use super::lease::{
     FAULT_WINDOW_START, cuts, links_from_controllers, links_from_replicas, primary_on_promises, sidecar,
 };
 use super::script::{ScenarioKind, Script};
+use crate::fixture::{PEER, SOURCE, TARGET};
 use crate::network::Node;
 use crate::processes::{PUBLISHER, sidecar_of};
 use crate::random::Random;
-use crate::setting::{PEER, SOURCE, TARGET};
 
 /// Longer than any simulation.
 const FOREVER: Duration = Duration::from_secs(100_000);

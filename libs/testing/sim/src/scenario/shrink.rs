@@ -48,7 +48,7 @@ impl Script {
         Self {
             lost: 0,
             duplicate_per_mille: 0,
-            misfortune: 0,
+            failure_per_mille: 0,
             lingering: 0,
             delay: Duration::from_millis(2),
             ..self.clone()

@@ -8,7 +8,7 @@ use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value, json};
 
-use crate::fleet::scene::*;
+use crate::fleet::fixture::*;
 use crate::support::{set_delay, writable_sites};
 
 /// Long enough for several surveys.

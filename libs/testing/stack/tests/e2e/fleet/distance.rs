@@ -7,7 +7,7 @@ use bloodraven_stack::lab::{HttpFault, HttpRule, RuleHandle};
 use bloodraven_types::{Group, Outcome};
 use mysql_async::prelude::Queryable as _;
 
-use crate::fleet::scene::*;
+use crate::fleet::fixture::*;
 use crate::support::{outcome_and_reason, request_and_hold_before_fence, run_failover, wait_for_run};
 
 /// Half of a round trip of 70 ms.

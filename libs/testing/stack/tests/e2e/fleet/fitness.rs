@@ -4,7 +4,7 @@ use bloodraven_stack::{Component, PasswordFile, Stack};
 use bloodraven_types::enums::EmergencyWaitReason;
 use mysql_async::prelude::Queryable as _;
 
-use crate::fleet::scene::*;
+use crate::fleet::fixture::*;
 use crate::support::writable_sites;
 
 const FILTER: &str = "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ('app.ord%')";

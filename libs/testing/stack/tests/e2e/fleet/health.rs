@@ -8,7 +8,7 @@ use bloodraven_types::enums::EmergencyWaitReason;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
-use crate::fleet::scene::*;
+use crate::fleet::fixture::*;
 use crate::support::writable_sites;
 
 /// A small file system, unmounted when it is dropped.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_types::SiteState;
 use serde_json::json;
 
-use crate::fleet::scene::*;
+use crate::fleet::fixture::*;
 use crate::support::set_delay;
 
 /// Long enough for the topology manager to restart a stopped replica several times.

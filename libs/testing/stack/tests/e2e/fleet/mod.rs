@@ -4,7 +4,7 @@
 mod acknowledgers;
 mod distance;
 mod fitness;
+mod fixture;
 mod health;
 mod manual_work;
-mod scene;
 mod waits;

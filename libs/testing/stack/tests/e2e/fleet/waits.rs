@@ -5,7 +5,7 @@ use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::{Group, SiteState};
 use mysql_async::prelude::Queryable as _;
 
-use crate::fleet::scene::*;
+use crate::fleet::fixture::*;
 
 /// A dump that holds table locks on the target is killed after the grace period, and named.
 #[tokio::test(flavor = "multi_thread")]
