@@ -83,6 +83,7 @@ fn example(run_id: &str) -> Value {
             "confirmationTime": time(9),
         },
         "dns": { "state": "Applied", "attemptTime": time(9) },
+        "writeOutage": { "startUnixMilliseconds": 1_776_695_521_000_i64, "milliseconds": 9_000 },
         "result": { "outcome": "Succeeded", "completionTime": time(10) },
         "message": "promoted \"pdx\"",
     })

@@ -73,7 +73,7 @@ fn a_planned_failover_records_its_outage() {
         let Ok(Verdict::Write(step)) = step(&world.group, world.input_of(fact), now) else {
             panic!("nothing was written");
         };
-        world.apply_step(step);
+        world.commit(&step);
     };
     deliver_at(&mut world, facts::granted(), 900);
     world.deliver_all([facts::fenced(), facts::drained(), facts::caught_up(), facts::promoted()]);
@@ -93,6 +93,6 @@ fn a_source_left_fenced_has_no_end_of_its_outage() {
     world.advance_clock(2);
     world.deliver(facts::unfenced());
     assert_eq!(world.run().write_outage.unwrap().milliseconds, Some(2_000));
-    let fenced = World::left_fenced(UnfenceObstacle::TargetUnreadable);
+    let fenced = World::left_fenced(UnfenceObstacle::StatementsFailed);
     assert_eq!(fenced.run().write_outage.unwrap().milliseconds, None);
 }

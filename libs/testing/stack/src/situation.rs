@@ -156,7 +156,7 @@ mod tests {
                     overlap_ms: 5600.0,
                     ..row()
                 },
-                "at once for 5600 ms",
+                "at the same time for 5600 ms",
             ),
             (Situation { gone: 606, ..row() }, "606 acknowledged writes"),
             (

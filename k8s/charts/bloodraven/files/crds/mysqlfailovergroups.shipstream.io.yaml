@@ -1183,6 +1183,25 @@ spec:
                       Whether the primary responded as read-only while no site was writable. `cause`
                       is then `PrimaryGone`.
                     type: boolean
+                  writeOutage:
+                    description: |-
+                      The write outage, from the report of the loss until the new primary was published. It does not include the time
+                      that the detection took.
+                    properties:
+                      milliseconds:
+                        description: >-
+                          How long the outage lasted. Absent until the run knows that a site accepts
+                          writes again.
+                        format: int64
+                        minimum: 0
+                        type: integer
+                      startUnixMilliseconds:
+                        description: When the outage began, in milliseconds since the Unix epoch.
+                        format: int64
+                        type: integer
+                    required:
+                    - startUnixMilliseconds
+                    type: object
                 required:
                 - cause
                 - epoch
@@ -1545,6 +1564,21 @@ spec:
                   targetSite:
                     description: The site to promote.
                     type: string
+                  writeOutage:
+                    description: >-
+                      The write outage, from the fence intent until the new primary was published or
+                      the rollback completed.
+                    properties:
+                      milliseconds:
+                        description: >-
+                          How long the outage lasted. Absent until the run knows that a site accepts
+                          writes again.
+                        type: integer
+                      startUnixMilliseconds:
+                        description: When the outage began, in milliseconds since the Unix epoch.
+                        type: integer
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               plannedFailoverDryRun:

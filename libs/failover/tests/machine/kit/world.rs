@@ -413,7 +413,7 @@ impl World {
     }
 
     /// Applies the conditional write after checking the invariants of every write.
-    fn commit(&mut self, step: &Step) {
+    pub(crate) fn commit(&mut self, step: &Step) {
         if let Write::Status(status) = &step.write {
             assert_changes_only_own_fields(&self.group, status);
         }
