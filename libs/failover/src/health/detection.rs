@@ -418,11 +418,20 @@ fn assess_loss(
     cause: EmergencyCause,
     lease: LeaseSight,
 ) -> PrimaryState {
-    let has_successor = sites.iter().any(|(site, detector)| {
-        site.name != source.name && site.role == SiteRole::PrimaryCandidate && has_state(detector, SiteState::ReadOnly)
-    });
-    if !has_successor {
+    let successors = || {
+        sites.iter().filter(|(site, detector)| {
+            site.name != source.name
+                && site.role == SiteRole::PrimaryCandidate
+                && has_state(detector, SiteState::ReadOnly)
+        })
+    };
+    if successors().next().is_none() {
         return PrimaryState::NoPrimary;
+    }
+    // A prober that is cut off from all sites finds them unreachable one after another. Reporting the first would
+    // revoke the lease of a healthy primary.
+    if successors().all(|(_, detector)| detector.is_failing()) {
+        return PrimaryState::Undecided;
     }
     PrimaryState::Lost(PrimaryLost {
         cause,

@@ -321,3 +321,18 @@ fn a_server_without_gtids_is_reported_in_steady_state() {
         );
     }
 }
+
+/// A prober that is cut off from every site reports no loss, whichever site reaches the failure threshold first.
+#[test]
+fn losing_every_site_is_not_a_loss_of_the_primary() {
+    let mut watch = Watch::healthy();
+    for _ in 0..5 {
+        for spec in watch.group.spec.sites.clone() {
+            let detector = watch.detectors.get_mut(&spec.name).unwrap();
+            detector.record_probe(&watch.group.spec, &spec, &unresponsive(), at(0), watch.now);
+            let state = watch.primary_state(LeaseSight::Renewed);
+            assert!(!matches!(state, PrimaryState::Lost(_)), "{state:?}");
+        }
+    }
+    assert_eq!(watch.primary_state(LeaseSight::Renewed), PrimaryState::TotalLoss);
+}
