@@ -17,7 +17,7 @@ pub(crate) fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients, publish
         move |feed| {
             for kind in Kind::ALL {
                 let name = format!("{} of {}", kind.name(), feed.latest().key);
-                let follow = publisher.clone().keep_in_sync(kind, feed.subscribe());
+                let follow = publisher.clone().keep_in_sync(kind, feed.subscribe(), feed.pace());
                 let cancel = cancel.clone();
                 tasks.spawn(name, async move {
                     cancel.run_until_cancelled(follow).await;

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use bloodraven_controllers::common::watched_groups::{GroupWatchEvent, supervise_groups};
 use bloodraven_controllers::topology_manager::can_keep_tasks;
 use bloodraven_controllers::topology_manager::dry_run_requests::serve_dry_runs;
+use bloodraven_controllers::topology_manager::failover_slots::FailoverSlots;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_runtime::{Clients, DatabaseConfig, DatabaseContext, DryRuns, TopologyContext, watch_group_events};
+use bloodraven_runtime::{
+    Clients, DatabaseConfig, DatabaseContext, DryRuns, TopologyContext, watch_group_events, watch_lease_changes,
+};
 use bloodraven_service::Context;
 use bloodraven_sidecar_api::SidecarClient;
 use bloodraven_types::RunId;
@@ -32,6 +35,15 @@ pub(crate) fn spawn(
             }
         }
     });
+    let (leases, observer, clock) = (
+        watch_lease_changes(context, clients),
+        latest_probes.clone(),
+        clients.clock,
+    );
+    context
+        .tasks
+        .spawn_loop("leases", async move { observer.follow_leases(leases, &clock).await });
+    let slots = FailoverSlots::default();
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let (connection, bus, ids) = (clients.connection.clone(), clients.bus.clone(), context.ids);
     let dry_runs = DryRuns::of(clients);
@@ -52,6 +64,8 @@ pub(crate) fn spawn(
             bus: bus.clone(),
             sidecars: sidecars.clone(),
             latest_probes: latest_probes.clone(),
+            slots: slots.clone(),
+            pace: feed.pace(),
             ids: Arc::new(move || RunId::new(ids.next_id())),
             owner: format!("topology-manager {}", ids.next_id()),
             report: Arc::new(report::report),

@@ -8,19 +8,26 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{Clock, LeaseError, LeaseStore};
+use bloodraven_ports::{Clock, LeaseChange, LeaseError, LeaseStore};
 use bloodraven_types::{
     GroupKey, HolderIdentity, LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, ObjectUid, ResourceVersion,
     SiteName, Timestamp, WriteLease,
 };
-use kube::Client;
-use kube::api::{GetParams, Patch};
+use futures::{Stream, StreamExt};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::{GetParams, ObjectMeta, PartialObjectMeta, Patch};
 use kube::core::Request;
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Api, Client};
 use serde_json::{Value, json};
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{BuiltRequest, await_with_timeout, patch_params, post_params, with_timeout};
+use crate::watch::WATCH_TIMEOUT_SECONDS;
+
+/// Label of every write lease, which keeps the far more numerous Leases of nodes and leaders out of the watch.
+const WRITE_LEASE_LABEL: &str = "bloodraven.shipstream.io/is-write-lease";
 
 /// Annotation for the state of the lease.
 const STATE_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease";
@@ -127,6 +134,37 @@ impl LeaseStore for KubernetesLeases {
     }
 }
 
+/// Watches the write leases in one namespace or in all. A Lease that only an older release has written is not reported.
+pub fn watch_write_leases(client: Client, namespace: Option<&str>) -> impl Stream<Item = LeaseChange> + Send + use<> {
+    let api: Api<PartialObjectMeta<Lease>> = match namespace {
+        Some(namespace) => Api::namespaced(client, namespace),
+        None => Api::all(client),
+    };
+    let config = watcher::Config::default()
+        .labels(WRITE_LEASE_LABEL)
+        .timeout(WATCH_TIMEOUT_SECONDS);
+    let mut is_failing = false;
+    let leases = watcher(api, config).applied_objects().default_backoff();
+    leases.filter_map(move |lease| {
+        if let (Err(error), false) = (&lease, std::mem::replace(&mut is_failing, lease.is_err())) {
+            tracing::warn!(%error, "cannot watch the write leases; until this works, emergency failovers start up to two probes later");
+        }
+        std::future::ready(lease.ok().and_then(|lease| parse_change(lease.metadata)))
+    })
+}
+
+fn parse_change(metadata: ObjectMeta) -> Option<LeaseChange> {
+    let (name, annotations) = (metadata.name?, metadata.annotations?);
+    let group = name.strip_prefix("mysql-")?.strip_suffix("-writer")?;
+    let holder: HolderIdentity = annotations.get(HOLDER_ANNOTATION)?.parse().ok()?;
+    let is_released = annotations.get(STATE_ANNOTATION)? == LeaseState::Released.as_str();
+    Some(LeaseChange {
+        group: GroupKey::new(metadata.namespace?, group),
+        version: ResourceVersion::new(metadata.resource_version?),
+        released_by: is_released.then_some(holder.site),
+    })
+}
+
 fn path(group: &GroupKey) -> String {
     format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", group.namespace)
 }
@@ -137,6 +175,7 @@ fn body(group: &GroupKey, name: &str, over: Option<&WriteLease>, content: &Lease
     let mut metadata = json!({
         "name": name,
         "namespace": group.namespace,
+        "labels": { WRITE_LEASE_LABEL: "true" },
         "annotations": { STATE_ANNOTATION: content.state.as_str(), HOLDER_ANNOTATION: content.holder.to_string() },
     });
     let peers = content.peers.as_ref().map(|peers| {

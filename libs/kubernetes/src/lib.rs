@@ -6,7 +6,7 @@
 //!         ─► KubernetesTaints       NodeTaints: taints that move applications off nodes
 //!         ─► KubernetesHolds        HoldStore: conditional deletion of deployment holds; see also watch_holds
 //!         ─► KubernetesCaches       CachePublication: cache pod labels and the cache password
-//!         ─► KubernetesLeases       LeaseStore: a group's write lease
+//!         ─► KubernetesLeases       LeaseStore: a group's write lease; see also watch_write_leases
 //!         ─► KubernetesLeaders      LeaderStore: leader election; see also leader_only_client
 //!         ─► watch_terminating_pods the MySQL pods that are being deleted or evicted
 //!         ─► watch_groups           change notifications; callers read the group again before acting
@@ -40,7 +40,7 @@ pub use holds::{KubernetesHolds, watch_holds};
 /// The Kubernetes client that this crate's adapters use.
 pub use kube::Client;
 pub use leadership::{KubernetesLeaders, leader_only_client};
-pub use lease::KubernetesLeases;
+pub use lease::{KubernetesLeases, watch_write_leases};
 pub use permissions::{Permission, has_rbac_permission};
 pub use publication::KubernetesPublication;
 pub use store::{KubernetesStore, StoreOptions};

@@ -24,8 +24,8 @@ pub(crate) type Pod = PartialObjectMeta<v1::Pod>;
 /// Labels and their desired values. A label whose value is `None` is removed.
 pub(crate) type Labels = BTreeMap<&'static str, Option<&'static str>>;
 
-/// How long a cached pod list stays valid. The publisher and the Dragonfly promoter, which set the labels, refresh it
-/// more often than this while idle.
+/// How long a cached pod list is trusted to be complete. The pods of an older list are still labelled first, and then
+/// listed again.
 const POD_CACHE_TTL: Duration = Duration::from_secs(15);
 
 /// A cache of each group's pods with their last written labels, so that a role change does not wait for a list request.

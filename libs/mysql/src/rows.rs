@@ -49,7 +49,7 @@ pub(crate) fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, RowParseE
     let index = row
         .columns_ref()
         .iter()
-        .position(|column| column.name_str().eq_ignore_ascii_case(name))
+        .position(|column| column.name_ref().eq_ignore_ascii_case(name.as_bytes()))
         .ok_or_else(|| format!("column {name} is missing"))?;
     match row.get_opt::<T, usize>(index) {
         Some(Ok(value)) => Ok(value),

@@ -44,19 +44,19 @@ enum Completion {
 }
 
 impl Worker {
-    /// Spawns the task that serves `requests`.
-    pub(crate) fn spawn(self, requests: mpsc::Receiver<Request>) {
+    /// Spawns the task that serves `requests`. They are boxed because a channel allocates 32 slots at a time.
+    pub(crate) fn spawn(self, requests: mpsc::Receiver<Box<Request>>) {
         tokio::spawn(self.serve(requests));
     }
 
     /// Serves requests until the session is dropped or becomes unusable.
-    async fn serve(mut self, mut requests: mpsc::Receiver<Request>) {
+    async fn serve(mut self, mut requests: mpsc::Receiver<Box<Request>>) {
         while let Some(request) = requests.recv().await {
             let Request {
                 statement,
                 timeout,
                 reply: mut answer,
-            } = request;
+            } = *request;
             if !self.connector.options.leadership.is_leader() {
                 // This process is no longer the leader, so the waiting caller is about to be dropped. The caller would
                 // mistake an error for an unreachable server.
@@ -65,16 +65,8 @@ impl Worker {
             if answer.is_closed() {
                 continue;
             }
-            let completion = if statement.is_detached() {
-                send(&mut self.connection, &statement, timeout).await
-            } else {
-                tokio::select! {
-                    biased;
-                    completion = send(&mut self.connection, &statement, timeout) => completion,
-                    () = answer.closed() => Completion::Cancelled,
-                }
-            };
-            let (result, usable) = self.finish_statement(&statement, timeout, completion).await;
+            // Boxed, so that an idle session does not hold the memory of a running statement.
+            let (result, usable) = Box::pin(self.execute(&statement, timeout, &mut answer)).await;
             if !usable {
                 // Close the queue before replying, so that it accepts no request that would never be sent.
                 requests.close();
@@ -83,7 +75,7 @@ impl Worker {
             drop(answer.send(result));
         }
         let timeout = self.connector.options.connect_timeout;
-        if tokio::time::timeout(timeout, self.connection.disconnect())
+        if tokio::time::timeout(timeout, Box::pin(self.connection.disconnect()))
             .await
             .is_err()
         {
@@ -92,12 +84,17 @@ impl Worker {
     }
 
     /// Returns the final result of a statement and whether the session is still usable.
-    async fn finish_statement(
-        &self,
+    async fn execute(
+        &mut self,
         statement: &Statement,
         timeout: Duration,
-        completion: Completion,
+        reply: &mut oneshot::Sender<Result<ResultSets, DatabaseError>>,
     ) -> (Result<ResultSets, DatabaseError>, bool) {
+        let completion = tokio::select! {
+            biased;
+            completion = send(&mut self.connection, statement, timeout) => completion,
+            () = reply.closed(), if !statement.is_detached() => Completion::Cancelled,
+        };
         match completion {
             Completion::Succeeded(rows) => (Ok(rows), true),
             Completion::Refused(error) => (Err(self.refused_error(statement, &error)), true),
@@ -146,7 +143,7 @@ impl Worker {
     /// Kills the session from another connection and returns an error that states what is known about the statement.
     async fn kill_and_classify(&self, statement: &Statement, timeout: Duration, detail: &str) -> DatabaseError {
         let site = self.connector.address.site.clone();
-        match kill_and_confirm(&self.connector, &self.identity).await {
+        match Box::pin(kill_and_confirm(&self.connector, &self.identity)).await {
             Ok(()) => DatabaseError::Killed {
                 site,
                 statement: statement.display_text().to_owned(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
-use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, SiteName, WriteLease};
+use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, ResourceVersion, SiteName, WriteLease};
 
 /// An error reading or writing the write lease.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -118,4 +118,15 @@ pub trait Sidecars: Clone + Send + Sync + 'static {
         group: &GroupKey,
         site: &SiteSpec,
     ) -> impl Future<Output = Result<SidecarStatus, SidecarError>> + Send;
+}
+
+/// A notification that a group's write lease has a new version. It can be late, repeated or missing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseChange {
+    /// The group.
+    pub group: GroupKey,
+    /// The new version.
+    pub version: ResourceVersion,
+    /// The former holder's site, if the lease is released.
+    pub released_by: Option<SiteName>,
 }

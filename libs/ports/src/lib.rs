@@ -34,7 +34,7 @@ pub use database::{
     RoleLockAcquired, ServerAddress, SessionSnapshot, TableLocks,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
-pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseError, LeaseStore, SidecarError, Sidecars};
+pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseChange, LeaseError, LeaseStore, SidecarError, Sidecars};
 pub use local::{LocalDatabase, LocalError, LocalProbe, SemiSyncWaits};
 pub use password::Password;
 pub use presence::{Actor, PresenceReply};

@@ -47,8 +47,6 @@ pub struct Clients {
     pub leadership: Leadership,
     /// The end of the current term.
     pub(crate) deadline: LeaderDeadline,
-    /// The API server client for work that every replica does, leader or not.
-    pub(crate) unrestricted_client: Client,
     instance: String,
     /// The hosts that a group's spec may direct this controller to.
     pub allowed_hosts: AllowedHosts,
@@ -89,11 +87,7 @@ impl Clients {
         })
         .await?;
         let bus = NatsBus::new(&connection, context.clock).await?;
-        let own_client = bloodraven_kubernetes::connect(&ConnectOptions {
-            kubeconfig: common.kubernetes.kubeconfig.clone(),
-            component: context.binary,
-        })
-        .await?;
+        let own_client = connect_to_api_server(context).await?;
         let deadline = LeaderDeadline::default();
         let leadership = deadline.leadership(context.clock);
         let client = bloodraven_kubernetes::leader_only_client(&own_client, leadership.clone());
@@ -109,7 +103,6 @@ impl Clients {
             client,
             leadership,
             deadline,
-            unrestricted_client: own_client,
             instance: common.instance.clone(),
             allowed_hosts: common.mysql.allowed_hosts()?,
             store,
@@ -135,6 +128,15 @@ impl Clients {
         options.allowed_hosts = self.allowed_hosts.clone();
         StepContext::new(MysqlDatabase::new(options), self.store.clone(), self.clock)
     }
+}
+
+/// Creates a client with its own connections, which are driven by the caller's runtime.
+pub(crate) async fn connect_to_api_server(context: &SharedContext) -> Result<Client, BoxError> {
+    let options = ConnectOptions {
+        kubeconfig: context.config.kubernetes.kubeconfig.clone(),
+        component: context.binary,
+    };
+    Ok(bloodraven_kubernetes::connect(&options).await?)
 }
 
 /// Starts the background tasks: the bus readiness check, the API server version check, and the responder for permission

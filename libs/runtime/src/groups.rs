@@ -1,10 +1,11 @@
-//! The stream of group events for a controller that manages every group.
+//! The watches of a controller that manages every group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::common::watched_groups::GroupWatchEvent;
-use bloodraven_kubernetes::{GroupEvent, watch_groups};
+use bloodraven_kubernetes::{GroupEvent, watch_groups, watch_write_leases};
+use bloodraven_ports::LeaseChange;
 use bloodraven_service::Context;
 use bloodraven_service::config::Config;
 use futures::stream::{Stream, StreamExt, unfold};
@@ -39,4 +40,13 @@ pub fn watch_group_events<C: Config>(
         };
         Some((news, (events, cancel, ready, heartbeat)))
     })
+}
+
+/// Streams the changes of every group's write lease until the process stops.
+pub fn watch_lease_changes<C>(
+    context: &Context<C>,
+    clients: &Clients,
+) -> impl Stream<Item = LeaseChange> + Send + use<C> {
+    let changes = watch_write_leases(clients.client.clone(), clients.namespace.as_deref());
+    changes.take_until(context.cancel.clone().cancelled_owned())
 }

@@ -9,6 +9,9 @@
 //! A leader's work starts and ends with its term. At shutdown, its tasks finish their work while the Lease is still
 //! renewed, and the Lease is released once all have exited (report B46). If the term expires, they are dropped
 //! immediately and their pending requests are not sent; see [`Leadership`](bloodraven_ports::Leadership).
+//!
+//! The election has its own thread and its own connection to the API server. If its renewals queued behind the work of
+//! a busy leader, the term would expire and all of that work would start again.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -22,8 +25,10 @@ use bloodraven_service::config::{CommonConfig, Config};
 use bloodraven_service::{BoxError, Context, Heartbeat, ReadinessCheck, Term};
 use bloodraven_types::{LeaseDuration, ReplicaIdentity};
 use futures::future::{BoxFuture, FutureExt as _};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tracing::Instrument as _;
 
-use crate::clients::{Clients, SharedContext};
+use crate::clients::{Clients, SharedContext, connect_to_api_server};
 
 /// 1 on the active replica.
 const LEADER_METRIC: &str = "bloodraven_leader";
@@ -67,8 +72,13 @@ async fn run_election(context: SharedContext, act: TermStarter) -> Result<(), Bo
     let clients = Clients::connect(&context).await?;
     let common = &context.config;
     let duration = LeaseDuration::from_duration(common.leader.lease_duration);
+    let thread = ElectionThread::start()?;
+    let connecting = context.clone();
+    let client = thread
+        .handle
+        .spawn(async move { connect_to_api_server(&connecting).await });
     let store = KubernetesLeaders::new(
-        clients.unrestricted_client.clone(),
+        client.await??,
         common.leader.namespace.as_deref(),
         &lease_name(context.binary, common),
         context.clock,
@@ -85,13 +95,43 @@ async fn run_election(context: SharedContext, act: TermStarter) -> Result<(), Bo
         process: context,
         clients,
         act,
+        workers: Handle::current(),
     };
-    tasks.spawn_loop("leadership", async move {
+    let election = async move {
         let changes = store.changes();
         leading::run_leader_election(store, clock, candidate, terms, changes, cancel.cancelled()).await;
         metrics::gauge!(LEADER_METRIC, "binary" => binary).set(0.0);
+    };
+    tasks.spawn_loop("leadership", async move {
+        let ended = thread.handle.spawn(election.in_current_span()).await;
+        drop(thread);
+        ended
     });
     Ok(())
+}
+
+/// A runtime with a single thread, which stops when this is dropped.
+struct ElectionThread {
+    handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl ElectionThread {
+    fn start() -> std::io::Result<Self> {
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).thread_name("election").enable_all().build()?;
+        Ok(Self {
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+}
+
+impl Drop for ElectionThread {
+    fn drop(&mut self) {
+        // A runtime's own `drop` blocks, which is not allowed in a task.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
 }
 
 /// The terms of this process.
@@ -99,6 +139,8 @@ struct ProcessTerms {
     process: SharedContext,
     clients: Clients,
     act: TermStarter,
+    /// The runtime on which the work of a term runs.
+    workers: Handle,
     lease: String,
     term: Option<Term>,
     ready: ReadinessCheck,
@@ -118,6 +160,7 @@ impl TermCallbacks for ProcessTerms {
         let binary = self.process.binary;
         tracing::info!(binary, lease = self.lease, "this replica leads");
         metrics::gauge!(LEADER_METRIC, "binary" => binary).set(1.0);
+        let _workers = self.workers.enter();
         let (context, term) = self.process.start_term();
         let (ready, acts) = (self.ready.clone(), (self.act)(context.clone(), self.clients.clone()));
         context.tasks.spawn("main", async move {

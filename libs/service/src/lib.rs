@@ -80,6 +80,7 @@ pub mod config;
 mod error;
 mod health;
 mod ids;
+pub mod limits;
 mod listen;
 pub mod metrics;
 mod run;

@@ -158,6 +158,9 @@ impl Service {
         metrics::register_common_metrics(self.name, self.version);
         self.describe.iter().for_each(|describe| describe());
         self.log_start(&loaded);
+        if let Err(error) = crate::limits::raise_open_file_limit() {
+            tracing::warn!(%error, "cannot raise the limit on open files; each group needs about ten");
+        }
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => return self.report_startup_failure(&error),

@@ -139,7 +139,11 @@ impl<B: Bus> Requests<B> {
 
     /// Resends every pending request.
     async fn resend_all(&mut self) {
-        let groups: Vec<Group> = self.groups.values().cloned().collect();
+        let is_pending = |group: &&Group| {
+            group.annotation(annotation::PLANNED_FAILOVER).is_some()
+                || group.run().is_some_and(|run| run.phase == Phase::Deferred)
+        };
+        let groups: Vec<Group> = self.groups.values().filter(is_pending).cloned().collect();
         for group in groups {
             self.send(&group).await;
         }

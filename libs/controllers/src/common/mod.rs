@@ -12,6 +12,7 @@ pub mod leading;
 pub mod lease;
 pub mod mailboxes;
 pub mod missing_data;
+pub mod pace;
 pub(crate) mod partial_transaction;
 pub(crate) mod prepared;
 pub mod probe;

@@ -10,7 +10,7 @@ use bloodraven_types::{Group, SiteName, SiteState};
 
 use crate::common::sessions::SessionPool;
 use crate::common::step_context::StepContext;
-use crate::common::time::timeout;
+use crate::common::time::{timeout, timeout_allowing_for_load};
 
 /// How long a site may take to respond to a probe. Probes run during the write outage, so a hung site must not add its
 /// statement and connect timeouts to it (report B34). A caller that needs the response probes again.
@@ -82,7 +82,9 @@ async fn probe_site_within<D: Database, S: GroupStore, C: Clock>(
     site: &SiteSpec,
     limit: Duration,
 ) -> ProbeResult {
-    match observe_within(ctx, site, limit).await {
+    let address = ServerAddress::administrative(site);
+    let answer = timeout(&ctx.clock, limit, observe_server(&ctx.sessions, &address)).await;
+    match drop_sessions_if_hung(&ctx.sessions, &address, answer) {
         Some(answer) => answer.map_err(|error| ProbeError::Failed(error.to_string())),
         None => Err(ProbeError::TimedOut {
             site: site.name.clone(),
@@ -110,7 +112,9 @@ pub async fn probe_for_detector<D: Database, S: GroupStore, C: Clock>(
     site: &SiteSpec,
     deadline: Duration,
 ) -> ProbeOutcome {
-    match observe_within(ctx, site, deadline).await {
+    let address = ServerAddress::administrative(site);
+    let answer = timeout_allowing_for_load(&ctx.clock, deadline, observe_server(&ctx.sessions, &address)).await;
+    match drop_sessions_if_hung(&ctx.sessions, &address, answer) {
         Some(Ok(observation)) => ProbeOutcome::Responded(Box::new(observation)),
         Some(Err(error @ DatabaseError::Refused { code, .. })) if TOO_MANY_CONNECTIONS_ERRORS.contains(&code) => {
             ProbeOutcome::TooManyConnections(error.to_string())
@@ -121,16 +125,14 @@ pub async fn probe_for_detector<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-async fn observe_within<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    site: &SiteSpec,
-    deadline: Duration,
-) -> Option<Result<ServerObservation, DatabaseError>> {
-    let address = ServerAddress::administrative(site);
-    let answer = timeout(&ctx.clock, deadline, observe_server(&ctx.sessions, &address)).await;
+/// After a timeout, drops the server's other idle sessions, which are hung too.
+fn drop_sessions_if_hung<D: Database, T>(
+    sessions: &SessionPool<D>,
+    address: &ServerAddress,
+    answer: Option<T>,
+) -> Option<T> {
     if answer.is_none() {
-        // The other idle sessions to this server are hung too.
-        ctx.sessions.drop_idle(&address);
+        sessions.drop_idle(address);
     }
     answer
 }

@@ -55,7 +55,7 @@ impl<D: Database> SessionPool<D> {
     pub async fn take(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
         match self.pop_idle(address) {
             Some(session) => Ok(session),
-            None => self.database.open(address).await,
+            None => self.open(address).await,
         }
     }
 
@@ -69,7 +69,12 @@ impl<D: Database> SessionPool<D> {
         {
             return Ok(session);
         }
-        self.database.open(address).await
+        self.open(address).await
+    }
+
+    /// Boxed, because a login's state is large and would otherwise be part of every task that uses a session.
+    async fn open(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
+        Box::pin(self.database.open(address)).await
     }
 
     /// Pings an idle session. If it was dropped or hangs, the server's other idle sessions are discarded too: they

@@ -7,6 +7,8 @@ use bloodraven_types::{Group, GroupKey};
 use futures::stream::{Stream, StreamExt};
 use tokio::sync::watch;
 
+use super::pace::Pace;
+
 /// A watch event about a group.
 #[derive(Clone, Debug)]
 pub enum GroupWatchEvent {
@@ -25,12 +27,17 @@ pub enum GroupWatchEvent {
 
 /// The managed groups.
 #[derive(Default)]
-struct WatchedGroups(BTreeMap<GroupKey, GroupFeed>);
+struct WatchedGroups {
+    feeds: BTreeMap<GroupKey, GroupFeed>,
+    /// The pace that the next new group gets.
+    next_pace: Pace,
+}
 
 /// Delivers the latest version of one group to its tasks. Dropping it makes them exit at their next check.
 pub struct GroupFeed {
     latest: Arc<Group>,
     senders: Vec<watch::Sender<Arc<Group>>>,
+    pace: Pace,
 }
 
 /// Delivers groups to their tasks until `events` ends, then stops the tasks. `start_tasks` is called for each new
@@ -66,7 +73,7 @@ impl WatchedGroups {
         group: Arc<Group>,
         can_keep_tasks: impl FnOnce(&Group, &Group) -> bool,
     ) -> Option<&mut GroupFeed> {
-        if let Some(feed) = self.0.get_mut(&group.key)
+        if let Some(feed) = self.feeds.get_mut(&group.key)
             && can_keep_tasks(&feed.latest, &group)
         {
             for sender in &feed.senders {
@@ -75,16 +82,23 @@ impl WatchedGroups {
             feed.latest = group;
             return None;
         }
+        let pace = self.feeds.remove(&group.key).map(|feed| feed.pace).unwrap_or_else(|| {
+            let successor = self.next_pace.successor();
+            std::mem::replace(&mut self.next_pace, successor)
+        });
+        pace.set_group_count(self.feeds.len() + 1);
         let feed = GroupFeed {
             latest: Arc::clone(&group),
             senders: Vec::new(),
+            pace,
         };
-        Some(self.0.entry(group.key.clone()).insert_entry(feed).into_mut())
+        Some(self.feeds.entry(group.key.clone()).insert_entry(feed).into_mut())
     }
 
     /// Stops the tasks of a deleted group.
     fn handle_deleted(&mut self, key: &GroupKey) {
-        self.0.remove(key);
+        self.feeds.remove(key);
+        self.next_pace.set_group_count(self.feeds.len());
     }
 }
 
@@ -92,6 +106,11 @@ impl GroupFeed {
     /// The latest version of the group.
     pub const fn latest(&self) -> &Arc<Group> {
         &self.latest
+    }
+
+    /// The pace of the group's periodic work.
+    pub fn pace(&self) -> Pace {
+        self.pace.clone()
     }
 
     /// A receiver for one task. Each task has its own channel, because tokio wakes the receivers of one channel in

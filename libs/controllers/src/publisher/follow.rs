@@ -11,8 +11,9 @@ use bloodraven_types::{Group, SiteState};
 use tokio::sync::watch;
 
 use super::{Publisher, publish};
+use crate::common::pace::Pace;
 
-/// How often failed publications are retried and external changes are reverted.
+/// How often failed publications are retried, and the nominal interval at which external changes are reverted.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before checking again after a label change, which misses pods that were created since the last listing.
 const RELABEL_RECHECK_DELAY: Duration = Duration::from_secs(1);
@@ -65,15 +66,15 @@ impl Kind {
 
 impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
     /// Keeps one kind of publication in sync with the latest version of a group, for as long as the group exists.
-    pub async fn keep_in_sync(self, kind: Kind, mut groups: watch::Receiver<Arc<Group>>) {
+    pub async fn keep_in_sync(self, kind: Kind, mut groups: watch::Receiver<Arc<Group>>, pace: Pace) {
         let mut failing: Option<String> = None;
         loop {
             let group = Arc::clone(&groups.borrow_and_update());
-            let result = self.reconcile(kind, &group).await;
-            let next = if matches!(result, Ok(true)) {
-                RELABEL_RECHECK_DELAY
-            } else {
-                RESYNC_INTERVAL
+            let result = Box::pin(self.reconcile(kind, &group)).await;
+            let next = match result {
+                Ok(true) => RELABEL_RECHECK_DELAY,
+                Ok(false) => pace.until_routine(RESYNC_INTERVAL, self.clock.monotonic()),
+                Err(_) => pace.until_turn(RESYNC_INTERVAL, self.clock.monotonic()),
             };
             let failure = result.err().map(|error| error.to_string());
             match &failure {

@@ -9,7 +9,7 @@ use bloodraven_failover::planned::absence::ManagerLiveness;
 use bloodraven_failover::{Input, emergency, needs_ticks};
 use bloodraven_ports::{Actor, Bus, Clock, GroupStore, PresenceReply};
 use bloodraven_types::{EmergencyFailover, Fact, Group, GroupKey, Phase, RunRef};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Fuse, FusedFuture};
 use futures::stream::{Stream, StreamExt};
 use futures::{FutureExt, select_biased};
 
@@ -116,17 +116,18 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
         let mut input = std::pin::pin!(input.fuse());
         let mut timer = sleep(self.clock.clone(), Duration::ZERO).fuse();
         // Checked concurrently, so that an unresponsive manager does not delay a fact.
-        let mut liveness = self.check_manager_liveness().fuse();
+        let mut liveness = Fuse::terminated();
         loop {
+            // The reply matters only to a run.
+            if liveness.is_terminated() && self.has_live_run() {
+                liveness = self.check_manager_liveness().fuse();
+            }
             let gone = select_biased! {
                 next = input.next() => match next {
                     Some(input) => Box::pin(self.handle_input(input, count)).await,
                     None => break,
                 },
-                manager = liveness => {
-                    liveness = self.check_manager_liveness().fuse();
-                    self.handle_manager_liveness(manager).await
-                }
+                manager = liveness => self.handle_manager_liveness(manager).await,
                 () = timer => {
                     let gone = Box::pin(self.tick()).await;
                     timer = sleep(self.clock.clone(), TICK_INTERVAL).fuse();
@@ -156,9 +157,11 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
 
     /// Returns whether the group was deleted. A reply that cannot be processed now is superseded by the next check.
     async fn handle_manager_liveness(&mut self, manager: ManagerLiveness) -> bool {
-        let known = self.planned.cached_group();
-        let live = known.is_some_and(|group| claim::live_run(group).is_some());
-        live && self.planned.handle_manager_liveness(manager).await == InputResult::GroupDeleted
+        self.has_live_run() && self.planned.handle_manager_liveness(manager).await == InputResult::GroupDeleted
+    }
+
+    fn has_live_run(&self) -> bool {
+        self.planned.cached_group().and_then(claim::live_run).is_some()
     }
 
     /// Handles one input, and returns whether the group was deleted.

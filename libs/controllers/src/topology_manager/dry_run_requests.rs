@@ -43,7 +43,7 @@ pub async fn serve_dry_runs<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     loop {
         let known = group.borrow_and_update().clone();
         let changed = match pending_request(&known) {
-            Some(value) if !run_and_record(&ctx, &sidecars, &client, &known, &value).await => cancel
+            Some(value) if !Box::pin(run_and_record(&ctx, &sidecars, &client, &known, &value)).await => cancel
                 .run_until_cancelled(ctx.clock.sleep(RETRY_INTERVAL))
                 .await
                 .map(Ok),

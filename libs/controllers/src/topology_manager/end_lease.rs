@@ -52,6 +52,8 @@ struct LeaseRevocation<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B:
     prepared: Vec<String>,
     /// Since when only those XA transactions have been waited for.
     prepared_since: Option<Duration>,
+    /// When the wait ends without a proof, as of the last evaluation.
+    expires_at: Option<Duration>,
 }
 
 /// Revokes the old primary's lease and waits until it has provably stopped accepting writes (X-LEASE-01).
@@ -77,6 +79,7 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
         began: ctx.clock.monotonic(),
         prepared: Vec::new(),
         prepared_since: None,
+        expires_at: None,
     };
     waits.drop_stale_wait(given);
     loop {
@@ -86,7 +89,7 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
                 bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
                 match ending.poll_once(&group).await {
                     Ok(Some(fact)) => return Ok(fact),
-                    Ok(None) => PROOF_POLL_INTERVAL,
+                    Ok(None) => ending.final_wait().unwrap_or(PROOF_POLL_INTERVAL),
                     Err(waiting) => {
                         ending.report_wait(waiting).await;
                         RETRY_INTERVAL
@@ -103,8 +106,12 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
 impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<'_, D, S, C, X, B> {
     /// One iteration: revokes the lease if necessary, collects consents and proofs, and evaluates them.
     async fn poll_once(&mut self, group: &Group) -> Result<Option<Fact>, EmergencyWaiting> {
-        let run = self.given.about.run_id;
-        let mut waiter = match self.waits.get(run) {
+        // Another search for a proof would only prolong a wait that is over.
+        let has_expired = self
+            .expires_at
+            .take()
+            .is_some_and(|at| at <= self.ctx.clock.monotonic());
+        let mut waiter = match self.waits.get(self.given) {
             Some(waiter) => waiter,
             None => match self.begin(group).await? {
                 RevocationStart::Waiter(waiter) => *waiter,
@@ -113,10 +120,13 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             },
         };
         let former = waiter.former_holder().clone();
-        let (consents, (fence, stopped)) = futures::join!(
-            self.request_consents(group, &waiter),
-            self.collect_stop_proofs(group, &waiter)
-        );
+        let proofs = async {
+            if has_expired {
+                return (None, None);
+            }
+            self.collect_stop_proofs(group, &waiter).await
+        };
+        let (consents, (fence, stopped)) = futures::join!(self.request_consents(group, &waiter), proofs);
         // Query only a server that has just responded. Writes are down, and a dead server would cost the full timeout.
         self.prepared = match fence {
             Some(_) => self.list_prepared_xa(group, &waiter).await,
@@ -139,6 +149,12 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
         let waiter = self.revoke_again_if_changed(group, waiter).await?;
         self.waits.put(self.given, waiter.clone());
         self.evaluate_proofs(group, &waiter).await
+    }
+
+    /// The rest of the wait, if it is too short for another probe of the former holder.
+    fn final_wait(&self) -> Option<Duration> {
+        let remaining = self.expires_at?.saturating_sub(self.ctx.clock.monotonic());
+        (remaining <= PROOF_POLL_INTERVAL + PROBE_TIMEOUT).then_some(remaining)
     }
 
     fn stopped_without_lease_fact(&self) -> Fact {
@@ -298,11 +314,12 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             };
             return Ok(Some(Fact::WriterStopped(WriterStopped { revoked, proof })));
         }
-        let waits = verdicts.iter().find_map(|(_, verdict)| match verdict {
-            Verdict::Wait { what, .. } => Some(what.clone()),
+        let waits = verdicts.iter().filter_map(|(_, verdict)| match verdict {
+            Verdict::Wait { remaining, .. } => Some(*remaining),
             Verdict::MakeWritable(_) | Verdict::NoConsent { .. } => None,
         });
-        match waits {
+        self.expires_at = waits.min().map(|remaining| self.ctx.clock.monotonic() + remaining);
+        match self.expires_at {
             Some(_) if self.given.command.revoked.is_none() => {
                 if self.reported_reason != Some(EmergencyWaitReason::LeaseNotEnded) {
                     self.reported_reason = Some(EmergencyWaitReason::LeaseNotEnded);

@@ -22,15 +22,18 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::converge::{self, ConvergenceResult};
+use super::failover_slots::FailoverSlots;
 use super::latest_probes::LatestProbes;
 use super::loss_detector::{LossDetector, RunIdGenerator};
 use super::maintenance::Maintenance;
 use super::observations::ObservationWriter;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
+use super::routine::ProbeSignal;
 use super::sidecars;
 use super::site::{Site, SiteChange, SiteUpdate};
 use super::steps::Generation;
+use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 
 const UPDATE_QUEUE_CAPACITY: usize = 64;
@@ -53,6 +56,10 @@ pub struct GroupContext<D: Database, S: GroupStore, C: Clock, B, K> {
     pub sidecars: K,
     /// The latest probe results, shared with this process's command handlers.
     pub latest_probes: LatestProbes,
+    /// Limits the emergency failovers that this process starts at a time.
+    pub slots: FailoverSlots,
+    /// The pace of the group's periodic work.
+    pub pace: Pace,
     /// Generates run IDs for emergency failovers.
     pub ids: RunIdGenerator,
     /// The claim owner for repairs. Unique to this process, so that two controller pods never share a claim.
@@ -82,7 +89,11 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
     let key = first.key.clone();
     let mut tasks: Vec<Task> = Vec::new();
     let GroupContext {
-        ctx, report, cancel, ..
+        ctx,
+        report,
+        cancel,
+        pace,
+        ..
     } = &context;
     for site in &first.spec.sites {
         let mut on = || Site {
@@ -91,11 +102,13 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
             group: watch(),
             updates: sender.clone(),
             report: Reporter::clone(report),
+            pace: pace.clone(),
             cancel: cancel.clone(),
         };
         // One channel per task: a channel wakes several receivers in random order, and the simulation has to be
         // reproducible.
-        let ((answered, answers), (inspected, to_inspect)) = (watch::channel(false), watch::channel(false));
+        let [(answered, answers), (inspected, to_inspect)] = [ProbeSignal::default(); 2].map(watch::channel);
+        let lease_released = context.latest_probes.subscribe_to_release(&key, &site.name);
         tasks.push((
             format!("inspector {key} {}", site.name),
             on().run_inspections(to_inspect).boxed(),
@@ -104,7 +117,7 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
         tasks.push((format!("follower {key} {}", site.name), follows));
         tasks.push((
             format!("prober {key} {}", site.name),
-            on().run_probes([answered, inspected]).boxed(),
+            on().run_probes([answered, inspected], lease_released).boxed(),
         ));
     }
     let maintenance = Maintenance {
@@ -116,13 +129,16 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
     tasks.push((format!("reclones {key}"), reclones));
     tasks.push((
         format!("events {key}"),
-        maintenance.run_event_reconciler(watch(), cancel.clone()).boxed(),
+        maintenance
+            .run_event_reconciler(watch(), pace.clone(), cancel.clone())
+            .boxed(),
     ));
     let asked = sidecars::poll_sidecars(
         ctx.clone(),
         context.sidecars.clone(),
         watch(),
         sender.downgrade(),
+        pace.clone(),
         cancel.clone(),
     );
     tasks.push((format!("sidecars {key}"), asked.boxed()));
@@ -136,7 +152,7 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
     let repairs = repairer.run(watch(), seen.subscribe(), cancel.clone()).boxed();
     tasks.push((format!("repairs {key}"), repairs));
     let (updates, observed) = watch::channel(None);
-    let observations = ObservationWriter::new(ctx.clone(), watch());
+    let observations = ObservationWriter::new(ctx.clone(), watch(), pace.clone());
     tasks.push((
         format!("observations {key}"),
         observations.run(observed, cancel.clone()).boxed(),
@@ -180,9 +196,8 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         primary_sight: watch::Sender<PrimaryState>,
         updates: watch::Sender<Option<SitesUpdate>>,
     ) -> Self {
-        let ctx = context.ctx;
-        let losses = LossDetector::new(ctx.clone(), context.bus, context.latest_probes, context.ids, first);
-        let report = context.report;
+        let losses = LossDetector::new(&context, first);
+        let GroupContext { ctx, report, .. } = context;
         let reset = GaugeReset {
             group: group.borrow().clone(),
             report: Reporter::clone(&report),
@@ -245,6 +260,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 break;
             }
             self.apply_update(update);
+            // The sites are probed together, so their updates often arrive together.
+            for _ in 0..news.len() {
+                news.try_recv().into_iter().for_each(|update| self.apply_update(update));
+            }
             let group = self.group.borrow().clone();
             let sight = self
                 .losses
@@ -286,7 +305,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 let was_judged = self.converged.get(&news.site).is_some_and(needs_reclone);
                 let says_nothing = converged.reason == ConvergenceReason::ProbeFailed && was_judged;
                 if !is_moot && !says_nothing {
-                    self.converged.insert(news.site, converged);
+                    self.converged.insert(news.site, *converged);
                 }
             }
             SiteChange::SemiSync(Some(problem)) => {

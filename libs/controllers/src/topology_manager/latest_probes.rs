@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bloodraven_failover::health::detection::PrimaryState;
+use bloodraven_ports::{Clock, LeaseChange};
 use bloodraven_types::{GroupKey, MonotonicTime, ResourceVersion, SiteName};
+use futures::{Stream, StreamExt};
+use tokio::sync::Notify;
 
 /// The latest observations of each group that this process probes.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +22,12 @@ struct GroupObservation {
     primary: Option<PrimaryState>,
     /// The lease's version, and when this process first read it.
     lease: Option<(ResourceVersion, MonotonicTime)>,
+    /// The last version that the watch delivered, and when.
+    watched_lease: Option<(ResourceVersion, MonotonicTime)>,
+    /// Whether the watch has delivered a release that the loss detector has not read yet.
+    has_unread_release: bool,
+    /// Wakes each site's prober.
+    probers: BTreeMap<SiteName, Arc<Notify>>,
 }
 
 /// How the latest probes bear on a reported primary loss.
@@ -50,8 +59,52 @@ impl LatestProbes {
     /// A time by which this version of the lease already existed, if this process has seen it.
     pub fn lease_read_at(&self, group: &GroupKey, version: &ResourceVersion) -> Option<MonotonicTime> {
         let latest_probes = self.lock();
-        let (seen, at) = latest_probes.get(group)?.lease.as_ref()?;
-        (seen == version).then_some(*at)
+        let group = latest_probes.get(group)?;
+        let sightings = group.lease.iter().chain(&group.watched_lease);
+        sightings.filter(|(seen, _)| seen == version).map(|(_, at)| *at).min()
+    }
+
+    /// Records the changes of the write leases until the stream ends. They only save time: a release is noticed before
+    /// the next probe, and the wait for an expiry starts at the last renewal instead of the first failed probe.
+    pub async fn follow_leases(&self, changes: impl Stream<Item = LeaseChange>, clock: &impl Clock) {
+        let mut changes = std::pin::pin!(changes);
+        while let Some(change) = changes.next().await {
+            self.record_lease_change(change, MonotonicTime::new(clock.monotonic()));
+        }
+    }
+
+    fn record_lease_change(&self, change: LeaseChange, now: MonotonicTime) {
+        let mut latest_probes = self.lock();
+        let Some(group) = latest_probes.get_mut(&change.group) else {
+            return;
+        };
+        if group
+            .watched_lease
+            .as_ref()
+            .is_some_and(|(known, _)| *known == change.version)
+        {
+            return;
+        }
+        group.watched_lease = Some((change.version, now));
+        if let Some(prober) = change.released_by.and_then(|site| group.probers.get(&site)) {
+            group.has_unread_release = true;
+            prober.notify_one();
+        }
+    }
+
+    /// A notification for each time that the site's sidecar releases the write lease.
+    pub(super) fn subscribe_to_release(&self, group: &GroupKey, site: &SiteName) -> Arc<Notify> {
+        let (mut latest_probes, prober) = (self.lock(), Arc::default());
+        let group = latest_probes.entry(group.clone()).or_default();
+        group.probers.insert(site.clone(), Arc::clone(&prober));
+        prober
+    }
+
+    /// Whether the lease was released since the last call.
+    pub(super) fn take_release(&self, group: &GroupKey) -> bool {
+        let mut latest_probes = self.lock();
+        let group = latest_probes.get_mut(group);
+        group.is_some_and(|group| std::mem::take(&mut group.has_unread_release))
     }
 
     /// Forgets a group that this process no longer probes.

@@ -10,6 +10,7 @@ use bloodraven_types::{Group, LeaseState, MonotonicTime, ResourceVersion, WriteL
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
@@ -19,11 +20,18 @@ const LEASE_READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to skip lease reads after one fails. A hung API server must not slow down the site probes (report B39).
 const LEASE_READ_BACKOFF: Duration = Duration::from_secs(2);
 
+/// The nominal interval between reads. A release is read as soon as the watch reports it.
+const READ_INTERVAL: Duration = Duration::from_millis(250);
+/// The nominal interval while no site responds, when no decision depends on the lease.
+const TOTAL_LOSS_READ_INTERVAL: Duration = Duration::from_secs(10);
+
 type PendingRead = BoxFuture<'static, Result<Option<WriteLease>, LeaseError>>;
 
 /// Tracks one group's lease across reads.
-#[derive(Default)]
 pub(super) struct LeaseWatch {
+    pace: Pace,
+    /// When the last read was sent.
+    sent_at: Option<Duration>,
     /// The read that is still in flight. The mutex only makes the watch `Sync`.
     pending: Option<Mutex<PendingRead>>,
     /// The result of the last read.
@@ -57,8 +65,25 @@ impl ObservedLease {
 }
 
 impl LeaseWatch {
+    pub(super) const fn new(pace: Pace) -> Self {
+        Self {
+            pace,
+            sent_at: None,
+            pending: None,
+            sight: None,
+            seen: None,
+            failed_at: None,
+        }
+    }
+
+    /// Makes the next poll read the lease, however recent the last read is.
+    pub(super) const fn read_at_next_poll(&mut self) {
+        self.sent_at = None;
+    }
+
     /// Discards the observations, because the primary responds again.
     pub(super) fn reset(&mut self) {
+        self.sent_at = None;
         self.pending = None;
         self.sight = None;
         self.seen = None;
@@ -70,7 +95,7 @@ impl LeaseWatch {
         Some((seen.version.clone(), MonotonicTime::new(seen.since)))
     }
 
-    /// Reads the lease and compares it with earlier reads. The result is evidence, never proof.
+    /// Reads the lease, if a read is due, and compares it with earlier reads. The result is evidence, never proof.
     ///
     /// If the status names no primary, `last` is set from the lease.
     pub(super) async fn poll<D: Database, S: GroupStore, C: Clock>(
@@ -78,6 +103,7 @@ impl LeaseWatch {
         ctx: &StepContext<D, S, C>,
         group: &Group,
         last: &mut LastPrimary,
+        is_total_loss: bool,
     ) -> LeaseSight {
         if !group.spec.write_lease.enabled {
             return LeaseSight::None;
@@ -88,6 +114,17 @@ impl LeaseWatch {
             .is_some_and(|at| began.saturating_sub(at) < LEASE_READ_BACKOFF)
         {
             return LeaseSight::Unknown;
+        }
+        let interval = self.pace.stretch(if is_total_loss {
+            TOTAL_LOSS_READ_INTERVAL
+        } else {
+            READ_INTERVAL
+        });
+        if self.pending.is_none() {
+            if self.sent_at.is_some_and(|at| began.saturating_sub(at) < interval) {
+                return self.sight.unwrap_or(LeaseSight::Unknown);
+            }
+            self.sent_at = Some(began);
         }
         let (store, key) = (ctx.store.clone(), group.key.clone());
         let (mut read, read_timeout) = match self.pending.take() {

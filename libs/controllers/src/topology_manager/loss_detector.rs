@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::failover_slots::{FailoverSlots, Turn};
+use super::group::GroupContext;
 use super::latest_probes::LatestProbes;
 use super::lease_watch::LeaseWatch;
 use bloodraven_failover::emergency;
@@ -63,6 +65,8 @@ pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     without: WriteOutage,
     /// Shares the observations with this process's lease revocation.
     latest_probes: LatestProbes,
+    slots: FailoverSlots,
+    turn: Turn,
 }
 
 /// A loss that has been reported.
@@ -92,22 +96,19 @@ impl Debounce {
 }
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
-    /// Starts from the primary named in the group's status. Observations are published to `latest_probes`.
-    pub fn new(
-        ctx: StepContext<D, S, C>,
-        bus: B,
-        latest_probes: LatestProbes,
-        ids: RunIdGenerator,
-        group: &Group,
-    ) -> Self {
+    /// Starts from the primary named in the group's status.
+    pub fn new<K>(context: &GroupContext<D, S, C, B, K>, group: &Group) -> Self {
+        let latest_probes = context.latest_probes.clone();
         latest_probes.record_primary_state(&group.key, &PrimaryState::Undecided);
         Self {
-            ctx,
-            bus,
-            ids,
+            ctx: context.ctx.clone(),
+            bus: context.bus.clone(),
+            ids: Arc::clone(&context.ids),
+            slots: context.slots.clone(),
+            turn: Turn::default(),
             last: recorded_primary(group),
             failover: (group.status.last_failover.clone(), None),
-            lease: LeaseWatch::default(),
+            lease: LeaseWatch::new(context.pace.clone()),
             reported_at: None,
             reported: None,
             unrecorded_since: None,
@@ -132,6 +133,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             self.failover = (group.status.last_failover.clone(), Some(now));
             self.unrecorded_since = None;
         }
+        self.turn.release_if_stuck(group, now);
         let healthy = derive_primary_state(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
         let (sight, lease) = match healthy {
             PrimaryState::Present(ref site) => {
@@ -150,7 +152,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             | PrimaryState::TotalLoss
             | PrimaryState::SplitBrain(_)
             | PrimaryState::ForeignWritable(_) => {
-                let lease = self.lease.poll(&self.ctx, group, &mut self.last).await;
+                if self.latest_probes.take_release(&group.key) {
+                    self.lease.read_at_next_poll();
+                }
+                let is_total_loss = healthy == PrimaryState::TotalLoss;
+                let lease = self.lease.poll(&self.ctx, group, &mut self.last, is_total_loss).await;
                 (
                     derive_primary_state(&group.spec, detectors, &self.last, lease, now),
                     lease,
@@ -187,6 +193,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             server_uuid: detectors.get(&site).and_then(|detector| detector.status().server_uuid),
             site: Some(site.clone()),
         };
+        self.turn = Turn::NotNeeded;
         self.reported_at = None;
         self.reported = None;
         self.unrecorded_since = None;
@@ -206,6 +213,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             || self
                 .reported_at
                 .is_some_and(|at| now.saturating_sub(at) < LOSS_REPORT_INTERVAL)
+            || !self.turn.try_begin(&self.slots, group, now)
         {
             return;
         }

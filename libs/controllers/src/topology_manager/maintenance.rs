@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::report::{Report, Reporter};
+use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
 
@@ -20,7 +21,7 @@ use crate::common::time::timeout;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum backoff before a blocked reclone is retried.
 const MAX_RECLONE_BACKOFF: Duration = Duration::from_secs(30);
-/// How often the scheduled events are checked while the primary is unchanged.
+/// The nominal interval at which the scheduled events are checked while the primary is unchanged.
 const EVENTS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the maintenance tasks of one group.
@@ -41,7 +42,7 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
             let asked = known.annotation(RECLONE_SITE).is_some();
             let under_way = bloodraven_failover::repair::reclone::active_reclone(&known).is_some();
             if asked || under_way {
-                let step = self.advance_reclone(&known, asked).await;
+                let step = Box::pin(self.advance_reclone(&known, asked)).await;
                 let blocked = step.err().map(|blocked| blocked.to_string());
                 pause = match &blocked {
                     Some(_) => (pause * 2).min(MAX_RECLONE_BACKOFF),
@@ -81,13 +82,23 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
     }
 
     /// Keeps the application's scheduled events enabled on the current primary until cancelled.
-    pub(crate) async fn run_event_reconciler(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
+    pub(crate) async fn run_event_reconciler(
+        self,
+        mut group: watch::Receiver<Arc<Group>>,
+        pace: Pace,
+        cancel: CancellationToken,
+    ) {
         let mut last_logged = None;
         loop {
             let known = group.borrow_and_update().clone();
-            let kept = schedule::reconcile(&self.ctx, &known.key, &self.owner).await;
-            let done = kept.is_ok()
-                && bloodraven_failover::repair::schedule::primary_to_reconcile(&known, &self.owner).is_some();
+            let has_primary =
+                bloodraven_failover::repair::schedule::primary_to_reconcile(&known, &self.owner).is_some();
+            let kept = if has_primary {
+                Box::pin(schedule::reconcile(&self.ctx, &known.key, &self.owner)).await
+            } else {
+                Ok(Vec::new())
+            };
+            let done = has_primary && kept.is_ok();
             match kept {
                 Ok(enabled) if !enabled.is_empty() => {
                     tracing::info!(group = %known.key, site = ?known.status.active_site, ?enabled, "enabled scheduled events on the new primary");
@@ -104,7 +115,8 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
             if done {
                 last_logged = None;
             }
-            let wait = if done { EVENTS_POLL_INTERVAL } else { POLL_INTERVAL };
+            let interval = if done { EVENTS_POLL_INTERVAL } else { POLL_INTERVAL };
+            let wait = pace.until_routine(interval, self.ctx.clock.monotonic());
             if cancel
                 .run_until_cancelled(wait_for_new_primary(&self.ctx.clock, &mut group, &known, wait))
                 .await

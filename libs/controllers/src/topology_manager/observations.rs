@@ -12,27 +12,32 @@ use bloodraven_types::{EventReason, Group};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 
-/// How often GTID sets and lag are written when nothing else has changed. Readers of the status need only approximate
-/// values.
+/// The nominal interval at which GTID sets and lag are written when nothing else has changed. Readers of the status
+/// need only approximate values.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// The plugin takes a status that is a minute old to mean that no controller manages the group.
+const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(45);
 
 /// Writes the observations of one group.
 pub(crate) struct ObservationWriter<D: Database, S: GroupStore, C: Clock> {
     ctx: StepContext<D, S, C>,
     group: watch::Receiver<Arc<Group>>,
     written: Option<SitesUpdate>,
-    written_at: Duration,
+    pace: Pace,
+    refresh_at: Duration,
 }
 
 impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
-    pub(crate) const fn new(ctx: StepContext<D, S, C>, group: watch::Receiver<Arc<Group>>) -> Self {
+    pub(crate) const fn new(ctx: StepContext<D, S, C>, group: watch::Receiver<Arc<Group>>, pace: Pace) -> Self {
         Self {
             ctx,
             group,
             written: None,
-            written_at: Duration::ZERO,
+            pace,
+            refresh_at: REFRESH_INTERVAL,
         }
     }
 
@@ -40,30 +45,33 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
     pub(crate) async fn run(mut self, mut updates: watch::Receiver<Option<SitesUpdate>>, cancel: CancellationToken) {
         while matches!(cancel.run_until_cancelled(updates.changed()).await, Some(Ok(()))) {
             let update = updates.borrow_and_update().clone();
-            if let Some(update) = update {
-                self.write(update).await;
+            if let Some(update) = update.filter(|update| self.is_due(update)) {
+                Box::pin(self.write(update)).await;
             }
         }
     }
 
-    /// Writes immediately if a field that decisions depend on has changed, and periodically for informational fields.
+    /// A write is due immediately if a field that decisions depend on has changed, and periodically for informational
+    /// fields.
+    fn is_due(&self, update: &SitesUpdate) -> bool {
+        let group = self.group.borrow();
+        if self.written.as_ref() == Some(update) {
+            return false;
+        }
+        if self.ctx.clock.monotonic() >= self.refresh_at {
+            return true;
+        }
+        // A planned failover reads the servers itself. A write now would only cause a conflict during its write outage.
+        if matches!(claim::holder(&group), Claim::Planned { .. }) {
+            return false;
+        }
+        let differs = |written| decision_fields(written) != decision_fields(update);
+        group.status.active_site != update.active_site || self.written.as_ref().is_none_or(differs)
+    }
+
     async fn write(&mut self, update: SitesUpdate) {
         let group = self.group.borrow().clone();
         let now = self.ctx.clock.monotonic();
-        let fresh = now.saturating_sub(self.written_at) < REFRESH_INTERVAL;
-        // A planned failover reads the servers itself. A write now would only cause a conflict during its write outage.
-        let run_in_flight = matches!(claim::holder(&group), Claim::Planned { .. });
-        if run_in_flight && fresh {
-            return;
-        }
-        let differs_on_object = group.status.active_site != update.active_site;
-        let same = self
-            .written
-            .as_ref()
-            .is_some_and(|written| decision_fields(written) == decision_fields(&update));
-        if self.written.as_ref() == Some(&update) || (same && fresh && !differs_on_object) {
-            return;
-        }
         match self.ctx.store.write_sites(&group.key, &group.uid, &update).await {
             Ok(()) => {
                 if self.written.as_ref().map(|written| &written.active_site) != Some(&update.active_site) {
@@ -72,7 +80,8 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
                 }
                 self.emit_site_events(&group, &update).await;
                 self.written = Some(update);
-                self.written_at = now;
+                let period = self.pace.stretch(REFRESH_INTERVAL).min(MAX_REFRESH_INTERVAL);
+                self.refresh_at = now + self.pace.until_turn(period, now);
             }
             Err(StoreError::NotFound { .. }) => {}
             Err(error) => {

@@ -99,7 +99,8 @@ impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
         self.emit_event(group, &sight, &wanted, memory).await;
         let opens = matches!(wanted, RepairDecision::Reassert(_));
         let planned = wanted.deferred_by();
-        let blocked = self.perform_repair(group, wanted).await;
+        // Boxed, because the future is large and most groups never need it.
+        let blocked = Box::pin(self.perform_repair(group, wanted)).await;
         if let Some(blocked) = blocked
             .as_ref()
             .filter(|blocked| memory.blocked.as_ref() != Some(blocked))

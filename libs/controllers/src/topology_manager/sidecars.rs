@@ -12,9 +12,10 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::site::{SiteChange, SiteUpdate};
+use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 
-/// How often each sidecar is polled.
+/// The nominal interval at which each sidecar is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the Event about the same certificate expiry is repeated.
 const EXPIRY_EVENT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -25,6 +26,7 @@ pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidec
     sidecars: K,
     group: watch::Receiver<Arc<Group>>,
     news: mpsc::WeakSender<SiteUpdate>,
+    pace: Pace,
     cancel: CancellationToken,
 ) {
     let known = |problem: Option<String>| SidecarState {
@@ -34,12 +36,18 @@ pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidec
     };
     let all = recorded_problems(&group.borrow()).into_iter();
     let mut all: BTreeMap<SiteName, SidecarState> = all.map(|(site, problem)| (site, known(problem))).collect();
+    let mut pause = pace.offset(POLL_INTERVAL);
     loop {
+        if !pause.is_zero()
+            && (cancel.run_until_cancelled(ctx.clock.sleep(pause)).await.is_none() || group.has_changed().is_err())
+        {
+            return;
+        }
         let current = group.borrow().clone();
         for site in &current.spec.sites {
             let known = all.entry(site.name.clone()).or_default();
             let Some(found) = cancel
-                .run_until_cancelled(known.poll(&ctx, &sidecars, &current, site))
+                .run_until_cancelled(Box::pin(known.poll(&ctx, &sidecars, &current, site)))
                 .await
             else {
                 return;
@@ -52,10 +60,12 @@ pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidec
                 }
             }
         }
-        let pause = cancel.run_until_cancelled(ctx.clock.sleep(POLL_INTERVAL)).await;
-        if pause.is_none() || group.has_changed().is_err() {
-            return;
-        }
+        // The status must show promptly that a problem lasts, and that it is over.
+        pause = if all.values().any(|known| known.had_problem) {
+            POLL_INTERVAL
+        } else {
+            pace.until_routine(POLL_INTERVAL, ctx.clock.monotonic())
+        };
     }
 }
 
@@ -219,7 +229,14 @@ mod tests {
         };
         // Set the first expiry before the first poll.
         *certified.0.lock().unwrap_or_else(PoisonError::into_inner) = ends[0];
-        let follows = poll_sidecars(ctx, certified.clone(), group, news.downgrade(), cancel.clone());
+        let follows = poll_sidecars(
+            ctx,
+            certified.clone(),
+            group,
+            news.downgrade(),
+            Pace::default(),
+            cancel.clone(),
+        );
         let (counts, ()) = world.run(async { futures::join!(scenario, follows) }).unwrap();
         assert_eq!(counts, [0, 1, 2]);
         let mut seen = Vec::new();

@@ -6,17 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::converge::{self, ConvergenceResult};
+use super::routine::{ChangeCounter, ProbeSignal, Routine};
 use super::semi_sync::{self, SemiSyncError};
+use crate::common::pace::Pace;
 use crate::common::{inspection, probe};
 use bloodraven_failover::durability;
-use bloodraven_failover::fitness::Inspection;
+use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
 use bloodraven_types::{Group, Phase, SiteName, Timestamp};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::report::{Report, Reporter};
@@ -41,7 +44,7 @@ pub(crate) enum SiteChange {
     /// The site's commit activity and settings.
     Inspected(Box<Inspection>),
     /// The result of converging the site on the named primary.
-    Converged(SiteName, ConvergenceResult),
+    Converged(SiteName, Box<ConvergenceResult>),
     /// The problem that keeps the site from meeting `spec.durability`, if any.
     SemiSync(Option<String>),
 
@@ -59,12 +62,14 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
     pub(crate) group: watch::Receiver<Arc<Group>>,
     pub(crate) updates: mpsc::Sender<SiteUpdate>,
     pub(crate) report: Reporter,
+    pub(crate) pace: Pace,
     pub(crate) cancel: CancellationToken,
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
-    /// Probes the site until cancelled, and publishes to `answered` whether each probe got a response.
-    pub(crate) async fn run_probes(mut self, answered: [watch::Sender<bool>; 2]) {
+    /// Probes the site until cancelled, and signals each probe to the site's other tasks. `lease_released` asks for a
+    /// probe ahead of time.
+    pub(super) async fn run_probes(mut self, signals: [watch::Sender<ProbeSignal>; 2], lease_released: Arc<Notify>) {
         let interval = self
             .group
             .borrow()
@@ -73,7 +78,8 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             .get()
             .max(Duration::from_millis(100));
         let clock = self.ctx.clock.clone();
-        let mut due = clock.monotonic();
+        let mut due = clock.monotonic() + self.pace.offset(interval);
+        let mut changes = ChangeCounter::default();
         let mut recorded = recorded_primary(&self.group.borrow());
         let cancel = self.cancel.clone();
         loop {
@@ -87,6 +93,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                         true
                     }
                     changed = wait_for_primary_change(&mut self.group, &mut recorded) => changed,
+                    () = lease_released.notified() => true,
                 }
             };
             match cancel.run_until_cancelled(next).await {
@@ -104,30 +111,34 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             let took = clock.monotonic().saturating_sub(began);
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
-            let has_answered = matches!(look, ProbeOutcome::Responded(_));
+            let signal = changes.record(match &look {
+                ProbeOutcome::Responded(observation) => Some(observation),
+                ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
+            });
             if !self
                 .send_update(SiteChange::Probed(look, known.status.topology_generation))
                 .await
             {
                 break;
             }
-            for task in &answered {
-                task.send_replace(has_answered);
+            for task in &signals {
+                task.send_replace(signal);
             }
         }
     }
 
-    /// Reads the site's commits and settings after each successful probe. This is a task of its own, so that a
-    /// statement that hangs delays neither the probes nor the repairs.
-    pub(crate) async fn run_inspections(self, mut answered: watch::Receiver<bool>) {
-        while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
-            if !*answered.borrow_and_update() {
-                continue;
-            }
-            let known = self.group.borrow().clone();
-            match inspection::inspect(&self.ctx, &known, &self.site).await {
+    /// Reads the site's commits and settings after successful probes. This is a task of its own, so that a statement
+    /// that hangs delays neither the probes nor the repairs.
+    pub(super) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
+        let mut routine = Routine::new(self.pace.clone());
+        while let Some((signal, known)) = self.next_check(&mut signals, &mut routine).await {
+            match Box::pin(inspection::inspect(&self.ctx, &known, &self.site)).await {
                 Ok(found) => {
-                    if *answered.borrow() && !self.send_update(SiteChange::Inspected(Box::new(found))).await {
+                    if is_unremarkable(&found) && fitness::recorded_problems(&known, &self.site.name).is_empty() {
+                        routine.record_healthy(signal, &known, self.ctx.clock.monotonic());
+                    }
+                    let has_responded = signals.borrow().has_responded;
+                    if has_responded && !self.send_update(SiteChange::Inspected(Box::new(found))).await {
                         return;
                     }
                 }
@@ -138,26 +149,30 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         }
     }
 
-    /// Reconciles the site's replication source and semi-sync settings after each successful probe, until cancelled or
+    /// Reconciles the site's replication source and semi-sync settings after successful probes, until cancelled or
     /// until the probe task stops.
-    pub(crate) async fn run_convergence(self, mut answered: watch::Receiver<bool>, generation: Generation) {
-        while matches!(self.cancel.run_until_cancelled(answered.changed()).await, Some(Ok(()))) {
-            if !*answered.borrow_and_update() {
-                continue;
-            }
-            let known = self.group.borrow().clone();
+    pub(super) async fn run_convergence(self, mut signals: watch::Receiver<ProbeSignal>, generation: Generation) {
+        let mut routine = Routine::new(self.pace.clone());
+        while let Some((signal, known)) = self.next_check(&mut signals, &mut routine).await {
             let Some(primary) = unclaimed_primary(&known) else {
                 continue;
             };
-            let converged = converge_replica(&self.ctx, &known, primary, &self.site, &generation).await;
-            let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation).await;
+            // Boxed, because these futures are large and the task is nearly always idle.
+            let converged = Box::pin(converge_replica(&self.ctx, &known, primary, &self.site, &generation)).await;
+            let kept = Box::pin(reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation)).await;
+            let is_converged = converged.as_ref().map_or(primary.name == self.site.name, |converged| {
+                converged.state == ConvergenceState::Converged
+            });
+            if is_converged && kept == Some(None) {
+                routine.record_healthy(signal, &known, self.ctx.clock.monotonic());
+            }
 
             // Discard the results if the site has stopped responding in the meantime.
-            if !*answered.borrow() {
+            if !signals.borrow().has_responded {
                 continue;
             }
             for news in [
-                converged.map(|converged| SiteChange::Converged(primary.name.clone(), converged)),
+                converged.map(|converged| SiteChange::Converged(primary.name.clone(), Box::new(converged))),
                 kept.map(SiteChange::SemiSync),
             ]
             .into_iter()
@@ -170,6 +185,21 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         }
     }
 
+    /// Waits for a probe after which the site must be checked. `None` if the task must stop.
+    async fn next_check(
+        &self,
+        signals: &mut watch::Receiver<ProbeSignal>,
+        routine: &mut Routine,
+    ) -> Option<(ProbeSignal, Arc<Group>)> {
+        loop {
+            self.cancel.run_until_cancelled(signals.changed()).await?.ok()?;
+            let (signal, known) = (*signals.borrow_and_update(), self.group.borrow().clone());
+            if routine.is_due(signal, &known, self.ctx.clock.monotonic()) {
+                return Some((signal, known));
+            }
+        }
+    }
+
     /// Sends an update to the group's task. Returns whether that task is still running.
     async fn send_update(&self, what: SiteChange) -> bool {
         let news = SiteUpdate {
@@ -178,6 +208,18 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         };
         self.updates.send(news).await.is_ok()
     }
+}
+
+/// Whether an inspection shows none of the conditions that become a problem by lasting for several probes.
+fn is_unremarkable(inspection: &Inspection) -> bool {
+    let Inspection { commits, settings } = inspection;
+    let lacks_replicas = commits
+        .semi_sync
+        .is_some_and(|source| source.enabled && source.clients < source.wait_for);
+    let is_guarded = settings
+        .as_ref()
+        .is_some_and(|settings| settings.guard.is_none_or(|guard| guard.problem().is_none()));
+    commits.waiting.is_none() && !lacks_replicas && is_guarded
 }
 
 /// The last failover and the active site.

@@ -39,7 +39,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct MysqlSession {
     connector: Connector,
     identity: SessionIdentity,
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<Box<Request>>,
     /// When the response to the last observation arrived.
     seen_at: Option<Instant>,
     /// Whether the role lock was requested and has not been released since.
@@ -136,16 +136,12 @@ impl MysqlSession {
         let changed = statement
             .has_side_effects()
             .then(|| statement.display_text().to_owned());
-        if self
-            .requests
-            .send(Request {
-                statement,
-                timeout,
-                reply: answer,
-            })
-            .await
-            .is_err()
-        {
+        let request = Box::new(Request {
+            statement,
+            timeout,
+            reply: answer,
+        });
+        if self.requests.send(request).await.is_err() {
             return Err(self.closed_error());
         }
         // If the worker exits without replying, a runtime shutdown or a panic interrupted the statement.

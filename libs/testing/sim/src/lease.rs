@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{LeaseError, LeaseStore};
-use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, ObjectUid, ResourceVersion, WriteLease};
+use bloodraven_ports::{LeaseChange, LeaseError, LeaseStore};
+use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, LeaseState, ObjectUid, ResourceVersion, WriteLease};
+use futures::{Stream, StreamExt};
 
 use crate::api::{ApiServer, LeaseWrite, WriteFault};
 use crate::journal::Event;
@@ -67,6 +68,14 @@ impl WorldState {
                 lease: Box::new(lease.clone()),
             });
             self.record_lease(write.process, lease);
+            if let Some(watch) = self.lease_watch.as_ref().filter(|_| self.allows_lease_watch) {
+                // The send fails only while no topology manager is running.
+                let _ = watch.unbounded_send(LeaseChange {
+                    group: self.api.key().clone(),
+                    version: lease.version.clone(),
+                    released_by: (lease.state == LeaseState::Released).then(|| lease.holder.site.clone()),
+                });
+            }
         }
         self.results.insert(write.ticket, Outcome::Lease(result.map(Box::new)));
     }
@@ -111,6 +120,16 @@ impl WorldState {
 }
 
 impl SimStore {
+    /// Watches the lease. Changes are lost while the process cannot hear the API server.
+    pub(crate) fn watch_lease(&self) -> impl Stream<Item = LeaseChange> {
+        let (sender, changes) = futures::channel::mpsc::unbounded();
+        self.0.state().lease_watch = Some(sender);
+        changes.filter_map(async |change| {
+            self.0.time.sleep(*API_LATENCY.end()).await;
+            self.connectivity().1.then_some(change)
+        })
+    }
+
     async fn timeout_error(&self, group: &GroupKey, since: Duration) -> LeaseError {
         self.0.time.sleep_until(since + LEASE_TIMEOUT).await;
         LeaseError::NoResponse {

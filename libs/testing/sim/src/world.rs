@@ -62,6 +62,10 @@ pub struct WorldState {
     pub lingering: u64,
     /// Whether a primary that is lost was in the middle of sending a transaction.
     pub partial_transfers: bool,
+    /// Whether the topology manager may watch the write lease. The RBAC rules of older releases do not allow it.
+    pub allows_lease_watch: bool,
+    /// The watch of the running topology manager.
+    pub(crate) lease_watch: Option<futures::channel::mpsc::UnboundedSender<bloodraven_ports::LeaseChange>>,
     /// The partitions between processes, servers, the API server and the bus.
     pub network: Network,
     /// The round trips that controllers have made on open sessions, by site.
@@ -153,6 +157,8 @@ impl World {
             expected_writers: 1,
             lingering: 0,
             partial_transfers: false,
+            allows_lease_watch: true,
+            lease_watch: None,
             round_trips: BTreeMap::new(),
             network: Network::default(),
             mutant: None,

@@ -88,6 +88,11 @@ pub const CONTROLLERS: [Component; 8] = [
             grant(STATUS, &["patch"], "Records the observed state of the sites.").required(),
             EMIT_EVENTS.optional(),
             grant(LEASES, WRITE_LEASE_VERBS, "Transfers and revokes the write lease."),
+            grant(
+                LEASES,
+                &["list", "watch"],
+                "Notices renewals and releases of the write lease without polling.",
+            ),
         ],
     },
     Component {

@@ -23,10 +23,10 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-  # Transfers and revokes the write lease.
+  # Transfers and revokes the write lease. Notices renewals and releases of the write lease without polling.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [get, create, patch]
+    verbs: [get, create, patch, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -5,21 +5,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_failover::lease::Waiter;
 use bloodraven_types::emergency::EndLease;
-use bloodraven_types::{RunId, SiteName};
+use bloodraven_types::{GroupKey, RunId, SiteName};
 
 use crate::common::step_context::ReceivedCommand;
 use crate::topology_manager::latest_probes::LatestProbes;
 
-/// This process's state for emergency failovers: the lease waits by run, and the latest probes of the primaries.
+/// This process's state for emergency failovers: each group's latest lease wait, and the latest probes of the primaries.
 #[derive(Clone, Debug, Default)]
 pub struct Waits {
-    waiters: Arc<Mutex<BTreeMap<RunId, Wait>>>,
+    waiters: Arc<Mutex<BTreeMap<GroupKey, Wait>>>,
     pub(super) latest_probes: LatestProbes,
 }
 
 /// The wait of one emergency failover.
 #[derive(Clone, Debug)]
 struct Wait {
+    run: RunId,
     /// The lost primary for which the wait was started.
     source: Option<SiteName>,
     waiter: Waiter,
@@ -36,33 +37,27 @@ impl Waits {
 
     /// Drops a wait that concerned an earlier primary, when the promoted site was lost too.
     pub(super) fn drop_stale_wait(&self, given: &ReceivedCommand<EndLease>) {
-        let run = given.about.run_id;
-        let mut waits = self.lock();
+        let (group, mut waits) = (&given.about.group, self.lock());
         // The lease holder cannot be used here: a site that was lost before it was granted the lease does not hold it.
-        let is_former = waits.get(&run).is_some_and(|wait| wait.source != given.command.source);
+        let is_former = waits.get(group).is_some_and(|wait| wait.source != given.command.source);
         if given.command.revoked.is_none() && is_former {
-            waits.remove(&run);
+            waits.remove(group);
         }
     }
 
-    pub(super) fn get(&self, run: RunId) -> Option<Waiter> {
-        self.lock().get(&run).map(|wait| wait.waiter.clone())
+    pub(super) fn get(&self, given: &ReceivedCommand<EndLease>) -> Option<Waiter> {
+        let waits = self.lock();
+        let wait = waits.get(&given.about.group)?;
+        (wait.run == given.about.run_id).then(|| wait.waiter.clone())
     }
 
     pub(super) fn put(&self, given: &ReceivedCommand<EndLease>, waiter: Waiter) {
-        let mut waits = self.lock();
-        let source = given.command.source.clone();
-        waits.insert(given.about.run_id, Wait { source, waiter });
-        // Run ids are ordered by time, so this drops the oldest wait. It restarts if that run continues.
-        while waits.len() > MAX_WAITS {
-            waits.pop_first();
-        }
+        let (run, source) = (given.about.run_id, given.command.source.clone());
+        self.lock()
+            .insert(given.about.group.clone(), Wait { run, source, waiter });
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<RunId, Wait>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<GroupKey, Wait>> {
         self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-/// An upper bound, far above the number of emergency failovers that one process handles at once.
-const MAX_WAITS: usize = 256;

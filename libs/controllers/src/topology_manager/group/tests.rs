@@ -36,6 +36,8 @@ fn context(world: &World) -> GroupContext<impl Database, impl GroupStore, impl C
         bus: world.bus(),
         sidecars: (),
         latest_probes: LatestProbes::default(),
+        slots: FailoverSlots::default(),
+        pace: Pace::default(),
         ids: Arc::new(|| RunId::new(Uuid::from_u128(1))),
         owner: "topology-manager 1".to_owned(),
         report: Arc::new(|_, _| {}),
@@ -98,7 +100,7 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
             divergent: None,
             detail: None,
         };
-        let what = SiteChange::Converged(SOURCE.into(), converged);
+        let what = SiteChange::Converged(SOURCE.into(), Box::new(converged));
         topology.apply_update(SiteUpdate {
             site: site.into(),
             change: what,
@@ -157,7 +159,7 @@ fn a_former_primary_proves_no_loss() {
         };
         topology.apply_update(SiteUpdate {
             site: PEER.into(),
-            change: SiteChange::Converged(primary.into(), converged),
+            change: SiteChange::Converged(primary.into(), Box::new(converged)),
         });
         let sites = topology.build_sites_update(&first).sites;
         let peer = sites.into_iter().find(|site| site.name == PEER).unwrap();
@@ -235,7 +237,7 @@ fn ongoing_conditions_are_reported() {
     };
     topology.apply_update(SiteUpdate {
         site: PEER.into(),
-        change: SiteChange::Converged(SOURCE.into(), purged),
+        change: SiteChange::Converged(SOURCE.into(), Box::new(purged)),
     });
     let request = RecloneRequest::parse(&format!("{PEER}:confirm=orders")).unwrap();
     let survey = reclone::Survey {

@@ -34,7 +34,12 @@ pub(super) async fn run(role: ProcessContext, inbox: Inbox) {
         watch_events(&world, inbox),
         |_, _| true,
         |feed| {
-            let follow = |kind| world.publisher().keep_in_sync(kind, feed.subscribe()).boxed();
+            let follow = |kind| {
+                world
+                    .publisher()
+                    .keep_in_sync(kind, feed.subscribe(), feed.pace())
+                    .boxed()
+            };
             Kind::ALL.map(follow).into()
         },
     )

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_controllers::common::watched_groups::GroupFeed;
 use bloodraven_controllers::topology_manager::can_keep_tasks;
+use bloodraven_controllers::topology_manager::failover_slots::FailoverSlots;
 use bloodraven_controllers::topology_manager::group::{self, GroupContext, PresenceResponder, Task};
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
@@ -47,7 +48,10 @@ pub(super) async fn serve(mut role: ProcessContext, changes: Inbox, commanded: P
     let tasks = manage_group(watch_events(&world, changes), can_keep_tasks, |feed| {
         begin(&mut role, &steps, &latest_probes, &owner, feed)
     });
-    futures::join!(tasks, commands::serve(commanded, commands, work));
+    let (store, clock) = (world.store(), world.clock());
+    let leases = latest_probes.follow_leases(store.watch_lease(), &clock);
+    let serving = async { futures::join!(tasks, commands::serve(commanded, commands, work)) };
+    futures::future::select(Box::pin(serving), Box::pin(leases)).await;
 }
 
 fn begin(
@@ -68,6 +72,8 @@ fn begin(
         bus: world.bus(),
         sidecars: world.sidecars(),
         latest_probes: latest_probes.clone(),
+        slots: FailoverSlots::default(),
+        pace: feed.pace(),
         ids: Arc::new(ids),
         owner: owner.to_owned(),
         report: Arc::new(|_, _| {}),

@@ -144,6 +144,7 @@ fn build_world(script: &Script, run_options: RunOptions) -> World {
     state.mutant = run_options.mutant;
     state.lingering = script.lingering;
     state.partial_transfers = script.seed.is_multiple_of(3);
+    state.allows_lease_watch = !script.seed.is_multiple_of(4);
     state.api.failure_per_mille = script.failure_per_mille;
     state.bus.faults.lost = script.lost;
     state.bus.faults.duplicate_per_mille = script.duplicate_per_mille;
