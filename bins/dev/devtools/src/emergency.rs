@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bloodraven_kubernetes::KubernetesLeases;
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::ledger_report::{MonotonicTime, Report};
 use bloodraven_stack::{Drill, RunningLedger, SiteLink, Stack, StackOptions};
@@ -16,6 +17,8 @@ use bloodraven_tasks::Workspace;
 use bloodraven_tasks::heartbeat::Heartbeat;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::{EmergencyFailover, Group, RunId};
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
 use serde::Serialize;
 
 /// The maximum write outage after mysqld is killed.
@@ -57,6 +60,9 @@ struct Scenario {
     lossless: bool,
     /// The longest outage. With ten runs, it approximates the 99th percentile.
     outage_ms: f64,
+    /// After a partition: the time from the last renewal of the write lease until writes resumed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since_renewal_ms: Option<f64>,
     overlap_ms: f64,
     acknowledged: u64,
     intact: u64,
@@ -240,14 +246,26 @@ async fn run_partition_scenario(
     stack.wait_for_writes(&ledger, STEADY_WRITES, WRITE_TIMEOUT).await?;
     let from = ledger.running.now();
     stack.site_links()?.cut(&SiteLink::ALL);
+    let renewed = last_renewal(&stack).await?;
     let run = stack.wait_for_emergency(None, FAILOVER_TIMEOUT).await?;
     stack.wait_for_writes(&ledger, STEADY_WRITES, WRITE_TIMEOUT).await?;
     let to = ledger.running.now();
     eprintln!("{}", run.message);
     let report = verify_writes(&stack, ledger).await?;
     scenario.add(&report, &[Window { run, from, to }])?;
+    let outage = report.outage_between(from, to);
+    scenario.since_renewal_ms = outage.map(|outage| renewed.milliseconds_to(outage.to));
     stack.down().await?;
     Ok(scenario)
+}
+
+async fn last_renewal(stack: &Stack) -> anyhow::Result<MonotonicTime> {
+    let leases: Api<Lease> = Api::namespaced(stack.lab().kube_client("admin").await?, &stack.key().namespace);
+    let lease = leases.get(&KubernetesLeases::name(stack.key())).await?;
+    let time = lease.spec.and_then(|spec| spec.renew_time);
+    Ok(MonotonicTime::from_timestamp(
+        time.context("the Lease has no renewTime")?.0,
+    ))
 }
 
 impl Scenario {
@@ -257,6 +275,7 @@ impl Scenario {
             lossless: by == AcknowledgedBy::AnotherSite,
             bound_ms: bound.as_secs_f64() * 1000.0,
             outage_ms: 0.0,
+            since_renewal_ms: None,
             overlap_ms: 0.0,
             acknowledged: 0,
             intact: 0,

@@ -28,6 +28,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Task::Demo(options) => demo::run(workspace, options),
         Task::Bench(options) => match &options.kind {
             BenchKind::Switchover(options) => bench::run(workspace, options),
+            BenchKind::Fleet(options) => bench::fleet::run(workspace, options),
             BenchKind::Emergency { runs } => emergency::run(workspace, *runs),
         },
         Task::Compose(task) => compose::run(workspace, task),

@@ -121,7 +121,9 @@ impl Stack {
         sidecar_certificate(&self.key, &site.into())
     }
 
-    fn keys(&self) -> PathBuf {
+    /// The directory of the certificates and keys, including the CA's `ca.crt` and `ca.key`.
+    #[must_use]
+    pub fn keys(&self) -> PathBuf {
         self.dir.join("keys")
     }
 

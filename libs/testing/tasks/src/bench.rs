@@ -27,6 +27,20 @@ pub enum BenchKind {
         #[arg(long, default_value_t = 10)]
         runs: usize,
     },
+    /// Measure what many groups cost the controllers: at rest, when half of them lose their primary, and when no site
+    /// responds. MySQL and the sidecars are simulated; the controllers, NATS and the API server are real.
+    Fleet(Fleet),
+}
+
+/// The options of `cargo xtask bench fleet`.
+#[derive(Debug, Args)]
+pub struct Fleet {
+    /// The number of simulated groups. Each needs about 15 open files.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(2..=5_000))]
+    pub groups: u16,
+    /// How long each steady state is measured. Routine checks of 1,000 groups repeat every 100 seconds.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    pub seconds: u64,
 }
 
 /// The options of `cargo xtask bench switchover`.
@@ -51,6 +65,10 @@ pub struct Switchover {
     /// Use `spec.durability: SemiSync`. The floor stays asynchronous.
     #[arg(long)]
     pub semi_sync: bool,
+    /// Also measure the graceful takeover of this Orchestrator binary, on servers with `replica_checkpoint_period=1`.
+    /// Only on loopback and without a cache.
+    #[arg(long, value_name = "PATH")]
+    pub orchestrator: Option<PathBuf>,
     /// Write the results to this file.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,

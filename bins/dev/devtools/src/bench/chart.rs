@@ -4,17 +4,18 @@ use super::results::Results;
 
 const WIDTH: f64 = 760.0;
 /// Where the bars begin, and the length of the longest.
-const BAR_X: f64 = 100.0;
-const BAR_WIDTH: f64 = 540.0;
+const BAR_X: f64 = 120.0;
+const BAR_WIDTH: f64 = 520.0;
 const ROW_HEIGHT: f64 = 20.0;
 
 /// One group of bars for each case. The solid part of a bar is the median, and the pale part reaches the 99th
 /// percentile.
 pub(super) fn draw(results: &Results) -> String {
-    let outages = results
-        .cases
-        .iter()
-        .flat_map(|case| [case.floor_ms, case.direct_ms, case.service_ms]);
+    let outages = results.cases.iter().flat_map(|case| {
+        [case.floor_ms, case.direct_ms, case.service_ms]
+            .into_iter()
+            .chain(case.orchestrator_ms)
+    });
     let scale = BAR_WIDTH / outages.map(|outage| outage.p99).fold(1.0, f64::max);
     let text = |x: f64, y: f64, weight: &str, text: &str| {
         format!(r#"<text x="{x:.1}" y="{y}" font-weight="{weight}">{text}</text>"#)
@@ -29,11 +30,13 @@ pub(super) fn draw(results: &Results) -> String {
     for case in &results.cases {
         y += ROW_HEIGHT * 1.6;
         elements.push(text(10.0, y, "bold", &case.label()));
-        for (name, outage, colour) in [
+        let bars = [
             ("Floor", case.floor_ms, "#6e7781"),
             ("Direct", case.direct_ms, "#0969da"),
             ("Service", case.service_ms, "#8250df"),
-        ] {
+        ];
+        let peer = case.orchestrator_ms.map(|outage| ("Orchestrator", outage, "#bc4c00"));
+        for (name, outage, colour) in bars.into_iter().chain(peer) {
             y += ROW_HEIGHT;
             elements.push(text(30.0, y, "normal", name));
             for (ms, opacity) in [(outage.p99, 0.3), (outage.p50, 1.0)] {

@@ -45,24 +45,41 @@ impl Floor {
         Ok(floor)
     }
 
+    pub(super) const fn lab(&self) -> &Lab {
+        &self.lab
+    }
+
     /// Moves the primary under load, and returns the write outage of a direct client.
     pub(super) async fn measure(&self, source: &str, target: &str) -> anyhow::Result<Duration> {
         let (mut old, mut new) = (self.connect(source).await?, self.connect(target).await?);
+        let statements = async {
+            let mut fence = old
+                .query_iter("SET GLOBAL super_read_only = ON; SELECT @@GLOBAL.gtid_executed")
+                .await?;
+            fence.collect::<String>().await?;
+            let fenced = fence.collect_and_drop::<String>().await?.concat();
+            let promote = format!(
+                "DO WAIT_FOR_EXECUTED_GTID_SET('{fenced}'); STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF"
+            );
+            Ok(new.query_drop(promote).await?)
+        };
+        self.measure_outage(source, target, statements).await
+    }
+
+    /// Runs `failover` under load, and returns the write outage of a direct client.
+    pub(super) async fn measure_outage(
+        &self,
+        source: &str,
+        target: &str,
+        failover: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<Duration> {
         let addresses = [self.lab.site(source)?.address(), self.lab.site(target)?.address()];
         let _idle = clients::open_idle_sessions(&self.lab, source, self.setup.sessions).await?;
         let load = clients::load_options(&self.lab, &addresses, self.setup.inserts_per_s);
         let load = Ledger::start(&load, self.lab.dir().join("ledger.sqlite"))?;
         let probe = Probe::start(&self.lab, &addresses).await?;
         let start = Instant::now();
-        let mut fence = old
-            .query_iter("SET GLOBAL super_read_only = ON; SELECT @@GLOBAL.gtid_executed")
-            .await?;
-        fence.collect::<String>().await?;
-        let fenced = fence.collect_and_drop::<String>().await?.concat();
-        let promote = format!(
-            "DO WAIT_FOR_EXECUTED_GTID_SET('{fenced}'); STOP REPLICA; RESET REPLICA ALL; SET GLOBAL read_only = OFF"
-        );
-        new.query_drop(promote).await?;
+        failover.await?;
         let outage = probe.longest_gap_since(start).await?;
         load.stop().await?;
         self.attach(source, target).await?;

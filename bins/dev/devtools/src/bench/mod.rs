@@ -6,7 +6,9 @@
 
 mod chart;
 mod clients;
+pub(crate) mod fleet;
 mod floor;
+mod orchestrator;
 mod results;
 mod switchover;
 
@@ -32,7 +34,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Switchover) -> anyhow::Result
         // Dropping the future stops everything that it started.
         let cases = runtime.block_on(async {
             tokio::select! {
-                cases = Box::pin(switchover::measure(workspace, setup, options.runs)) => cases,
+                cases = Box::pin(switchover::measure(workspace, setup, options)) => cases,
                 signal = interruption() => signal.and(Err(anyhow::anyhow!("interrupted; all processes were stopped"))),
             }
         });

@@ -30,6 +30,7 @@ pub(super) enum Controllers {
 /// The write outages of one failover and of the floor that followed it.
 pub(super) struct Sample {
     pub(super) floor: Duration,
+    pub(super) orchestrator: Option<Duration>,
     pub(super) direct: Duration,
     pub(super) service: Duration,
     /// When each message was sent, counted from the command to fence.
@@ -52,6 +53,8 @@ pub(super) struct Case {
     pub(super) floor_ms: Percentiles,
     pub(super) direct_ms: Percentiles,
     pub(super) service_ms: Percentiles,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) orchestrator_ms: Option<Percentiles>,
     gone: u64,
     stolen: u64,
     overlap_ms: f64,
@@ -106,6 +109,8 @@ impl Case {
             floor_ms: percentiles(|sample| sample.floor),
             direct_ms: percentiles(|sample| sample.direct),
             service_ms: percentiles(|sample| sample.service),
+            orchestrator_ms: (samples.iter().all(|sample| sample.orchestrator.is_some()))
+                .then(|| Percentiles::of(samples.iter().filter_map(|sample| sample.orchestrator))),
             gone: report.gone,
             stolen: report.stolen,
             overlap_ms: report.overlap_ms,
@@ -163,7 +168,16 @@ impl fmt::Display for Results {
         }
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
-        table.set_header(["CASE", "RUNS", "FLOOR", "DIRECT", "SERVICE", "GONE", "STOLEN"]);
+        table.set_header([
+            "CASE",
+            "RUNS",
+            "FLOOR",
+            "DIRECT",
+            "SERVICE",
+            "ORCHESTRATOR",
+            "GONE",
+            "STOLEN",
+        ]);
         for case in &self.cases {
             let outages = [case.floor_ms, case.direct_ms, case.service_ms].map(|outage| outage.to_string());
             let losses = [case.gone, case.stolen].map(|count| count.to_string());
@@ -171,6 +185,9 @@ impl fmt::Display for Results {
                 [case.label(), case.runs.to_string()]
                     .into_iter()
                     .chain(outages)
+                    .chain([case
+                        .orchestrator_ms
+                        .map_or_else(|| "-".to_owned(), |outage| outage.to_string())])
                     .chain(losses),
             );
         }

@@ -7,11 +7,13 @@ use anyhow::{Context, ensure};
 use bloodraven_stack::lab::CacheImplementation;
 use bloodraven_stack::{Stack, StackOptions, Timeline};
 use bloodraven_tasks::Workspace;
+use bloodraven_tasks::bench::Switchover;
 use bloodraven_types::Phase;
 use serde_json::json;
 
 use super::clients::{self, Probe};
 use super::floor::Floor;
+use super::orchestrator::Orchestrator;
 use super::results::{Case, Controllers, Sample, Setup};
 
 /// The site of the controllers, and the first primary.
@@ -24,9 +26,18 @@ const SPARE_CONNECTIONS: u32 = 300;
 
 /// Returns one case on loopback. Otherwise returns two, because the controllers are at the source in one direction and
 /// at the target in the other.
-pub(super) async fn measure(workspace: &Workspace, setup: Setup, runs: u32) -> anyhow::Result<Vec<Case>> {
+pub(super) async fn measure(workspace: &Workspace, setup: Setup, options: &Switchover) -> anyhow::Result<Vec<Case>> {
+    let runs = options.runs;
     let config = vec![format!("max_connections={}", setup.sessions + SPARE_CONNECTIONS)];
     let floor = Floor::start(setup, config.clone()).await?;
+    let peer = match options
+        .orchestrator
+        .as_deref()
+        .filter(|_| setup.rtt_ms == 0 && !setup.cache)
+    {
+        Some(binary) => Some(Box::pin(Orchestrator::start(binary, setup, config.clone())).await?),
+        None => None,
+    };
     let stack = Box::pin(Stack::up(stack_options(workspace, setup, config))).await?;
     let network = stack.network().ok();
     let _distance = network.map(|network| network.spread_sites(HOME, setup.round_trip()));
@@ -40,6 +51,9 @@ pub(super) async fn measure(workspace: &Workspace, setup: Setup, runs: u32) -> a
         // The repointing of replicas would compete with the floor for the processors.
         stack.wait_until_settled().await?;
         sample.floor = floor.measure(source, target).await?;
+        if let Some(peer) = &peer {
+            sample.orchestrator = Some(peer.measure(source, target).await?);
+        }
         let controllers = network.map_or(Controllers::Both, |_| controllers);
         samples.entry(controllers).or_default().push(sample);
     }
@@ -92,6 +106,7 @@ async fn fail_over(stack: &Stack, setup: Setup, target: &str) -> anyhow::Result<
     load.running.stop().await?;
     Ok(Sample {
         floor: Duration::ZERO,
+        orchestrator: None,
         direct,
         service,
         steps: time_steps(&stack.timeline(run.run_id).await?),
