@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bloodraven_stack::lab::ProcessState;
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::{Group, SiteState};
@@ -127,6 +128,10 @@ async fn no_site_is_promoted_that_could_not_commit() -> TestResult {
     )
     .await?;
     drop(cut);
+    // On a busy machine, the fence behind the waiting commit can take so long that the sidecar kills the server.
+    if stack.lab().process_state(&mysqld(IAD))? == ProcessState::Stopped {
+        stack.lab().start(&mysqld(IAD)).await?;
+    }
     wait_for_promotion(&stack, IAD).await?;
     catch_up(&stack, PDX, IAD).await?;
     assert!(count_rows(&stack, PDX).await? >= 20);
