@@ -94,7 +94,7 @@ done
     account "$REPLICATION_USER" % /etc/mysql-controllers/replication-password
     say "GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO $(quoted "$REPLICATION_USER")@'%';"
     account fence localhost /etc/mysql-accounts/fence-password
-    say "GRANT SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN ON *.* TO 'fence'@'localhost';"
+    say "GRANT SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SERVICE_CONNECTION_ADMIN ON *.* TO 'fence'@'localhost';"
     cat /etc/mysql-start/guard.sql
     say "GRANT EVENT ON bloodraven.* TO $controller;"
     say "GRANT SELECT, INSERT, UPDATE ON bloodraven.* TO 'fence'@'localhost';"

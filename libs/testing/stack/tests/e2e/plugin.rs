@@ -43,8 +43,9 @@ async fn a_run_is_requested_followed_and_reported(stack: &Stack) -> TestResult {
 
     let (code, output) = plugin(stack, &["status", "orders"]).await?;
     assert_eq!(code, Some(0), "{output}");
+    let is_outcome = |line: &str| line.split_whitespace().eq(["Outcome:", "Succeeded"]);
     assert!(
-        output.contains("Outcome:   Succeeded") && output.contains("pdx accepts writes"),
+        output.lines().any(is_outcome) && output.contains("pdx accepts writes"),
         "{output}"
     );
 
