@@ -14,6 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const SLOT_COUNT: usize = 16;
 /// A slow failover gives up its slot after this long. It exceeds the wait for a default write lease.
 const MAX_HOLD_TIME: Duration = Duration::from_secs(15);
+/// A group that has been queued for this long gets one Event. Shorter waits would only add load to the API server.
+const QUEUE_EVENT_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// The slots of one process. Clones share them.
 #[derive(Clone, Debug)]
@@ -32,7 +34,10 @@ pub(super) enum Turn {
     #[default]
     NotNeeded,
     /// All slots are taken.
-    Queued,
+    Queued {
+        /// When to emit the Event. `None` after it has been emitted.
+        event_at: Option<Duration>,
+    },
     /// The failover has had a slot since this time.
     Running {
         _slot: OwnedSemaphorePermit,
@@ -60,10 +65,22 @@ impl Turn {
             };
             return true;
         }
-        if matches!(std::mem::replace(self, Self::Queued), Self::NotNeeded) {
+        if matches!(self, Self::NotNeeded) {
+            let event_at = Some(now + QUEUE_EVENT_THRESHOLD);
+            *self = Self::Queued { event_at };
             tracing::warn!(group = %group.key, running = SLOT_COUNT, "the emergency failover is queued behind those of other groups");
         }
         false
+    }
+
+    /// Returns the message of the Event for a long wait in the queue, once.
+    pub(super) fn take_queue_event(&mut self, now: Duration) -> Option<String> {
+        let Self::Queued { event_at } = self else { return None };
+        event_at.take_if(|at| now >= *at).map(|_| {
+            format!(
+                "the primary is lost, and its emergency failover is queued: the topology manager runs {SLOT_COUNT} at a time, and starts this one when a slot is free"
+            )
+        })
     }
 
     /// Frees the slot of a failover that is slow, or that waits for anything but the write lease.
@@ -104,5 +121,17 @@ mod tests {
         assert_eq!(started(&mut turns, MAX_HOLD_TIME / 2), SLOT_COUNT);
         turns[0].release_if_stuck(&group, MAX_HOLD_TIME);
         assert_eq!(started(&mut turns, MAX_HOLD_TIME), SLOT_COUNT + 1);
+    }
+
+    /// A group that stays in the queue gets exactly one Event.
+    #[test]
+    fn a_long_wait_in_the_queue_is_reported_once() {
+        let slots = FailoverSlots(Arc::new(Semaphore::new(0)));
+        let (mut turn, group) = (Turn::default(), WorldBuilder::new(1).build().group());
+        let is_reported = |second: &u64| {
+            let now = Duration::from_secs(*second);
+            !turn.try_begin(&slots, &group, now) && turn.take_queue_event(now).is_some()
+        };
+        assert_eq!((5..60).filter(is_reported).collect::<Vec<_>>(), [15]);
     }
 }

@@ -213,8 +213,14 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             || self
                 .reported_at
                 .is_some_and(|at| now.saturating_sub(at) < LOSS_REPORT_INTERVAL)
-            || !self.turn.try_begin(&self.slots, group, now)
         {
+            return;
+        }
+        if !self.turn.try_begin(&self.slots, group, now) {
+            if let Some(message) = self.turn.take_queue_event(now) {
+                let reason = EventReason::EmergencyFailoverWaiting;
+                self.ctx.store.emit_event(group, reason, &message).await;
+            }
             return;
         }
         self.reported_at = Some(now);

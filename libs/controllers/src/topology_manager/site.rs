@@ -81,7 +81,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         let mut due = clock.monotonic() + self.pace.offset(interval);
         let mut changes = ChangeCounter::default();
         let mut recorded = recorded_primary(&self.group.borrow());
-        let cancel = self.cancel.clone();
+        let (cancel, releases) = (self.cancel.clone(), self.group.clone());
         loop {
             // Probe immediately when a failover is recorded or the active site changes. A replica that is not repointed
             // yet could receive transactions that the new primary never had from a returning former primary.
@@ -93,7 +93,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                         true
                     }
                     changed = wait_for_primary_change(&mut self.group, &mut recorded) => changed,
-                    () = lease_released.notified() => true,
+                    () = wait_for_unplanned_release(&lease_released, &releases) => true,
                 }
             };
             match cancel.run_until_cancelled(next).await {
@@ -239,6 +239,17 @@ async fn wait_for_primary_change(group: &mut watch::Receiver<Arc<Group>>, known:
         if now != *known {
             *known = now;
             return true;
+        }
+    }
+}
+
+/// Waits for a release of the write lease that is not the result of a planned failover's fence. A probe would only
+/// compete with that failover during its write outage.
+async fn wait_for_unplanned_release(released: &Notify, group: &watch::Receiver<Arc<Group>>) {
+    loop {
+        released.notified().await;
+        if !matches!(claim::holder(&group.borrow()), Claim::Planned { .. }) {
+            return;
         }
     }
 }

@@ -4,10 +4,10 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bloodraven_crd::MysqlFailoverGroup;
-use bloodraven_kubernetes::{GroupEvent, watch_groups};
+use bloodraven_kubernetes::{GroupEvent, watch_groups, watch_write_leases};
 use bloodraven_lab::ProcessName;
-use bloodraven_ports::{AnnotationChanges, GroupStore};
-use bloodraven_types::{Group, annotation};
+use bloodraven_ports::{AnnotationChanges, GroupStore, LeaseChange, LeaseStore};
+use bloodraven_types::{Group, GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, annotation};
 use futures::{Stream, StreamExt};
 use kube::Api;
 use kube::api::{WatchEvent, WatchParams};
@@ -98,6 +98,36 @@ async fn the_watch_reports_changes_by_kubectl() {
     })
     .await;
     assert_eq!(uid, group.uid);
+    check_lease_watch(&cluster).await;
+}
+
+/// With the topology manager's permissions, the watch on the write leases reports a grant and a release.
+async fn check_lease_watch(cluster: &Cluster) {
+    let identity = "bloodraven-topology-manager";
+    let mut changes = Box::pin(watch_write_leases(cluster.client(identity).await, None));
+    let (store, group) = (
+        cluster.store(identity).await,
+        GroupKey::new("default", "mysql-a-writer"),
+    );
+    let mut lease = None;
+    for (state, released_by) in [(LeaseState::Held, None), (LeaseState::Released, Some("iad".into()))] {
+        let content = LeaseContent {
+            state,
+            holder: "iad/3e11fa47-71ca-11e1-9e33-c80aa9429562".parse().unwrap(),
+            duration: LeaseDuration::seconds(10),
+            epoch: LeaseEpoch::new(1),
+            peers: None,
+        };
+        let written = store.write_lease(&group, lease.as_ref(), &content).await.unwrap();
+        let expected = LeaseChange {
+            group: group.clone(),
+            version: written.version.clone(),
+            released_by,
+        };
+        let change = tokio::time::timeout(Duration::from_secs(30), changes.next()).await;
+        assert_eq!(change.unwrap(), Some(expected));
+        lease = Some(written);
+    }
 }
 
 /// After a restart leaves a gap in the server's history (410), the watch relists and reports the latest request and a

@@ -11,7 +11,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a GET request and returns the status code and body, or `None` if there is no valid response in time.
 pub async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
-    tokio::time::timeout(REQUEST_TIMEOUT, exchange(address, path))
+    get_within(REQUEST_TIMEOUT, address, path).await
+}
+
+/// Like [`get`], for a request that takes longer.
+pub async fn get_within(timeout: Duration, address: SocketAddr, path: &str) -> Option<(u16, String)> {
+    tokio::time::timeout(timeout, exchange(address, path))
         .await
         .ok()?
         .ok()

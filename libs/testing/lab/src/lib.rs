@@ -63,7 +63,7 @@ pub use faults::{
     RuleHandle, TcpFault, TcpFaultProxy,
 };
 pub use files::{random_hex, write_private};
-pub use http::get as http_get;
+pub use http::{get as http_get, get_within as http_get_within};
 pub use lab::Lab;
 pub use manifests::{AccountName, apply as apply_manifests};
 pub use options::{CacheImplementation, DRAGONFLY_VARIABLE, LabOptions, SiteOptions, SiteRole};

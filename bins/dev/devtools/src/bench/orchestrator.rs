@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_lab::{http_get, random_hex, write_private};
+use bloodraven_lab::{http_get_within, random_hex, write_private};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
@@ -78,11 +78,12 @@ impl Orchestrator {
         self.servers.measure_outage(source, target, self.call(&takeover)).await
     }
 
-    /// Repeats an API request until it succeeds.
+    /// Repeats an API request while it is refused. A slow request is not repeated, because it may be a takeover.
     async fn call(&self, path: &str) -> anyhow::Result<()> {
         let start = Instant::now();
         loop {
-            let body = http_get(self.api, &format!("/api/{path}")).await.map(|(_, body)| body);
+            let response = http_get_within(DISCOVERY_TIMEOUT, self.api, &format!("/api/{path}")).await;
+            let body = response.map(|(_, body)| body);
             let reply: Value = serde_json::from_str(body.as_deref().unwrap_or_default()).unwrap_or_default();
             if reply.get("Code") == Some(&json!("OK")) {
                 return Ok(());
