@@ -15,7 +15,7 @@ use super::level::{Count, SERVER_TARGETS, Selection, ignore_reason, is_provided,
 use super::{junit, results_dir, stacks};
 
 /// The number of concurrent tests on real servers, as in `.config/nextest.toml`. Also the minimum for unit tests.
-const SERVER_TESTS: usize = 4;
+const SERVER_TESTS: usize = 3;
 
 #[derive(Debug, Deserialize)]
 struct List {
