@@ -26,6 +26,12 @@ fn diverged_world_with(setting: WorldBuilder) -> World {
     world.state().edit(|group| {
         let site = group.status.sites.iter_mut().find(|site| site.name == PEER);
         site.unwrap().divergent_gtid = Some(own.clone());
+        // Replicas are donors only after the first failover.
+        group.status.last_failover = Some(bloodraven_types::group::FailoverRecord {
+            time: bloodraven_types::Timestamp::from_unix_seconds(0),
+            target: SOURCE.into(),
+            promotion_gtid_executed: None,
+        });
         let value = format!("{PEER}:gtidPrefix={}", uuid_of(PEER));
         group.annotations.insert(RECLONE_SITE.to_owned(), value);
     });

@@ -141,7 +141,7 @@ pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) ->
 fn describe_blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Option<String> {
     let has_other_donor = group.spec.sites.iter().any(|site| {
         site.name != *recipient
-            && fitness::is_fit(group, &site.name, SiteJob::Donor)
+            && may_donate(group, &site.name)
             && fitness::status_of(group, &site.name).is_some_and(|status| status.replicating)
     });
     if durability::lacks_ackers_without(group, recipient)
@@ -271,10 +271,11 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         });
     }
     let primary_set = parse_executed(active, primary)?;
-    let donors =
-        group.spec.sites.iter().filter(|one| {
-            one.name != *site && one.name != *active && fitness::is_fit(group, &one.name, SiteJob::Donor)
-        });
+    let donors = group
+        .spec
+        .sites
+        .iter()
+        .filter(|one| one.name != *site && one.name != *active && may_donate(group, &one.name));
     let donors = donors.filter(|one| {
         let answer = answers.get(&one.name).and_then(|answer| answer.as_ref().ok());
         answer.is_some_and(|answer| is_donor(answer, primary.server_uuid, &primary_set))
@@ -293,6 +294,12 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         donors: donors.map(|one| one.name.clone()).chain([active.clone()]).collect(),
         primary: primary_set,
     })
+}
+
+/// Whether a replica may be the donor. None may while the group is set up: a replica that started empty has every GTID,
+/// but none of the data that predates GTIDs. The first failover shows that the administrator trusts the replicas.
+fn may_donate(group: &Group, replica: &SiteName) -> bool {
+    group.status.last_failover.is_some() && fitness::is_fit(group, replica, SiteJob::Donor)
 }
 
 fn is_replicating_from(answer: &ServerObservation, source: ServerUuid) -> bool {

@@ -275,6 +275,7 @@ fn a_blocked_primary_cannot_be_a_donor() {
         monitor.seconds = seconds;
         monitor.poll(IAD, 5, ServerSettings::default(), Some(CommitWait::Acknowledgement));
     }
+    monitor.group.status.last_failover = Some(groups::failover_to(IAD));
     let request = RecloneRequest::parse("pdx:confirm=orders").unwrap();
     let mut ask = |has_replica: bool| {
         groups::status_of(&mut monitor.group, AMS).replicating = false;

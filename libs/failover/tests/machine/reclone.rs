@@ -90,10 +90,18 @@ fn a_reclone_does_not_interrupt_another_actor() {
     assert_refused(&busy, "fra:confirm=orders", "\"pdx\" is being recloned");
 }
 
+/// Before the first failover, only the primary is a donor: the replicas may lack data that predates GTIDs.
+#[test]
+fn a_new_group_clones_from_its_primary() {
+    let survey = survey(&groups::orders(), &site(PDX), &servers::healthy()).unwrap();
+    assert_eq!(survey.donors, [site(IAD)]);
+}
+
 /// Replicas are preferred to the primary as donors, except those that have errant transactions or do not replicate.
 #[test]
 fn replicas_are_preferred_as_donors() {
-    let group = groups::orders();
+    let mut group = groups::orders();
+    group.status.last_failover = Some(groups::failover_to(IAD));
     let donors = |answers: &bloodraven_failover::checks::judge::ProbeResults| {
         let survey = survey(&group, &site(PDX), answers).unwrap();
         survey.donors.iter().map(ToString::to_string).collect::<Vec<_>>()

@@ -228,3 +228,12 @@ pub(crate) fn apply(group: &mut Group, write: Write) {
         }
     }
 }
+
+/// The record of a failover to `target`.
+pub(crate) fn failover_to(target: &str) -> bloodraven_types::group::FailoverRecord {
+    bloodraven_types::group::FailoverRecord {
+        time: at(0),
+        target: target.into(),
+        promotion_gtid_executed: None,
+    }
+}
