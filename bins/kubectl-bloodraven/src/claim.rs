@@ -1,7 +1,7 @@
 //! `claim` and `release`: the group's single claim, for operations other than a planned failover.
 //!
 //! ```text
-//! claim ─► read ─► holds? ─► take(group) ─► conditioned write ─► holds? ─► give it back, or done
+//! claim ─► read ─► check for holds ─► conditional write ─► check again ─► release if a hold appeared
 //! ```
 //!
 //! The write is conditional on the version that was checked, so two concurrent callers cannot both get the claim. An

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! command ─► procedure ─► Database (live reads, role changes) + GroupStore (uncached claim) ─► fact
-//! fact ─► status writer ─► decision of libs/failover ─► conditioned write ─► commands, events
+//! fact ─► status writer ─► decision of libs/failover ─► conditional write ─► commands, events
 //! ```
 //!
 //! The same code runs in production and in simulation. No procedure acts on a message alone: before each statement that

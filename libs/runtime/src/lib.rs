@@ -2,7 +2,7 @@
 //! election, the group watch, and command delivery.
 //!
 //! ```text
-//! config ─► Clients { bus, store, … } ─► lead: one replica acts        inbox ─► serve ─► commands of one group ─► Work
+//! config ─► Clients { bus, store, … } ─► lead: one replica acts        inbox ─► serve ─► commands of one group ─► handler
 //! ```
 
 mod acknowledgement;

@@ -1,9 +1,7 @@
 //! A leadership term: work that can stop and start again while the process keeps running.
 //!
-//! ```text
-//! Context::term ─► Context of the work ─► its tasks, checks and heartbeats
-//!              └─► Term ─► abandon: at the next await;  ended: no task is left
-//! ```
+//! `Context::start_term` returns a context for the term's tasks, checks and heartbeats, and a `Term` that aborts those
+//! tasks or waits for them.
 
 use tokio_util::sync::CancellationToken;
 

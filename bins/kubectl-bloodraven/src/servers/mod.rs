@@ -1,7 +1,7 @@
 //! Access to the group's MySQL servers with an administrator's credentials.
 //!
 //! ```text
-//! args ─► passwords ─► route (locate, forward) ─► reach (one session per site) ─► facts ─► plan ─► carry_out
+//! args ─► passwords ─► route (locate, forward) ─► connections (one per site) ─► facts ─► plan ─► execute
 //! ```
 
 pub(crate) mod args;

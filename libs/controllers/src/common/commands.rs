@@ -2,7 +2,7 @@
 //! older ones stop at their next cancellation check.
 //!
 //! ```text
-//! record ──► CommandSlot            command ──► CommandSlot ──► Work::carry_out ──► fact ──► bus ──► acknowledgement
+//! record ──► CommandSlot            command ──► CommandSlot ──► CommandHandler::execute ──► fact ──► bus ──► acknowledgement
 //! ```
 
 use std::future::Future;

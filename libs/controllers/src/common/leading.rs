@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!               ┌─► LeaderStore: reads, and conditional writes
-//! Candidate ─► lead ─► Terms: begin, lasts ──asked to stop──► ended ─► the Lease is released
-//!                                        └─the term expires, or another replica leads─► abandon
+//! Candidate ─► election ─► begin_term ─► work ──asked to stop──► wait_for_work ─► the Lease is released
+//!                                        └─the term expires, or another replica leads─► abort_term
 //! ```
 
 use std::pin::pin;

@@ -1,7 +1,7 @@
 //! Failure detection: derives each site's state from its probes, and the primary's state from all sites.
 //!
 //! ```text
-//! probe ─► SiteDetector (debounce, per site) ─► state    states + heartbeats + lease ─► primary() ─► PrimarySight
+//! probe ─► SiteDetector (debounce, per site) ─► state    states + heartbeats + lease ─► PrimaryState
 //! ```
 //!
 //! Each site is assessed from its own probes only, so that a second fault is detected as fast as the first

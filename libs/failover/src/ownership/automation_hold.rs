@@ -80,7 +80,7 @@ pub fn due_reminder_count(standing: ActiveHold, now: Timestamp) -> u64 {
 pub fn reminder_event(group: &Group, standing: ActiveHold) -> Effect {
     let message = match (standing.run_id, group.condition(HELD_CONDITION)) {
         (Some(run_id), _) => format!(
-            "the automation hold of planned failover {run_id} is still active: resolve the sites by hand, then annotate {}={run_id}",
+            "the automation hold of planned failover {run_id} is still active: make sure that exactly one site is writable, then annotate the group with {}={run_id}",
             annotation::ACKNOWLEDGE_HOLD
         ),
         (None, Some(condition)) => format!(

@@ -1,7 +1,7 @@
 //! Leader election among the pods of a controller: one process's view of the controller's Lease.
 //!
 //! ```text
-//! Following ──its write was accepted──► Leading ──asked to stop, and all its work has finished──► Releasing ──► Gone
+//! Standby ────its write was accepted──► Leading ──asked to stop, and all its work has finished──► release ──► Stopped
 //!     ▲                                    │ its term expired, or another pod wrote the Lease
 //!     └── all its work has finished ──── Ending
 //! ```

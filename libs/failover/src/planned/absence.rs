@@ -149,7 +149,7 @@ fn end_without_manager(group: &Group, run: &PlannedFailover, now: Timestamp) -> 
             reason: None,
             warnings: Vec::new(),
             message: format!(
-                "promoted \"{}\"; {absent}, so the failover record is applied by this terminal write and DNS is left to the next manager",
+                "promoted \"{}\"; {absent}, so the failover is recorded, and DNS will be updated when a topology manager is back",
                 run.target_site
             ),
             ambiguous_sites: Vec::new(),

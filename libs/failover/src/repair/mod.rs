@@ -2,7 +2,7 @@
 //! site.
 //!
 //! ```text
-//! PrimarySight ─┬─ ForeignWritable ─► fence the site, whoever holds the claim                 (PF-TOP-06)
+//! PrimaryState ─┬─ ForeignWritable ─► fence the site, whoever holds the claim                 (PF-TOP-06)
 //!               ├─ SplitBrain ──────► keep one by history or priorities, fence the others     (PF-TOP-02)
 //!               └─ NoPrimary ───────► re-assert the named primary, else emergency failover    (PF-HEA-02, X-NOW-01)
 //! ```

@@ -2,7 +2,7 @@
 //! more.
 //!
 //! ```text
-//! reclone-site annotation ─► judge (record) ─► survey (live) ─► claim + Preparing ─► lock out ─► Cloning ─► clone
+//! reclone-site annotation ─► evaluate_request ─► survey (live) ─► claim + Preparing ─► lock out ─► Cloning ─► clone
 //!        Cloning ─► server restarts with the donor's set ─► Rejoining ─► replicates from the primary ─► Succeeded
 //! ```
 //!

@@ -288,9 +288,9 @@ fn a_permanently_hung_server_loses_its_lease() {
     assert_eq!(first_fence_time(alone, hangs), None);
 }
 
-/// X-LEASE-01: a newly writable server whose lease cannot be read is fenced within the lease duration, counted from one
-/// second before it was last seen read-only, because its grant cannot be older. The same applies to a server that was
-/// granted the lease and hangs before it is seen writable, but not to a server without a grant.
+/// X-LEASE-01: a newly writable server whose lease cannot be read is fenced before that lease can expire. The lease
+/// was granted at most one second before the server was last seen read-only. A server that hangs before it is seen
+/// writable is fenced too, but only if it was granted the lease.
 #[test]
 fn a_server_with_an_unreadable_lease_is_fenced_in_time() {
     let opened = [Input::RequestFailed, probed(5_250, true)];
