@@ -103,7 +103,8 @@ pub(crate) fn no_candidate_message(group: &Group) -> String {
     let problems: Vec<String> = sites
         .filter(|site| site.role == SiteRole::PrimaryCandidate && site.name != *primary)
         .map(|site| {
-            let problem = unavailability(group, &site.name).unwrap_or("is paused, is unfit or has no ready sidecar");
+            let problem = unavailability(group, &site.name)
+                .unwrap_or("is paused, unfit or delayed (SOURCE_DELAY), or has no ready sidecar");
             format!("{} {problem}", site.name)
         })
         .collect();

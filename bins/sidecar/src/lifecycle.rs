@@ -38,15 +38,25 @@ async fn wait_for_handover(site: SiteName, mut groups: watch::Receiver<LatestGro
     // The last read may predate a promotion of this site, so only a new one counts.
     groups.mark_unchanged();
     let mut delay = HANDOVER_START_TIMEOUT;
+    // One read is not enough: the admission controller needs a moment to mark a primary that terminates together with
+    // this pod, and the handover of that primary needs this server to respond.
+    let mut may_stop = false;
     while let Ok(Ok(())) = timeout_at(began + delay, groups.changed()).await {
         match groups
             .borrow_and_update()
             .as_ref()
             .map(|group| stop_delay(group, &site))
         {
-            Some(longer) if !longer.is_zero() => delay = delay.max(longer),
+            Some(longer) if !longer.is_zero() => {
+                delay = delay.max(longer);
+                may_stop = false;
+            }
+            Some(_) if !may_stop => may_stop = true,
             Some(_) | None => return None,
         }
+    }
+    if may_stop {
+        return None;
     }
     let reason =
         format!("{site} may still be the primary after {delay:?}; stopping it may cause an emergency failover");
@@ -136,19 +146,24 @@ mod tests {
         tokio::join!(hook, poll).0
     }
 
-    /// The hook returns on the first new read that shows a replica or no group.
+    /// The hook returns after two consecutive new reads that show a replica, or one that shows no group.
     #[tokio::test(start_paused = true)]
-    async fn a_replica_stops_after_one_new_read() {
-        for read in [Some(group("pdx", "iad")), None] {
-            assert_eq!(run_hook(vec![read]).await, (Duration::from_secs(1), true));
+    async fn a_replica_stops_after_two_new_reads() {
+        let replica = || Some(group("pdx", "iad"));
+        for (reads, seconds) in [
+            (vec![None], 1),
+            (vec![replica(), replica()], 2),
+            (vec![replica(), Some(terminating()), replica(), replica()], 4),
+        ] {
+            assert_eq!(run_hook(reads).await, (Duration::from_secs(seconds), true));
         }
     }
 
-    /// The hook outlasts the start timeout during a handover, and returns as soon as the primary has moved.
+    /// The hook outlasts the start timeout during a handover, and returns once the primary has moved.
     #[tokio::test(start_paused = true)]
     async fn the_primary_stops_after_the_handover() {
-        let mut reads = vec![Some(terminating()); 29];
-        reads.push(Some(group("pdx", "iad")));
+        let mut reads = vec![Some(terminating()); 28];
+        reads.resize(30, Some(group("pdx", "iad")));
         assert_eq!(run_hook(reads).await, (Duration::from_secs(30), true));
     }
 

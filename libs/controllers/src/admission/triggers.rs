@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bloodraven_failover::planned::triggers;
+use bloodraven_failover::status::roles::published_primary;
 use bloodraven_ports::{Clock, GroupStore, StoreError, TerminatingPod};
 use bloodraven_types::pods::is_mysql_pod;
 use bloodraven_types::{EventReason, Group, GroupKey, SiteName, SiteSpec};
@@ -18,8 +19,15 @@ pub struct Triggers<S, C> {
     clock: C,
     /// `None` until the pods have been listed, so that a restarted controller does not end a handover.
     terminating: Option<Vec<TerminatingPod>>,
-    /// The monotonic time before which nothing is written to a group.
-    not_before: BTreeMap<GroupKey, Duration>,
+    backoffs: BTreeMap<GroupKey, Backoff>,
+}
+
+/// A pause in the writes to one group.
+struct Backoff {
+    /// The monotonic time at which the pause ends.
+    until: Duration,
+    /// The pause also ends with this primary's role, because its successor may be terminating too.
+    primary: Option<SiteName>,
 }
 
 impl<S: GroupStore, C: Clock> Triggers<S, C> {
@@ -29,7 +37,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
             store,
             clock,
             terminating: None,
-            not_before: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
         }
     }
 
@@ -41,9 +49,10 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
     /// Makes the writes that are due.
     pub(super) async fn write_due(&mut self, groups: &BTreeMap<GroupKey, Group>) {
         let now = self.clock.monotonic();
-        self.not_before.retain(|_, time| *time > now);
+        self.backoffs.retain(|_, backoff| backoff.until > now);
         for group in groups.values() {
-            if !self.not_before.contains_key(&group.key) {
+            let backoff = self.backoffs.get(&group.key);
+            if backoff.is_none_or(|backoff| backoff.primary.as_ref() != published_primary(group)) {
                 self.write_if_due(group).await;
             }
         }
@@ -58,7 +67,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
             (None, Some(trigger)) if trigger.request().is_some() && self.may_be_held(group).await => {
                 return self.back_off(group);
             }
-            (None, Some(trigger)) => (trigger, "the scheduled time has come"),
+            (None, Some(trigger)) => (trigger, "a scheduled failover is due"),
             (None, None) => return,
         };
         // The write is conditional, so a decision on an outdated version of the group has no effect.
@@ -88,8 +97,9 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
     }
 
     fn back_off(&mut self, group: &Group) {
-        let not_before = self.clock.monotonic() + RETRY_INTERVAL;
-        self.not_before.insert(group.key.clone(), not_before);
+        let until = self.clock.monotonic() + RETRY_INTERVAL;
+        let primary = published_primary(group).cloned();
+        self.backoffs.insert(group.key.clone(), Backoff { until, primary });
     }
 
     fn terminating_sites(&self, group: &Group) -> Option<BTreeSet<SiteName>> {

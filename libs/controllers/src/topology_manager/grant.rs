@@ -9,6 +9,7 @@ use bloodraven_failover::checks::lag::LagWatch;
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::checks::waits::AdmissionWait;
 use bloodraven_failover::ownership::claim;
+use bloodraven_failover::planned::termination::is_primary_terminating;
 use bloodraven_failover::{deadlines, fitness};
 use bloodraven_ports::{Actor, Bus, Clock, Database, GroupStore, PresenceReply, Sidecars};
 use bloodraven_types::command::ProbeGrant;
@@ -21,6 +22,7 @@ use crate::common::probe;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::topology_manager::cache_check::{self, NotGranted};
 use crate::topology_manager::preflight::{self, PreflightRequest};
+use crate::topology_manager::target_locks;
 
 /// The controllers that a run needs once its source is fenced.
 const CONTROLLERS_NEEDED_AFTER_FENCE: [&str; 4] = ["fencer", "lag-watcher", "promoter", "publisher"];
@@ -112,11 +114,13 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
     }
 }
 
-/// Whether two versions of the group have the same spec and the same recorded problems.
+/// Whether two versions of the group agree on the spec, the recorded problems and the primary's termination.
 fn has_same_assessment_inputs(one: &Group, other: &Group) -> bool {
     let is_alike =
         |site: &SiteSpec| fitness::recorded_problems(one, &site.name) == fitness::recorded_problems(other, &site.name);
-    one.spec == other.spec && one.spec.sites.iter().all(is_alike)
+    one.spec == other.spec
+        && is_primary_terminating(one) == is_primary_terminating(other)
+        && one.spec.sites.iter().all(is_alike)
 }
 
 /// One round of checks. The target's lag is measured last, because it determines the length of the write outage.
@@ -155,8 +159,8 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
             "purged binary logs",
         )));
     }
-    // If the deadline leaves no time for another measurement, do not wait for the lag to settle.
-    let is_last = |by: Duration| ctx.clock.now().after(by) >= given.command.deadline;
+    // If the deadline or a terminating pod leaves no time for another measurement, do not wait for the lag to settle.
+    let is_last = |by: Duration| ctx.clock.now().after(by) >= given.command.deadline || is_primary_terminating(group);
     match following.lag {
         Some(behind) if behind.upper_bound <= limit.get() && (behind.is_settled || is_last(behind.upper_bound)) => {
             Ok(recheck_grant(ctx, given, group, granted).await?)
@@ -239,6 +243,7 @@ async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: B
         reason: WaitReason::PeerUnreadable,
         detail: error.to_string(),
     })?;
+    target_locks::kill_for_handover(ctx, given, group, &findings).await;
     match AdmissionWait::for_findings(&findings) {
         Some(wait) => Err(NotGranted::Waiting(wait)),
         None => Ok(judgement::add_findings_to_grant(granted, &findings)),

@@ -26,6 +26,7 @@ mod sidecars;
 mod site;
 pub mod steps;
 pub mod survey;
+mod target_locks;
 
 use bloodraven_types::Group;
 

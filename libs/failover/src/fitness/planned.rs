@@ -24,17 +24,23 @@ pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, set
             .contains_key(&site.name)
             .then(|| assess(group, site, settings, Some(source)));
         let problems = merge_problems(group, &site.name, live.as_deref());
-        let jobs: &[SiteJob] = if site.name == *source {
+        // Refusing to move a terminating primary protects no replica, because an emergency failover would follow.
+        let needs_replicas = !is_primary_terminating(group);
+        let jobs: &[SiteJob] = if site.name == *source && needs_replicas {
             &[SiteJob::Source, SiteJob::Replica]
+        } else if site.name == *source {
+            &[SiteJob::Source]
         } else if site.name == *target {
             &[SiteJob::Target, SiteJob::Replica]
         } else if is_under_maintenance(&problems) {
             continue;
-        } else {
+        } else if needs_replicas {
             &[SiteJob::Replica]
+        } else {
+            &[]
         };
-        acknowledgers +=
-            u32::from(site.name != *target && blocking_problem(&problems, SiteJob::Acknowledger).is_none());
+        let is_fit = |job| blocking_problem(&problems, job).is_none();
+        acknowledgers += u32::from(site.name != *target && is_fit(SiteJob::Replica) && is_fit(SiteJob::Acknowledger));
         let is_required = site.name == *source || site.name == *target;
         if is_required && live.is_none() {
             let detail = "its replication settings cannot be read; check that commits do not hang there, and that the controllers' account \

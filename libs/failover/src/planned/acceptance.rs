@@ -5,7 +5,7 @@ use bloodraven_types::record::{Admission, DragonflySettings, PlannedFailover, Se
 use bloodraven_types::{Group, Phase, Reason, Revision, RunId, Timestamp};
 
 use super::refusal::Refusal;
-use super::termination::is_primary_terminating;
+use super::termination::{is_primary_terminating, limit_cache_wait};
 use crate::deadlines;
 use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::status::history;
@@ -54,10 +54,12 @@ pub(super) fn effective_settings(group: &Group, request: &PlannedFailoverRequest
         max_lag_at_fence: spec.max_lag_at_fence,
         fence_grace: spec.fence_grace,
         end_blockers: request.end_blockers,
-        dragonfly: dragonfly.map(|dragonfly| DragonflySettings {
-            max_sync_wait: dragonfly.planned_failover.max_sync_wait,
-            on_sync_timeout: dragonfly.planned_failover.on_sync_timeout,
-        }),
+        dragonfly: dragonfly
+            .map(|dragonfly| DragonflySettings {
+                max_sync_wait: dragonfly.planned_failover.max_sync_wait,
+                on_sync_timeout: dragonfly.planned_failover.on_sync_timeout,
+            })
+            .map(|settings| limit_cache_wait(group, settings)),
     }
 }
 

@@ -11,7 +11,10 @@
 use std::time::Duration;
 
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
-use bloodraven_types::{Group, SiteName, SiteRole};
+use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
+use bloodraven_types::preflight::Finding;
+use bloodraven_types::record::DragonflySettings;
+use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::{self, HoldSummary};
@@ -22,6 +25,11 @@ pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay while no failover can begin. It covers a leader election of the admission controller, which may run on
 /// the node that is being drained, and a replica that is reconnecting after an earlier failover.
 pub const HANDOVER_START_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a handover waits for the cache. It must proceed before the admission controller tries another candidate.
+const HANDOVER_MAX_SYNC_WAIT: ConfigDuration = ConfigDuration::seconds(3);
+/// How long a handover waits for locks on its target while there are other candidates. If one of those could take over,
+/// the admission controller has switched to it by then.
+pub const TARGET_LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether the admission controller has seen that the primary's pod is terminating.
 pub fn is_primary_terminating(group: &Group) -> bool {
@@ -34,6 +42,41 @@ pub(super) fn blocking_holds(group: &Group) -> Option<HoldSummary> {
     hold::summarize_holds(group).filter(|_| !is_primary_terminating(group))
 }
 
+/// Keeps the cache from preventing a handover. The emergency failover that would follow does not wait for it either.
+pub(super) fn limit_cache_wait(group: &Group, settings: DragonflySettings) -> DragonflySettings {
+    if !is_primary_terminating(group) {
+        return settings;
+    }
+    DragonflySettings {
+        max_sync_wait: settings.max_sync_wait.min(HANDOVER_MAX_SYNC_WAIT),
+        on_sync_timeout: OnSyncTimeout::Proceed,
+    }
+}
+
+/// The findings whose sessions must be killed on the target of a handover, because their locks are its last obstacle
+/// and no other site can take over. An emergency failover would kill them too, and could also lose writes.
+pub fn target_locks_to_kill<'a>(group: &Group, findings: &'a [Finding], now: Timestamp) -> Vec<&'a Finding> {
+    let Some(run) = claim::live_run(group).filter(|run| run.settings.end_blockers && is_primary_terminating(group))
+    else {
+        return Vec::new();
+    };
+    let timeout = if availability::ranked_candidates(group) == [&run.target_site] {
+        run.settings.fence_grace.get()
+    } else {
+        TARGET_LOCK_TIMEOUT
+    };
+    let is_target_lock = |finding: &Finding| {
+        matches!(finding.check, Check::BackupLockHeld | Check::TableLockHeld)
+            && finding.site.as_ref() == Some(&run.target_site)
+    };
+    let blocking = findings.iter().filter(|finding| finding.severity == Severity::Blocks);
+    if now.since(run.start_time) >= timeout && blocking.clone().all(is_target_lock) {
+        blocking.collect()
+    } else {
+        Vec::new()
+    }
+}
+
 /// How long the site's server should keep running, counted from the start of its pod's termination.
 pub fn stop_delay(group: &Group, site: &SiteName) -> Duration {
     match claim::holder(group) {
@@ -42,12 +85,19 @@ pub fn stop_delay(group: &Group, site: &SiteName) -> Duration {
         Claim::Held { .. } => return Duration::ZERO,
         Claim::Free | Claim::Other { .. } => {}
     }
-    if is_primary_terminating(group) && !availability::ranked_candidates(group).is_empty() {
+    // Right after a failover, `status.activeSite` still names the former primary.
+    let primary = roles::published_primary(group);
+    if primary.is_some_and(|primary| group.annotation(TERMINATING_PRIMARY) == Some(primary.as_str())) {
         // This includes a replica on the primary's node, because a planned failover needs every site to respond.
-        return HANDOVER_TIMEOUT;
+        let has_candidate = !availability::ranked_candidates(group).is_empty();
+        return if has_candidate {
+            HANDOVER_TIMEOUT
+        } else {
+            HANDOVER_START_TIMEOUT
+        };
     }
     let mut others = group.spec.sites.iter().filter(|other| other.name != *site);
-    if roles::published_primary(group) == Some(site) && others.any(|other| other.role == SiteRole::PrimaryCandidate) {
+    if primary == Some(site) && others.any(|other| other.role == SiteRole::PrimaryCandidate) {
         HANDOVER_START_TIMEOUT
     } else {
         Duration::ZERO

@@ -8,10 +8,12 @@ use bloodraven_types::annotation::{
     CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, SCHEDULED_FAILOVER, TERMINATING_PRIMARY,
 };
 use bloodraven_types::scheduled_failover::ScheduledFailover;
-use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp};
+use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason};
 
+use super::termination::HANDOVER_TIMEOUT;
 use super::{Refusal, validate};
 
+use crate::fitness::status_of;
 use crate::ownership::claim::{self, Claim};
 use crate::status::{availability, roles};
 
@@ -63,7 +65,7 @@ pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Tim
     }
     if source.is_some()
         && can_request(group)
-        && let Some(target) = handover_target(group, terminating)
+        && let Some(target) = handover_target(group, terminating, now)
     {
         // The shutdown would kill the blocking sessions anyway.
         let request = PlannedFailoverRequest {
@@ -84,24 +86,35 @@ pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Tim
 fn obstructing_run(group: &Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<RunId> {
     let run = claim::live_run(group).filter(|run| run.phase == Phase::Admitting)?;
     let mut candidates = availability::ranked_candidates(group).into_iter();
-    let has_alternative = candidates.any(|site| *site != run.target_site && !terminating.contains(site));
+    // A new run measures the lag from the start, so alternating between equally slow candidates would never end.
+    let lag = |site| {
+        status_of(group, site)
+            .and_then(|status| status.seconds_behind_source)
+            .unwrap_or(u64::MAX)
+    };
+    let is_lagging = run.admission.wait_reason == Some(WaitReason::TargetLagging);
+    let may_be_faster = |site| !is_lagging || lag(site) <= lag(&run.target_site) / 2;
+    let has_alternative =
+        candidates.any(|site| *site != run.target_site && !terminating.contains(site) && may_be_faster(site));
     let is_overdue = has_alternative && now.since(run.start_time) >= HANDOVER_ADMISSION_TIMEOUT;
     let waits_in_vain = run.admission.wait_reason.is_some() && (is_overdue || !run.settings.end_blockers);
     let is_canceled = group.annotation(CANCEL) == Some(run.run_id.to_string().as_str());
     ((waits_in_vain || terminating.contains(&run.target_site)) && !is_canceled).then_some(run.run_id)
 }
 
-/// The best candidate that keeps running. The target of a run that just failed comes last, so that a retry tries
-/// another site.
-fn handover_target<'a>(group: &'a Group, terminating: &BTreeSet<SiteName>) -> Option<&'a SiteName> {
+/// The best candidate that keeps running. After a run has just failed, the one that follows its target, so that the
+/// retries reach every candidate.
+fn handover_target<'a>(group: &'a Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<&'a SiteName> {
     let failed = group.run().filter(|run| {
         let result = run.result.as_ref();
-        result.is_some_and(|result| result.outcome != Outcome::Succeeded)
+        result.is_some_and(|result| {
+            result.outcome != Outcome::Succeeded && now.since(result.completion_time) < HANDOVER_TIMEOUT
+        })
     });
-    let candidates = availability::ranked_candidates(group).into_iter();
-    candidates
-        .filter(|site| !terminating.contains(site))
-        .min_by_key(|site| failed.is_some_and(|run| run.target_site == **site))
+    let mut candidates = availability::ranked_candidates(group);
+    candidates.retain(|site| !terminating.contains(site));
+    let tried = failed.and_then(|run| candidates.iter().position(|site| **site == run.target_site));
+    candidates.into_iter().cycle().nth(tried.map_or(0, |index| index + 1))
 }
 
 /// Returns the write that the group's schedule needs at `now`. Removing the schedule and adding the request is one

@@ -5,7 +5,8 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 
 use super::{roles, summary};
-use crate::fitness::{self, status_of};
+use crate::durability;
+use crate::fitness::{self, code, status_of};
 use crate::repair::reclone;
 
 /// Returns why a replica is unavailable, as a phrase that follows the site's name.
@@ -35,9 +36,22 @@ pub fn unavailability(group: &Group, site: &SiteName) -> Option<&'static str> {
                     group.spec.replication.max_lag_seconds.into()
                 }
             };
-            summary::replica_problem(status, limit).map(|(_, description)| description)
+            let problem = summary::replica_problem(status, limit).map(|(_, description)| description);
+            problem.or_else(|| describe_stall(group, site, status))
         }
     }
+}
+
+/// A stalled replica stays within the lag limit for minutes, in which evicting another site could stop all writes.
+fn describe_stall(group: &Group, site: &SiteName, status: &SiteStatus) -> Option<&'static str> {
+    // Without `since`, the problem is a setting such as `transaction_read_only`, not a stall.
+    let mut problems = status.problems.iter();
+    if problems.any(|problem| problem.code == code::COMMITS_BLOCKED && problem.since.is_some()) {
+        return Some("cannot commit, because of a full or unresponsive disk or a global read lock");
+    }
+    let is_stalled = fitness::has_problem(&status.problems, code::RECEIVER_STALLED);
+    (is_stalled && durability::is_acknowledging(group, site))
+        .then_some("receives no transactions, so it cannot acknowledge commits")
 }
 
 /// The readiness of a site's pod.
@@ -92,12 +106,13 @@ pub fn ranked_candidates(group: &Group) -> Vec<&SiteName> {
         .filter(|(site, status)| {
             unavailability(group, site).is_none()
                 && status.sidecar_problem.is_none()
+                && status.source_delay_seconds == 0
                 && fitness::is_fit(group, site, SiteJob::Target)
         })
         .collect();
     let priorities = &group.spec.split_brain_policy.site_priorities;
     candidates.sort_by_key(|(site, status)| {
-        let is_behind = status.source_delay_seconds > 0 || !is_caught_up(group, status);
+        let is_behind = !is_caught_up(group, status);
         let priority = priorities.iter().position(|preferred| preferred == *site);
         let lag = status.seconds_behind_source.unwrap_or(u64::MAX);
         (is_behind, priority.unwrap_or(usize::MAX), lag)

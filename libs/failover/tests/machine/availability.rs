@@ -1,8 +1,10 @@
 //! Which sites count as available, and the order of the candidates.
 
+use bloodraven_failover::fitness::code;
 use bloodraven_failover::status::availability::{Readiness, is_caught_up, ranked_candidates, unavailability};
 use bloodraven_types::annotation::PAUSED_SITES;
-use bloodraven_types::enums::{ReclonePhase, RecoveryState};
+use bloodraven_types::enums::{Durability, ReclonePhase, RecoveryState};
+use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, Reclone, SiteName, SiteRole, SiteState};
 
@@ -19,7 +21,8 @@ fn ranking(group: &Group) -> Vec<&str> {
 /// Each fault makes a replica unavailable and rules it out as a candidate, and affects no other site.
 #[test]
 fn a_faulty_replica_is_unavailable() {
-    let faults: [fn(&mut SiteStatus); 8] = [
+    let faults: [fn(&mut SiteStatus); 9] = [
+        |status| status.problems = vec![SiteProblem::new(code::COMMITS_BLOCKED, &[], "disk full").first_seen(at(0))],
         |status| status.state = SiteState::Unknown,
         |status| status.state = SiteState::Unreachable,
         |status| status.state = SiteState::Saturated,
@@ -105,7 +108,7 @@ fn candidates_are_ranked() {
     group.spec.split_brain_policy.site_priorities = vec![site(PDX), site(AMS)];
     assert_eq!(ranking(&group), [PDX, AMS, FRA]);
     groups::status_of(&mut group, AMS).source_delay_seconds = 60;
-    assert_eq!(ranking(&group), [PDX, FRA, AMS]);
+    assert_eq!(ranking(&group), [PDX, FRA], "admission refuses a delayed replica");
     groups::status_of(&mut group, PDX).seconds_behind_source = Some(11);
     assert_eq!(ranking(&group).first(), Some(&FRA));
 }
@@ -145,4 +148,14 @@ fn a_candidate_becomes_ready_when_it_could_take_over() {
             "lag {lag}, sidecar {has_sidecar}: {problem:?}"
         );
     }
+}
+
+/// A replica that receives nothing is unavailable before it reaches the lag limit, but only if commits rely on it.
+#[test]
+fn a_stalled_acknowledger_is_unavailable() {
+    let mut group = groups::orders();
+    groups::status_of(&mut group, FRA).problems = vec![SiteProblem::new(code::RECEIVER_STALLED, &[], "stalled")];
+    assert!(is_available(&group, FRA));
+    group.spec.durability = Durability::SemiSync;
+    assert!(!is_available(&group, FRA));
 }

@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
+use bloodraven_failover::planned::termination::{
+    HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, TARGET_LOCK_TIMEOUT, stop_delay, target_locks_to_kill,
+};
 use bloodraven_failover::planned::triggers::{HANDOVER_ADMISSION_TIMEOUT, Trigger, for_termination};
 use bloodraven_failover::planned::{Refusal, validate};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, PlannedFailoverRequest, TERMINATING_PRIMARY};
+use bloodraven_types::enums::Check;
+use bloodraven_types::preflight::Finding;
 use bloodraven_types::{Phase, SiteName, SiteRole, SiteState, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
@@ -29,6 +33,20 @@ fn marking(value: Option<&str>) -> BTreeMap<String, Option<String>> {
     BTreeMap::from([(TERMINATING_PRIMARY.to_owned(), value.map(str::to_owned))])
 }
 
+/// A handover from `iad` to `pdx` that waits in admission.
+fn waiting_handover(reason: WaitReason) -> World {
+    let mut world = World::orders();
+    world.set_annotation(TERMINATING_PRIMARY, IAD);
+    let request = trigger(&world, &[IAD]).unwrap();
+    world.annotate(request.request().unwrap());
+    world.deliver(facts::waiting(reason, "not yet"));
+    world
+}
+
+fn seconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_secs()).unwrap()
+}
+
 /// The primary waits briefly until its termination is noticed, and longer only if a candidate can take over.
 #[test]
 fn the_primary_waits_longer_once_a_handover_can_begin() {
@@ -37,6 +55,7 @@ fn the_primary_waits_longer_once_a_handover_can_begin() {
     world.set_annotation(TERMINATING_PRIMARY, IAD);
     assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_TIMEOUT);
     groups::status_of(&mut world.group, PDX).state = SiteState::Unreachable;
+    assert_eq!(stop_delay(&world.group, &site(FRA)), HANDOVER_START_TIMEOUT);
     assert_eq!(stop_delay(&world.group, &site(IAD)), HANDOVER_START_TIMEOUT);
 }
 
@@ -167,12 +186,8 @@ fn a_run_to_a_terminating_target_is_canceled() {
 /// A handover that keeps waiting in admission is repeated with another candidate, but only if there is one.
 #[test]
 fn a_waiting_handover_moves_on_to_another_candidate() {
-    let mut world = World::orders();
-    world.set_annotation(TERMINATING_PRIMARY, IAD);
-    let request = trigger(&world, &[IAD]).unwrap();
-    world.annotate(request.request().unwrap());
-    world.deliver(facts::waiting(WaitReason::TargetNotReady, "a dump locks tables"));
-    let timeout = i64::try_from(HANDOVER_ADMISSION_TIMEOUT.as_secs()).unwrap();
+    let mut world = waiting_handover(WaitReason::TargetNotReady);
+    let timeout = seconds(HANDOVER_ADMISSION_TIMEOUT);
     groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
     world.advance_clock(timeout - 1);
     assert_eq!(trigger(&world, &[IAD]), None);
@@ -182,4 +197,54 @@ fn a_waiting_handover_moves_on_to_another_candidate() {
     world.set_annotation(CANCEL, &cancellation.unwrap());
     world.tick();
     assert_eq!(target(&world, &[IAD]), Some(site(FRA)));
+}
+
+/// A lagging target is given up only for a candidate with at most half its lag.
+#[test]
+fn a_handover_does_not_alternate_between_lagging_candidates() {
+    let mut world = waiting_handover(WaitReason::TargetLagging);
+    groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
+    groups::status_of(&mut world.group, PDX).seconds_behind_source = Some(8);
+    world.advance_clock(seconds(HANDOVER_ADMISSION_TIMEOUT));
+    for (lag, is_canceled) in [(7, false), (4, true)] {
+        groups::status_of(&mut world.group, FRA).seconds_behind_source = Some(lag);
+        assert_eq!(trigger(&world, &[IAD]).is_some(), is_canceled, "{lag}");
+    }
+}
+
+/// A failure of the second-best candidate leads to the third, and an old failure does not affect the choice.
+#[test]
+fn retries_reach_every_candidate() {
+    let mut world = World::at_phase(Phase::Failed);
+    for name in [PDX, FRA, AMS] {
+        groups::spec_of(&mut world.group, name).role = SiteRole::PrimaryCandidate;
+        groups::status_of(&mut world.group, name).seconds_behind_source = Some(0);
+    }
+    world.group.spec.split_brain_policy.site_priorities = vec![site(FRA), site(PDX)];
+    assert_eq!(target(&world, &[IAD]), Some(site(AMS)));
+    world.advance_clock(seconds(HANDOVER_TIMEOUT));
+    assert_eq!(target(&world, &[IAD]), Some(site(FRA)));
+}
+
+/// A backup on the target is killed only for a terminating primary, as the last obstacle, and after the other
+/// candidates had their turn.
+#[test]
+fn a_backup_on_the_target_is_killed_as_a_last_resort() {
+    let mut world = waiting_handover(WaitReason::FenceWouldBlock);
+    let findings = [
+        Finding::blocks(Check::BackupLockHeld, "a backup").at(&site(PDX)),
+        Finding::blocks(Check::PreparedTransactions, "an XA transaction").at(&site(IAD)),
+    ];
+    let backup = &findings[..1];
+    let kills = |world: &World, findings| target_locks_to_kill(&world.group, findings, at(world.now)).len();
+    assert_eq!(kills(&world, backup), 0);
+    world.advance_clock(seconds(HANDOVER_ADMISSION_TIMEOUT));
+    assert_eq!(kills(&world, backup), 1);
+    assert_eq!(kills(&world, &findings), 0);
+    groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
+    assert_eq!(kills(&world, backup), 0);
+    world.advance_clock(seconds(TARGET_LOCK_TIMEOUT));
+    assert_eq!(kills(&world, backup), 1);
+    world.group.annotations.remove(TERMINATING_PRIMARY);
+    assert_eq!(kills(&world, backup), 0);
 }

@@ -186,6 +186,11 @@ impl Drop for Process {
 
 /// Sends a minimal HTTP GET request and returns the status code and body.
 pub(crate) async fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
+    get_within(address, path, HTTP_TIMEOUT).await
+}
+
+/// Like [`get`], for an endpoint that delays its response.
+pub(crate) async fn get_within(address: SocketAddr, path: &str, limit: Duration) -> std::io::Result<(u16, String)> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
@@ -194,7 +199,7 @@ pub(crate) async fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16
         stream.read_to_end(&mut answer).await?;
         std::io::Result::Ok(String::from_utf8_lossy(&answer).into_owned())
     };
-    let answer = tokio::time::timeout(HTTP_TIMEOUT, exchange)
+    let answer = tokio::time::timeout(limit, exchange)
         .await
         .map_err(|_| std::io::ErrorKind::TimedOut)??;
     let malformed = || std::io::Error::from(std::io::ErrorKind::InvalidData);

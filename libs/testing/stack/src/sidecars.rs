@@ -1,6 +1,7 @@
 //! The sidecars: one per server, each with its own key. They can be killed, paused and started individually.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
@@ -64,14 +65,26 @@ impl Stack {
     /// # Errors
     /// If the sidecar is not running or does not respond.
     pub async fn fetch_sidecar_admin(&self, site: &str, path: &str) -> Result<(u16, String), StackError> {
-        let address = {
-            let slots = self.sidecar_slots();
-            let process = slots.get(site).and_then(|slot| slot.process.as_ref());
-            process.and_then(Process::admin_address)
-        };
-        process::get(address.ok_or_else(not_running)?, path)
+        process::get(self.sidecar_admin_address(site)?, path)
             .await
             .map_err(|source| StackError::io("read", Path::new(path), source))
+    }
+
+    /// Calls a site's `preStop` hook as the kubelet does, and returns whether it succeeded.
+    ///
+    /// # Errors
+    /// If the sidecar is not running or does not respond within the grace period.
+    pub async fn call_pre_stop_hook(&self, site: &str, grace_period: Duration) -> Result<bool, StackError> {
+        let path = "/prestop";
+        let response = process::get_within(self.sidecar_admin_address(site)?, path, grace_period).await;
+        let (status, _) = response.map_err(|source| StackError::io("read", Path::new(path), source))?;
+        Ok(status == 200)
+    }
+
+    fn sidecar_admin_address(&self, site: &str) -> Result<SocketAddr, StackError> {
+        let slots = self.sidecar_slots();
+        let process = slots.get(site).and_then(|slot| slot.process.as_ref());
+        process.and_then(Process::admin_address).ok_or_else(not_running)
     }
 
     /// Every line that a site's sidecar has logged.

@@ -5,6 +5,7 @@ mod acknowledgers;
 mod distance;
 mod fitness;
 mod fixture;
+mod handover;
 mod health;
 mod manual_work;
 mod waits;

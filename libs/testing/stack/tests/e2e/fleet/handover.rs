@@ -1,0 +1,110 @@
+//! The primary moves away from a terminating pod under conditions that make an ordinary planned failover wait.
+//!
+//! The stack has no kubelet. A finalizer keeps a deleted pod terminating, and the tests call its hook and stop mysqld.
+
+use std::time::Duration;
+
+use bloodraven_stack::lab::{CacheImplementation, ProcessName, SiteRole};
+use bloodraven_stack::{Stack, StackOptions};
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable as _;
+use serde_json::json;
+
+use crate::fleet::fixture::*;
+use crate::support::wait_for_write;
+
+/// The chart's `terminationGracePeriodSeconds`.
+const GRACE_PERIOD: Duration = Duration::from_secs(120);
+
+fn three_candidates(hint: &str) -> StackOptions {
+    let mut options = StackOptions::for_test(hint).with_defaults();
+    // Shows the locks of idle sessions, and is MySQL's default.
+    options.lab.performance_schema = true;
+    for site in &mut options.lab.sites {
+        site.role = SiteRole::PrimaryCandidate;
+    }
+    options
+}
+
+/// Deletes the site's pod, and stops its server when the hook returns. Fails if the hook gave up.
+async fn terminate(stack: &Stack, site: &str) -> TestResult {
+    let pod = format!("pod/mysql-orders-{site}-0");
+    let finalizer = r#"{"metadata":{"finalizers":["example.com/kubelet"]}}"#;
+    stack.kubectl(["patch", &pod, "--patch", finalizer]).await?;
+    stack.kubectl(["delete", &pod, "--wait=false"]).await?;
+    let may_stop = stack.call_pre_stop_hook(site, GRACE_PERIOD).await?;
+    if !may_stop {
+        let run = stack.read_group().await?.run().map(|run| run.message.clone());
+        return Err(format!("the hook of {site} gave up; last run: {run:?}").into());
+    }
+    Ok(stack.lab().stop(&mysqld(site)).await?)
+}
+
+/// Requires that `termination` moves the primary to `target` without an emergency failover and loses no write.
+async fn assert_handover(stack: &Stack, target: &str, termination: impl Future<Output = TestResult>) -> TestResult {
+    let last_emergency = async || TestResult::Ok(stack.read_group().await?.status.emergency.map(|run| run.run_id));
+    let before = last_emergency().await?;
+    let ledger = stack.start_ledger().await?;
+    wait_for_write(&ledger).await?;
+    Box::pin(termination).await?;
+    wait_for_commit(stack, target).await?;
+    wait_for_write(&ledger).await?;
+    let report = stack.verify_ledger_against(ledger, target, &[]).await?;
+    println!("{report}");
+    assert!(report.is_clean(), "{:?}", report.reasons);
+    assert_eq!(last_emergency().await?, before);
+    Ok(())
+}
+
+/// Opens a session without `SYSTEM_USER`, like that of a backup tool, and takes a lock.
+async fn lock(stack: &Stack, site: &str, statement: &str) -> TestResult<Conn> {
+    let mut session = application(stack, site).await?;
+    session.query_drop(statement).await?;
+    Ok(session)
+}
+
+async fn allow_backups(stack: &Stack) -> TestResult {
+    let user = &stack.lab().credentials().app.user;
+    as_root(
+        stack,
+        IAD,
+        &[&format!("GRANT BACKUP_ADMIN, RELOAD, LOCK TABLES ON *.* TO {user}")],
+    )
+    .await?;
+    catch_up(stack, PDX, IAD).await?;
+    catch_up(stack, ORD, IAD).await
+}
+
+/// Under `SemiSync`, a candidate with a replication filter is passed over, and backups on the primary and on the
+/// remaining candidate do not prevent the handover.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_filter_and_backups_do_not_prevent_a_handover() -> TestResult {
+    let stack = start(three_candidates("handover-backup").with_semi_sync()).await?;
+    allow_backups(&stack).await?;
+    reconfigure(&stack, PDX, "CHANGE REPLICATION FILTER REPLICATE_IGNORE_DB = (archive)").await?;
+    wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
+    assert_handover(&stack, ORD, async {
+        let _on_primary = lock(&stack, IAD, "LOCK INSTANCE FOR BACKUP").await?;
+        let mut on_target = lock(&stack, ORD, "LOCK INSTANCE FOR BACKUP").await?;
+        terminate(&stack, IAD).await?;
+        assert!(!is_open(&mut on_target).await);
+        Ok(())
+    })
+    .await
+}
+
+/// A drain that stops the primary, a candidate and caches together still moves the primary, even under
+/// `onSyncTimeout: Fail`.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_servers_and_caches_can_terminate_together() -> TestResult {
+    let cache = json!({ "onSyncTimeout": "Fail" });
+    let stack =
+        start(three_candidates("handover-node").with_cache(CacheImplementation::any_dragonfly(), cache)).await?;
+    assert_handover(&stack, ORD, async {
+        stack.lab().kill(&ProcessName::valkey(IAD)).await?;
+        stack.lab().kill(&ProcessName::valkey(ORD)).await?;
+        tokio::try_join!(terminate(&stack, IAD), terminate(&stack, PDX))?;
+        Ok(())
+    })
+    .await
+}
