@@ -14,6 +14,9 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
     - jsonPath: .status.activeSite
       name: Active
       type: string
@@ -1233,6 +1236,76 @@ spec:
                 required:
                 - site
                 type: object
+              history:
+                description: Summaries of the last five planned and emergency failovers, newest first.
+                items:
+                  description: >-
+                    The summary of a planned or an emergency failover. Its times are from the
+                    status writer's clock.
+                  properties:
+                    kind:
+                      description: The kind of run.
+                      enum:
+                      - Planned
+                      - Emergency
+                      type: string
+                    lostTransactionCount:
+                      description: |-
+                        The minimum number of transactions that an emergency failover lost. 0 if it provably lost no acknowledged write,
+                        and absent if that is unknown.
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    outcome:
+                      description: The run's outcome. Absent while it is in progress.
+                      type: string
+                    phases:
+                      description: |-
+                        When each phase began, in milliseconds since the start, such as `Admitting=0,Fencing=95`. Absent if the phases
+                        were not recorded.
+                      type: string
+                    reason:
+                      description: >-
+                        The reason for a planned failover's outcome, or the cause of an emergency
+                        failover.
+                      type: string
+                    runID:
+                      description: The run's ID.
+                      format: uuid
+                      type: string
+                    sourceSite:
+                      description: The former primary.
+                      type: string
+                    startUnixMilliseconds:
+                      description: When the run began, in milliseconds since the Unix epoch.
+                      format: int64
+                      type: integer
+                    targetSite:
+                      description: The site to promote.
+                      type: string
+                    writeOutage:
+                      description: The write outage, as in the run's record.
+                      properties:
+                        milliseconds:
+                          description: >-
+                            How long the outage lasted. Absent until the run knows that a site accepts
+                            writes again.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        startUnixMilliseconds:
+                          description: When the outage began, in milliseconds since the Unix epoch.
+                          format: int64
+                          type: integer
+                      required:
+                      - startUnixMilliseconds
+                      type: object
+                  required:
+                  - kind
+                  - runID
+                  - startUnixMilliseconds
+                  type: object
+                type: array
               lastFailover:
                 description: The last failover.
                 properties:

@@ -28,6 +28,11 @@ use crate::status::StatusBlock;
     status = "StatusBlock",
     derive = "PartialEq",
     doc = "A group of MySQL sites with one primary, and the state of its failovers.",
+    printcolumn(
+        name = "Ready",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Ready\")].status"
+    ),
     printcolumn(name = "Active", type_ = "string", json_path = ".status.activeSite"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.plannedFailover.phase"),
     printcolumn(

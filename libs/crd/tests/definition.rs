@@ -50,6 +50,7 @@ fn names_and_columns_match_the_interface() {
     assert_eq!(
         columns,
         [
+            ("Ready", r#".status.conditions[?(@.type=="Ready")].status"#),
             ("Active", ".status.activeSite"),
             ("Phase", ".status.plannedFailover.phase"),
             ("Outcome", ".status.plannedFailover.result.outcome"),

@@ -11,7 +11,7 @@
 //! received every acknowledged transaction.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::enums::{Durability, EmergencyPhase, EventReason, RecoveryState};
+use bloodraven_types::enums::{Durability, EmergencyPhase, RecoveryState};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
@@ -286,20 +286,4 @@ pub fn with_site_excluded(group: &Group, status: &SemiSyncStatus, site: &SiteNam
         next.excluded.sort();
     }
     next
-}
-
-/// The Event to emit if a site's semi-sync problem differs from the recorded one.
-pub fn semi_sync_event(before: Option<&SiteStatus>, now: &SiteStatus) -> Option<(EventReason, String)> {
-    let known = before.and_then(|before| before.semi_sync_problem.as_deref());
-    match (known, now.semi_sync_problem.as_deref()) {
-        (known, Some(problem)) if known != Some(problem) => Some((
-            EventReason::SemiSyncDegraded,
-            format!("site \"{}\": {problem}", now.name),
-        )),
-        (Some(_), None) => {
-            let message = format!("semi-synchronous replication is active on site \"{}\"", now.name);
-            Some((EventReason::SemiSyncInForce, message))
-        }
-        (_, Some(_)) | (None, None) => None,
-    }
 }

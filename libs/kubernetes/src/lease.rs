@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_ports::{Clock, LeaseChange, LeaseError, LeaseStore};
+use bloodraven_types::lease::{HOLDER_ANNOTATION, STATE_ANNOTATION};
 use bloodraven_types::{
     GroupKey, HolderIdentity, LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, ObjectUid, ResourceVersion,
     SiteName, Timestamp, WriteLease,
@@ -29,10 +30,6 @@ use crate::watch::WATCH_TIMEOUT_SECONDS;
 /// Label of every write lease, which keeps the far more numerous Leases of nodes and leaders out of the watch.
 const WRITE_LEASE_LABEL: &str = "bloodraven.shipstream.io/is-write-lease";
 
-/// Annotation for the state of the lease.
-const STATE_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease";
-/// Annotation for the site and server that hold the lease or last held it.
-const HOLDER_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease-holder";
 /// Annotation for the sites whose sidecars the holder may ask for promises, as `<holder's site>:<site>,<site>`. The
 /// holder's site is included because an older release leaves this annotation unchanged when the holder changes.
 const PEERS_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease-peers";

@@ -192,7 +192,7 @@ impl GroupStore for KubernetesStore {
                 "status.plannedFailover holds a record in an unrecognized format; that run must be finished before a new run replaces it",
             ));
         }
-        let wanted = status_value(status).map_err(|error| malformed(key, error))?;
+        let mut wanted = status_value(status).map_err(|error| malformed(key, error))?;
         let body = json!({
             "apiVersion": format!("{API_GROUP}/{API_VERSION}"),
             "kind": KIND,
@@ -213,6 +213,10 @@ impl GroupStore for KubernetesStore {
         let committed = parse_group(key, committed);
         if committed.as_ref().is_ok_and(|committed| committed.status == *status) {
             return committed;
+        }
+        // No decision depends on the history, so an outdated CRD that drops it must not fail a failover.
+        if let Some(fields) = wanted.as_object_mut() {
+            fields.remove("history");
         }
         match find_dropped_path(&wanted, &json!(stored)) {
             Some(path) => Err(malformed(

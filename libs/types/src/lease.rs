@@ -18,6 +18,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::ids::{ObjectUid, ResourceVersion, ServerUuid, SiteName};
 use crate::time::Timestamp;
 
+/// The Lease's annotation for its [`LeaseState`].
+pub const STATE_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease";
+/// The Lease's annotation for the site and server that hold it or last held it.
+pub const HOLDER_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease-holder";
+
 /// The number of times that the write lease has changed holder or was revoked (`leaseTransitions`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]

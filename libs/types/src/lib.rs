@@ -17,6 +17,7 @@ pub mod fact;
 pub mod fitness;
 pub mod group;
 mod gtid_mode;
+pub mod history;
 pub mod hold;
 pub mod ids;
 pub mod inspection;

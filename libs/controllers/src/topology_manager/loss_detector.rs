@@ -311,6 +311,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
 
     /// Logs each change of the primary's state.
     fn log_state_change(&mut self, group: &Group, sight: &PrimaryState, now: Duration) {
+        // No site is writable between a planned failover's fence and its promotion, however long that takes.
+        if *sight == PrimaryState::NoPrimary && matches!(claim::holder(group), Claim::Planned { .. }) {
+            self.debounce = Debounce::default();
+            return;
+        }
         let name = state_name(sight);
         let certain = !matches!(sight, PrimaryState::NoPrimary | PrimaryState::SplitBrain(_));
         let counts = self

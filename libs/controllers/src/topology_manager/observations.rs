@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::rejoin;
-use bloodraven_failover::{durability, fitness};
+use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_ports::{Clock, Database, GroupStore, SitesUpdate, StoreError};
 use bloodraven_types::{EventReason, Group};
 use tokio::sync::watch;
@@ -43,11 +44,14 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
 
     /// Writes observations until cancelled or until the sender is dropped.
     pub(crate) async fn run(mut self, mut updates: watch::Receiver<Option<SitesUpdate>>, cancel: CancellationToken) {
+        let mut semi_sync = SemiSyncEvents::new(&self.group.borrow());
         while matches!(cancel.run_until_cancelled(updates.changed()).await, Some(Ok(()))) {
             let update = updates.borrow_and_update().clone();
-            if let Some(update) = update.filter(|update| self.is_due(update)) {
-                Box::pin(self.write(update)).await;
+            let Some(update) = update else { continue };
+            if self.is_due(&update) {
+                Box::pin(self.write(update.clone())).await;
             }
+            self.emit_semi_sync_events(&mut semi_sync, &update).await;
         }
     }
 
@@ -92,15 +96,22 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
 }
 
 impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
-    /// Logs and emits Events for changes in each site's semi-sync, commit and recovery state, compared with the status
-    /// before the write.
+    async fn emit_semi_sync_events(&self, events: &mut SemiSyncEvents, update: &SitesUpdate) {
+        let group = self.group.borrow().clone();
+        let now = self.ctx.clock.monotonic();
+        for site in &update.sites {
+            if let Some((reason, message)) = events.record(&group, site, now) {
+                tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "semi-synchronous replication");
+                Box::pin(self.ctx.store.emit_event(&group, reason, &message)).await;
+            }
+        }
+    }
+
+    /// Logs and emits Events for changes in each site's commit and recovery state, compared with the status before the
+    /// write.
     async fn emit_site_events(&self, group: &Group, update: &SitesUpdate) {
         for site in &update.sites {
             let before = group.status.sites.iter().find(|before| before.name == site.name);
-            if let Some((reason, message)) = durability::semi_sync_event(before, site) {
-                tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "semi-synchronous replication");
-                self.ctx.store.emit_event(group, reason, &message).await;
-            }
             let Some(primary) = &update.active_site else { continue };
             let blocked = fitness::find_problem(&site.problems, fitness::code::COMMITS_BLOCKED)
                 .filter(|_| site.name == primary.as_str());

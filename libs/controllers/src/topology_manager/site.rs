@@ -15,6 +15,7 @@ use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
+use bloodraven_failover::status::roles;
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
@@ -317,6 +318,8 @@ async fn reconcile_semi_sync<D: Database, S: GroupStore, C: Clock>(
     }
     let _step = begin_convergence(ctx, group, site, generation)?;
     match semi_sync::reconcile(ctx, group, primary, site).await {
+        // `activeSite` follows a promotion one probe later. Until then the new primary looks like a faulty replica.
+        Ok(Some(_)) if roles::published_primary(group) != Some(&primary.name) => None,
         Ok(problem) => Some(problem),
         Err(error @ (SemiSyncError::Busy | SemiSyncError::Store(_))) => {
             tracing::debug!(group = %group.key, site = %site.name, %error, "could not reconcile semi-sync; retrying");

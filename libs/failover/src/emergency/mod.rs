@@ -26,6 +26,7 @@ use bloodraven_types::{Group, RunId, SiteName, Timestamp, annotation};
 
 use self::record::{end_run, illegal_input};
 use crate::status::outage;
+use crate::status::run_history::with_history;
 use crate::status::summary::with_summary;
 use crate::step::Verdict;
 
@@ -47,7 +48,7 @@ pub use starting::missing_lease_wait;
 pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
     let verdict = apply_input(group, input, now.whole_seconds())?;
     let verdict = with_summary(group, verdict, now.whole_seconds());
-    Ok(outage::record_emergency(group, verdict, now))
+    Ok(with_history(group, outage::record_emergency(group, verdict, now), now))
 }
 
 fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {

@@ -32,6 +32,7 @@ use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp}
 
 use crate::ownership::{automation_hold, claim};
 use crate::status::outage;
+use crate::status::run_history::with_history;
 use crate::status::summary::with_summary;
 use crate::step::{Effect, IllegalInput, Input, Step, Verdict, Write, illegal_input};
 
@@ -50,7 +51,8 @@ pub use stage::{PromotionStage, promotion_stage};
 /// # Errors
 /// [`IllegalInput`] for an input that does not belong to the record's phase.
 pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
-    apply_input(group, input, now.whole_seconds()).map(|verdict| outage::record_planned(group, verdict, now))
+    let verdict = apply_input(group, input, now.whole_seconds())?;
+    Ok(with_history(group, outage::record_planned(group, verdict, now), now))
 }
 
 fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {

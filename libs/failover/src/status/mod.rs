@@ -4,4 +4,6 @@ pub mod availability;
 pub mod history;
 pub mod outage;
 pub mod roles;
+pub mod run_history;
+pub mod semi_sync_events;
 pub mod summary;

@@ -1,8 +1,9 @@
 //! Semi-synchronous durability: which sites acknowledge a primary's commits, and what their state proves once the
 //! primary is lost.
 
-use bloodraven_failover::durability::{ackers_to_stop, quorum, semi_sync_event, with_acker_listed};
+use bloodraven_failover::durability::{ackers_to_stop, quorum, with_acker_listed};
 use bloodraven_failover::emergency::{Choice, choose_target};
+use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
@@ -314,19 +315,28 @@ fn sites_are_listed_once() {
     );
 }
 
-/// A site's semi-synchronous replication problem is reported once, and so is its resolution.
+/// A semi-sync problem that lasts is reported once, and so is its resolution. A brief one is not reported.
 #[test]
-fn a_problem_is_reported_once() {
-    let of = |problem: Option<&str>| SiteStatus {
-        name: PDX.to_owned(),
-        semi_sync_problem: problem.map(str::to_owned),
-        ..SiteStatus::default()
-    };
-    let reason = |before: Option<&SiteStatus>, now: &SiteStatus| semi_sync_event(before, now).map(|(reason, _)| reason);
-    let broken = of(Some("the plugin is not loaded"));
-    assert_eq!(reason(None, &broken), Some(EventReason::SemiSyncDegraded));
-    assert_eq!(reason(Some(&broken), &broken), None);
-    assert_eq!(reason(Some(&broken), &of(None)), Some(EventReason::SemiSyncInForce));
-    assert_eq!(reason(Some(&of(None)), &of(None)), None);
-    assert_eq!(reason(None, &of(None)), None);
+fn only_a_lasting_problem_is_reported() {
+    let group = crate::kit::World::orders().group;
+    let mut events = SemiSyncEvents::new(&group);
+    let broken = Some("the site is not connected");
+    for (second, problem, expected) in [
+        (0, broken, None),
+        (2, broken, None),
+        (3, None, None),
+        (30, broken, None),
+        (40, broken, Some(EventReason::SemiSyncDegraded)),
+        (50, broken, None),
+        (51, None, Some(EventReason::SemiSyncInForce)),
+        (52, None, None),
+    ] {
+        let site = SiteStatus {
+            name: PDX.to_owned(),
+            semi_sync_problem: problem.map(str::to_owned),
+            ..SiteStatus::default()
+        };
+        let event = events.record(&group, &site, std::time::Duration::from_secs(second));
+        assert_eq!(event.map(|(reason, _)| reason), expected, "at {second} s");
+    }
 }

@@ -52,6 +52,7 @@ mod repair;
 mod requests;
 mod roles;
 mod rollback;
+mod run_history;
 mod scheduled;
 mod summary;
 mod termination;

@@ -129,7 +129,10 @@ fn possible_steps(state: &State, command: &Command) -> Vec<ActorStep> {
 impl State {
     fn key(&self) -> String {
         let pending_facts: Vec<&String> = self.pending_facts.keys().collect();
-        let status = serde_json::to_string(&self.group.status).unwrap();
+        // No decision reads the history, and its times would multiply the states.
+        let mut status = self.group.status.clone();
+        status.history.clear();
+        let status = serde_json::to_string(&status).unwrap();
         format!(
             "{status} {:?} {} {} {} {} {pending_facts:?}",
             self.group.annotations,

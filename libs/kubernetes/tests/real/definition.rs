@@ -21,13 +21,15 @@ async fn the_definition_is_served_and_enforced() {
     let status: StatusBlock = serde_saphyr::from_str(SUCCEEDED).unwrap();
     let mut status = status.0;
     status.active_site = Some("pdx".into());
+    let ready = "[{type: Ready, status: 'True', reason: TopologyPolled, lastTransitionTime: '2026-04-20T14:32:10Z'}]";
+    status.conditions = serde_saphyr::from_str(ready).unwrap();
     let committed = store.write_status(&group, &status).await.unwrap();
     assert_eq!(committed.status, status);
 
     let table = cluster.kubectl(&["get", "mfg"], None).unwrap();
     let lines: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(lines[0], ["NAME", "ACTIVE", "PHASE", "OUTCOME", "AGE"]);
-    assert_eq!(lines[1][..4], ["orders", "pdx", "Succeeded", "Succeeded"]);
+    assert_eq!(lines[0], ["NAME", "READY", "ACTIVE", "PHASE", "OUTCOME", "AGE"]);
+    assert_eq!(lines[1][..5], ["orders", "True", "pdx", "Succeeded", "Succeeded"]);
 
     let forbidden = [
         ("onCooldown: Reject", "onCooldown: Perhaps", "onCooldown"),

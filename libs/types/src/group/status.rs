@@ -9,6 +9,7 @@ use crate::cache::DragonflyStatus;
 use crate::emergency::EmergencyFailover;
 use crate::enums::{ConvergenceReason, ConvergenceState, DivergentTail, Reason, RecoveryState, SiteState};
 use crate::fitness::SiteProblem;
+use crate::history::RunSummary;
 use crate::ids::{Epoch, RunId, ServerUuid, SiteName};
 use crate::preflight::DryRun;
 use crate::reassert::Reassert;
@@ -54,6 +55,9 @@ pub struct GroupStatus {
     /// The latest emergency failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub emergency: Option<Box<EmergencyFailover>>,
+    /// Summaries of the last five planned and emergency failovers, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<RunSummary>,
     /// The latest re-assert, which made a primary that was left read-only writable again (PF-HEA-02).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reassert: Option<Box<Reassert>>,

@@ -1,0 +1,93 @@
+//! `status.history`: the phases of the latest runs in milliseconds, within a fixed size.
+
+use std::time::Duration;
+
+use bloodraven_failover::emergency::Input;
+use bloodraven_failover::status::run_history::{MAX_RUNS, latest_runs};
+use bloodraven_failover::{Verdict, step};
+use bloodraven_types::emergency::{LeaseSight, PrimaryBack};
+use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
+use bloodraven_types::history::{RunKind, RunSummary};
+use bloodraven_types::{Phase, RunId};
+use uuid::Uuid;
+
+use crate::kit::emergency::{EmergencyFixture, loss, loss_input, published};
+use crate::kit::{IAD, PDX, World, at, facts, site};
+
+fn ended(id: u128, outcome: &str) -> RunSummary {
+    let mut summary = RunSummary::new(RunId::new(Uuid::from_u128(id)), RunKind::Planned, at(0));
+    summary.outcome = Some(outcome.to_owned());
+    summary
+}
+
+/// Phases are recorded to the millisecond, and their starts do not decrease when the clock is set back.
+#[test]
+fn phases_are_recorded_in_milliseconds() {
+    let mut world = World::at_phase(Phase::Admitting);
+    for (fact, milliseconds) in [(facts::granted(), 95), (facts::fenced(), 40)] {
+        let now = at(0).after(Duration::from_millis(milliseconds));
+        let Ok(Verdict::Write(step)) = step(&world.group, world.input_of(fact), now) else {
+            panic!("nothing was written");
+        };
+        world.commit(&step);
+    }
+    let summary = &world.group.status.history[0];
+    assert_eq!(summary.phases, "Admitting=0,Fencing=95,Draining=95");
+    assert_eq!(summary.write_outage, world.run().write_outage);
+}
+
+/// A new run displaces runs that changed nothing, and then the oldest.
+#[test]
+fn the_history_keeps_the_latest_failovers() {
+    let mut world = World::orders();
+    let failovers: Vec<RunSummary> = (901..).take(MAX_RUNS).map(|id| ended(id, "Succeeded")).collect();
+    world.group.status.history = [&[ended(900, "NotStarted")], &failovers[..]].concat();
+    world.annotate(PDX);
+    let history = &world.group.status.history;
+    assert_eq!(history[0].run_id, world.run().run_id);
+    assert_eq!(history[1..], failovers[..MAX_RUNS - 1]);
+}
+
+/// A run that retries forever keeps a bounded list, which ends with its current phase.
+#[test]
+fn retries_do_not_grow_the_summary() {
+    let mut summary = ended(1, "Promoted");
+    for (second, phase) in (0..1_000).zip(["Surveying", "DrainingRelay"].into_iter().cycle()) {
+        summary.enter_phase(phase, at(second));
+    }
+    let starts = summary.phase_starts();
+    assert_eq!(starts[14..], [("Retrying", 14_000), ("DrainingRelay", 999_000)]);
+}
+
+/// An older release drops the history. Its run is still listed, without invented phases.
+#[test]
+fn a_run_without_a_summary_is_listed_from_its_record() {
+    let mut world = World::at_phase(Phase::Fencing);
+    world.group.status.history.clear();
+    assert_eq!(latest_runs(&world.group.status)[0].run_id, world.run().run_id);
+    world.deliver(facts::fenced());
+    assert_eq!(world.group.status.history[0].phases, "");
+}
+
+/// Without semi-sync, an emergency failover that knows of no loss does not claim that there was none.
+#[test]
+fn an_asynchronous_emergency_failover_has_an_unknown_loss() {
+    let mut fixture = EmergencyFixture::at_phase(EmergencyPhase::Publishing);
+    fixture.deliver(published());
+    let summary = &fixture.group.status.history[0];
+    assert_eq!(summary.outcome.as_deref(), Some("Promoted"));
+    assert_eq!(summary.phase_starts().last().unwrap().0, "Ended");
+    assert_eq!(summary.lost_transaction_count, None);
+}
+
+/// The wait for a new group's first primary leaves no trace in the history.
+#[test]
+fn the_start_of_a_group_is_not_a_failover() {
+    let mut fixture = EmergencyFixture::new();
+    fixture.group.spec.write_lease.enabled = true;
+    fixture.deliver(loss_input(7, loss(IAD, EmergencyCause::NoWriter, LeaseSight::None)));
+    assert_eq!(fixture.group.status.history.len(), 1);
+    fixture.deliver(Input::PrimaryRecovered(PrimaryBack { site: site(IAD) }));
+    assert_eq!(fixture.outcome(), EmergencyOutcome::NotNeeded);
+    assert_eq!(latest_runs(&fixture.group.status), []);
+}
