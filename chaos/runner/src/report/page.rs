@@ -56,15 +56,15 @@ fn summary(outcomes: &[Outcome], took: Duration) -> String {
 fn row(outcome: &Outcome) -> String {
     let name = escape(&outcome.name);
     let mut row = format!(
-        "<tr><td><a href=\"#{name}\">{name}</a><td{}<td class=\"number\">{:.0} s",
+        "<tr><td><a href=\"#{name}\">{name}</a><td{}<td data-label=\"duration\">{:.0} s",
         result(&outcome.result),
         outcome.took_s
     );
     if let Some(verdict) = &outcome.verdict {
         let _ = write!(
             row,
-            "<td class=\"number\">{:.3} s<td class=\"number\">{}<td class=\"number\">{}\
-             <td class=\"number\">{:.1} s<td class=\"number\">{:.1} s<td class=\"number\">{}",
+            "<td data-label=\"two writers\">{:.3} s<td data-label=\"gone\">{}<td data-label=\"stolen\">{}\
+             <td data-label=\"outage p50\">{:.1} s<td data-label=\"p99\">{:.1} s<td data-label=\"recovery\">{}",
             verdict.overlap_s,
             verdict.gone,
             verdict.stolen,
@@ -107,7 +107,7 @@ fn article(outcome: &Outcome) -> String {
         format!("<details><summary>Results by server and client</summary><pre>{table}</pre></details>")
     };
     format!(
-        "<article id=\"{name}\"><h2>{name}</h2><p>Faults: {}. Conditions: {}.{runs}</p>{why}<div class=\"chart\">{chart}</div>{table}\
+        "<article id=\"{name}\"><h2>{name}</h2><p>Faults: {}. Conditions: {}.{runs}</p>{why}{chart}{table}\
          </article>\n",
         escape(&outcome.breaks),
         escape(&outcome.while_it)
