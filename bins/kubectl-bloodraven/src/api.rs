@@ -14,6 +14,9 @@ use crate::args::Cluster;
 use crate::kubeconfig::load_config;
 use crate::render::GroupSnapshot;
 
+/// The message for a conditional write that has used up its attempts.
+pub(crate) const CONFLICT_MESSAGE: &str = "every update of the group conflicted with another writer; try again";
+
 /// An API client and the selected namespace.
 #[derive(Clone)]
 pub(crate) struct Server {
@@ -81,10 +84,7 @@ impl Server {
 
     /// Fetches a group as raw JSON. `None` if it does not exist.
     pub(crate) async fn get_raw_group(&self, name: &str) -> anyhow::Result<Option<Value>> {
-        let is_outside = |c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.';
-        if name.is_empty() || name.contains(is_outside) {
-            bail!("invalid group name {name:?}: only a-z, 0-9, - and . are allowed");
-        }
+        validate_group_name(name)?;
         let object = self
             .groups()
             .get_opt(name)
@@ -97,11 +97,7 @@ impl Server {
 
     /// Lists the groups in the selected namespace, or in all namespaces, as raw JSON.
     pub(crate) async fn list_raw_groups(&self, all_namespaces: bool) -> anyhow::Result<Vec<Value>> {
-        let api = if all_namespaces {
-            Api::all_with(self.client.clone(), &resource())
-        } else {
-            self.groups()
-        };
+        let api = self.groups_in(all_namespaces);
         let found = api.list(&ListParams::default()).await.context("listing groups")?;
         let types = found.types;
         let value = |mut object: DynamicObject| {
@@ -199,6 +195,23 @@ impl Server {
         self.client.clone()
     }
 
+    /// The same client with another namespace selected.
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Self {
+        Self {
+            namespace: namespace.to_owned(),
+            ..self.clone()
+        }
+    }
+
+    /// The API for groups in all namespaces, or else in the selected one.
+    pub(crate) fn groups_in(&self, all_namespaces: bool) -> Api<DynamicObject> {
+        if all_namespaces {
+            Api::all_with(self.client.clone(), &resource())
+        } else {
+            self.groups()
+        }
+    }
+
     /// The API for groups in the selected namespace.
     pub(crate) fn groups(&self) -> Api<DynamicObject> {
         Api::namespaced_with(self.client.clone(), &self.namespace, &resource())
@@ -223,8 +236,18 @@ pub(crate) fn parse_snapshot(stored: Value) -> anyhow::Result<GroupSnapshot> {
         .and_then(Value::as_str)
         .unwrap_or_default()
         .to_owned();
-    let group = bloodraven_crd::read(stored).with_context(|| format!("reading group {name}"))?;
+    // The error's own message includes its source.
+    let group = bloodraven_crd::read(stored).map_err(|error| anyhow!("reading group {name}: {error}"))?;
     Ok(GroupSnapshot { group, created })
+}
+
+/// Rejects a name that would change the meaning of a URL or a selector.
+pub(crate) fn validate_group_name(name: &str) -> anyhow::Result<()> {
+    let is_outside = |c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.';
+    if name.is_empty() || name.contains(is_outside) {
+        bail!("invalid group name {name:?}: only a-z, 0-9, - and . are allowed");
+    }
+    Ok(())
 }
 
 fn resource() -> ApiResource {

@@ -39,6 +39,11 @@ pub(crate) struct Cluster {
 pub(crate) enum Verb {
     /// Show one group in detail, or list all groups.
     Status(Status),
+    /// Serve a web console on this machine, with your own credentials.
+    ///
+    /// Prints a link and runs until Ctrl-C. Without --namespace it shows all namespaces or, if you may not list them,
+    /// the namespace of the context.
+    Ui(Ui),
     /// Request a planned failover that makes a site the primary.
     ///
     /// Exit codes: 0 succeeded or already active (without --wait: requested), 1 not started, 2 rolled back, 3 source
@@ -134,9 +139,28 @@ pub(crate) struct Status {
     /// List the groups in all namespaces.
     #[arg(long, short = 'A', conflicts_with = "group")]
     pub(crate) all_namespaces: bool,
+    /// Keep the output up to date until Ctrl-C. Redraws a terminal, and appends each change to a pipe or a file.
+    #[arg(long, short)]
+    pub(crate) watch: bool,
     /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,
+}
+
+/// `ui`.
+#[derive(Debug, Args)]
+pub(crate) struct Ui {
+    /// Name of the only group to show. Default: all groups.
+    pub(crate) group: Option<String>,
+    /// Show all namespaces, and fail if that is forbidden.
+    #[arg(long, short = 'A', conflicts_with = "group")]
+    pub(crate) all_namespaces: bool,
+    /// Port on 127.0.0.1. Default: any free port.
+    #[arg(long)]
+    pub(crate) port: Option<u16>,
+    /// Disable dry run, promote and cancel.
+    #[arg(long)]
+    pub(crate) read_only: bool,
 }
 
 /// An output format.

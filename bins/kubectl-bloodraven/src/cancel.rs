@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::{CANCEL, PLANNED_FAILOVER, SCHEDULED_FAILOVER};
 use bloodraven_types::{Group, Phase, RunId};
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Cancel;
 use crate::exit;
 
@@ -26,32 +26,36 @@ pub(crate) enum Withdrawal<'a> {
 pub(crate) async fn run(server: &Server, options: &Cancel) -> anyhow::Result<u8> {
     for _ in 0..MAX_ATTEMPTS {
         let group = server.group(&options.group).await?;
-        let (what, written) = match plan_withdrawal(&group) {
-            Ok(Withdrawal::Request(value)) => {
-                let written = server.annotate(&group, PLANNED_FAILOVER, None).await?;
-                (format!("{value:?}"), written)
-            }
-            Ok(Withdrawal::Schedule) => {
-                let written = server.annotate(&group, SCHEDULED_FAILOVER, None).await?;
-                ("the scheduled failover".to_owned(), written)
-            }
-            Ok(Withdrawal::Run(run_id)) => {
-                let run_id = run_id.to_string();
-                let written = server.annotate(&group, CANCEL, Some(&run_id)).await?;
-                (format!("run {run_id}"), written)
-            }
-            Err(problem) => {
-                eprintln!("{problem}");
-                return Ok(exit::NOT_STARTED);
-            }
+        let withdrawal = match plan_withdrawal(&group) {
+            Ok(withdrawal) => withdrawal,
+            Err(problem) => return Ok(exit::report_error(exit::NOT_STARTED, &problem.to_string())),
         };
-        if written == WriteOutcome::Done {
+        if withdraw(server, &group, &withdrawal).await? == WriteOutcome::Done {
+            let what = match withdrawal {
+                Withdrawal::Request(value) => format!("{value:?}"),
+                Withdrawal::Schedule => "the scheduled failover".to_owned(),
+                Withdrawal::Run(run_id) => format!("run {run_id}"),
+            };
             println!("canceled {what} for {}", group.key);
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("not canceled: the group kept changing; try again");
+    eprintln!("not canceled: {CONFLICT_MESSAGE}");
     Ok(exit::UNAVAILABLE)
+}
+
+/// Writes the annotation that cancels the request.
+pub(crate) async fn withdraw(
+    server: &Server,
+    group: &Group,
+    withdrawal: &Withdrawal<'_>,
+) -> anyhow::Result<WriteOutcome> {
+    let (key, value) = match withdrawal {
+        Withdrawal::Request(_) => (PLANNED_FAILOVER, None),
+        Withdrawal::Schedule => (SCHEDULED_FAILOVER, None),
+        Withdrawal::Run(run_id) => (CANCEL, Some(run_id.to_string())),
+    };
+    server.annotate(group, key, value.as_deref()).await
 }
 
 /// Determines how to cancel the waiting request, or why there is none to cancel.

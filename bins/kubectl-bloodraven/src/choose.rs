@@ -6,7 +6,7 @@ use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Choose;
 use crate::exit;
 
@@ -47,7 +47,7 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("no site was chosen: the group kept changing; try again");
+    eprintln!("no site was chosen: {CONFLICT_MESSAGE}");
     Ok(exit::UNAVAILABLE)
 }
 

@@ -12,7 +12,7 @@ use bloodraven_failover::ownership::claimant::{self, AcquiredClaim, ClaimRefusal
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
 use bloodraven_types::{ConfigDuration, Group, SiteName};
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::{Claim, Kind, Release};
 use crate::clock;
 use crate::exit::{self, report_error};
@@ -72,7 +72,7 @@ pub(crate) async fn acquire(
         }
         return Ok(Ok((group, taken)));
     }
-    anyhow::bail!("not claimed: the group kept changing; try again")
+    anyhow::bail!("not claimed: {CONFLICT_MESSAGE}")
 }
 
 /// Releases the claim if the owner holds it.
@@ -92,7 +92,7 @@ pub(crate) async fn release(server: &Server, options: &Release) -> anyhow::Resul
     }
     Ok(report_error(
         exit::UNAVAILABLE,
-        "not released: the group kept changing; try again",
+        &format!("not released: {CONFLICT_MESSAGE}"),
     ))
 }
 
@@ -114,7 +114,7 @@ pub(crate) async fn release_if_held(
     }
     let (kind, owner) = (kind.as_argument(), &claimant.owner);
     anyhow::bail!(
-        "the group kept changing; release the claim manually: kubectl bloodraven release {name} --kind {kind} --owner \
+        "every update conflicted; release the claim manually: kubectl bloodraven release {name} --kind {kind} --owner \
          {owner}"
     )
 }

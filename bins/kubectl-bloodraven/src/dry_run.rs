@@ -11,7 +11,7 @@ use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, PlannedFailoverReques
 use bloodraven_types::preflight::DryRun;
 use futures::StreamExt;
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::{Output, Promote};
 use crate::clock;
 use crate::exit;
@@ -38,16 +38,19 @@ pub(crate) async fn run(server: &Server, options: &Promote, request: PlannedFail
     match request_dry_run(server, &options.group, request).await? {
         DryRunOutcome::Completed(answer) => print(&answer, options.output),
         DryRunOutcome::TimedOut(limit) => {
-            eprintln!(
-                "no topology manager responded within {limit:?}; a failover request would wait for one (ManagerAbsent)"
-            );
+            eprintln!("{}", timeout_message(limit));
             Ok(exit::UNAVAILABLE)
         }
         DryRunOutcome::Busy => {
-            eprintln!("dry run not requested: the group kept changing; try again");
+            eprintln!("dry run not requested: {CONFLICT_MESSAGE}");
             Ok(exit::UNAVAILABLE)
         }
     }
+}
+
+/// The message for [`DryRunOutcome::TimedOut`].
+pub(crate) fn timeout_message(limit: Duration) -> String {
+    format!("no topology manager responded within {limit:?}; a failover request would wait for one (ManagerAbsent)")
 }
 
 /// Requests a dry run from the group's topology manager and waits for the result.
@@ -121,7 +124,7 @@ fn print(answer: &DryRun, output: Output) -> anyhow::Result<u8> {
 }
 
 /// Adds `wouldStart` to the result, so that scripts do not have to interpret severities.
-fn with_verdict(answer: &DryRun) -> anyhow::Result<serde_json::Value> {
+pub(crate) fn with_verdict(answer: &DryRun) -> anyhow::Result<serde_json::Value> {
     let mut value = serde_json::to_value(answer)?;
     if let Some(fields) = value.as_object_mut() {
         fields.insert("wouldStart".to_owned(), answer.would_start().into());

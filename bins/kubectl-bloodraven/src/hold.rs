@@ -4,7 +4,7 @@ use bloodraven_failover::ownership::automation_hold;
 use bloodraven_types::annotation::ACKNOWLEDGE_HOLD;
 use bloodraven_types::{Group, RunId};
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::AckHold;
 use crate::exit;
 
@@ -28,7 +28,7 @@ pub(crate) async fn run(server: &Server, options: &AckHold) -> anyhow::Result<u8
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("not acknowledged: the group kept changing; try again");
+    eprintln!("not acknowledged: {CONFLICT_MESSAGE}");
     Ok(exit::UNAVAILABLE)
 }
 

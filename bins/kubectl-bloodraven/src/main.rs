@@ -22,6 +22,7 @@ mod exit;
 mod explain;
 mod external_dns;
 mod failure;
+mod feed;
 mod follow;
 mod hold;
 mod kubeconfig;
@@ -38,6 +39,8 @@ mod schedule;
 mod servers;
 mod site_work;
 mod status;
+mod ui;
+mod watch;
 
 #[cfg(test)]
 mod api_server;
@@ -100,6 +103,8 @@ async fn run(arguments: &Arguments) -> anyhow::Result<u8> {
 
 async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> {
     match &arguments.verb {
+        Verb::Ui(options) => ui::run(server, &arguments.cluster, options).await,
+        Verb::Status(options) if options.watch => watch::run(server, options).await,
         Verb::Status(options) => status::run(server, options).await,
         Verb::Promote(options) => promote::run(server, options).await,
         Verb::Rollout(options) => rollout::run(server, options).await,

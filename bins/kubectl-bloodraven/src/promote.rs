@@ -11,7 +11,7 @@ use bloodraven_types::enums::EventReason;
 use bloodraven_types::{Group, Timestamp};
 use futures::{Stream, StreamExt};
 
-use crate::api::{NewestEvent, Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, NewestEvent, Server, WriteOutcome};
 use crate::args::Promote;
 use crate::clock;
 use crate::ending::RunResult;
@@ -111,7 +111,7 @@ pub(crate) async fn run(server: &Server, options: &Promote) -> anyhow::Result<u8
     }
     Ok(report_error(
         exit::UNAVAILABLE,
-        "not requested: the group kept changing; try again",
+        &format!("not requested: {CONFLICT_MESSAGE}"),
     ))
 }
 

@@ -6,7 +6,7 @@ use bloodraven_types::RecloneRequest;
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneRequestError;
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Reclone;
 use crate::exit;
 
@@ -47,7 +47,7 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("not requested: the group kept changing; try again");
+    eprintln!("not requested: {CONFLICT_MESSAGE}");
     Ok(exit::UNAVAILABLE)
 }
 

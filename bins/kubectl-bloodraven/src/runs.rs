@@ -46,7 +46,8 @@ pub(crate) async fn run(cluster: &Cluster, options: &Runs) -> anyhow::Result<u8>
         return Ok(exit::SUCCESS);
     };
     let latest = messages
-        .last()
+        .iter()
+        .max_by_key(|message| message.time)
         .filter(|_| wanted == "latest")
         .map(|message| message.about.run_id.to_string());
     let wanted = latest.as_ref().unwrap_or(wanted);

@@ -4,7 +4,7 @@ use bloodraven_types::annotation::{PlannedFailoverRequest, SCHEDULED_FAILOVER};
 use bloodraven_types::scheduled_failover::ScheduledFailover;
 use bloodraven_types::{Group, Timestamp};
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Promote;
 use crate::clock;
 use crate::exit::{self, report_error};
@@ -54,7 +54,7 @@ pub(crate) async fn run(
     }
     Ok(report_error(
         exit::UNAVAILABLE,
-        "not scheduled: the group kept changing; try again",
+        &format!("not scheduled: {CONFLICT_MESSAGE}"),
     ))
 }
 

@@ -7,7 +7,7 @@ use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
 use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
 
-use crate::api::{Server, WriteOutcome};
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::OneSite;
 use crate::exit;
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyho
             return Ok(exit::SUCCESS);
         }
     }
-    eprintln!("nothing was changed: the group kept changing; try again");
+    eprintln!("nothing was changed: {CONFLICT_MESSAGE}");
     Ok(exit::UNAVAILABLE)
 }
 

@@ -11,24 +11,20 @@ use crate::render::{Columns, detail, list};
 
 /// Prints one group or a list of groups in the requested format.
 pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8> {
-    let columns = Columns {
-        wide: options.output == Output::Wide,
-        namespace: options.all_namespaces,
-    };
+    let columns = options.columns();
     let Some(name) = &options.group else {
         let stored = server.list_raw_groups(options.all_namespaces).await?;
         match options.output {
             Output::Json | Output::Yaml => {
                 let items = json!({ "apiVersion": "v1", "kind": "List", "items": stored });
-                print!("{}", serialize_value(&items, options.output)?);
+                print!("{}", options.output.serialize(&items)?);
             }
             Output::Table | Output::Wide if stored.is_empty() => eprintln!("no groups found"),
             Output::Table | Output::Wide => {
-                let groups = stored
-                    .into_iter()
-                    .map(parse_snapshot)
-                    .collect::<anyhow::Result<Vec<_>>>()?;
-                print!("{}", list(&groups, columns, clock::now()));
+                let groups: Vec<_> = stored.into_iter().map(parse_snapshot).collect();
+                // An unreadable group fails the command, but must not hide the others.
+                print!("{}", list(groups.iter().flatten(), columns, clock::now()));
+                groups.into_iter().try_for_each(|group| group.map(drop))?;
             }
         }
         return Ok(exit::SUCCESS);
@@ -38,18 +34,30 @@ pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8>
         return Ok(exit::NOT_STARTED);
     };
     match options.output {
-        Output::Json | Output::Yaml => print!("{}", serialize_value(&stored, options.output)?),
+        Output::Json | Output::Yaml => print!("{}", options.output.serialize(&stored)?),
         Output::Table | Output::Wide => print!("{}", detail(&parse_snapshot(stored)?, columns, clock::now())),
     }
     Ok(exit::SUCCESS)
 }
 
-fn serialize_value(value: &Value, output: Output) -> anyhow::Result<String> {
-    if output == Output::Yaml {
-        return serde_saphyr::to_string(value).context("writing YAML");
+impl Status {
+    pub(crate) fn columns(&self) -> Columns {
+        Columns {
+            wide: self.output == Output::Wide,
+            namespace: self.all_namespaces,
+        }
     }
-    Ok(format!(
-        "{}\n",
-        serde_json::to_string_pretty(value).context("writing JSON")?
-    ))
+}
+
+impl Output {
+    /// Formats a value as YAML if that was selected, and otherwise as JSON.
+    pub(crate) fn serialize(self, value: &Value) -> anyhow::Result<String> {
+        if self == Self::Yaml {
+            return serde_saphyr::to_string(value).context("writing YAML");
+        }
+        Ok(format!(
+            "{}\n",
+            serde_json::to_string_pretty(value).context("writing JSON")?
+        ))
+    }
 }

@@ -10,6 +10,7 @@ use super::emergency::emergency;
 use super::formatting::{PLACEHOLDER, ago, duration_between, list, or_placeholder};
 use super::recovery::recovery;
 use super::timeline::timeline;
+use super::waterfall::{Waterfall, history};
 use super::{Columns, GroupSnapshot, hold_suffix};
 use crate::ending::RunResult;
 
@@ -21,7 +22,7 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
     text.push_str(&sites(group, columns, now));
     text.push_str(&unready_sites(group));
     text.push_str(&caches(group));
-    text.push_str(&recovery(group, now));
+    text.push_str(&recovery(group, now).to_string());
     if let Some(schedule) = crate::schedule::describe(group) {
         text.push_str(&format!("\nScheduled failover: {schedule}\n"));
     }
@@ -49,6 +50,7 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
             ],
         ));
     }
+    text.push_str(&history(group, now));
     text.push_str(&conditions(group, now));
     text
 }
@@ -162,8 +164,14 @@ fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
     if let Some(ending) = ending.as_ref().filter(|ending| !ending.by_marker) {
         rows.push(("Outcome", ending.to_string()));
     }
+    let waterfall = Waterfall::find(group, run.run_id, now);
+    let duration = |end| {
+        waterfall
+            .as_ref()
+            .map_or_else(|| duration_between(run.start_time, end), Waterfall::duration)
+    };
     match &run.result {
-        Some(result) => rows.push(("Duration", duration_between(run.start_time, result.completion_time))),
+        Some(result) => rows.push(("Duration", duration(result.completion_time))),
         None if ending.is_none() => rows.push(("Running for", duration_between(run.start_time, now.whole_seconds()))),
         None => {}
     }
@@ -171,6 +179,12 @@ fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
     if let Some(ending) = ending.as_ref().filter(|ending| !ending.warnings.is_empty()) {
         rows.push(("Warnings", list(&ending.warnings)));
     }
+    let remaining = run.drain.as_ref().and_then(|drain| drain.remaining_connections);
+    rows.extend(
+        remaining
+            .filter(|count| *count > 0)
+            .map(|count| ("Sessions not killed", count.to_string())),
+    );
     if let Some(error) = run.dns.as_ref().and_then(|dns| dns.last_error.as_ref()) {
         rows.push(("DNS error", error.clone()));
     }
@@ -183,7 +197,7 @@ fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
         text.push_str(&format!("  Ended by terminal marker: {ending}\n"));
     }
     text.push_str("  Timeline:\n");
-    text.push_str(&timeline(run));
+    text.push_str(&waterfall.map_or_else(|| timeline(run), |waterfall| waterfall.timeline()));
     text
 }
 

@@ -1,14 +1,16 @@
 //! Renders the latest emergency failover: its cause, its target and the reason it is waiting.
 
+use bloodraven_failover::status::run_history::is_false_alarm;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::{EmergencyFailover, Group, Timestamp};
 
 use super::columns::fields;
 use super::formatting::{ago, duration_between, or_placeholder};
+use super::waterfall::Waterfall;
 
 /// Renders the emergency failover block. Empty if there has been none.
 pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
-    let Some(run) = group.status.emergency.as_deref() else {
+    let Some(run) = group.status.emergency.as_deref().filter(|run| !is_false_alarm(run)) else {
         return String::new();
     };
     let mut rows = vec![
@@ -25,10 +27,16 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
         ("Phase", run.phase.to_string()),
     ];
     rows.extend(wait_row(run, now));
+    let waterfall = Waterfall::find(group, run.run_id, now);
+    let duration = |end| {
+        waterfall
+            .as_ref()
+            .map_or_else(|| duration_between(run.start_time, end), Waterfall::duration)
+    };
     match &run.result {
         Some(result) => {
             rows.push(("Outcome", result.outcome.to_string()));
-            rows.push(("Duration", duration_between(run.start_time, result.completion_time)));
+            rows.push(("Duration", duration(result.completion_time)));
         }
         None => rows.push(("Running for", duration_between(run.start_time, now.whole_seconds()))),
     }
@@ -43,7 +51,12 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
     if !run.message.is_empty() {
         rows.push(("Message", run.message.clone()));
     }
-    format!("\nEmergency failover\n{}", fields(2, rows))
+    let timeline = waterfall.map(|waterfall| format!("  Timeline:\n{}", waterfall.timeline()));
+    format!(
+        "\nEmergency failover\n{}{}",
+        fields(2, rows),
+        timeline.unwrap_or_default()
+    )
 }
 
 /// Why the emergency failover began.

@@ -9,7 +9,11 @@ use super::{Columns, GroupSnapshot, hold_suffix};
 use crate::ending::RunResult;
 
 /// Renders `NAME ACTIVE PHASE OUTCOME SITES AGE` for each group. `SITES` is reachable sites out of all sites.
-pub(crate) fn list(groups: &[GroupSnapshot], columns: Columns, now: Timestamp) -> String {
+pub(crate) fn list<'a>(
+    groups: impl IntoIterator<Item = &'a GroupSnapshot>,
+    columns: Columns,
+    now: Timestamp,
+) -> String {
     let mut heading = vec!["NAME", "ACTIVE", "PHASE", "OUTCOME", "SITES", "AGE"];
     if columns.namespace {
         heading.insert(0, "NAMESPACE");
@@ -17,7 +21,7 @@ pub(crate) fn list(groups: &[GroupSnapshot], columns: Columns, now: Timestamp) -
     if columns.wide {
         heading.extend(["TARGET", "LAST-FAILOVER", "DNS"]);
     }
-    table(&heading, groups.iter().map(|seen| row(seen, columns, now)))
+    table(&heading, groups.into_iter().map(|seen| row(seen, columns, now)))
 }
 
 fn row(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> Vec<String> {

@@ -11,20 +11,24 @@ pub(crate) mod formatting;
 mod list;
 mod reasons;
 mod recovery;
+mod report;
 mod run_history;
 mod runbook;
-mod staleness;
+pub(crate) mod staleness;
 mod timeline;
+mod waterfall;
 
 use bloodraven_types::{Group, Timestamp};
 
 pub(crate) use caches::cache_problem;
 pub(crate) use detail::detail;
 pub(crate) use dry_run::dry_run;
-pub(crate) use explain::explain;
+pub(crate) use explain::{PastRuns, explain, explanation};
 pub(crate) use findings::findings;
 pub(crate) use list::list;
 pub(crate) use run_history::{message_log, runs};
+pub(crate) use staleness::unmanaged_warning;
+pub(crate) use waterfall::waterfalls;
 
 use crate::hold::held_run;
 

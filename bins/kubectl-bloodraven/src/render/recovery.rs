@@ -4,15 +4,15 @@ use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, Timestamp};
 
-use super::columns::fields;
 use super::formatting::{ago, or_placeholder};
+use super::report::Report;
 
 /// The length of the GTID prefix in the suggested command: one server UUID.
 const GTID_PREFIX_LEN: usize = 36;
 
 /// Renders a block for each site that is not replicating, and one for the latest reclone. Empty if there are none.
-pub(crate) fn recovery(group: &Group, now: Timestamp) -> String {
-    let mut text = String::new();
+pub(crate) fn recovery(group: &Group, now: Timestamp) -> Report {
+    let mut text = Report::default();
     for site in &group.status.sites {
         let (state, (why, next)) = match (site.recovery_state, site.source_convergence_reason) {
             (Some(state), _) => (state.to_string(), explain_recovery_state(group, site, state)),
@@ -25,7 +25,7 @@ pub(crate) fn recovery(group: &Group, now: Timestamp) -> String {
         let mut rows = vec![("State", state), ("Why", why)];
         rows.extend(site.message.clone().map(|message| ("Detail", message)));
         rows.push(("Next", next));
-        text.push_str(&fields(2, rows));
+        text.push_fields(2, rows);
     }
     if let Some(reclone) = group.status.reclone.as_deref() {
         text.push_str(&format!("\nReclone of site {}\n", reclone.site));
@@ -37,7 +37,7 @@ pub(crate) fn recovery(group: &Group, now: Timestamp) -> String {
             ("Finished", or_placeholder(reclone.completion_time)),
             ("Message", reclone.message.clone()),
         ];
-        text.push_str(&fields(2, rows));
+        text.push_fields(2, rows);
     }
     text
 }

@@ -12,6 +12,7 @@ const MAX_VALUE_LENGTH: usize = 48;
 
 /// Renders the runs that the messages belong to, ordered by their first message.
 pub(crate) fn runs(messages: &[Message]) -> String {
+    let messages = &in_time_order(messages);
     let mut ids: Vec<RunId> = Vec::new();
     for message in messages {
         if !ids.contains(&message.about.run_id) {
@@ -22,31 +23,61 @@ pub(crate) fn runs(messages: &[Message]) -> String {
     table(&heading, ids.into_iter().map(|id| run_row(id, messages)))
 }
 
-fn run_row(id: RunId, messages: &[Message]) -> Vec<String> {
-    let own: Vec<&Message> = messages.iter().filter(|message| message.about.run_id == id).collect();
-    let records = own.iter().filter_map(|message| match &message.payload {
-        Payload::Record(record) => Some((message.about.revision, &record.planned_failover)),
-        Payload::Fact(_) | Payload::Command(_) | Payload::Emergency(_) => None,
-    });
-    let latest = records.max_by_key(|(revision, _)| *revision).map(|(_, run)| run);
-    let outcome = latest.and_then(|run| run.result.as_ref()).map(|result| {
-        let reason = result.reason.map(|reason| format!(":{reason}")).unwrap_or_default();
-        format!("{}{reason}", result.outcome)
-    });
-    vec![
-        id.to_string(),
-        or_placeholder(own.first().map(|message| message.time.to_precise_string())),
-        or_placeholder(latest.and_then(|run| run.source_site.as_ref())),
-        or_placeholder(latest.map(|run| &run.target_site)),
-        or_placeholder(latest.map(|run| run.phase)),
-        or_placeholder(outcome),
-        own.len().to_string(),
-    ]
+/// The stream's order differs, because records are published only after the write outage.
+fn in_time_order(messages: &[Message]) -> Vec<&Message> {
+    let mut sorted: Vec<&Message> = messages.iter().collect();
+    sorted.sort_by_key(|message| (message.time, message.about.revision));
+    sorted
 }
 
-/// Renders one line per message, in stream order: time, offset from the first message, revision, kind, name, sender and
+fn run_row(id: RunId, messages: &[&Message]) -> Vec<String> {
+    let own: Vec<_> = messages.iter().filter(|message| message.about.run_id == id).collect();
+    let records = own
+        .iter()
+        .filter_map(|message| Some((message.about.revision, record_cells(&message.payload)?)));
+    let latest = records.max_by_key(|(revision, _)| *revision);
+    let mut cells = vec![
+        id.to_string(),
+        or_placeholder(own.first().map(|message| message.time.to_precise_string())),
+    ];
+    cells.extend(latest.map_or_else(|| [PLACEHOLDER; 4].map(str::to_owned), |(_, cells)| cells));
+    cells.push(own.len().to_string());
+    cells
+}
+
+/// The source, target, phase and outcome in a record of either kind.
+fn record_cells(payload: &Payload) -> Option<[String; 4]> {
+    match payload {
+        Payload::Record(record) => {
+            let run = &record.planned_failover;
+            let outcome = run.result.as_ref().map(|result| {
+                let reason = result.reason.map(|reason| format!(":{reason}")).unwrap_or_default();
+                format!("{}{reason}", result.outcome)
+            });
+            Some([
+                or_placeholder(run.source_site.as_ref()),
+                run.target_site.to_string(),
+                run.phase.to_string(),
+                or_placeholder(outcome),
+            ])
+        }
+        Payload::Emergency(record) => {
+            let run = &record.emergency;
+            Some([
+                or_placeholder(run.source_site.as_ref()),
+                or_placeholder(run.target_site.as_ref()),
+                run.phase.to_string(),
+                or_placeholder(run.result.as_ref().map(|result| result.outcome)),
+            ])
+        }
+        Payload::Fact(_) | Payload::Command(_) => None,
+    }
+}
+
+/// Renders one line per message, in time order: time, offset from the first message, revision, kind, name, sender and
 /// content.
 pub(crate) fn message_log(messages: &[Message]) -> String {
+    let messages = in_time_order(messages);
     let Some(first) = messages.first() else {
         return "the stream has no messages for this run\n".to_owned();
     };

@@ -26,22 +26,10 @@ pub(super) struct KnownFacts {
     pub(super) is_status_fresh: bool,
 }
 
-/// Renders one line for each relevant section, most urgent first. Empty if none applies.
-pub(super) fn runbook(group: &Group, seen: KnownFacts, now: Timestamp) -> String {
-    let links: Vec<String> = sections(group, seen, now)
-        .into_iter()
-        .map(|link| format!("Runbook: {link}\n"))
-        .collect();
-    if links.is_empty() {
-        String::new()
-    } else {
-        format!("\n{}", links.concat())
-    }
-}
-
-fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&'static str> {
+/// The links to the relevant sections, most urgent first.
+pub(super) fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&'static str> {
     let sites = &group.status.sites;
-    let writers = sites.iter().filter(|site| site.state == SiteState::Writable).count();
+    let writers = super::staleness::writable_sites(group).len();
     let emergency = group.status.emergency.as_deref();
     let needs_human = RunResult::of(group).is_some_and(|ending| match ending.outcome {
         Outcome::SourceLeftFenced | Outcome::PromotedUnconfirmed | Outcome::ManualRecoveryRequired => true,

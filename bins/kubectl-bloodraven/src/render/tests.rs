@@ -169,7 +169,7 @@ fn a_list_of_groups() {
     );
 }
 
-/// Bus messages are rendered as the history of one run and as a list of runs.
+/// Bus messages are rendered in time order, as the history of one run and as a list of runs.
 #[test]
 fn the_message_log_of_a_run() {
     let about = |revision: u64| RunRef {
@@ -187,13 +187,47 @@ fn the_message_log_of_a_run() {
         unreachable_peers: Vec::new(),
         ended_sessions: Vec::new(),
     });
-    let messages = [
+    let mut messages = [
         Message::fact("admission", at(0), about(0), 1, requested),
         Message::record("status-writer", at(17), &Fixture::admitting("Admitting").group(), 1).unwrap(),
         Message::fact("fencer", at(615), about(3), 1, fenced),
         Message::record("status-writer", at(960), &Fixture::succeeded().group(), 1).unwrap(),
     ];
+    messages.rotate_left(2);
     insta::assert_snapshot!("story", message_log(&messages));
     insta::assert_snapshot!("runs", runs(&messages));
     insta::assert_snapshot!("no_story", message_log(&[]));
+}
+
+/// The timeline has milliseconds and marks the outage even if phases are absent or empty, and the history lists both
+/// kinds of failover.
+#[test]
+fn a_group_with_a_history() {
+    let start = 1_776_695_520_012_i64;
+    let history = json!([
+        {
+            "runID": crate::fixture::RUN, "kind": "Planned", "startUnixMilliseconds": start,
+            "phases": "Admitting=0,Fencing=95,WaitingForLag=121,Promoting=121,Publishing=190,Succeeded=204",
+        },
+        {
+            "runID": "00000000-0000-4000-8000-000000000001", "kind": "Emergency", "startUnixMilliseconds": start - 3_600_000,
+            "sourceSite": "pdx", "targetSite": "iad", "outcome": "Promoted", "reason": "PrimaryGone", "lostTransactionCount": 3,
+        },
+    ]);
+    let outage = json!({ "writeOutage": { "startUnixMilliseconds": start + 95, "milliseconds": 95 } });
+    insta::assert_snapshot!(render_detail(
+        &Fixture::succeeded().run(outage).status("history", history),
+        NARROW
+    ));
+}
+
+/// The wait for a new group's first primary is not shown as an emergency failover.
+#[test]
+fn a_new_group_shows_no_emergency() {
+    let emergency = json!({
+        "runID": crate::fixture::RUN, "revision": 2, "epoch": 0, "phase": "Ended", "cause": "NoWriter", "startTime": now(),
+        "result": { "outcome": "NotNeeded", "completionTime": now() },
+    });
+    let fresh = Fixture::idle().status("emergency", emergency);
+    assert_eq!(render_detail(&fresh, NARROW), render_detail(&Fixture::idle(), NARROW));
 }

@@ -1,4 +1,4 @@
-//! The timeline of a run, built from the timestamps in its record.
+//! The timeline in whole seconds, from a run's record. It is used if `status.history` lacks the run's phases.
 
 use bloodraven_types::enums::StepState;
 use bloodraven_types::record::PlannedFailover;

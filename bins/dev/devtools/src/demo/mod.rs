@@ -41,7 +41,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Demo) -> anyhow::Result<()> {
             if let Some(emergency) = &outcome.emergency {
                 stack.lab().start(&ProcessName::mysql(&emergency.source)).await?;
             }
-            output::print_connection_details(&stack)?;
+            output::print_connection_details(&stack, &workspace.programs())?;
             interruption().await?;
         }
         stack.check_running()?;

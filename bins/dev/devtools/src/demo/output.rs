@@ -1,5 +1,7 @@
 //! The demo's console output.
 
+use std::path::Path;
+
 use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{Drill, Stack, Timeline};
 
@@ -70,9 +72,15 @@ pub(crate) fn print_verdict(outcome: &Outcome, report: &Report) {
 }
 
 /// Prints the connection details of the servers that keep running.
-pub(crate) fn print_connection_details(stack: &Stack) -> anyhow::Result<()> {
+pub(crate) fn print_connection_details(stack: &Stack, programs: &Path) -> anyhow::Result<()> {
     print_heading("everything stays up until Ctrl-C");
-    println!("export KUBECONFIG={}", stack.lab().kubeconfig("admin")?.display());
+    let (kubeconfig, plugin) = (stack.lab().kubeconfig("admin")?, programs.join("kubectl-bloodraven"));
+    println!("export KUBECONFIG={}", kubeconfig.display());
+    println!(
+        "web console: {} ui --kubeconfig {}",
+        plugin.display(),
+        kubeconfig.display()
+    );
     println!("primary's Service: {}", stack.service());
     for node in stack.lab().sites() {
         println!("{}: {}", node.site, node.address());

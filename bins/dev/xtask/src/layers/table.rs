@@ -144,7 +144,7 @@ pub(crate) const CLIENTS: &[(&str, &[&str])] = &[
         ],
     ),
     ("domain", &["bloodraven-dns"]),
-    ("axum", &["bloodraven-service"]),
+    ("axum", &["bloodraven-service", "kubectl-bloodraven"]),
     ("tokio-rustls", &["bloodraven-sidecar-api"]),
 ];
 

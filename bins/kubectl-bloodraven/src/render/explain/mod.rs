@@ -11,7 +11,6 @@ use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::runbook::Section;
 use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
 
-use super::columns::fields;
 use super::emergency::{cause, known_loss};
 use super::formatting::{ago, duration_between};
 use super::reasons::{
@@ -19,66 +18,90 @@ use super::reasons::{
     explain_wait,
 };
 use super::recovery::recovery;
-use super::runbook::{KnownFacts, runbook};
-use super::staleness::unmanaged_warning;
+use super::report::Report;
+use super::runbook::{KnownFacts, sections};
+use super::staleness::{is_awaiting_probe, unmanaged_warning, writable_sites};
 use crate::ending::RunResult;
+
+/// Whether to explain a planned failover that no longer affects the group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PastRuns {
+    Explain,
+    Omit,
+}
 
 /// Renders the explanation. `event` is the message of the newest refusal that left no run in the status.
 pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> String {
+    let (report, links) = explanation(group, event, PastRuns::Explain, now);
+    let separator = if links.is_empty() { "" } else { "\n" };
+    let links: Vec<String> = links.iter().map(|link| format!("Runbook: {link}\n")).collect();
+    format!("{report}{separator}{}", links.concat())
+}
+
+/// The explanation, and the links to the relevant sections of the runbook.
+pub(crate) fn explanation(
+    group: &Group,
+    event: Option<&str>,
+    past: PastRuns,
+    now: Timestamp,
+) -> (Report, Vec<&'static str>) {
     let mut text = unmanaged_warning(group, now);
     let is_status_fresh = text.is_empty();
-    text.push_str(&describe_hold(group));
+    text.append(describe_hold(group));
     let emergency = current_emergency(group);
     if let Some(emergency) = emergency {
-        text.push_str(&describe_emergency(group, emergency, now));
-        text.push('\n');
+        text.append(describe_emergency(group, emergency, now));
+        text.push_str("\n");
     }
-    text.push_str(&describe_split_brain(group));
+    text.append(describe_split_brain(group));
     let write_outage = describe_write_outage(group);
-    text.push_str(&write_outage);
+    let has_writer = write_outage.is_empty();
+    text.append(write_outage);
     if let Some(value) = unprocessed_request(group) {
-        text.push_str(&block(
+        text.append(Report::block(
             &format!("request {value:?} has not been picked up yet"),
             "bloodraven-admission and bloodraven-status-writer normally process a request within a second",
             None,
             "check that both are running, watch this namespace and can reach the bus",
         ));
-        text.push('\n');
+        text.push_str("\n");
     }
+    let is_past =
+        RunResult::of(group).is_some_and(|ending| ending.outcome == Outcome::Succeeded || emergency.is_some());
     match group.run() {
+        Some(_) if is_past && past == PastRuns::Omit => {}
         Some(run) => {
             if emergency.is_some() {
                 let asked = ago(run.start_time, now);
                 text.push_str(&format!("Planned failover requested {asked}:\n"));
             }
-            text.push_str(&describe_run(group, run, now));
+            text.append(describe_run(group, run, now));
             text.push_str(&cancel_hint(group, run));
         }
-        None if legacy::is_live(group) => text.push_str(&reason_block(Reason::LegacyRunRefused, None)),
+        None if legacy::is_live(group) => text.append(reason_block(Reason::LegacyRunRefused, None)),
         None if group.status.legacy_run.is_some() => {
             text.push_str("The latest planned failover has finished; its record was written by another release.\n");
         }
-        None if unprocessed_request(group).is_some() => {}
+        None if unprocessed_request(group).is_some() || past == PastRuns::Omit => {}
         None => text.push_str("No planned failover has been requested.\n"),
     }
-    text.push_str(&recovery(group, now));
-    if let Some(event) = event {
+    text.append(recovery(group, now));
+    let repeats_run = |event: &&str| {
+        group
+            .run()
+            .is_some_and(|run| !run.message.is_empty() && event.contains(&run.message))
+    };
+    if let Some(event) = event.filter(|event| !repeats_run(event)) {
         text.push_str(&format!("\nLast refusal (from an Event): {event}\n"));
     }
     // Each block ends with a blank separator line, which the last block does not need.
-    text.truncate(text.trim_end().len());
-    text.push('\n');
-    text.push_str(&describe_site_messages(group, &text));
-    let has_writer = write_outage.is_empty();
-    text.push_str(&runbook(
-        group,
-        KnownFacts {
-            has_writer,
-            is_status_fresh,
-        },
-        now,
-    ));
-    text
+    text.trim_end();
+    text.push_str(&describe_site_messages(group, &text.to_string()));
+    let known = KnownFacts {
+        has_writer,
+        is_status_fresh,
+    };
+    (text, sections(group, known, now))
 }
 
 /// Renders the controllers' messages about sites, except those that `rendered` already contains.
@@ -134,9 +157,9 @@ fn cancel_hint(group: &Group, run: &PlannedFailover) -> String {
 }
 
 /// Describes the automation hold, wherever it is recorded. Empty if there is none.
-fn describe_hold(group: &Group) -> String {
+fn describe_hold(group: &Group) -> Report {
     let Some(standing) = automation_hold::active_hold(group) else {
-        return String::new();
+        return Report::default();
     };
     let off = "all automation is suspended until an administrator has checked the sites";
     let name = &group.key.name;
@@ -148,20 +171,20 @@ fn describe_hold(group: &Group) -> String {
                 super::formatting::list(&hold.ambiguous_sites),
             );
             let state = format!("held by run {} since {} ({})", hold.run_id, hold.hold_time, hold.reason);
-            block(&state, off, Some(explain_reason(hold.reason).why), &next)
+            Report::block(&state, off, Some(explain_reason(hold.reason).why), &next)
         }
         (None, Some(run_id)) => {
             let next = format!(
                 "check every site; leave exactly one writable, then run: kubectl bloodraven ack-planned-failover-hold \
                  {name}"
             );
-            block(&format!("held by run {run_id}"), off, None, &next)
+            Report::block(&format!("held by run {run_id}"), off, None, &next)
         }
         (None, None) => {
             let detail = group
                 .condition(HELD_CONDITION)
                 .map(|condition| condition.message.as_str());
-            block(
+            Report::block(
                 &format!("held by the condition {HELD_CONDITION}"),
                 off,
                 detail.filter(|detail| !detail.is_empty()),
@@ -169,11 +192,11 @@ fn describe_hold(group: &Group) -> String {
             )
         }
     };
-    format!("{text}\n")
+    text.with_blank_line()
 }
 
 /// Describes a group that has no writable site and no failover in progress. Empty otherwise.
-fn describe_write_outage(group: &Group) -> String {
+fn describe_write_outage(group: &Group) -> Report {
     let emergency = group
         .status
         .emergency
@@ -186,15 +209,23 @@ fn describe_write_outage(group: &Group) -> String {
         Some(site.name.as_str()) == group.status.active_site.as_ref().map(|active| active.as_str())
             && site.state != SiteState::Unreachable
     };
+    let is_just_promoted = |site: &SiteStatus| {
+        let is_target = group
+            .status
+            .last_failover
+            .as_ref()
+            .is_some_and(|last| last.target.as_str() == site.name);
+        is_target && site.state == SiteState::ReadOnly && is_awaiting_probe(group, site)
+    };
     let has_writer = group
         .status
         .sites
         .iter()
-        .any(|site| is_writable(site) || is_reachable_primary(site));
+        .any(|site| is_writable(site) || is_reachable_primary(site) || is_just_promoted(site));
     // A hold has its own instructions, and no failover starts while it is in effect.
     let held = automation_hold::active_hold(group).is_some();
     if emergency || planned || has_writer || held || group.status.sites.is_empty() {
-        return String::new();
+        return Report::default();
     }
     let next = if group.spec.write_lease.enabled {
         "wait; an emergency failover starts within seconds. If none does, check that bloodraven-topology-manager is \
@@ -220,36 +251,29 @@ fn describe_write_outage(group: &Group) -> String {
         .filter(|detail| !detail.is_empty())
         .unwrap_or_else(|| unreachable.join("; "));
     let detail = Some(detail.as_str()).filter(|detail| !detail.is_empty());
-    format!(
-        "{}\n",
-        block(
-            "no site accepts writes",
-            "the primary is lost or was fenced",
-            detail,
-            next
-        )
+    Report::block(
+        "no site accepts writes",
+        "the primary is lost or was fenced",
+        detail,
+        next,
     )
+    .with_blank_line()
 }
 
 /// Describes a group with more than one writable site. Empty otherwise.
-fn describe_split_brain(group: &Group) -> String {
-    let writable = group
-        .status
-        .sites
-        .iter()
-        .filter(|site| site.state == SiteState::Writable);
-    let names: Vec<&str> = writable.map(|site| site.name.as_str()).collect();
+fn describe_split_brain(group: &Group) -> Report {
+    let names = writable_sites(group);
     if names.len() < 2 {
-        return String::new();
+        return Report::default();
     }
-    let text = block(
+    let text = Report::block(
         &format!("{} accept writes at the same time", names.join(" and ")),
         "split brain: every write makes the sites diverge; the controllers fence a site only if the correct primary \
          is certain",
         None,
         "stop the application or point it at one site, then follow the runbook",
     );
-    format!("{text}\n")
+    text.with_blank_line()
 }
 
 /// The value of the request annotation, if no run is in progress for it.
@@ -258,7 +282,7 @@ fn unprocessed_request(group: &Group) -> Option<&str> {
     group.annotation(PLANNED_FAILOVER).filter(|_| !waits)
 }
 
-fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> String {
+fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Report {
     let source = run.source_site.as_ref().map_or("the primary", |site| site.as_str());
     let lost = format!(
         "emergency failover: {source} was lost {} ({})",
@@ -275,11 +299,11 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
         };
         let left_behind = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
         let detail = known_loss(run).map(|loss| format!("lost: {loss}")).or(left_behind);
-        return block(&state, why, detail.as_deref(), &next);
+        return Report::block(&state, why, detail.as_deref(), &next);
     }
     let Some(reason) = run.wait_reason else {
         let Explanation { why, next } = explain_emergency_phase(run.phase);
-        return block(&format!("{lost}; {}", run.phase), why, None, next);
+        return Report::block(&format!("{lost}; {}", run.phase), why, None, next);
     };
     let Explanation { why, next } = explain_emergency_wait(reason);
     // Only an administrator can decide between incomparable candidates.
@@ -289,10 +313,10 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
         String::new()
     };
     let state = format!("{lost}; waiting: {reason}");
-    block(&state, why, run.wait_detail.as_deref(), &format!("{next}{choice}"))
+    Report::block(&state, why, run.wait_detail.as_deref(), &format!("{next}{choice}"))
 }
 
-fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
+fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> Report {
     if let Some(ending) = RunResult::of(group) {
         return describe_result(run, &ending);
     }
@@ -308,7 +332,7 @@ fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> String 
                 )
             });
             let state = format!("waiting: {reason}{}", until.unwrap_or_default());
-            block(&state, why, admission.wait_detail.as_deref(), next)
+            Report::block(&state, why, admission.wait_detail.as_deref(), next)
         }
         (Phase::Deferred, None, Some(reason)) => {
             let Explanation { why, next } = explain_deferral(reason);
@@ -319,13 +343,13 @@ fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> String 
                 )
             });
             let state = format!("deferred: {reason}{}", retry.unwrap_or_default());
-            block(&state, why, Some(&run.message), next)
+            Report::block(&state, why, Some(&run.message), next)
         }
         (phase, ..) => {
             let Explanation { why, next } = explain_phase(phase);
             let state = format!("{phase}, started {}", ago(run.start_time, now));
             let detail = Some(run.message.as_str()).filter(|message| !message.is_empty());
-            block(&state, why, detail, next)
+            Report::block(&state, why, detail, next)
         }
     }
 }
@@ -348,7 +372,7 @@ fn explain_permanent_lag(group: &Group, run: &PlannedFailover, reason: WaitReaso
     Some(Explanation { why, next })
 }
 
-fn describe_result(run: &PlannedFailover, ending: &RunResult) -> String {
+fn describe_result(run: &PlannedFailover, ending: &RunResult) -> Report {
     let next_by_outcome = match ending.outcome {
         Outcome::Succeeded => "no action needed; review any warnings",
         Outcome::NotStarted => "no site was changed",
@@ -368,22 +392,15 @@ fn describe_result(run: &PlannedFailover, ending: &RunResult) -> String {
         Some(reason) => {
             let Explanation { why, next } = explain_reason(reason);
             let next = format!("{next}; {next_by_outcome}");
-            block(&state, why, detail, &next)
+            Report::block(&state, why, detail, &next)
         }
-        None => block(&state, "the primary has changed", detail, next_by_outcome),
+        None => Report::block(&state, "the primary has changed", detail, next_by_outcome),
     }
 }
 
-fn reason_block(reason: Reason, detail: Option<&str>) -> String {
+fn reason_block(reason: Reason, detail: Option<&str>) -> Report {
     let Explanation { why, next } = explain_reason(reason);
-    block(&reason.to_string(), why, detail, next)
-}
-
-pub(super) fn block(state: &str, why: &str, detail: Option<&str>, next: &str) -> String {
-    let mut rows = vec![("State", state.to_owned()), ("Why", why.to_owned())];
-    rows.extend(detail.map(|detail| ("Detail", detail.to_owned())));
-    rows.push(("Next", next.to_owned()));
-    fields(0, rows)
+    Report::block(&reason.to_string(), why, detail, next)
 }
 
 #[cfg(test)]

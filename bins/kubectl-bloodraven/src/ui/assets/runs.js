@@ -1,0 +1,56 @@
+// A group's latest runs, each as a waterfall.
+
+import { badge, card, fields, h, number } from "./dom.js";
+
+const ms = (value) => (value < 1_000_000 ? `${number(value)} ms` : `${number(Math.round(value / 60_000))} min`);
+
+export function runsCard(runs) {
+  return card("runs", "Failovers", runs.length ? runs.map(runSection) : h("p.muted", {}, "No failover has been recorded."));
+}
+
+function runSection({ run, badge: outcome, started, notes }, index) {
+  const isEmergency = run.kind === "Emergency";
+  const figure = (name, value) => h("span.figure", {}, value && [h("span.muted", {}, `${name} `), h("b", {}, value)]);
+  const loss = run.lostTransactionCount > 0 ? badge({ level: "critical", label: run.loss }, "plain") : run.loss;
+  return h("details.run", { key: run.runID, open: index === 0 },
+    h("summary", {},
+      h("span.move", {}, h("b", {}, run.kind), ` ${run.sourceSite ?? ""} → ${run.targetSite ?? "?"}`),
+      h("span.outcome", {}, badge(outcome)),
+      figure("Write outage", outageText(run)),
+      figure("Data loss", loss),
+      h("span.muted.last", {}, started)),
+    run.spans.length ? waterfall(run) : h("p.muted", {}, "No phases were recorded for this run."),
+    fields([
+      [isEmergency ? "Cause" : "Reason", run.reason],
+      ...notes,
+      ["Data loss", run.loss === "unknown" && "None was seen, but the former primary may have had writes that no other site received."],
+      ["Started", run.startTime],
+      ["Run", h("code", {}, run.runID)],
+    ]));
+}
+
+function outageText({ outage, outcome }) {
+  if (!outage) return null;
+  if (outage.length != null) return ms(outage.length);
+  return outcome ? "unknown" : "ongoing";
+}
+
+function waterfall(run) {
+  const { outage, spans } = run;
+  const total = Math.max(run.total, 1);
+  // After a long wait, such as a cooldown, the axis starts late. The outage would otherwise be a hairline.
+  const origin = outage?.length ? Math.max(0, total - 5 * Math.max(total - outage.start, 1)) : 0;
+  const percent = (time) => 100 * Math.min(1, Math.max(0, (time - origin) / (total - origin)));
+  const place = (start, length) => ({ style: `left: ${percent(start)}%; width: ${percent(start + length) - percent(start)}%` });
+  const ticks = [origin, Math.round((origin + run.total) / 2), run.total];
+  const outagePlace = outage && place(outage.start, outage.length ?? total - outage.start);
+  const row = (selector, name, description, bar, length) => h(selector, { role: "listitem" },
+    h("span.phase", {}, h("b", {}, name), " ", h("span.muted", {}, description)),
+    h("span.track", {}, outage && h("span.band", outagePlace), h("span.span", bar)),
+    h("span.length", {}, length));
+  const bar = ({ start, length }) => ({ ...place(start, length), role: "img", title: `starts at ${ms(start)}` });
+  return h("div.waterfall", { role: "list" },
+    h("div.step.axis", { "aria-hidden": "true" }, h("span.track", {}, ticks.map((tick) => h("span", {}, ms(tick))))),
+    spans.map((span) => row("div.step", span.phase, span.description, bar(span), ms(span.length))),
+    outage && row("div.step.outage", "Write outage", run.kind === "Emergency" && "after the loss was detected", outagePlace, outageText(run)));
+}

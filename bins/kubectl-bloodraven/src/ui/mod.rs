@@ -1,0 +1,88 @@
+//! `ui`: serves the web console on loopback, with the user's own credentials.
+//!
+//! ```text
+//! API server ─ one watch ─► groups in memory ─► view (JSON) ◄─ polled by each tab
+//!            ◄─ the annotations that `promote` and `cancel` write ◄─ actions
+//! ```
+//!
+//! Tabs poll instead of holding a stream, because a browser opens only six connections to one address.
+
+mod access;
+mod actions;
+mod health;
+mod lookups;
+mod related;
+mod routes;
+mod runbook;
+mod sites;
+mod state;
+mod view;
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use axum::http::StatusCode;
+use tokio::net::TcpListener;
+
+use self::access::Token;
+use self::state::Console;
+use crate::api::Server;
+use crate::args::{Cluster, Ui};
+use crate::exit::{self, report_error};
+use crate::feed::{Change, Feed, Scope, has_status};
+
+/// Serves the console until Ctrl-C.
+pub(crate) async fn run(server: &Server, cluster: &Cluster, options: &Ui) -> anyhow::Result<u8> {
+    let port = options.port.unwrap_or(0);
+    let listener = match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
+        Ok(listener) => listener,
+        Err(error) => {
+            let problem = format!("cannot listen on port {port}: {error}; omit --port to use any free port");
+            return Ok(report_error(exit::USAGE, &problem));
+        }
+    };
+    let mut scope = Scope {
+        all_namespaces: options.all_namespaces || cluster.namespace.is_none() && options.group.is_none(),
+        group: options.group.clone(),
+    };
+    let may_narrow = scope.all_namespaces && !options.all_namespaces;
+    let (feed, listed) = match Feed::open(server, &scope).await {
+        Err(error) if may_narrow && has_status(&error, StatusCode::FORBIDDEN.as_u16()) => {
+            scope.all_namespaces = false;
+            Feed::open(server, &scope).await?
+        }
+        opened => opened?,
+    };
+    let namespace = server.namespace();
+    let (shown, page) = match &scope.group {
+        Some(name) if listed.is_empty() => {
+            return Ok(report_error(
+                exit::NOT_STARTED,
+                &server.missing_group_message(name).await,
+            ));
+        }
+        Some(name) => (
+            format!("group {namespace}/{name}"),
+            format!("groups/{namespace}/{name}"),
+        ),
+        None if scope.all_namespaces => ("all namespaces".to_owned(), String::new()),
+        None => (format!("namespace {namespace}"), String::new()),
+    };
+    let token = Token::generate()?;
+    println!("Console for {shown} on {}. Press Ctrl-C to stop.", server.address());
+    println!("Open this link, and do not share it: it acts with your credentials.\n");
+    println!("  http://{}/#/{page}?token={}", listener.local_addr()?, token.expose());
+
+    let console = Arc::new(Console::new(server.clone(), shown, options.read_only));
+    console.groups().apply(Change::Listed(listed));
+    tokio::select! {
+        never = feed.follow(|change| console.groups().apply(change)) => match never {},
+        served = axum::serve(listener, routes::router(Arc::clone(&console), token)) => served.context("serving the console")?,
+        Ok(()) = tokio::signal::ctrl_c() => {}
+    }
+    Ok(exit::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests;

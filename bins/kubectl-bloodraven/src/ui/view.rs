@@ -1,0 +1,175 @@
+//! The content of the console's two pages, as pure functions of the groups and the time.
+
+use std::collections::BTreeMap;
+
+use bloodraven_failover::status::availability::{ranked_candidates, unavailability};
+use bloodraven_failover::status::roles::published_primary;
+use bloodraven_types::enums::EmergencyOutcome;
+use bloodraven_types::history::RunSummary;
+use bloodraven_types::{Group, GroupKey, Outcome, SiteRole, SiteSpec, Timestamp};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::actions::cancelable;
+use super::health::{Badge, Level, health};
+use super::related::RelatedView;
+use super::{runbook, sites};
+use crate::feed::Groups;
+use crate::render::formatting::{self, ago};
+use crate::render::{PastRuns, cache_problem, explanation, waterfalls};
+
+const PAGE_SIZE: usize = 50;
+
+/// Selects a page of the list.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Query {
+    /// Words that must all occur in the group's namespace, name, primary or state.
+    text: String,
+    level: Option<Level>,
+    page: usize,
+}
+
+/// One page of the groups, the most troubled first.
+pub(super) fn list(groups: &Groups, query: &Query, now: Timestamp) -> Value {
+    let text = query.text.to_lowercase();
+    let mut counts = BTreeMap::<Level, usize>::new();
+    let mut matches = Vec::new();
+    for (key, seen) in &groups.by_key {
+        let (group, badge) = match seen {
+            Ok(seen) => (Some(&seen.group), health(&seen.group, now)),
+            Err(problem) => (None, Level::Critical.explained("Unreadable", problem)),
+        };
+        *counts.entry(badge.level).or_default() += 1;
+        let has_word = |word| {
+            let primary = group.and_then(published_primary).map_or("", |site| site.as_str());
+            format!("{key} {primary} {}", badge.label).to_lowercase().contains(word)
+        };
+        if query.level.is_none_or(|level| level == badge.level) && text.split_whitespace().all(has_word) {
+            matches.push((key, group, badge));
+        }
+    }
+    matches.sort_by_key(|(_, _, badge)| badge.level);
+    let pages = matches.len().div_ceil(PAGE_SIZE).max(1);
+    let page = query.page.min(pages - 1);
+    let shown = matches.iter().skip(page * PAGE_SIZE).take(PAGE_SIZE);
+    json!({
+        "total": groups.by_key.len(),
+        "counts": counts,
+        "matches": matches.len(),
+        "page": page,
+        "pages": pages,
+        "rows": shown.map(|(key, group, badge)| row(key, *group, badge, now)).collect::<Vec<_>>(),
+    })
+}
+
+fn row(key: &GroupKey, group: Option<&Group>, health: &Badge, now: Timestamp) -> Value {
+    let sites = group.into_iter().flat_map(|group| {
+        let describe = move |site: &SiteSpec| json!({ "name": site.name, "badge": sites::state(group, site, now) });
+        group.spec.sites.iter().map(describe)
+    });
+    json!({
+        "namespace": key.namespace,
+        "name": key.name,
+        "health": health,
+        "sites": sites.collect::<Vec<_>>(),
+        "lastFailover": group.and_then(|group| Some(ago(group.status.last_failover.as_ref()?.time, now))),
+    })
+}
+
+pub(super) fn group(group: &Group, related: &RelatedView, now: Timestamp) -> Value {
+    let (report, links) = explanation(group, related.refusal.as_deref(), PastRuns::Omit, now);
+    let runs = waterfalls(group, now).into_iter().map(|waterfall| {
+        json!({
+            "badge": outcome(&waterfall.run),
+            "started": ago(waterfall.run.start_time(), now),
+            "notes": notes(group, &waterfall.run),
+            "run": waterfall,
+        })
+    });
+    json!({
+        "namespace": group.key.namespace,
+        "name": group.key.name,
+        "uid": group.uid,
+        "health": health(group, now),
+        "primary": published_primary(group),
+        "durability": group.spec.durability,
+        "dns": group.spec.dns.as_ref().map(|dns| &dns.hostname),
+        "schedule": crate::schedule::describe(group),
+        "sites": group.spec.sites.iter().map(|site| sites::site(group, site, now)).collect::<Vec<_>>(),
+        "lease": related.lease,
+        "proxies": related.proxies,
+        "explanation": report,
+        "runbook": links.into_iter().map(runbook::titled_link).collect::<Vec<_>>(),
+        "runs": runs.collect::<Vec<_>>(),
+        "candidates": candidates(group),
+        "cancelable": cancelable(group),
+        "denial": related.denial,
+    })
+}
+
+/// The sites that a request may name, best first.
+fn candidates(group: &Group) -> Vec<Value> {
+    let (ranked, primary) = (ranked_candidates(group), published_primary(group));
+    let sites = group
+        .spec
+        .sites
+        .iter()
+        .filter(|site| site.role == SiteRole::PrimaryCandidate);
+    let others = sites
+        .map(|site| &site.name)
+        .filter(|name| Some(*name) != primary && !ranked.contains(name));
+    let unfit = others.map(|name| {
+        let problem = unavailability(group, name).unwrap_or("is paused, is unfit or has no ready sidecar");
+        json!({ "name": name, "problem": problem })
+    });
+    ranked.iter().map(|name| json!({ "name": name })).chain(unfit).collect()
+}
+
+fn outcome(run: &RunSummary) -> Badge {
+    let Some(name) = run.outcome.as_deref() else {
+        return Level::Changing.badge("In progress");
+    };
+    let planned = Outcome::ALL.iter().find(|outcome| outcome.as_str() == name);
+    let planned = planned.map(|outcome| match outcome {
+        Outcome::Succeeded => Level::Healthy,
+        Outcome::NotStarted => Level::Neutral,
+        Outcome::RolledBack => Level::Warning,
+        Outcome::SourceLeftFenced | Outcome::PromotedUnconfirmed | Outcome::ManualRecoveryRequired => Level::Critical,
+    });
+    let emergency = EmergencyOutcome::ALL.iter().find(|outcome| outcome.as_str() == name);
+    let emergency = emergency.map(|outcome| match outcome {
+        EmergencyOutcome::Promoted => Level::Healthy,
+        EmergencyOutcome::NotNeeded | EmergencyOutcome::Superseded => Level::Neutral,
+        EmergencyOutcome::SiteWritable => Level::Critical,
+    });
+    planned.or(emergency).unwrap_or(Level::Neutral).badge(name)
+}
+
+/// Details that exist only while the run has its full record.
+fn notes(group: &Group, summary: &RunSummary) -> Vec<(&'static str, String)> {
+    let mut notes = Vec::new();
+    let mut warnings = None;
+    if let Some(run) = group.run().filter(|run| run.run_id == summary.run_id) {
+        notes.extend(cache_problem(run).map(|problem| ("Cache", problem)));
+        notes.push(("Message", run.message.clone()));
+        warnings = run.result.as_ref().map(|result| &result.warnings);
+    }
+    if let Some(run) = group
+        .status
+        .emergency
+        .as_deref()
+        .filter(|run| run.run_id == summary.run_id)
+    {
+        notes.extend(run.lost_gtid.clone().map(|set| ("Lost", set)));
+        notes.extend(run.left_behind.clone().map(|set| ("Left behind", set)));
+        notes.push(("Message", run.message.clone()));
+        warnings = run.result.as_ref().map(|result| &result.warnings);
+    }
+    notes.extend(
+        warnings
+            .filter(|all| !all.is_empty())
+            .map(|all| ("Warnings", formatting::list(all))),
+    );
+    notes
+}
