@@ -235,11 +235,11 @@ impl ReceivedHistory {
             };
         };
         let missing = before.as_ref().map(|before| before.subtract(all)).unwrap_or_default();
-        // A server with no transactions has nothing to remember, even if its receiver has reached a source.
+        // A server with no transactions may have been wiped, even if its receiver has reached a source since.
         let heard = matches!(
             assessment.site.answer,
             SurveyAnswer::Answered { heard_source: true, .. }
-        ) && !all.is_empty();
+        ) && (!all.is_empty() || was_primary_empty(group));
         let ever = match (before, heard) {
             (Some(before), true) => Some(before.union(all)),
             (None, true) => Some(all.clone()),
@@ -255,4 +255,16 @@ impl ReceivedHistory {
     pub(super) fn to_text(&self) -> Option<String> {
         self.unapplied.as_ref().map(GtidSet::to_string)
     }
+}
+
+/// Whether the lost primary had no transaction when it was last seen, as in a new group. An unknown set does not count.
+fn was_primary_empty(group: &Group) -> bool {
+    group.status.emergency.as_deref().is_some_and(|run| {
+        let source = run
+            .source_site
+            .as_ref()
+            .and_then(|site| fitness::status_of(group, site));
+        let executed = source.and_then(|source| source.gtid_executed.as_deref());
+        run.source_gtid_set.as_deref() == Some("") && executed == Some("")
+    })
 }

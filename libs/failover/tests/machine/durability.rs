@@ -340,3 +340,27 @@ fn only_a_lasting_problem_is_reported() {
         assert_eq!(event.map(|(reason, _)| reason), expected, "at {second} s");
     }
 }
+
+/// Ackers without any transaction count only if the lost primary is known to have had none either.
+#[test]
+fn empty_ackers_count_only_after_an_empty_primary() {
+    let lose_primary_with = |executed: Option<String>| {
+        let (mut group, mut surveyed) = survey(1, &[]);
+        for answer in &mut surveyed.sites {
+            if [PDX, FRA].contains(&answer.site.as_str()) {
+                *answer = servers::surveyed(answer.site.as_str(), "", "");
+            }
+        }
+        group.status.emergency.as_mut().unwrap().source_gtid_set = Some(String::new());
+        group.status.sites = vec![SiteStatus {
+            name: IAD.to_owned(),
+            gtid_executed: executed,
+            ..SiteStatus::default()
+        }];
+        choose_site(&group, &surveyed, None).map_err(|waiting| waiting.reason)
+    };
+    assert_eq!(lose_primary_with(Some(String::new())), Ok(site(PDX)));
+    for executed in [None, Some(gtids(PDX, "1-5"))] {
+        assert_eq!(lose_primary_with(executed), Err(EmergencyWaitReason::AckersSilent));
+    }
+}

@@ -2,11 +2,10 @@
 
 use bloodraven_stack::lab::{CacheImplementation, ProcessName};
 use bloodraven_stack::{Component, HoldPoint, Stack, StackOptions};
-use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
 use crate::browser::Browser;
-use crate::{POLL_INTERVAL, Plugin, TIMEOUT, TestResult, kubectl};
+use crate::{Plugin, TestResult, kubectl};
 
 /// On a machine this slow, the replicas reconnect so late that warnings are justified.
 const STARVED_OUTAGE_MS: u64 = 1_500;
@@ -137,24 +136,9 @@ async fn a_waiting_request_is_canceled(stack: &Stack, page: &mut Browser) -> Tes
     page.wait_for_text(".run", &["NotStarted", "Canceled"]).await
 }
 
-/// The only other candidate still has no sidecar, so the failover must wait.
+/// The only other candidate still has no sidecar, so the failover must wait. It must then complete although no site
+/// has ever had a transaction.
 async fn an_emergency_is_explained(stack: &Stack, page: &mut Browser) -> TestResult {
-    // A replica without any transaction does not count as an acknowledger.
-    stack
-        .lab()
-        .mysql("iad")
-        .await?
-        .query_drop("CREATE DATABASE shop")
-        .await?;
-    for site in ["pdx", "ord"] {
-        let mut replica = stack.lab().mysql(site).await?;
-        let replicated = async {
-            while replica.query_drop("USE shop").await.is_err() {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, replicated).await?;
-    }
     stack.lab().kill(&ProcessName::mysql("iad")).await?;
     page.wait_for_text("#health", &["Emergency failover"]).await?;
     page.wait_for_text("#explanation", &["iad was lost", "waiting: ConsentMissing"])
