@@ -82,6 +82,15 @@ pub struct SessionSnapshot {
     pub applications: Result<Vec<ApplicationSession>, DatabaseError>,
 }
 
+/// The result of killing application sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KillResult {
+    /// The ids of the sessions that the account may not kill.
+    pub denied: Vec<u64>,
+    /// The sessions that were open afterwards, including new ones.
+    pub remaining: Vec<ApplicationSession>,
+}
+
 /// The server to replicate from. The adapter supplies the credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationSource {
@@ -260,6 +269,12 @@ pub trait DatabaseSession: Send + 'static {
         &mut self,
         sessions: &[ApplicationSession],
     ) -> impl Future<Output = Result<Vec<u64>, DatabaseError>> + Send;
+
+    /// `kill_all`, a moment for the sessions to close, then `application_sessions`.
+    fn kill_all_and_list(
+        &mut self,
+        sessions: &[ApplicationSession],
+    ) -> impl Future<Output = Result<KillResult, DatabaseError>> + Send;
 
     /// The settings that determine whether the server stores and forwards all data, excluding the guard. This can block
     /// while commits hang.

@@ -30,8 +30,8 @@ pub use bus::{Bus, BusError};
 pub use cache::{Cache, CacheAddress, CacheError, CacheTakeover, ConfirmedTakeover, TakeoverError};
 pub use clock::Clock;
 pub use database::{
-    ApplicationSession, BlockedApplier, Database, DatabaseError, DatabaseSession, FenceReadBack, ReplicationSource,
-    RoleLockAcquired, ServerAddress, SessionSnapshot, TableLocks,
+    ApplicationSession, BlockedApplier, Database, DatabaseError, DatabaseSession, FenceReadBack, KillResult,
+    ReplicationSource, RoleLockAcquired, ServerAddress, SessionSnapshot, TableLocks,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseChange, LeaseError, LeaseStore, SidecarError, Sidecars};

@@ -1,11 +1,11 @@
 //! A pool of sessions that are opened and authenticated in advance, so that no handshake adds to the write outage.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_ports::{Database, DatabaseError, DatabaseSession, ServerAddress};
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 
 /// At most this many idle sessions are kept for one server: one each to act, to probe and to inspect.
 const MAX_IDLE_PER_SERVER: usize = 3;
@@ -14,6 +14,8 @@ const MAX_IDLE_PER_SERVER: usize = 3;
 pub struct SessionPool<D: Database> {
     database: D,
     idle: Arc<Mutex<BTreeMap<ServerAddress, Vec<D::Session>>>>,
+    /// The addresses at which each group's sessions were last warmed. Groups have sites of the same names.
+    warmed: Arc<Mutex<BTreeMap<GroupKey, Vec<ServerAddress>>>>,
 }
 
 impl<D: Database> Clone for SessionPool<D> {
@@ -21,6 +23,7 @@ impl<D: Database> Clone for SessionPool<D> {
         Self {
             database: self.database.clone(),
             idle: Arc::clone(&self.idle),
+            warmed: Arc::clone(&self.warmed),
         }
     }
 }
@@ -31,12 +34,18 @@ impl<D: Database> SessionPool<D> {
         Self {
             database,
             idle: Arc::default(),
+            warmed: Arc::default(),
         }
     }
 
     /// Ensures a healthy idle session to every site of the group. Unresponsive sites are skipped; the procedure that
     /// needs one gets the error.
     pub async fn warm(&self, group: &Group) {
+        let addresses = group.spec.sites.iter().map(ServerAddress::administrative).collect();
+        self.warmed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(group.key.clone(), addresses);
         let checks = group.spec.sites.iter().map(|site| async {
             let address = ServerAddress::administrative(site);
             match self.take_verified(&address).await {
@@ -92,14 +101,11 @@ impl<D: Database> SessionPool<D> {
         }
     }
 
-    /// An idle session to a site, at the address that the site had when the session was opened. For a probe that starts
+    /// An idle session to a site, at the address that the site had when its group was warmed. For a probe that starts
     /// before the group has been read. It may have been dropped since its last use.
-    pub(crate) fn take_idle_for_site(&self, site: &SiteName) -> Option<D::Session> {
-        let mut idle = self.lock();
-        let (_, sessions) = idle
-            .iter_mut()
-            .find(|(address, sessions)| address.site == *site && !sessions.is_empty())?;
-        sessions.pop()
+    pub(crate) fn take_idle_for_site(&self, group: &GroupKey, site: &SiteName) -> Option<D::Session> {
+        let warmed = self.warmed.lock().unwrap_or_else(PoisonError::into_inner);
+        self.pop_idle(warmed.get(group)?.iter().find(|address| address.site == *site)?)
     }
 
     /// Logs in with the replication account and disconnects.
@@ -137,6 +143,6 @@ impl<D: Database> SessionPool<D> {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ServerAddress, Vec<D::Session>>> {
         // Nothing panics under this lock; if something did, the idle sessions would still be valid.
-        self.idle.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

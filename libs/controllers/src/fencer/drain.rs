@@ -2,15 +2,15 @@
 //! out.
 //!
 //! A client that reconnects immediately would keep the drain running until its deadline. New sessions are therefore
-//! killed but not waited for: they cannot write, and they are killed again when the source becomes a replica.
+//! not waited for: they cannot write, and they are killed at the latest when the source becomes a replica.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claim;
 use bloodraven_ports::{
-    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, SessionSnapshot,
-    StoreError,
+    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, KillResult, ServerAddress,
+    SessionSnapshot, StoreError,
 };
 use bloodraven_types::command::DrainSource;
 use bloodraven_types::fact::{Drained, Fact, NamedSession, StepFailed};
@@ -154,7 +154,10 @@ async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
     loss: &mut LossWindow,
 ) -> (Result<Group, StoreError>, Option<SourceSnapshot<D::Session>>) {
     let read = ctx.store.get(&given.about.group);
-    let Some(session) = ctx.sessions.take_idle_for_site(&given.command.source) else {
+    let Some(session) = ctx
+        .sessions
+        .take_idle_for_site(&given.about.group, &given.command.source)
+    else {
         return (read.await, None);
     };
     let session_address = session.address().clone();
@@ -214,29 +217,36 @@ async fn run_pass<D: Database, S: GroupStore, C: Clock>(
         return Ok(PassResult::Unfenced("the source is no longer read-only".to_owned()));
     }
     let applications = applications?;
-    let denied = match session.kill_all(&applications).await {
-        Err(error @ DatabaseError::Refused { .. }) => {
-            tracing::warn!(%error, "cannot kill a session");
-            Vec::new()
-        }
-        denied => denied?,
-    };
-    ctx.sessions.put(session);
-    progress.is_session_warm = true;
-    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let (protected, killed): (Vec<_>, Vec<_>) = applications.iter().partition(|session| denied.contains(&session.id));
-    progress.targeted.extend(killed.iter().map(|session| session.id));
     let original = progress
         .original
         .get_or_insert_with(|| applications.iter().map(|session| session.id).collect());
-    let survivors: Vec<_> = killed
-        .into_iter()
-        .filter(|session| original.contains(&session.id))
-        .collect();
-    progress.killed = count(progress.targeted.len() - survivors.len());
+    let mut result = KillResult::default();
+    if applications.iter().any(|session| original.contains(&session.id)) {
+        result = match session.kill_all_and_list(&applications).await {
+            Err(error @ DatabaseError::Refused { .. }) => {
+                tracing::warn!(%error, "cannot kill a session");
+                KillResult {
+                    denied: Vec::new(),
+                    remaining: applications.clone(),
+                }
+            }
+            result => result?,
+        };
+        let ids = applications.iter().map(|session| session.id);
+        progress.targeted.extend(ids.filter(|id| !result.denied.contains(id)));
+    }
+    ctx.sessions.put(session);
+    progress.is_session_warm = true;
+
+    let KillResult { denied, remaining } = result;
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    let (protected, mut survivors): (Vec<_>, Vec<_>) =
+        remaining.iter().partition(|session| denied.contains(&session.id));
+    survivors.retain(|session| original.contains(&session.id));
+    progress.killed = count(progress.targeted.len().saturating_sub(survivors.len()));
     Ok(match survivors.first() {
         Some(session) => PassResult::Remaining {
-            count: count(applications.len()),
+            count: count(remaining.len()),
             example: to_named_session(session),
         },
         None => PassResult::Done {

@@ -22,13 +22,27 @@ fn the_fence_takes_three_round_trips() {
     assert_eq!(count_round_trips(&world_in_phase(Phase::Fencing)), [3, 1, 1]);
 }
 
-/// The drain lists, kills and lists again, however many sessions there are.
+/// The drain lists the sessions, and then kills them and lists again in one batch, however many there are.
 #[test]
-fn the_drain_takes_three_round_trips() {
+fn the_drain_takes_two_round_trips() {
     let world = world_in_phase(Phase::Draining);
     let sessions = (900..950).map(|id| application(id, true)).collect();
     world.state().change(SOURCE, |server| server.applications = sessions);
-    assert_eq!(count_round_trips(&world), [3, 0, 0]);
+    assert_eq!(count_round_trips(&world), [2, 0, 0]);
+}
+
+/// The drain leaves the sessions of another group alone, although that group has a site of the same name.
+#[test]
+fn the_drain_uses_only_its_own_groups_sessions() {
+    let world = world_in_phase(Phase::Draining);
+    let (ctx, mut other) = (world.step_context(), world.group());
+    other.key.name = "other".to_owned();
+    other.spec.sites.retain(|site| site.name.as_str() == PEER);
+    other.spec.sites[0].name = SOURCE.into();
+    world.run(ctx.sessions.warm(&other)).unwrap();
+    world.state().round_trips.clear();
+    execute_in(&world, &ctx);
+    assert_eq!(world.state().round_trips.get(&SiteName::new(PEER)), None);
 }
 
 /// A target that has caught up is asked once.

@@ -1,6 +1,6 @@
 //! Lists and kills application sessions.
 
-use bloodraven_ports::{ApplicationSession, DatabaseError};
+use bloodraven_ports::{ApplicationSession, DatabaseError, KillResult};
 
 use super::MysqlSession;
 use super::role_lock::KILL_DENIED;
@@ -27,23 +27,59 @@ const OTHER_USERS: [&str; 6] = [
 /// one.
 const MAX_CLOSED: usize = 2;
 
+/// `KILL` returns before the session's thread has exited. While any is still exiting, the server pauses for these
+/// numbers of seconds before it lists the sessions, which is cheaper than another round trip.
+const EXIT_PAUSES: [f64; 3] = [0.001, 0.004, 0.016];
+
+/// The result of a batch of `KILL` statements.
+pub(super) struct KillBatch {
+    pub(super) denied: Vec<u64>,
+    /// The result sets, if the batch ran to its end.
+    results: Option<rows::ResultSets>,
+}
+
 impl MysqlSession {
+    pub(super) async fn kill_and_list(&self, sessions: &[ApplicationSession]) -> Result<KillResult, DatabaseError> {
+        let pause = |seconds| {
+            format!(
+                "DO SLEEP(IF(EXISTS (SELECT 1 FROM information_schema.processlist WHERE command = 'Killed'), {seconds}, 0))"
+            )
+        };
+        let list = self.application_sessions_statement();
+        let following = [EXIT_PAUSES.map(pause).join("; "), list.text().to_owned()];
+        let KillBatch { denied, results } = self.kill_batch(sessions, &following).await?;
+        let remaining = match results.and_then(|mut results| results.pop()) {
+            Some(listed) => self.parse(&list, parse_application_sessions(&vec![listed]))?,
+            None => self.list_application_sessions().await?,
+        };
+        Ok(KillResult { denied, remaining })
+    }
+
     /// Sends one `KILL` per session in a single round trip. The server aborts the batch at the first error, which names
     /// the session, so the batch is resumed after that session. The oldest sessions come first, because they are the
-    /// least likely to have closed.
-    pub(super) async fn kill_batch(&self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
+    /// least likely to have closed. The statements in `following` are sent after the last `KILL`.
+    pub(super) async fn kill_batch(
+        &self,
+        sessions: &[ApplicationSession],
+        following: &[String],
+    ) -> Result<KillBatch, DatabaseError> {
         let mut left: Vec<&ApplicationSession> = sessions.iter().collect();
         let (mut denied, mut closed) = (Vec::new(), 0);
         while !left.is_empty() && closed < MAX_CLOSED {
             let kills: Vec<String> = left
                 .iter()
                 .map(|session| format!("KILL CONNECTION {}", session.id))
+                .chain(following.iter().cloned())
                 .collect();
-            let Err(error) = self
-                .run(Statement::mutating(kills.join("; ")).with_display_text("KILL CONNECTION"))
-                .await
-            else {
-                break;
+            let batch = Statement::mutating(kills.join("; ")).with_display_text("KILL CONNECTION");
+            let error = match self.run(batch).await {
+                Ok(results) => {
+                    return Ok(KillBatch {
+                        denied,
+                        results: Some(results),
+                    });
+                }
+                Err(error) => error,
             };
             let DatabaseError::Refused {
                 code: code @ (NO_SUCH_THREAD | KILL_DENIED),
@@ -76,7 +112,7 @@ impl MysqlSession {
                 closed += 1;
             }
         }
-        Ok(denied)
+        Ok(KillBatch { denied, results: None })
     }
 
     /// Lists application sessions, oldest first.

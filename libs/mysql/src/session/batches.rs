@@ -136,7 +136,7 @@ impl MysqlSession {
         })
     }
 
-    fn parse<T>(&self, statement: &Statement, parsed: Result<T, RowParseError>) -> Result<T, DatabaseError> {
+    pub(super) fn parse<T>(&self, statement: &Statement, parsed: Result<T, RowParseError>) -> Result<T, DatabaseError> {
         parsed.map_err(|detail| DatabaseError::Malformed {
             site: self.connector.address.site.clone(),
             statement: statement.display_text().to_owned(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack,
-    GuardObservation, ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation, SessionSnapshot,
-    TableLocks,
+    GuardObservation, KillResult, ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation,
+    SessionSnapshot, TableLocks,
 };
 use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
@@ -156,7 +156,11 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
-        self.kill_batch(sessions).await
+        Ok(self.kill_batch(sessions, &[]).await?.denied)
+    }
+
+    async fn kill_all_and_list(&mut self, sessions: &[ApplicationSession]) -> Result<KillResult, DatabaseError> {
+        self.kill_and_list(sessions).await
     }
 
     async fn settings(&mut self) -> Result<ServerSettings, DatabaseError> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bloodraven_lab::{Lab, MysqlAccount, TcpFault, TcpFaultProxy};
 use bloodraven_mysql::{MysqlDatabase, MysqlSession};
-use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, ServerAddress};
+use bloodraven_ports::{ApplicationSession, Database as _, DatabaseError, DatabaseSession as _, ServerAddress};
 use mysql_async::prelude::Queryable as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -73,6 +73,27 @@ async fn each_step_takes_one_round_trip() {
     let sessions = snapshot.applications.unwrap();
     assert!(sessions.iter().any(|session| session.id == u64::from(client.id())));
     assert_eq!(round_trips(), 3);
+    let newcomer = application(&lab, SOURCE).await;
+    let is_client = |session: &ApplicationSession| session.id == u64::from(client.id());
+    let clients: Vec<_> = sessions.into_iter().filter(is_client).collect();
+    // The second batch is aborted at a session that is gone, so the list needs a round trip of its own.
+    for expected in [1, 2] {
+        let mut result = source.kill_all_and_list(&clients).await.unwrap();
+        assert!(result.denied.is_empty());
+        assert!(
+            result
+                .remaining
+                .iter()
+                .any(|session| session.id == u64::from(newcomer.id()))
+        );
+        assert_eq!(round_trips(), expected);
+        let deadline = Instant::now() + Duration::from_secs(20);
+        while result.remaining.iter().any(is_client) {
+            assert!(Instant::now() < deadline, "the killed session is still listed");
+            result.remaining = source.application_sessions().await.unwrap();
+        }
+        round_trips();
+    }
 
     let (mut target, round_trips) = counted_session(&lab, REPLICA).await;
     let fenced = &fence.observed.gtid_executed;

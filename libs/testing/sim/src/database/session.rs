@@ -5,7 +5,7 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack,
-    GuardObservation, ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination,
+    GuardObservation, KillResult, ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination,
     ServerObservation, SessionSnapshot, TableLocks,
 };
 use bloodraven_types::ServerUuid;
@@ -150,6 +150,13 @@ impl DatabaseSession for SimSession {
 
     async fn kill(&mut self, session: u64) -> Result<(), DatabaseError> {
         self.execute(Statement::Kill(session)).await
+    }
+
+    async fn kill_all_and_list(&mut self, sessions: &[ApplicationSession]) -> Result<KillResult, DatabaseError> {
+        Ok(KillResult {
+            denied: self.kill_all(sessions).await?,
+            remaining: self.in_batch().application_sessions().await?,
+        })
     }
 
     async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
