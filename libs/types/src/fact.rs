@@ -163,6 +163,9 @@ pub struct Fenced {
     /// Sessions that were killed because they blocked the fence for longer than its grace period (X-FEN-01).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended_sessions: Vec<NamedSession>,
+    /// The target's state, if it already had exactly the fenced GTID set when it was probed after the fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_caught_up: Option<CaughtUp>,
 }
 
 /// A MySQL session, described for an administrator.

@@ -186,6 +186,7 @@ fn the_message_log_of_a_run() {
         apply_time: at(612),
         unreachable_peers: Vec::new(),
         ended_sessions: Vec::new(),
+        target_caught_up: None,
     });
     let mut messages = [
         Message::fact("admission", at(0), about(0), 1, requested),

@@ -9,7 +9,7 @@ use bloodraven_failover::deadlines;
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, ServerObservation};
 use bloodraven_types::command::FenceSource;
-use bloodraven_types::fact::{Fact, Fenced, StepFailed};
+use bloodraven_types::fact::{CaughtUp, Fact, Fenced, StepFailed};
 use bloodraven_types::{Group, Reason, SiteName};
 
 use crate::common::fence_blockers::ClearedBlockers;
@@ -274,7 +274,15 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             )));
         }
         let unreachable_peers = self.unresponsive_peers.iter().cloned().chain(silent_readers).collect();
+        let target = answers
+            .get(&self.given.command.target)
+            .and_then(|answer| answer.as_ref().ok());
+        let target = target.filter(|target| target.gtid_executed == fenced.gtid_executed);
         Ok(Fact::Fenced(Fenced {
+            target_caught_up: target.map(|target| CaughtUp {
+                target_server_uuid: target.server_uuid,
+                gtid_executed: target.gtid_executed.clone(),
+            }),
             source_server_uuid: fenced.server_uuid,
             gtid_set: fenced.gtid_executed,
             apply_time: self.ctx.clock.now(),

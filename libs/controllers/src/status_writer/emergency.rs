@@ -34,8 +34,8 @@ impl<S: GroupStore, B: Bus, C: Clock> EmergencyWriter<S, B, C> {
     }
 
     /// The object as it was last read or committed.
-    pub fn cached_group(&self) -> Option<&Group> {
-        self.record.cached_group.as_deref()
+    pub fn cached_group(&self) -> Option<&Arc<Group>> {
+        self.record.cached_group.as_ref()
     }
 
     /// Stores a version of the group from the watch, which may be slightly stale.

@@ -175,10 +175,10 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
             RecordInput::Changed(group) => {
                 self.planned.handle_change(&group);
                 self.emergencies.handle_change(group);
-                if self.planned.cached_group().is_some() {
-                    return false;
-                }
-                let handled = self.planned.handle_input(Input::Tick).await;
+                let handled = match self.planned.cached_group() {
+                    Some(group) if needs_ticks(group) => return false,
+                    Some(_) | None => self.planned.handle_input(Input::Tick).await,
+                };
                 self.planned.update_summary().await;
                 handled == InputResult::GroupDeleted
             }

@@ -17,7 +17,10 @@ use bloodraven_failover::ownership::claimant::{self, ClaimWatch};
 use bloodraven_failover::ownership::hold::HoldWatch;
 use bloodraven_failover::planned::absence::{ManagerLiveness, handle_manager_liveness};
 use bloodraven_failover::planned::{self, PromotionStage, promotion_stage};
-use bloodraven_failover::{Effect, IllegalInput, Input, LogLine, Step, Verdict, Write, commands, needs_holds, step};
+use bloodraven_failover::status::summary;
+use bloodraven_failover::{
+    Effect, IllegalInput, Input, LogLine, Step, Verdict, Write, commands, needs_holds, needs_ticks, step,
+};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::{Fact, Group, GroupKey, Phase, ResourceVersion, RunRef, SiteName, SiteState, annotation};
 use futures::future::BoxFuture;
@@ -95,14 +98,24 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         self.record.cached_group.as_deref()
     }
 
-    /// Invalidates the cached object after a change, unless this writer made the change.
-    pub fn handle_change(&mut self, group: &Group) {
-        let seen = self
-            .record
-            .cached_group
-            .as_ref()
-            .is_some_and(|known| known.resource_version == group.resource_version);
-        if !seen && !self.own.contains(&group.resource_version) {
+    /// Handles a change of the object, unless this writer made it.
+    ///
+    /// Most changes are observations that call for no write. Those versions are cached as they are, which saves a read
+    /// for each. Otherwise the cache is invalidated, because the watch may be behind.
+    pub fn handle_change(&mut self, group: &Arc<Group>) {
+        let known = self.cached_group();
+        let is_known = known.is_some_and(|known| known.resource_version == group.resource_version);
+        if is_known || self.own.contains(&group.resource_version) {
+            return;
+        }
+        // An empty cache is the result of a failed request, unless nothing has been read yet.
+        let was_idle = known.map_or(self.seen.is_new(), |known| !needs_ticks(known));
+        if was_idle && !needs_ticks(group) && summary::updated_summary(group, self.record.clock.now()).is_none() {
+            // This version may be older than those, so they must be able to replace it.
+            self.own.clear();
+            self.inspect_read(group);
+            self.record.cached_group = Some(Arc::clone(group));
+        } else {
             self.record.cached_group = None;
         }
     }
@@ -110,11 +123,16 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// Processes a fact. Drops a fact about another object, another run, or a revision that the record has not reached,
     /// because it can only be late or forged.
     pub async fn handle_fact(&mut self, about: &RunRef, fact: Fact) -> InputResult {
+        if matches!(fact, Fact::Requested(_)) {
+            // A run starts from an uncached read, never from the watch (PF-DUR-01).
+            self.record.cached_group = None;
+        }
+        let is_cached = self.record.cached_group.is_some();
         let mut group = match self.read().await {
             Ok(group) => group,
             Err(handled) => return handled,
         };
-        if !is_current_for_fact(&group, about, &fact) {
+        if is_cached && !is_current_for_fact(&group, about, &fact) {
             // The cached object may be older than the fact, so one uncached read decides.
             self.record.cached_group = None;
             group = match self.read().await {
@@ -158,6 +176,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         let mut next = Some(input);
         let mut writes = 0;
         let mut conflicts = 0;
+        let received_at = self.record.clock.monotonic();
         while let Some(input) = next.take() {
             let group = match self.read_for(&input).await {
                 Ok(group) => group,
@@ -197,6 +216,9 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
                     liveness = None;
                     if first && is_publishing_without_claim(&group, &step) {
                         (self.record.listener)(&committed, &Effect::Log(LogLine::PublishingWithoutClaim));
+                    }
+                    if let Some(result) = planned::prefetch::result_within(&input) {
+                        self.prefetched.store_if_needed(&committed, &result, received_at);
                     }
                     let found = match step.next_input {
                         Some(_) => None,

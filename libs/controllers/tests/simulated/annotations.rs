@@ -164,7 +164,7 @@ async fn evaluate_once(world: &World, writer: &mut SimRecordWriter, random: &mut
     world.time.sleep(pause).await;
     if round >= 20 || random.chance(700) {
         // Otherwise the record writer keeps its stale copy, and the version check on its write detects the change.
-        writer.handle_change(&world.group());
+        writer.handle_change(&world.group().into());
     }
     let about = RunRef {
         group: group.key.clone(),

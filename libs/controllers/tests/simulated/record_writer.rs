@@ -17,7 +17,7 @@ use bloodraven_types::{
 };
 use futures::FutureExt as _;
 
-use crate::common::{assert_took, ending, execute_command, run_to_completion, timed};
+use crate::common::{assert_took, commit_on_target, ending, execute, execute_command, run_to_completion, timed};
 use crate::durability::annotation_writes;
 use crate::rollback::rollback_from_lag_wait;
 use crate::scenario::{run_planned_failover, run_scenario, wait_until_cleaned_up};
@@ -154,6 +154,7 @@ fn fenced() -> Fact {
         apply_time: Timestamp::from_unix_seconds(1_776_000_010),
         unreachable_peers: Vec::new(),
         ended_sessions: Vec::new(),
+        target_caught_up: None,
     })
 }
 
@@ -405,7 +406,7 @@ fn a_stale_view_repeats_nothing() {
         .run(async {
             for _ in 0..2 {
                 assert_eq!(late.handle_fact(&about, fenced()).await, InputResult::Done);
-                late.handle_change(&old);
+                late.handle_change(&old.clone().into());
                 assert_eq!(late.handle_input(Input::Tick).await, InputResult::Done);
                 late.resend_commands(Duration::ZERO).await;
             }
@@ -500,4 +501,42 @@ fn a_pass_ends_although_the_api_server_is_unresponsive() {
         InputResult::Done
     );
     assert_eq!(world.group().run().unwrap().phase, Phase::WaitingForLag);
+}
+
+/// A target that the fencer's probe finds caught up is not waited for again, and a target with any other GTID set is.
+#[test]
+fn the_fence_can_answer_the_catch_up() {
+    for (differs, expected) in [(false, Phase::Promoting), (true, Phase::WaitingForLag)] {
+        let world = WorldBuilder::new(2).build();
+        world.advance_to_phase(Phase::Fencing);
+        if differs {
+            commit_on_target(&world);
+        }
+        let mut writer = world.writer();
+        for _ in [Phase::Fencing, Phase::Draining] {
+            let (about, fact) = (world.command().unwrap().0, execute(&world));
+            world.run(writer.handle_fact(&about, fact)).unwrap();
+        }
+        assert_eq!(world.group().run().unwrap().phase, expected);
+    }
+}
+
+/// The watched version of an idle group is used without a read. It never replaces the record of a live run, which may
+/// be newer.
+#[test]
+fn only_an_idle_group_is_taken_from_the_watch() {
+    let world = WorldBuilder::new(2).build();
+    let mut predecessor = world.writer();
+    world.run(predecessor.handle_input(Input::Tick)).unwrap();
+    world.run(predecessor.update_summary()).unwrap();
+    let (idle, mut writer) = (Arc::new(world.group()), world.writer());
+    writer.handle_change(&idle);
+    assert_eq!(writer.cached_group(), Some(&*idle));
+
+    world.advance_to_phase(Phase::Fencing);
+    world.run(writer.handle_input_uncached(Input::Tick)).unwrap();
+    for _ in 0..2 {
+        writer.handle_change(&idle);
+        assert_eq!(writer.cached_group(), None);
+    }
 }

@@ -11,7 +11,7 @@ use bloodraven_types::command::{AwaitCatchUp, Command, SyncCache};
 use bloodraven_types::{Phase, PlannedFailover, Timestamp};
 
 use crate::deadlines;
-use crate::step::{CacheFact, CatchUpFact, Input};
+use crate::step::{CacheFact, CatchUpFact, FenceFact, Input};
 
 /// The maximum age of a prefetched result when its phase begins. An older result is discarded, because the site may
 /// have fallen behind or failed since, and the phase must then wait for it.
@@ -66,6 +66,16 @@ pub fn is_prefetched(run: &PlannedFailover, input: &Input) -> bool {
                 Phase::Draining | Phase::WaitingForLag
             )
     )
+}
+
+/// The result of the catch-up, if `input` is a fence whose probe of the target has already produced it. That saves a
+/// round trip to the target.
+pub fn result_within(input: &Input) -> Option<Input> {
+    let Input::Fence(FenceFact::Fenced(fenced)) = input else {
+        return None;
+    };
+    let caught_up = fenced.target_caught_up.clone()?;
+    Some(Input::CatchUp(CatchUpFact::CaughtUp(caught_up)))
 }
 
 /// Whether the run has reached the phase that consumes the prefetched `input`.

@@ -126,6 +126,7 @@ fn facts() -> Vec<Fact> {
             apply_time: at(9),
             unreachable_peers: vec!["ord".into()],
             ended_sessions: Vec::new(),
+            target_caught_up: None,
         }),
         Fact::FenceFailed(failed(Reason::FenceFailed)),
         Fact::Drained(Drained {

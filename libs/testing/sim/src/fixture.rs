@@ -361,6 +361,7 @@ impl World {
                     apply_time: self.wall_clock(),
                     unreachable_peers: Vec::new(),
                     ended_sessions: Vec::new(),
+                    target_caught_up: None,
                 })))
             }
             Phase::Draining => Some(Input::Drain(DrainFact::Drained(Drained {

@@ -42,6 +42,13 @@ pub(super) struct ReportState {
     summary_failed: Option<Duration>,
 }
 
+impl ReportState {
+    /// Whether no version of the group has been read yet.
+    pub(super) const fn is_new(&self) -> bool {
+        self.uid.is_none()
+    }
+}
+
 impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// Checks a fresh read for conditions that are logged once: a recreated group and an invalid terminal marker.
     pub(super) fn inspect_read(&mut self, group: &Group) {

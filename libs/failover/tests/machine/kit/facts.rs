@@ -66,6 +66,7 @@ pub(crate) fn fenced_with_change(change: impl FnOnce(&mut Fenced)) -> Fact {
         apply_time: at(1),
         unreachable_peers: Vec::new(),
         ended_sessions: Vec::new(),
+        target_caught_up: None,
     };
     change(&mut fence);
     Fact::Fenced(fence)
