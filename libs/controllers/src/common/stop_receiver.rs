@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore};
-use bloodraven_types::{RunRef, SiteName};
+use bloodraven_failover::emergency::has_errant_transactions;
+use bloodraven_failover::fitness::is_paused;
+use bloodraven_ports::{Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_types::{Group, RunRef, SiteName, SiteSpec};
 
 use crate::common::step_context::{CancelFlag, StepContext};
 
@@ -37,4 +39,29 @@ where
             false
         }
     }
+}
+
+/// The replicas whose receivers convergence restarts after an emergency failover, whatever its outcome.
+pub(crate) fn managed_replicas<'a>(group: &'a Group, lost: &'a SiteName) -> impl Iterator<Item = &'a SiteName> {
+    let sites = group.spec.sites.iter().map(|site| &site.name);
+    sites.filter(move |name| *name != lost && !has_errant_transactions(group, name) && !is_paused(group, name))
+}
+
+/// Whether the channel's source is the primary that the group's emergency failover replaces.
+pub(crate) fn is_channel_from(group: &Group, lost: &SiteSpec, channel: &Channel) -> bool {
+    let ServerAddress { host, port, .. } = ServerAddress::client(lost);
+    let uuid = group.status.emergency.as_deref().and_then(|run| run.source_server_uuid);
+    (channel.source_host == host && channel.source_port == port) || (uuid.is_some() && channel.source_uuid == uuid)
+}
+
+/// Stops the receiver if the replica has exactly one channel, and that channel meets the condition.
+pub(crate) async fn stop_receiver_if<S: DatabaseSession>(
+    mut session: S,
+    condition: impl Fn(&Channel) -> bool,
+) -> Result<(S, bool), DatabaseError> {
+    let is_met = matches!(session.observe().await?.channels.as_slice(), [channel] if condition(channel));
+    if is_met {
+        session.stop_receiver().await?;
+    }
+    Ok((session, is_met))
 }

@@ -5,20 +5,18 @@
 //! those replicas could no longer replicate from it.
 //!
 //! The next pass of [`crate::topology_manager::converge`] restarts the receivers, whatever the outcome of the failover.
-//! It skips replicas that had already diverged, so those are not stopped here.
 
 use std::time::Duration;
 
-use bloodraven_failover::emergency::has_errant_transactions;
-use bloodraven_failover::fitness::is_paused;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_types::Group;
 use bloodraven_types::emergency::PromoteCandidate;
-use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, ServerUuid};
 use futures::future::join_all;
 
 use crate::common::step_context::{CancelFlag, ReceivedCommand, StepContext};
-use crate::common::stop_receiver::{OPTIONAL_PROBE_TIMEOUT, stop_under_role_lock};
+use crate::common::stop_receiver::{
+    OPTIONAL_PROBE_TIMEOUT, is_channel_from, managed_replicas, stop_receiver_if, stop_under_role_lock,
+};
 
 use crate::common::time::timeout;
 
@@ -37,11 +35,8 @@ pub(super) async fn stop_all<D: Database, S: GroupStore, C: Clock>(
     let Some(source) = source.filter(|source| source.name != given.command.target) else {
         return;
     };
-    let lost = group.status.emergency.as_deref().and_then(|run| run.source_server_uuid);
-    let others = group.spec.sites.iter().map(|site| &site.name);
-    let others = others.filter(|name| **name != source.name && **name != given.command.target);
-    let others = others.filter(|name| !has_errant_transactions(group, name) && !is_paused(group, name));
-    let stop = |session: D::Session| stop_receiver(session, source, lost);
+    let others = managed_replicas(group, &source.name).filter(|name| **name != given.command.target);
+    let stop = |session: D::Session| stop_receiver_if(session, |channel| is_channel_from(group, source, channel));
     let stops = others.map(|site| {
         // Stopping a receiver takes five round trips, which is worth waiting for only at a site that responded to the survey.
         let mut candidates = group.status.emergency.iter().flat_map(|run| &run.candidates);
@@ -58,23 +53,4 @@ pub(super) async fn stop_all<D: Database, S: GroupStore, C: Clock>(
         )
     });
     join_all(stops).await;
-}
-
-/// Stops the receiver unless the replica has another source, or more than one channel.
-async fn stop_receiver<S: DatabaseSession>(
-    mut session: S,
-    source: &SiteSpec,
-    lost: Option<ServerUuid>,
-) -> Result<(S, bool), DatabaseError> {
-    let ServerAddress { host, port, .. } = ServerAddress::client(source);
-    let seen = session.observe().await?;
-    let [channel] = seen.channels.as_slice() else {
-        return Ok((session, false));
-    };
-    let is_at_address = channel.source_host == host && channel.source_port == port;
-    let is_at_lost = is_at_address || lost.is_some() && channel.source_uuid == lost;
-    if is_at_lost {
-        session.stop_receiver().await?;
-    }
-    Ok((session, is_at_lost))
 }

@@ -4,6 +4,7 @@
 //! The wait is kept in memory and restarts in a new process, because a monotonic timestamp means nothing to another
 //! process. The wait reason and the final proof are stored in the status.
 
+mod receivers;
 mod start;
 mod waits;
 
@@ -54,6 +55,7 @@ struct LeaseRevocation<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B:
     prepared_since: Option<Duration>,
     /// When the wait ends without a proof, as of the last evaluation.
     expires_at: Option<Duration>,
+    has_stopped_receivers: bool,
 }
 
 /// Revokes the old primary's lease and waits until it has provably stopped accepting writes (X-LEASE-01).
@@ -80,6 +82,7 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
         prepared: Vec::new(),
         prepared_since: None,
         expires_at: None,
+        has_stopped_receivers: false,
     };
     waits.drop_stale_wait(given);
     loop {
@@ -89,7 +92,10 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
                 bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
                 match ending.poll_once(&group).await {
                     Ok(Some(fact)) => return Ok(fact),
-                    Ok(None) => ending.final_wait().unwrap_or(PROOF_POLL_INTERVAL),
+                    Ok(None) => {
+                        ending.stop_disconnected_receivers(&group).await;
+                        ending.final_wait().unwrap_or(PROOF_POLL_INTERVAL)
+                    }
                     Err(waiting) => {
                         ending.report_wait(waiting).await;
                         RETRY_INTERVAL

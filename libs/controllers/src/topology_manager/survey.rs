@@ -7,15 +7,15 @@ use std::time::Duration;
 use crate::common::time::timeout;
 use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::durability;
-use bloodraven_failover::fitness::code;
 use bloodraven_failover::fitness::settings::assess;
+use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, ServerObservation, Sidecars};
 use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole};
+use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState};
 use futures::future::{Either, select};
 
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
@@ -47,9 +47,12 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
     let run = group.status.emergency.as_deref();
+    // The regular probes have just spent the wait for the lease on the same question.
+    let is_unreachable =
+        |site| fitness::status_of(&group, site).is_some_and(|site| site.state == SiteState::Unreachable);
     let source = run
         .and_then(|run| run.source_site.as_ref())
-        .filter(|_| given.command.stopped);
+        .filter(|source| given.command.stopped || (!given.command.paced && is_unreachable(source)));
     let looks = group.spec.sites.iter().map(|site| async {
         let probe_timeout = if source == Some(&site.name) {
             OPTIONAL_PROBE_TIMEOUT

@@ -8,14 +8,14 @@ use bloodraven_ports::{Bus, LeaseStore};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::network::Node;
 use bloodraven_sim::server::{Link, Server};
-use bloodraven_sim::{Event, Work, World, WorldBuilder};
+use bloodraven_sim::{Event, Kind, Work, World, WorldBuilder};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimStatus, FailoverRecord, PlannedFailoverHold, SidecarSpec};
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::{
-    Epoch, EventReason, Fact, Group, LeaseState, Reason, Revision, RunId, RunRef, ServerUuid, SiteName, WriteLease,
-    annotation,
+    EmergencyFailover, Epoch, EventReason, Fact, Group, LeaseState, Reason, Revision, RunId, RunRef, ServerUuid,
+    SiteName, WriteLease, annotation,
 };
 
 use crate::common::assert_took;
@@ -525,4 +525,38 @@ fn a_site_without_data_does_not_delay_a_promotion() {
         wait_for(&world, 60, |_| writable_site(&world).is_some()).await;
     });
     assert_eq!(writable_site(&world), Some(SiteName::new(TARGET)));
+}
+
+/// While the lease of a partitioned primary runs out, the receivers that are cut off from it are stopped. One that has
+/// regained contact keeps receiving until the promotion.
+#[test]
+fn only_disconnected_receivers_are_stopped_before_the_lease_expires() {
+    let world = world_with_lease(1);
+    let [source, peer] = [SOURCE, PEER].map(|site| Node::Site(SiteName::new(site)));
+    run_scenario(&world, async {
+        lease(&world).await;
+        world.time.sleep(12 * SECOND).await;
+        isolate_except_one_replica(&world);
+        world.state().network.cut(source.clone(), peer.clone());
+        let is_waiting = |run: &EmergencyFailover| run.phase == EmergencyPhase::WaitingForLease;
+        wait_for(&world, 60, |group| {
+            group.status.emergency.as_deref().is_some_and(is_waiting)
+        })
+        .await;
+        world.state().network.restore(source.clone(), peer.clone());
+        wait_for(&world, 60, |_| world.state().server(TARGET).unwrap().accepts_writes()).await;
+    });
+    let journal = world.journal();
+    let events = journal.entries().iter().map(|entry| &entry.event);
+    let waiting = events.take_while(|event| !matches!(event, Event::FactPublished(_, Fact::WriterStopped(_))));
+    let stopped = waiting.filter_map(|event| match event {
+        Event::Statement {
+            site,
+            kind: Kind::StopReceiver,
+            ..
+        } => Some(site.as_str()),
+        _ => None,
+    });
+    assert_eq!(stopped.collect::<BTreeSet<_>>(), [TARGET].into());
+    assert_eq!(world.violations(), Vec::<String>::new());
 }

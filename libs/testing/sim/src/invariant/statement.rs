@@ -217,7 +217,8 @@ impl WorldState {
             && opened.is_some_and(|opened| opened.accepts_writes() && opened.site != *site)
     }
 
-    /// Whether an emergency failover may stop receivers to keep the old primary from acknowledging further commits.
+    /// Whether an emergency failover may stop receivers: to keep the old primary from acknowledging further commits, or
+    /// because they have lost contact with it.
     fn may_stop_acknowledgers(&self) -> bool {
         let run = self.api.group().status.emergency.as_deref();
         run.is_some_and(|run| matches!(run.phase, EmergencyPhase::Revoking | EmergencyPhase::WaitingForLease))
