@@ -20,12 +20,16 @@ use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client};
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{BuiltRequest, await_with_timeout, patch_params, post_params};
 use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
 
+/// Each request in flight needs a connection of its own. Without a limit, a slow API server would also have to perform a
+/// TLS handshake for every group.
+const MAX_REQUESTS_IN_FLIGHT: usize = 48;
 /// Annotation for the boot ID of the leader's host.
 const BOOT_ID_ANNOTATION: &str = "bloodraven.shipstream.io/leader-boot";
 
@@ -185,13 +189,15 @@ impl LeaderStore for KubernetesLeaders {
 }
 
 /// Wraps `client` for leader-only operations. Once this process loses leadership, a write is not sent and never
-/// completes.
+/// completes. Requests beyond a fixed number wait for an earlier one's response.
 pub fn leader_only_client(client: &Client, leadership: Leadership) -> Client {
     let namespace = client.default_namespace().to_owned();
-    let client = client.clone();
+    let (client, slots) = (client.clone(), Arc::new(Semaphore::new(MAX_REQUESTS_IN_FLIGHT)));
     let service = tower::service_fn(move |request: http::Request<Body>| {
-        let (client, leadership) = (client.clone(), leadership.clone());
+        let (client, leadership, slots) = (client.clone(), leadership.clone(), Arc::clone(&slots));
         async move {
+            // Leadership can end during this wait, so it is checked afterwards. A watch frees its slot when it starts.
+            let _slot = slots.acquire().await;
             let is_read = *request.method() == Method::GET;
             if !is_read
                 && !NON_LEADER_APIS

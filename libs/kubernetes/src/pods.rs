@@ -1,6 +1,7 @@
 //! Sets the labels on sites' pods that a group's Services select by.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use bloodraven_types::pods::{INSTANCE_LABEL, NAME_LABEL, SITE_LABEL};
 use bloodraven_types::{Group, GroupKey, SiteName, SiteSpec};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1;
-use kube::api::{ListParams, PartialObjectMeta, Patch};
+use kube::api::{ListParams, PartialObjectMeta, Patch, VersionMatch};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
@@ -28,10 +29,18 @@ pub(crate) type Labels = BTreeMap<&'static str, Option<&'static str>>;
 /// listed again.
 const POD_CACHE_TTL: Duration = Duration::from_secs(15);
 
+/// From this many groups on, their pods are listed from the API server's watch cache. Where the server cannot serve a
+/// consistent list from that cache, it reads every pod of the namespace from etcd, once for each group.
+const MANY_GROUPS: usize = 20;
+
 /// A cache of each group's pods with their last written labels, so that a role change does not wait for a list request.
 /// Pods are listed whenever no label needs to change, so the next call finds any new pod.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PodCache(Arc<Mutex<HashMap<GroupKey, BTreeMap<SiteName, SitePods>>>>);
+pub(crate) struct PodCache {
+    groups: Arc<Mutex<HashMap<GroupKey, BTreeMap<SiteName, SitePods>>>>,
+    /// The highest resource version of any pod that this process has listed or patched, or zero.
+    newest_version: Arc<AtomicU64>,
+}
 
 /// The pods of one site, and when they were listed.
 #[derive(Debug)]
@@ -98,7 +107,13 @@ impl Pods<'_> {
         let (mut changed, mut is_certain) = (0, self.known.covers(&self.group.key, wanted));
         for which in [urgent, |_, _| true] {
             let known = self.known.pods_to_label(&self.group.key, wanted, which);
-            for done in join_all(known.iter().map(|(pod, labels)| patch_labels(&api, pod, labels))).await {
+            for done in join_all(
+                known
+                    .iter()
+                    .map(|(pod, labels)| patch_labels(&api, self.known, pod, labels)),
+            )
+            .await
+            {
                 match done {
                     Ok(true) => changed += 1,
                     // The list request below finds any deleted or failed pod that still needs a change.
@@ -109,7 +124,7 @@ impl Pods<'_> {
         if changed > 0 && is_certain {
             return (changed, PodErrors::default());
         }
-        let (pods, mut problems) = self.find(&api, wanted).await;
+        let (pods, mut problems) = self.find(&api, wanted, &self.known.list_params()).await;
         let differing = pods
             .iter()
             .filter(|listed| has_different_labels(&listed.pod, listed.labels));
@@ -117,7 +132,12 @@ impl Pods<'_> {
         let (first, others): (Vec<_>, Vec<_>) = differing.partition(|(pod, labels)| urgent(pod, labels));
         for pods in [first, others] {
             // Patch each pod independently: removing a role from one pod must not wait for adding it to another.
-            for result in join_all(pods.into_iter().map(|(pod, labels)| patch_labels(&api, pod, labels))).await {
+            for result in join_all(
+                pods.into_iter()
+                    .map(|(pod, labels)| patch_labels(&api, self.known, pod, labels)),
+            )
+            .await
+            {
                 match result {
                     Ok(true) => changed += 1,
                     Ok(false) => {}
@@ -137,7 +157,7 @@ impl Pods<'_> {
     pub(crate) async fn list_site_pods(&self, site: &SiteName) -> Result<Vec<Pod>, PodErrors> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.group.key.namespace);
         let wanted = BTreeMap::from([(site.clone(), Labels::new())]);
-        let (pods, problems) = self.find(&api, &wanted).await;
+        let (pods, problems) = self.find(&api, &wanted, &ListParams::default()).await;
         if !problems.is_empty() {
             return Err(problems);
         }
@@ -150,6 +170,7 @@ impl Pods<'_> {
         &self,
         api: &Api<Pod>,
         wanted: &'w BTreeMap<SiteName, Labels>,
+        params: &ListParams,
     ) -> (Vec<ListedPod<'w>>, PodErrors) {
         let mut problems = PodErrors::default();
         let mut selectors: BTreeMap<String, Vec<(&SiteSpec, &Labels)>> = BTreeMap::new();
@@ -161,7 +182,7 @@ impl Pods<'_> {
         }
         let lists = selectors.into_iter().map(|(selector, sites)| async move {
             (
-                with_request_timeout(api.list(&ListParams::default().labels(&selector))).await,
+                with_request_timeout(api.list(&params.clone().labels(&selector))).await,
                 sites,
             )
         });
@@ -208,6 +229,23 @@ impl Pods<'_> {
 }
 
 impl PodCache {
+    /// The parameters of a list that includes at least this process's own changes.
+    fn list_params(&self) -> ListParams {
+        let version = self.newest_version.load(Ordering::Relaxed);
+        if version == 0 || self.lock().len() < MANY_GROUPS {
+            return ListParams::default();
+        }
+        ListParams::default()
+            .at(&version.to_string())
+            .matching(VersionMatch::NotOlderThan)
+    }
+
+    /// A list's own version is not used, because the watch cache reaches that only with the next change of a pod.
+    fn record_version(&self, pod: &Pod) {
+        let version = pod.resource_version().and_then(|version| version.parse().ok());
+        self.newest_version.fetch_max(version.unwrap_or(0), Ordering::Relaxed);
+    }
+
     /// Whether the cache has a recent, nonempty pod list for every site in `wanted`.
     fn covers(&self, group: &GroupKey, wanted: &BTreeMap<SiteName, Labels>) -> bool {
         let known = self.lock();
@@ -249,6 +287,7 @@ impl PodCache {
             sites.insert(site.clone(), SitePods { pods: Vec::new(), at });
         }
         for ListedPod { site, pod, labels } in pods {
+            self.record_version(&pod);
             let metadata = pod.metadata;
             let mut pod = Pod::default();
             (pod.metadata.name, pod.metadata.uid, pod.metadata.labels) = (metadata.name, metadata.uid, metadata.labels);
@@ -262,10 +301,12 @@ impl PodCache {
     /// Drops the group from the cache after an error, so that the next call lists its pods.
     fn invalidate(&self, group: &GroupKey) {
         self.lock().remove(group);
+        // After a restore of etcd, the server refuses the version as too large.
+        self.newest_version.store(0, Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<GroupKey, BTreeMap<SiteName, SitePods>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -297,12 +338,15 @@ pub(crate) async fn with_request_timeout<T>(
 }
 
 /// Sets all labels of one pod in a single patch. Returns `false` if the pod no longer exists.
-async fn patch_labels(api: &Api<Pod>, pod: &Pod, labels: &Labels) -> Result<bool, PodError> {
+async fn patch_labels(api: &Api<Pod>, known: &PodCache, pod: &Pod, labels: &Labels) -> Result<bool, PodError> {
     let name = pod.name_any();
     // The UID precondition protects a new pod that has since taken the same name.
     let patch = json!({ "metadata": { "uid": pod.uid(), "labels": labels } });
     match with_request_timeout(api.patch(&name, &patch_params(), &Patch::Merge(&patch))).await {
-        Ok(_) => Ok(true),
+        Ok(patched) => {
+            known.record_version(&patched);
+            Ok(true)
+        }
         Err(failure) if failure.is_absent(&name) => Ok(false),
         Err(failure) => Err(PodError::Patch { name, failure }),
     }
@@ -423,5 +467,27 @@ mod tests {
             &pod(&[("role", "replica"), ("traffic", "enabled")]),
             &leads
         ));
+    }
+
+    /// With many groups, a list may come from the watch cache if that has the newest known pod. With few groups, and
+    /// after an error, it is consistent.
+    #[test]
+    fn many_groups_are_listed_from_the_watch_cache() {
+        let known = PodCache::default();
+        for version in ["100", "99"] {
+            let mut patched = Pod::default();
+            patched.metadata.resource_version = Some(version.to_owned());
+            known.record_version(&patched);
+        }
+        for number in 0..MANY_GROUPS {
+            assert_eq!(known.list_params(), ListParams::default());
+            known.store(&GroupKey::new("shop", number.to_string()), &BTreeMap::new(), Vec::new());
+        }
+        assert_eq!(
+            known.list_params(),
+            ListParams::default().at("100").matching(VersionMatch::NotOlderThan)
+        );
+        known.invalidate(&GroupKey::new("shop", "other"));
+        assert_eq!(known.list_params(), ListParams::default());
     }
 }
