@@ -1,12 +1,22 @@
 //! Paces the periodic work of a process's groups, so that its load is even and does not grow with the fleet.
 //!
-//! Probes always run at the configured interval. Routine checks, which find nothing on a healthy group, run less often
-//! when a process manages many groups.
+//! A primary is always probed at the configured interval. Routine checks, which find nothing on a healthy group, run
+//! less often when a process manages many groups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bloodraven_ports::Clock;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::time::timeout;
+
+/// How many groups do background work on the API server at a time. A new leader has such work for every group. Started
+/// all at once, the requests would time out and be retried without end, and a failover's requests would wait behind them.
+const BACKGROUND_CONCURRENCY: usize = 8;
+/// Background work that takes longer than this no longer counts, so that a hung server cannot stall other groups.
+const BACKGROUND_TIME_SLICE: Duration = Duration::from_secs(1);
 /// Routine intervals grow by their nominal length for each this many groups.
 const GROUPS_PER_INTERVAL: usize = 100;
 /// Routine intervals are never more than this many times their nominal length.
@@ -15,11 +25,36 @@ const MAX_STRETCH: u32 = 10;
 const GOLDEN_STEP: u32 = 0x9E37_79B9;
 
 /// One group's share of a process's time. The default is the pace of a process's only group.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Pace {
+    background: Arc<Semaphore>,
     group_count: Arc<AtomicUsize>,
     /// The group's place within any period, in units of 2^-32.
     phase: u32,
+}
+
+/// Permission for one piece of background work.
+pub struct BackgroundSlot<'a>(Option<SemaphorePermit<'a>>);
+
+impl BackgroundSlot<'_> {
+    /// Runs `work`, and frees the slot when it completes or has used its time slice.
+    pub async fn run<F: Future + Unpin>(self, clock: &impl Clock, mut work: F) -> F::Output {
+        if let Some(output) = timeout(clock, BACKGROUND_TIME_SLICE, &mut work).await {
+            return output;
+        }
+        drop(self.0);
+        work.await
+    }
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self {
+            background: Arc::new(Semaphore::new(BACKGROUND_CONCURRENCY)),
+            group_count: Arc::default(),
+            phase: 0,
+        }
+    }
 }
 
 impl Pace {
@@ -27,9 +62,19 @@ impl Pace {
     #[must_use]
     pub fn successor(&self) -> Self {
         Self {
-            group_count: Arc::clone(&self.group_count),
             phase: self.phase.wrapping_add(GOLDEN_STEP),
+            ..self.clone()
         }
+    }
+
+    /// Waits behind the background work that other groups have queued. No write outage may depend on this.
+    pub async fn background_slot(&self) -> BackgroundSlot<'_> {
+        BackgroundSlot(self.background.acquire().await.ok())
+    }
+
+    /// Whether background work would have to wait now.
+    pub fn is_background_busy(&self) -> bool {
+        self.background.available_permits() == 0
     }
 
     /// Sets the number of groups that the process manages.
@@ -39,9 +84,18 @@ impl Pace {
 
     /// The interval of a routine check whose nominal interval is `nominal`.
     pub fn stretch(&self, nominal: Duration) -> Duration {
+        nominal * self.factor()
+    }
+
+    /// Like [`Self::stretch`], for checks whose delay is more noticeable. These are stretched a third as much.
+    pub fn stretch_slightly(&self, nominal: Duration) -> Duration {
+        nominal * (self.factor() / 3).max(1)
+    }
+
+    fn factor(&self) -> u32 {
         // Rounding to the nearest step keeps the rate unchanged up to one and a half times `GROUPS_PER_INTERVAL`.
         let steps = (self.group_count.load(Ordering::Relaxed) + GROUPS_PER_INTERVAL / 2) / GROUPS_PER_INTERVAL;
-        nominal * u32::try_from(steps).unwrap_or(MAX_STRETCH).clamp(1, MAX_STRETCH)
+        u32::try_from(steps).unwrap_or(MAX_STRETCH).clamp(1, MAX_STRETCH)
     }
 
     /// How far into a period this group's turn is.

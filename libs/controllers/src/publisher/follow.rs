@@ -68,10 +68,31 @@ impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
     /// Keeps one kind of publication in sync with the latest version of a group, for as long as the group exists.
     pub async fn keep_in_sync(self, kind: Kind, mut groups: watch::Receiver<Arc<Group>>, pace: Pace) {
         let mut failing: Option<String> = None;
+        let (mut group, mut next) = (Arc::clone(&groups.borrow()), Duration::ZERO);
         loop {
-            let group = Arc::clone(&groups.borrow_and_update());
-            let result = Box::pin(self.reconcile(kind, &group)).await;
-            let next = match result {
+            let failed = failing.is_some();
+            let resync = async {
+                if !next.is_zero() {
+                    self.clock.sleep(next).await;
+                }
+                pace.background_slot().await
+            };
+            // Clients wait for a change to be published, so only a resync queues behind other groups.
+            let slot = tokio::select! {
+                biased;
+                changed = groups.wait_for(|now| kind.is_due(failed, &group, now)) => match changed {
+                    Ok(_) => None,
+                    Err(_) => break,
+                },
+                slot = resync => Some(slot),
+            };
+            group = Arc::clone(&groups.borrow_and_update());
+            let reconcile = Box::pin(self.reconcile(kind, &group));
+            let result = match slot {
+                Some(slot) => slot.run(&self.clock, reconcile).await,
+                None => reconcile.await,
+            };
+            next = match result {
                 Ok(true) => RELABEL_RECHECK_DELAY,
                 Ok(false) => pace.until_routine(RESYNC_INTERVAL, self.clock.monotonic()),
                 Err(_) => pace.until_turn(RESYNC_INTERVAL, self.clock.monotonic()),
@@ -88,12 +109,6 @@ impl<S: GroupStore, P: Publication + NodeTaints, C: Clock> Publisher<S, P, C> {
                 Some(_) | None => {}
             }
             failing = failure;
-            let failed = failing.is_some();
-            tokio::select! {
-                biased;
-                changed = groups.wait_for(|now| kind.is_due(failed, &group, now)) => if changed.is_err() { break },
-                () = self.clock.sleep(next) => {}
-            }
         }
     }
 

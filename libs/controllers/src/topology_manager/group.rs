@@ -1,27 +1,25 @@
 //! One group's tasks. Combines the probes of its sites into `status.sites` and `status.activeSite`.
 
+mod status;
+
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::fitness::{self, Tracker, code};
+use bloodraven_failover::fitness::{self, Tracker};
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDetector};
-use bloodraven_failover::health::topology;
-use bloodraven_failover::ownership::claim;
-use bloodraven_failover::repair::{reclone, rejoin};
+use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, SitesUpdate};
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
-use bloodraven_types::fitness::SiteProblem;
-use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::converge::{self, ConvergenceResult};
+use super::converge::ConvergenceResult;
 use super::failover_slots::FailoverSlots;
 use super::latest_probes::LatestProbes;
 use super::loss_detector::{LossDetector, RunIdGenerator};
@@ -29,7 +27,7 @@ use super::maintenance::Maintenance;
 use super::observations::ObservationWriter;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
-use super::routine::ProbeSignal;
+use super::routine::{ProbeSignal, Routine};
 use super::sidecars;
 use super::site::{Site, SiteChange, SiteUpdate};
 use super::steps::Generation;
@@ -117,7 +115,8 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
         tasks.push((format!("follower {key} {}", site.name), follows));
         tasks.push((
             format!("prober {key} {}", site.name),
-            on().run_probes([answered, inspected], lease_released).boxed(),
+            on().run_probes([answered, inspected], lease_released, seen.subscribe())
+                .boxed(),
         ));
     }
     let maintenance = Maintenance {
@@ -184,6 +183,14 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     certificates: BTreeMap<SiteName, Timestamp>,
     /// When a site was last seen able to commit. Initially, when probing started.
     written_at: Duration,
+    /// When to rebuild the metrics and the status although nothing has changed.
+    routine: Routine,
+    /// The number of updates that may have changed them, apart from GTID sets and times.
+    changes: u64,
+    /// The sites that have been probed since their metrics were reported.
+    unreported: BTreeSet<SiteName>,
+    /// Whether a site could commit when the status was last built.
+    can_commit: bool,
     /// The latest site status, for the task that writes it.
     updates: watch::Sender<Option<SitesUpdate>>,
 }
@@ -197,7 +204,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         updates: watch::Sender<Option<SitesUpdate>>,
     ) -> Self {
         let losses = LossDetector::new(&context, first);
-        let GroupContext { ctx, report, .. } = context;
+        let GroupContext { ctx, report, pace, .. } = context;
         let reset = GaugeReset {
             group: group.borrow().clone(),
             report: Reporter::clone(&report),
@@ -228,6 +235,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             generations: BTreeMap::new(),
             sidecars: sidecars::recorded_problems(first),
             certificates: BTreeMap::new(),
+            routine: Routine::new(pace),
+            changes: 0,
+            unreported: BTreeSet::new(),
+            can_commit: false,
             updates,
         }
     }
@@ -269,13 +280,21 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 .losses
                 .evaluate_primary(&group, &self.detectors, &self.fitness)
                 .await;
-            self.primary_sight.send_if_modified(|known| {
+            let has_changed = self.primary_sight.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;
                 other
             });
-            self.report_runs(&group);
-            self.publish_status(&group);
+            self.changes += u64::from(has_changed);
+            let (signal, now) = (ProbeSignal::after_changes(self.changes), self.ctx.clock.monotonic());
+            if self.routine.is_due(signal, &group, now) {
+                self.report_sites(&group);
+                self.report_runs(&group);
+                self.publish_status(&group);
+                self.routine.record_healthy(signal, &group, now);
+            } else if self.can_commit {
+                self.written_at = now;
+            }
         }
     }
 
@@ -287,6 +306,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     }
 
     fn apply_update(&mut self, news: SiteUpdate) {
+        self.changes += u64::from(!matches!(news.change, SiteChange::Probed(..)));
         match news.change {
             SiteChange::Probed(look, generation) => self.apply_probe(&news.site, &look, generation),
             SiteChange::Inspected(inspection) => {
@@ -331,6 +351,16 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             return;
         };
         let before = detector.status().state;
+        let summarize = |detector: &SiteDetector| {
+            let status = detector.status();
+            (
+                status.state,
+                status.replicating,
+                status.seconds_behind_source,
+                detector.is_failing(),
+            )
+        };
+        let summary = summarize(detector);
         let mut spec = Cow::Borrowed(&group.spec);
         // The target of the durable failover record is expected to be writable, so one probe is enough.
         if history::failover_record(&group)
@@ -347,11 +377,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             let (site, from, to) = (name, before, after);
             (self.report)(&group.key, Report::Transition { site, from, to });
         }
-        let mut status = detector.status().clone();
+        self.changes += u64::from(summary != summarize(detector));
+        self.unreported.insert(name.clone());
         match look {
             ProbeOutcome::Responded(answer) => {
                 self.fitness.record_probe(&group, name, answer, now, monotonic);
-                self.generations.insert(name.clone(), generation);
+                self.changes += u64::from(self.generations.insert(name.clone(), generation) != Some(generation));
                 // The primary has no source to converge on.
                 if answer.serves_writes() {
                     self.converged.remove(name);
@@ -362,128 +393,6 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 self.converged.remove(name);
                 self.semi_sync.remove(name);
             }
-        }
-        self.fitness.fill_site_status(&group, site, &mut status);
-        (self.report)(&group.key, Report::Site(site.role, &status));
-    }
-
-    /// Reports runs in progress and holds, for alerts that must last as long as the condition does. The status writer
-    /// cannot do this: it counts only completed runs, and may itself be the reason that a run is stuck.
-    fn report_runs(&self, group: &Group) {
-        let planned = claim::live_run(group).is_some_and(|run| run.phase != Phase::Deferred);
-        let emergency = group
-            .status
-            .emergency
-            .as_deref()
-            .is_some_and(EmergencyFailover::is_live);
-        (self.report)(&group.key, Report::InFlight("planned", planned));
-        (self.report)(&group.key, Report::InFlight("emergency", emergency));
-        (self.report)(&group.key, Report::Held(claim::active_hold(group).is_some()));
-    }
-
-    /// Reports the sites' metrics and passes their status to the task that writes it.
-    fn publish_status(&mut self, group: &Group) {
-        if !self.has_probed_every_site() {
-            return;
-        }
-        let update = self.build_sites_update(group);
-        let writable = update
-            .sites
-            .iter()
-            .filter(|site| site.state == SiteState::Writable)
-            .count();
-        (self.report)(&group.key, Report::Writable(writable));
-        let now = self.ctx.clock.monotonic();
-        let can_commit = |site: &SiteStatus| {
-            site.state == SiteState::Writable && !fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
-        };
-        if update.sites.iter().any(can_commit) {
-            self.written_at = now;
-        }
-        let without = now.saturating_sub(self.written_at);
-        (self.report)(&group.key, Report::WriteOutage(without));
-        let recloned = reclone::active_reclone(group).map(|reclone| reclone.site.as_str());
-        for site in &update.sites {
-            let name = site.name.as_str();
-            let divergent = site.divergent_transaction_count.unwrap_or_default();
-            (self.report)(&group.key, Report::Divergent(name, divergent));
-            (self.report)(&group.key, Report::SidecarUnready(name, site.sidecar_problem.is_some()));
-            let needs_reclone = site.recovery_state == Some(RecoveryState::NeedsReclone);
-            (self.report)(&group.key, Report::NeedsReclone(name, needs_reclone));
-            (self.report)(&group.key, Report::Recloning(name, recloned == Some(name)));
-        }
-        self.updates.send_replace(Some(update));
-    }
-
-    fn build_sites_update(&self, group: &Group) -> SitesUpdate {
-        let mut sites: Vec<SiteStatus> = group
-            .spec
-            .sites
-            .iter()
-            .filter_map(|site| {
-                let detector = self.detectors.get(&site.name)?;
-                let mut status = detector.status().clone();
-                self.add_convergence(group, &mut status, &site.name);
-                status.semi_sync_problem = self.semi_sync.get(&site.name).cloned();
-                status.topology_generation = self.generations.get(&site.name).copied();
-                self.fitness.fill_site_status(group, site, &mut status);
-                if status.state == SiteState::Writable && status.message.is_none() {
-                    let about_guard = |problem: &&SiteProblem| {
-                        [code::GUARD_NOT_RUNNING, code::EVENT_SCHEDULER_OFF].contains(&problem.code.as_str())
-                    };
-                    status.message = status
-                        .problems
-                        .iter()
-                        .find(about_guard)
-                        .map(|problem| problem.message.clone());
-                }
-                status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
-                status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
-                status.serves_reads = !detector.is_offline() && topology::can_serve_reads(&group.spec, &status);
-                Some(status)
-            })
-            .collect();
-        topology::report_duplicate_uuids(&mut sites);
-        SitesUpdate {
-            active_site: topology::active_site(group, &sites),
-            sites,
-        }
-    }
-
-    /// The site that accepts writes, if any.
-    fn writable_site(&self) -> Option<SiteName> {
-        let sites: Vec<SiteStatus> = self
-            .detectors
-            .values()
-            .map(|detector| detector.status().clone())
-            .collect();
-        topology::active_site(&self.group.borrow(), &sites)
-    }
-
-    fn add_convergence(&self, group: &Group, status: &mut SiteStatus, site: &SiteName) {
-        let Some(converged) = self.converged.get(site).filter(|_| status.state == SiteState::ReadOnly) else {
-            // Replicas are not compared while there is no primary. One that needed a reclone still does, and an
-            // emergency failover must know that (report B14).
-            let mut known = group.status.sites.iter();
-            let known = known.find(|known| known.name == status.name);
-            let known = known.filter(|known| known.recovery_state == Some(RecoveryState::NeedsReclone));
-            if let Some(known) = known.filter(|_| status.state != SiteState::Writable) {
-                status.recovery_state = known.recovery_state;
-                status.source_convergence_state = known.source_convergence_state;
-                status.source_convergence_reason = known.source_convergence_reason;
-            }
-            return;
-        };
-        status.source_convergence_state = Some(converged.state);
-        status.source_convergence_reason = Some(converged.reason);
-        status.recovery_state = rejoin::derive_recovery_state(converged.state, converged.reason);
-        if let Some(divergent) = &converged.divergent {
-            status.divergent_gtid = Some(divergent.to_string());
-            status.divergent_transaction_count = Some(converge::count_transactions(divergent));
-            status.divergent_tail = Some(rejoin::classify_divergent_tail(group, site, divergent));
-        }
-        if status.message.is_none() {
-            status.message.clone_from(&converged.detail);
         }
     }
 }

@@ -22,8 +22,8 @@ const LEASE_READ_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The nominal interval between reads. A release is read as soon as the watch reports it.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
-/// The nominal interval while no site responds, when no decision depends on the lease.
-const TOTAL_LOSS_READ_INTERVAL: Duration = Duration::from_secs(10);
+/// The nominal interval while no decision depends on the lease: no site responds, or the failover is queued.
+const IDLE_READ_INTERVAL: Duration = Duration::from_secs(10);
 
 type PendingRead = BoxFuture<'static, Result<Option<WriteLease>, LeaseError>>;
 
@@ -103,7 +103,7 @@ impl LeaseWatch {
         ctx: &StepContext<D, S, C>,
         group: &Group,
         last: &mut LastPrimary,
-        is_total_loss: bool,
+        is_idle: bool,
     ) -> LeaseSight {
         if !group.spec.write_lease.enabled {
             return LeaseSight::None;
@@ -115,11 +115,9 @@ impl LeaseWatch {
         {
             return LeaseSight::Unknown;
         }
-        let interval = self.pace.stretch(if is_total_loss {
-            TOTAL_LOSS_READ_INTERVAL
-        } else {
-            READ_INTERVAL
-        });
+        let interval = self
+            .pace
+            .stretch(if is_idle { IDLE_READ_INTERVAL } else { READ_INTERVAL });
         if self.pending.is_none() {
             if self.sent_at.is_some_and(|at| began.saturating_sub(at) < interval) {
                 return self.sight.unwrap_or(LeaseSight::Unknown);

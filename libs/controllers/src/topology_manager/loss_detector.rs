@@ -155,8 +155,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
                 if self.latest_probes.take_release(&group.key) {
                     self.lease.read_at_next_poll();
                 }
-                let is_total_loss = healthy == PrimaryState::TotalLoss;
-                let lease = self.lease.poll(&self.ctx, group, &mut self.last, is_total_loss).await;
+                // A loss that the probes show on their own needs no news of the lease while it is queued.
+                let is_queued = matches!((&healthy, &self.turn), (PrimaryState::Lost(_), Turn::Queued { .. }));
+                let is_idle = is_queued || healthy == PrimaryState::TotalLoss;
+                let lease = self.lease.poll(&self.ctx, group, &mut self.last, is_idle).await;
                 (
                     derive_primary_state(&group.spec, detectors, &self.last, lease, now),
                     lease,

@@ -94,7 +94,11 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
             let has_primary =
                 bloodraven_failover::repair::schedule::primary_to_reconcile(&known, &self.owner).is_some();
             let kept = if has_primary {
-                Box::pin(schedule::reconcile(&self.ctx, &known.key, &self.owner)).await
+                let Some(slot) = cancel.run_until_cancelled(pace.background_slot()).await else {
+                    break;
+                };
+                let reconcile = Box::pin(schedule::reconcile(&self.ctx, &known.key, &self.owner));
+                slot.run(&self.ctx.clock, reconcile).await
             } else {
                 Ok(Vec::new())
             };

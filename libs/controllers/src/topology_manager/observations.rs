@@ -46,10 +46,22 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
     pub(crate) async fn run(mut self, mut updates: watch::Receiver<Option<SitesUpdate>>, cancel: CancellationToken) {
         let mut semi_sync = SemiSyncEvents::new(&self.group.borrow());
         while matches!(cancel.run_until_cancelled(updates.changed()).await, Some(Ok(()))) {
-            let update = updates.borrow_and_update().clone();
-            let Some(update) = update else { continue };
-            if self.is_due(&update) {
-                Box::pin(self.write(update.clone())).await;
+            let Some(mut update) = updates.borrow_and_update().clone() else {
+                continue;
+            };
+            // Under overload, queued refreshes would delay the changes that decisions depend on.
+            let may_refresh = !self.pace.is_background_busy();
+            if self.is_due(&update, may_refresh) {
+                let (pace, clock) = (self.pace.clone(), self.ctx.clock.clone());
+                let slot = pace.background_slot().await;
+                // During the wait, the tasks of a changed spec may have replaced these.
+                if updates.has_changed().is_err() || cancel.is_cancelled() {
+                    break;
+                }
+                update = updates.borrow_and_update().clone().unwrap_or(update);
+                if self.is_due(&update, may_refresh) {
+                    slot.run(&clock, Box::pin(self.write(update.clone()))).await;
+                }
             }
             self.emit_semi_sync_events(&mut semi_sync, &update).await;
         }
@@ -57,12 +69,12 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
 
     /// A write is due immediately if a field that decisions depend on has changed, and periodically for informational
     /// fields.
-    fn is_due(&self, update: &SitesUpdate) -> bool {
+    fn is_due(&self, update: &SitesUpdate, may_refresh: bool) -> bool {
         let group = self.group.borrow();
         if self.written.as_ref() == Some(update) {
             return false;
         }
-        if self.ctx.clock.monotonic() >= self.refresh_at {
+        if may_refresh && self.ctx.clock.monotonic() >= self.refresh_at {
             return true;
         }
         // A planned failover reads the servers itself. A write now would only cause a conflict during its write outage.

@@ -36,12 +36,19 @@ pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidec
     };
     let all = recorded_problems(&group.borrow()).into_iter();
     let mut all: BTreeMap<SiteName, SidecarState> = all.map(|(site, problem)| (site, known(problem))).collect();
-    let mut pause = pace.offset(POLL_INTERVAL);
+    let (mut pause, mut is_first) = (pace.offset(POLL_INTERVAL), true);
     loop {
         if !pause.is_zero()
             && (cancel.run_until_cancelled(ctx.clock.sleep(pause)).await.is_none() || group.has_changed().is_err())
         {
             return;
+        }
+        // The number of groups is known only now. Each poll is a TLS handshake, and a new leader that made them all
+        // within one nominal interval would be too busy to complete them in time.
+        let has_problem = all.values().any(|known| known.had_problem);
+        if std::mem::take(&mut is_first) && !has_problem && pace.stretch(POLL_INTERVAL) > POLL_INTERVAL {
+            pause = pace.until_routine(POLL_INTERVAL, ctx.clock.monotonic());
+            continue;
         }
         let current = group.borrow().clone();
         for site in &current.spec.sites {
@@ -62,7 +69,7 @@ pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidec
         }
         // The status must show promptly that a problem lasts, and that it is over.
         pause = if all.values().any(|known| known.had_problem) {
-            POLL_INTERVAL
+            pace.stretch_slightly(POLL_INTERVAL)
         } else {
             pace.until_routine(POLL_INTERVAL, ctx.clock.monotonic())
         };

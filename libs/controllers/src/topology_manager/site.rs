@@ -12,7 +12,7 @@ use crate::common::pace::Pace;
 use crate::common::{inspection, probe};
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::{self, Inspection};
-use bloodraven_failover::health::detection::ProbeOutcome;
+use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::status::roles;
@@ -70,7 +70,12 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
 impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     /// Probes the site until cancelled, and signals each probe to the site's other tasks. `lease_released` asks for a
     /// probe ahead of time.
-    pub(super) async fn run_probes(mut self, signals: [watch::Sender<ProbeSignal>; 2], lease_released: Arc<Notify>) {
+    pub(super) async fn run_probes(
+        mut self,
+        signals: [watch::Sender<ProbeSignal>; 2],
+        lease_released: Arc<Notify>,
+        primary: watch::Receiver<PrimaryState>,
+    ) {
         let interval = self
             .group
             .borrow()
@@ -80,17 +85,19 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             .max(Duration::from_millis(100));
         let clock = self.ctx.clock.clone();
         let mut due = clock.monotonic() + self.pace.offset(interval);
-        let mut changes = ChangeCounter::default();
+        let (mut changes, mut probed_at) = (ChangeCounter::default(), Duration::ZERO);
         let mut recorded = recorded_primary(&self.group.borrow());
         let (cancel, releases) = (self.cancel.clone(), self.group.clone());
         loop {
             // Probe immediately when a failover is recorded or the active site changes. A replica that is not repointed
             // yet could receive transactions that the new primary never had from a returning former primary.
+            let mut is_regular = false;
             let next = async {
                 tokio::select! {
                     biased;
                     () = clock.sleep(due.saturating_sub(clock.monotonic())) => {
                         due = clock.monotonic() + interval;
+                        is_regular = true;
                         true
                     }
                     changed = wait_for_primary_change(&mut self.group, &mut recorded) => changed,
@@ -103,6 +110,12 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             }
             let began = clock.monotonic();
             let known = self.group.borrow().clone();
+            let pause = self.pace.stretch_slightly(interval);
+            let is_early = pause > interval && began + interval / 2 < probed_at + pause;
+            if is_regular && is_early && changes.can_skip_probe(&known.spec, &self.site.name, &primary.borrow()) {
+                continue;
+            }
+            probed_at = began;
             let deadline = known
                 .spec
                 .poll_interval

@@ -28,6 +28,7 @@ mod fleet;
 mod gate;
 mod grant;
 mod leading;
+mod pace;
 mod promote;
 mod reclone;
 mod record_writer;

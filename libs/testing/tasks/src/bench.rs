@@ -66,7 +66,7 @@ pub struct Switchover {
     #[arg(long)]
     pub semi_sync: bool,
     /// Also measure the graceful takeover of this Orchestrator binary, on servers with `replica_checkpoint_period=1`.
-    /// Only on loopback and without a cache.
+    /// Only on loopback and without a cache. MySQL 8.4 and later need Percona's fork.
     #[arg(long, value_name = "PATH")]
     pub orchestrator: Option<PathBuf>,
     /// Write the results to this file.

@@ -1,0 +1,148 @@
+//! Builds a group's metrics and `status.sites` from what its tasks have observed.
+
+use bloodraven_failover::fitness::{self, code};
+use bloodraven_failover::health::topology;
+use bloodraven_failover::ownership::claim;
+use bloodraven_failover::repair::{reclone, rejoin};
+use bloodraven_ports::{Bus, Clock, Database, GroupStore, SitesUpdate};
+use bloodraven_types::enums::RecoveryState;
+use bloodraven_types::fitness::SiteProblem;
+use bloodraven_types::group::SiteStatus;
+use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState};
+
+use super::Topology;
+use crate::topology_manager::converge;
+use crate::topology_manager::report::Report;
+
+impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
+    pub(super) fn report_sites(&mut self, group: &Group) {
+        for name in std::mem::take(&mut self.unreported) {
+            if let Some((site, detector)) = group.site(&name).zip(self.detectors.get(&name)) {
+                let mut status = detector.status().clone();
+                self.fitness.fill_site_status(group, site, &mut status);
+                (self.report)(&group.key, Report::Site(site.role, &status));
+            }
+        }
+    }
+
+    /// Reports runs in progress and holds, for alerts that must last as long as the condition does. The status writer
+    /// cannot do this: it counts only completed runs, and may itself be the reason that a run is stuck.
+    pub(super) fn report_runs(&self, group: &Group) {
+        let planned = claim::live_run(group).is_some_and(|run| run.phase != Phase::Deferred);
+        let emergency = group
+            .status
+            .emergency
+            .as_deref()
+            .is_some_and(EmergencyFailover::is_live);
+        (self.report)(&group.key, Report::InFlight("planned", planned));
+        (self.report)(&group.key, Report::InFlight("emergency", emergency));
+        (self.report)(&group.key, Report::Held(claim::active_hold(group).is_some()));
+    }
+
+    /// Reports the sites' metrics and passes their status to the task that writes it.
+    pub(super) fn publish_status(&mut self, group: &Group) {
+        if !self.has_probed_every_site() {
+            return;
+        }
+        let update = self.build_sites_update(group);
+        let writable = update
+            .sites
+            .iter()
+            .filter(|site| site.state == SiteState::Writable)
+            .count();
+        (self.report)(&group.key, Report::Writable(writable));
+        let now = self.ctx.clock.monotonic();
+        let can_commit = |site: &SiteStatus| {
+            site.state == SiteState::Writable && !fitness::has_problem(&site.problems, code::COMMITS_BLOCKED)
+        };
+        self.can_commit = update.sites.iter().any(can_commit);
+        if self.can_commit {
+            self.written_at = now;
+        }
+        let without = now.saturating_sub(self.written_at);
+        (self.report)(&group.key, Report::WriteOutage(without));
+        let recloned = reclone::active_reclone(group).map(|reclone| reclone.site.as_str());
+        for site in &update.sites {
+            let name = site.name.as_str();
+            let divergent = site.divergent_transaction_count.unwrap_or_default();
+            (self.report)(&group.key, Report::Divergent(name, divergent));
+            (self.report)(&group.key, Report::SidecarUnready(name, site.sidecar_problem.is_some()));
+            let needs_reclone = site.recovery_state == Some(RecoveryState::NeedsReclone);
+            (self.report)(&group.key, Report::NeedsReclone(name, needs_reclone));
+            (self.report)(&group.key, Report::Recloning(name, recloned == Some(name)));
+        }
+        self.updates.send_replace(Some(update));
+    }
+
+    pub(super) fn build_sites_update(&self, group: &Group) -> SitesUpdate {
+        let mut sites: Vec<SiteStatus> = group
+            .spec
+            .sites
+            .iter()
+            .filter_map(|site| {
+                let detector = self.detectors.get(&site.name)?;
+                let mut status = detector.status().clone();
+                self.add_convergence(group, &mut status, &site.name);
+                status.semi_sync_problem = self.semi_sync.get(&site.name).cloned();
+                status.topology_generation = self.generations.get(&site.name).copied();
+                self.fitness.fill_site_status(group, site, &mut status);
+                if status.state == SiteState::Writable && status.message.is_none() {
+                    let about_guard = |problem: &&SiteProblem| {
+                        [code::GUARD_NOT_RUNNING, code::EVENT_SCHEDULER_OFF].contains(&problem.code.as_str())
+                    };
+                    status.message = status
+                        .problems
+                        .iter()
+                        .find(about_guard)
+                        .map(|problem| problem.message.clone());
+                }
+                status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
+                status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
+                status.serves_reads = !detector.is_offline() && topology::can_serve_reads(&group.spec, &status);
+                Some(status)
+            })
+            .collect();
+        topology::report_duplicate_uuids(&mut sites);
+        SitesUpdate {
+            active_site: topology::active_site(group, &sites),
+            sites,
+        }
+    }
+
+    /// The site that accepts writes, if any.
+    pub(super) fn writable_site(&self) -> Option<SiteName> {
+        let sites: Vec<SiteStatus> = self
+            .detectors
+            .values()
+            .map(|detector| detector.status().clone())
+            .collect();
+        topology::active_site(&self.group.borrow(), &sites)
+    }
+
+    fn add_convergence(&self, group: &Group, status: &mut SiteStatus, site: &SiteName) {
+        let Some(converged) = self.converged.get(site).filter(|_| status.state == SiteState::ReadOnly) else {
+            // Replicas are not compared while there is no primary. One that needed a reclone still does, and an
+            // emergency failover must know that (report B14).
+            let mut known = group.status.sites.iter();
+            let known = known.find(|known| known.name == status.name);
+            let known = known.filter(|known| known.recovery_state == Some(RecoveryState::NeedsReclone));
+            if let Some(known) = known.filter(|_| status.state != SiteState::Writable) {
+                status.recovery_state = known.recovery_state;
+                status.source_convergence_state = known.source_convergence_state;
+                status.source_convergence_reason = known.source_convergence_reason;
+            }
+            return;
+        };
+        status.source_convergence_state = Some(converged.state);
+        status.source_convergence_reason = Some(converged.reason);
+        status.recovery_state = rejoin::derive_recovery_state(converged.state, converged.reason);
+        if let Some(divergent) = &converged.divergent {
+            status.divergent_gtid = Some(divergent.to_string());
+            status.divergent_transaction_count = Some(converge::count_transactions(divergent));
+            status.divergent_tail = Some(rejoin::classify_divergent_tail(group, site, divergent));
+        }
+        if status.message.is_none() {
+            status.message.clone_from(&converged.detail);
+        }
+    }
+}
