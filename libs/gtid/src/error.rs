@@ -80,7 +80,7 @@ pub enum ParseGtidError {
         source: IntervalError,
     },
     /// A comma has no member before it, so a member may have been lost.
-    #[error("byte {position}: a comma with no member before it")]
+    #[error("byte {position}: expected a server UUID before the comma")]
     EmptyMember {
         /// Where the comma is.
         position: usize,
