@@ -6,7 +6,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts, Statement};
+use mysql_async::{Conn, Opts, Statement, Value};
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -63,7 +63,55 @@ struct Session {
     number: SessionNumber,
     conn: Conn,
     insert: Statement,
-    server_uuid: String,
+    endpoint: String,
+    server: ServerConnection,
+}
+
+const IDENTIFY: &str = "SELECT @@server_uuid, @@hostname, @@port, CONNECTION_ID()";
+
+/// The server's end of a session. A proxy may replace it between two writes.
+#[derive(PartialEq, Eq)]
+struct ServerConnection {
+    uuid: String,
+    host: String,
+    port: u16,
+    id: u32,
+}
+
+impl ServerConnection {
+    /// Reads the result of [`IDENTIFY`].
+    fn from_row(row: Option<(String, String, u16, u32)>) -> Result<Self, mysql_async::Error> {
+        let missing = || mysql_async::Error::Other("the server did not return its identity".into());
+        let (uuid, host, port, id) = row.ok_or_else(missing)?;
+        Ok(Self { uuid, host, port, id })
+    }
+}
+
+impl Session {
+    /// Inserts a row and returns its id. Behind a proxy, whose greeting has another connection ID than the server's,
+    /// the same command also identifies the server that acknowledged it.
+    async fn insert(
+        &mut self,
+        statement: &str,
+        row: Vec<Value>,
+    ) -> Result<(Option<u64>, Option<ServerConnection>), mysql_async::Error> {
+        if self.conn.id() == self.server.id {
+            self.conn.exec_drop(&self.insert, row).await?;
+            return Ok((self.conn.last_insert_id(), None));
+        }
+        let text = row.iter().fold(statement.to_owned(), |text, value| {
+            text.replacen('?', &value.as_sql(false), 1)
+        });
+        let mut results = self.conn.query_iter(format!("{text}; {IDENTIFY}")).await?;
+        let id = results.last_insert_id();
+        results.for_each(drop).await?;
+        // The row is stored by now, so an error must not count as a refusal.
+        let rows = results
+            .collect_and_drop()
+            .await
+            .map_err(|error| mysql_async::Error::Other(error.into()))?;
+        Ok((id, Some(ServerConnection::from_row(rows.into_iter().next())?)))
+    }
 }
 
 /// Why a connection was closed.
@@ -123,34 +171,13 @@ impl Writer {
         };
         let at = self.shared.timeline.stamp();
         let (code, message) = match opened {
-            Ok(Ok(Connected {
-                conn,
-                insert,
-                server_uuid,
-                server_host,
-                server_port,
-            })) => {
-                let number = SessionNumber(self.shared.sessions.fetch_add(1, Ordering::Relaxed));
-                tracing::debug!(
-                    writer = self.number.0,
-                    endpoint = target.name,
-                    server_uuid,
-                    "a writer is connected"
-                );
-                self.record(Record::Session(SessionRecord {
-                    session: number,
-                    writer: self.number,
-                    endpoint: target.name.clone(),
-                    server_uuid: server_uuid.clone(),
-                    server_host,
-                    server_port,
-                    opened: at,
-                }))?;
+            Ok(Ok(Connected { conn, insert, server })) => {
                 return Ok(Some(Session {
-                    number,
+                    number: self.record_session(&target.name, &server, at)?,
                     conn,
                     insert,
-                    server_uuid,
+                    endpoint: target.name.clone(),
+                    server,
                 }));
             }
             Ok(Err(error)) => (classify::error_code(&error), error.to_string()),
@@ -172,6 +199,31 @@ impl Writer {
             message,
         })?;
         Ok(None)
+    }
+
+    fn record_session(
+        &self,
+        endpoint: &str,
+        server: &ServerConnection,
+        opened: Stamp,
+    ) -> Result<SessionNumber, StoreGone> {
+        let session = SessionNumber(self.shared.sessions.fetch_add(1, Ordering::Relaxed));
+        tracing::debug!(
+            writer = self.number.0,
+            endpoint,
+            server_uuid = server.uuid,
+            "a writer is connected"
+        );
+        self.record(Record::Session(SessionRecord {
+            session,
+            writer: self.number,
+            endpoint: endpoint.to_owned(),
+            server_uuid: server.uuid.clone(),
+            server_host: server.host.clone(),
+            server_port: server.port,
+            opened,
+        }))?;
+        Ok(session)
     }
 
     /// Writes once per tick over one connection, for as long as the server acknowledges.
@@ -203,20 +255,22 @@ impl Writer {
         let key = format!("{}-{}-{}", self.shared.run_id, self.number.0, self.sequence);
         self.sequence = self.sequence.wrapping_add(1);
         let sent = self.shared.timeline.stamp();
-        let row = (
-            self.number.0,
-            key.as_str(),
-            session.server_uuid.as_str(),
-            sent.wall / 1_000,
-        );
-        let answer = timeout(
-            self.shared.statement_timeout,
-            session.conn.exec_drop(&session.insert, row),
-        )
-        .await;
+        let row = vec![
+            self.number.0.into(),
+            key.as_str().into(),
+            session.server.uuid.as_str().into(),
+            (sent.wall / 1_000).into(),
+        ];
+        let mut answer = timeout(self.shared.statement_timeout, session.insert(&self.shared.insert, row)).await;
         let ended = self.shared.timeline.stamp();
+        if let Ok(Ok((_, server))) = &mut answer
+            && let Some(moved) = server.take_if(|server| *server != session.server)
+        {
+            session.number = self.record_session(&session.endpoint, &moved, sent)?;
+            session.server = moved;
+        }
         let outcome = match answer {
-            Ok(Ok(())) => session.conn.last_insert_id().map_or_else(
+            Ok(Ok((id, _))) => id.map_or_else(
                 || {
                     unknown(
                         classify::NO_ID,
@@ -303,26 +357,15 @@ impl Writer {
 struct Connected {
     conn: Conn,
     insert: Statement,
-    server_uuid: String,
-    server_host: String,
-    server_port: u16,
+    server: ServerConnection,
 }
 
 /// Connects, identifies the server and prepares the `INSERT`.
 async fn connect_and_prepare(target: &Target, insert: &str) -> Result<Connected, mysql_async::Error> {
     let mut conn = Conn::new(target.options.clone()).await?;
-    let (server_uuid, server_host, server_port) =
-        conn.query_first("SELECT @@server_uuid, @@hostname, @@port")
-            .await?
-            .ok_or_else(|| mysql_async::Error::Other("the server did not return its identity".into()))?;
+    let server = ServerConnection::from_row(conn.query_first(IDENTIFY).await?)?;
     let insert = conn.prep(insert).await?;
-    Ok(Connected {
-        conn,
-        insert,
-        server_uuid,
-        server_host,
-        server_port,
-    })
+    Ok(Connected { conn, insert, server })
 }
 
 fn unknown(code: &str, message: String) -> Outcome {
