@@ -11,13 +11,14 @@ use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, ReadinessCheck, listen};
 use bloodraven_sidecar_api::{Answer, Credentials, Request, Responder, SidecarClient, serve};
-use bloodraven_types::{GroupKey, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::channel::oneshot;
 use futures::stream::unfold;
 use tokio::sync::mpsc;
 
 use crate::config::SidecarConfig;
 use crate::promises::PromiseFile;
+use crate::roles::Roles;
 use crate::{lifecycle, report};
 
 /// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
@@ -62,7 +63,8 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     };
     let store = KubernetesStore::new(client.clone(), context.clock, options);
     let credentials = Credentials::load_and_watch(&own.identity(), context.clock)?;
-    let reporter = reporter(context.health.register_check("lease-path"));
+    let roles = Roles::serve(&context.health, &site);
+    let reporter = reporter(context.health.register_check("lease-path"), roles.clone());
     let ctx = SidecarContext {
         offline_mode_lock: Arc::default(),
         group: group.clone(),
@@ -91,7 +93,11 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         promises: ctx.file.record(),
         enabled_offline_mode: ctx.file.is_closed(),
     };
-    let on_read = lifecycle::serve(&context.health, site.clone());
+    let mut update_lifecycle = lifecycle::serve(&context.health, site.clone());
+    let on_read = move |group: Option<Group>| {
+        roles.record_group(group.clone());
+        update_lifecycle(group);
+    };
     let specs = poll_settings(store, context.clock, ctx.group.clone(), site.clone(), can_kill, on_read);
     let actor = SidecarLoop::new(ctx, context.clock, site, left, reporter, move || {
         credentials.earliest_expiry()
@@ -139,14 +145,15 @@ async fn run_with_shutdown_grace(shutdown: impl Future<Output = ()>, life: impl 
     }
 }
 
-/// Turns the loop's reports into metrics, log lines and the `lease-path` readiness check.
-fn reporter(ready: ReadinessCheck) -> bloodraven_controllers::sidecar::Reporter {
+/// Turns the loop's reports into metrics, log lines, the role endpoints and the `lease-path` readiness check.
+fn reporter(ready: ReadinessCheck, roles: Roles) -> bloodraven_controllers::sidecar::Reporter {
     Arc::new(move |report| match report {
         Report::Notice(notice) => report::log_notice(notice),
         Report::CommitsReleased(commits) => report::log_released_commits(commits),
         Report::State(sidecar, now) => {
             let problems = sidecar.problems(now);
             if let Some(holder) = sidecar.holder() {
+                roles.record_server(holder.server_state(), now);
                 report::update_gauges(holder, now, sidecar.has_guard_lock(), problems.len());
             }
             if problems.is_empty() {

@@ -17,10 +17,12 @@ type LatestGroup = Option<Arc<Group>>;
 pub(crate) fn serve(health: &Health, site: SiteName) -> impl FnMut(Option<Group>) + Send + use<> {
     // Without a group the site counts as ready: an API server outage must not remove it from its Services.
     let (problem, latest_problem) = watch::channel(None::<Failing>);
-    health.serve_hook("available", move || std::future::ready(latest_problem.borrow().clone()));
+    health.serve_hook("available", move |_| {
+        std::future::ready(latest_problem.borrow().clone())
+    });
     let (groups, latest_group) = watch::channel(None);
     let own = site.clone();
-    health.serve_hook("prestop", move || wait_for_handover(own.clone(), latest_group.clone()));
+    health.serve_hook("prestop", move |_| wait_for_handover(own.clone(), latest_group.clone()));
     let mut readiness = Readiness::default();
     move |group| {
         let reason = group.as_ref().and_then(|group| readiness.update(group, &site));

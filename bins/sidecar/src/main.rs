@@ -12,6 +12,7 @@ mod config;
 mod lifecycle;
 mod promises;
 mod report;
+mod roles;
 
 use std::process::ExitCode;
 

@@ -12,7 +12,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, DATE};
 use axum::response::{IntoResponse, Response};
@@ -57,7 +57,8 @@ pub(crate) fn serve(
             .route("/readyz", get(readyz))
             .route("/metrics", get(render_metrics))
             .route("/configz", get(configz))
-            .route("/{hook}", get(hook))
+            // HAProxy checks with OPTIONS by default.
+            .route("/{hook}", get(hook).options(hook))
             .with_state(endpoints);
         // Not a tracked task: probes and metrics are served until the drain ends, and this task never delays shutdown.
         tokio::spawn(async move {
@@ -80,8 +81,8 @@ async fn readyz(State(endpoints): State<Endpoints>) -> Response {
     health_response("ready", endpoints.health.readiness_failures())
 }
 
-async fn hook(State(endpoints): State<Endpoints>, Path(name): Path<String>) -> Response {
-    match endpoints.health.call_hook(&name) {
+async fn hook(State(endpoints): State<Endpoints>, Path(name): Path<String>, RawQuery(query): RawQuery) -> Response {
+    match endpoints.health.call_hook(&name, query.as_deref().unwrap_or_default()) {
         Some(failure) => health_response(&name, failure.await.into_iter().collect()),
         None => StatusCode::NOT_FOUND.into_response(),
     }

@@ -32,7 +32,9 @@ struct State {
 }
 
 /// The handler of an endpoint that only one component has.
-struct Hook(Box<dyn Fn() -> BoxFuture<'static, Option<Failing>> + Send>);
+struct Hook(Box<dyn Fn(&str) -> HookResult + Send>);
+
+type HookResult = BoxFuture<'static, Option<Failing>>;
 
 impl std::fmt::Debug for Hook {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -90,19 +92,20 @@ impl Health {
         }
     }
 
-    /// Serves `/<name>` for the kubelet: 200 if `handler` returns `None`, and otherwise 503 with the failure. The
-    /// endpoint is not authenticated, so the handler must have no side effects.
-    pub fn serve_hook<F>(&self, name: &'static str, handler: impl Fn() -> F + Send + 'static)
+    /// Serves `/<name>` for the kubelet or a load balancer: 200 if `handler` returns `None` for the query string, and
+    /// otherwise 503 with the failure. The endpoint is not authenticated, so the handler must have no side
+    /// effects.
+    pub fn serve_hook<F>(&self, name: &'static str, handler: impl Fn(&str) -> F + Send + 'static)
     where
         F: Future<Output = Option<Failing>> + Send + 'static,
     {
-        let hook = Hook(Box::new(move || handler().boxed()));
+        let hook = Hook(Box::new(move |query| handler(query).boxed()));
         lock(&self.state).hooks.insert(name, hook);
     }
 
     /// Calls the handler of `/<name>`, if there is one.
-    pub(crate) fn call_hook(&self, name: &str) -> Option<BoxFuture<'static, Option<Failing>>> {
-        lock(&self.state).hooks.get(name).map(|hook| hook.0())
+    pub(crate) fn call_hook(&self, name: &str, query: &str) -> Option<BoxFuture<'static, Option<Failing>>> {
+        lock(&self.state).hooks.get(name).map(|hook| hook.0(query))
     }
 
     /// Watches a loop that calls [`Heartbeat::beat`] at least once within `bound`.
