@@ -49,6 +49,7 @@ mod local;
 mod login;
 mod options;
 mod process;
+mod proxies;
 mod rows;
 mod semi_sync;
 mod session;

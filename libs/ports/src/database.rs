@@ -13,6 +13,8 @@ use bloodraven_types::observation::{
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{ServerUuid, SiteName};
 
+use crate::proxy::RegisteredProxy;
+
 /// The address of a site's server. A server is identified by its UUID, never by its address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServerAddress {
@@ -422,6 +424,21 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Sets `offline_mode=OFF`, so that applications and replicas can connect again.
     fn disable_offline_mode(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Whether a proxy was registered on the server when this session last acquired the role lock. Sends nothing.
+    fn had_proxies_at_role_lock(&self) -> bool {
+        false
+    }
+
+    /// Whether a proxy is registered on the server, and so may have sessions there that it has not paused.
+    fn has_proxies(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send {
+        async { Ok(false) }
+    }
+
+    /// The reports of the registered proxies. Empty if the account may not read them.
+    fn proxy_reports(&mut self) -> impl Future<Output = Result<Vec<RegisteredProxy>, DatabaseError>> + Send {
+        async { Ok(Vec::new()) }
+    }
 }
 
 impl ServerAddress {

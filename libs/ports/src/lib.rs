@@ -17,6 +17,7 @@ mod lease;
 mod local;
 mod password;
 mod presence;
+pub mod proxy;
 mod publication;
 mod store;
 

@@ -28,6 +28,16 @@ impl ClearedBlockers {
         }
     }
 
+    /// The monotonic time at which the grace period ends.
+    pub(crate) fn grace_end(&self) -> Duration {
+        self.began + self.grace
+    }
+
+    /// Lists proxied sessions that the run gives up on. The drain kills them, since the ids in a report are not trusted.
+    pub(crate) fn record_abandoned(&mut self, sessions: Vec<NamedSession>) {
+        self.ended.extend(sessions);
+    }
+
     /// The sessions that were killed.
     pub(crate) fn killed_sessions(&self) -> &[NamedSession] {
         &self.ended

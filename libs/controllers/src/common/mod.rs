@@ -16,6 +16,7 @@ pub mod pace;
 pub(crate) mod partial_transaction;
 pub(crate) mod prepared;
 pub mod probe;
+pub(crate) mod proxies;
 pub mod restarts;
 pub(crate) mod role;
 pub mod role_lock;

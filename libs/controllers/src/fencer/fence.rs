@@ -1,5 +1,5 @@
-//! Fences the source: verifies its identity and that it is writable, sets `super_read_only=ON`, reads the setting back,
-//! captures the GTID set, and confirms that every peer is read-only.
+//! Fences the source: verifies its identity and that it is writable, waits for its proxies, sets `super_read_only=ON`,
+//! reads the setting back, captures the GTID set, and confirms that every peer is read-only.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use bloodraven_types::fact::{CaughtUp, Fact, Fenced, StepFailed};
 use bloodraven_types::{Group, Reason, SiteName};
 
 use crate::common::fence_blockers::ClearedBlockers;
-use crate::common::probe;
 use crate::common::role_lock::{LockedSession, StepError};
-use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
+use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
+use crate::common::{probe, proxies};
 
 /// Delay before retrying a fence that could not be applied or proven.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,6 +32,7 @@ struct Fencing<'a, D: Database, S: GroupStore, C: Clock> {
     /// Required peers that did not respond to at least one probe after the fence.
     unresponsive_peers: Vec<SiteName>,
     blockers: ClearedBlockers,
+    has_waited_for_proxies: bool,
 }
 
 /// Fences the source (PF-FEN-02 to PF-FEN-05).
@@ -52,6 +53,7 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
         sent: false,
         unresponsive_peers: Vec::new(),
         blockers: ClearedBlockers::begin(ctx.clock.monotonic(), given.command.grace.get()),
+        has_waited_for_proxies: false,
     };
     if let Some(failed) = fencing.recheck_stale_grant().await {
         return Ok(failed);
@@ -90,11 +92,7 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
 
 impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
-        let command = &self.given.command;
-        let taken =
-            self.ctx
-                .acquire_role_lock_and_observe(&command.source, &self.given.about, command.deadline, self.cancel);
-        let (LockedSession { mut session, group }, before) = taken.await?;
+        let (LockedSession { mut session, group }, before) = self.lock_source().await?;
         match self.apply_and_verify(&group, &mut session, &before).await {
             Ok(fenced) => {
                 // Release the role lock while the peers are probed: nothing changes the source from here on.
@@ -106,6 +104,48 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             }
             Err(error) => self.ctx.release_role_lock_after(session, Err(error)).await,
         }
+    }
+
+    /// Acquires the source's role lock, and lets its proxies pause their sessions. That must precede the fence, which
+    /// does not wait for an open transaction but makes its `COMMIT` fail.
+    async fn lock_source(&mut self) -> Result<(LockedSession<D>, ServerObservation), StepError> {
+        let (ctx, given) = (self.ctx, self.given);
+        loop {
+            let (mut locked, before) = ctx
+                .acquire_role_lock_and_observe(&given.command.source, &given.about, given.command.deadline, self.cancel)
+                .await?;
+            if self.has_waited_for_proxies || !before.serves_writes() || !locked.session.had_proxies_at_role_lock() {
+                return Ok((locked, before));
+            }
+            let began = ctx.clock.monotonic();
+            if let Err(error) = self.wait_for_proxies(&mut locked).await {
+                return ctx.release_role_lock_after(locked.session, Err(error)).await;
+            }
+            if ctx.clock.monotonic().saturating_sub(began) <= CLAIM_READ_MAX_AGE {
+                return Ok((locked, before));
+            }
+            // The claim and the server may have changed during the wait.
+            ctx.release_role_lock(locked.session).await;
+        }
+    }
+
+    async fn wait_for_proxies(&mut self, locked: &mut LockedSession<D>) -> Result<(), StepError> {
+        let clock = &self.ctx.clock;
+        // A fencer that takes over late must keep enough of the phase for the fence itself.
+        let latest = clock.monotonic() + self.given.command.deadline.since(clock.now()) * 3 / 4;
+        let pinned = proxies::wait_for_hold(&mut locked.session, clock, self.blockers.grace_end().min(latest)).await?;
+        self.has_waited_for_proxies = true;
+        if pinned.is_empty() || locked.group.run().is_some_and(|run| run.settings.end_blockers) {
+            self.blockers.record_abandoned(pinned);
+            return Ok(());
+        }
+        let names: Vec<String> = pinned.iter().map(ToString::to_string).collect();
+        let detail = format!(
+            "proxied sessions did not pause within fenceGrace ({}): {}; retry, raise spec.plannedFailover.fenceGrace, or use --end-blockers",
+            self.given.command.grace,
+            preflight::format_name_list(&names)
+        );
+        Err(self.failed(Reason::FenceFailed, detail).into())
     }
 
     /// Repeats the admission probes before anything is sent, if they are stale. A hung API server may commit the fence

@@ -11,6 +11,7 @@ use bloodraven_failover::checks::preflight::{self, Evidence};
 use bloodraven_failover::fitness;
 use bloodraven_failover::health::topology::missing_purged_transactions;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::Finding;
@@ -18,7 +19,7 @@ use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, RunId, SiteName};
 
 use crate::common::step_context::StepContext;
-use crate::common::{inspection, lease};
+use crate::common::{inspection, lease, proxies};
 
 /// How long one check waits for the target to catch up. A healthy target needs only milliseconds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
@@ -207,7 +208,7 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
         check_replication_login(ctx, group, target),
         check_source_guard(ctx, group, source)
     );
-    let ((mut on_source, _), (mut on_target, tls)) = (on_source?, on_target?);
+    let ((mut on_source, _, reports), (mut on_target, tls, _)) = (on_source?, on_target?);
     let (run, grace, now) = (asking.run, asking.grace, ctx.clock.monotonic());
     ctx.admissions.with_state(run, |seen| {
         seen.source_wait.filter_source_blockers(now, grace, &mut on_source);
@@ -226,6 +227,12 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
         },
     );
     findings.extend(unguarded);
+    findings.extend(proxies::pinned_session_findings(
+        source,
+        &reports,
+        grace,
+        asking.end_blockers,
+    ));
     findings.extend(slow_api.map(|detail| Finding::blocks(Check::Claim, detail)));
     findings.extend(fitness::planned::collect_findings(group, source, target, &settings));
     findings.extend(fitness::planned::check_errant_transactions(
@@ -248,17 +255,22 @@ async fn check_source_guard<D: Database, S: GroupStore, C: Clock>(
     Some(Finding::warns(Check::Claim, problem).at(source))
 }
 
-/// Examines the server and reads the TLS settings of its replication channel.
+/// Examines the server, and reads the TLS settings of its replication channel and the reports of its proxies.
 async fn examine<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteName,
-) -> Result<(ServerExamination, Option<ChannelTls>), PreflightError> {
+) -> Result<(ServerExamination, Option<ChannelTls>, Vec<RegisteredProxy>), PreflightError> {
     let mut session = open_session(ctx, group, site).await?;
     let examined = session.examine().await?;
     let tls = session.channel_tls().await?;
+    let reports = if session.has_proxies().await? {
+        session.proxy_reports().await?
+    } else {
+        Vec::new()
+    };
     ctx.sessions.put(session);
-    Ok((examined, tls))
+    Ok((examined, tls, reports))
 }
 
 async fn check_replication_login<D: Database, S: GroupStore, C: Clock>(

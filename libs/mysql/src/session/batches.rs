@@ -49,7 +49,9 @@ impl MysqlSession {
             .with_display_text("SELECT GET_LOCK() and the server's state");
         self.may_hold_role_lock = true;
         let result = self.run_and_observe(&statement, 1, self.ping_timeout()).await?;
-        if self.parse(&statement, parse_lock_attempt(&result.before))?.0 {
+        let attempt = self.parse(&statement, parse_lock_attempt(&result.before))?;
+        self.had_proxies = attempt.has_proxies;
+        if attempt.is_taken {
             return Ok((RoleLockAcquired { killed_holder: None }, result.observation));
         }
         Ok((self.acquire_role_lock().await?, self.observe().await?))

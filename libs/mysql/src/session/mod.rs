@@ -44,6 +44,8 @@ pub struct MysqlSession {
     seen_at: Option<Instant>,
     /// Whether the role lock was requested and has not been released since.
     may_hold_role_lock: bool,
+    /// Whether a proxy was registered when the role lock was last acquired.
+    had_proxies: bool,
     /// The server's binary log filters, cached after the first read.
     binlog_filters: Option<Vec<String>>,
     /// The value of `Com_reset` and the first binary log events, as last read.
@@ -121,6 +123,7 @@ impl MysqlSession {
             requests,
             seen_at: None,
             may_hold_role_lock: false,
+            had_proxies: false,
             binlog_filters: None,
             first_events: (0, Vec::new()),
         })

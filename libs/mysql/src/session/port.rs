@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{
     ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack,
     GuardObservation, KillResult, ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation,
@@ -20,6 +21,7 @@ use super::role_lock::release_statement;
 use crate::blockers::{self, LOCKS_QUERY, STATEMENTS_QUERY};
 use crate::examine;
 use crate::guard::{self, RESTART_EVENT_SCHEDULER};
+use crate::proxies;
 use crate::rows::{self, OBSERVATION_QUERY, ResultSets, RowParseError, column, only_row, parse_column};
 use crate::semi_sync;
 use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, Statement, quoted};
@@ -207,6 +209,34 @@ impl DatabaseSession for MysqlSession {
             blockers::blockers(answer, longer_than)
         })
         .await
+    }
+
+    fn had_proxies_at_role_lock(&self) -> bool {
+        self.had_proxies
+    }
+
+    async fn has_proxies(&mut self) -> Result<bool, DatabaseError> {
+        let statement = Statement::read_only(format!("SELECT {}", proxies::has_proxies_column()))
+            .with_display_text("SELECT IS_USED_LOCK() of the proxies");
+        self.read(statement, self.statement_timeout(), |answer| {
+            column(only_row(answer, 0)?, "has_proxies")
+        })
+        .await
+    }
+
+    async fn proxy_reports(&mut self) -> Result<Vec<RegisteredProxy>, DatabaseError> {
+        let statement = Statement::read_only(proxies::reports_query())
+            .with_display_text("SELECT the proxies' reports FROM performance_schema.user_variables_by_thread");
+        match self
+            .read(statement, self.statement_timeout(), proxies::parse_reports)
+            .await
+        {
+            Err(error @ DatabaseError::Refused { .. }) => {
+                tracing::warn!(%error, "cannot read the proxies' reports; sessions that cannot move will get errors");
+                Ok(Vec::new())
+            }
+            outcome => outcome,
+        }
     }
 
     async fn list_prepared_xa(&mut self) -> Result<Option<Vec<String>>, DatabaseError> {

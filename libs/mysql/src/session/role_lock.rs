@@ -6,6 +6,7 @@ use bloodraven_ports::{DatabaseError, RoleLockAcquired};
 use tokio::time::Instant;
 
 use super::MysqlSession;
+use crate::proxies::has_proxies_column;
 use crate::rows::{ResultSets, RowParseError, column, only_row};
 use crate::settle::NO_SUCH_THREAD;
 use crate::statement::{ROLE_LOCK, Statement};
@@ -18,12 +19,14 @@ pub(super) const KILL_DENIED: u16 = 1095;
 
 impl MysqlSession {
     /// Acquires the role lock, killing any other session that holds it.
-    pub(super) async fn take_over_role_lock(&self) -> Result<RoleLockAcquired, DatabaseError> {
+    pub(super) async fn take_over_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
         let deadline = Instant::now() + self.statement_timeout();
         let mut ended = None;
         loop {
-            let attempt = Statement::read_only(try_lock_statement());
-            match self.read(attempt, self.statement_timeout(), parse_lock_attempt).await? {
+            let attempt = Statement::read_only(try_lock_statement()).with_display_text("SELECT GET_LOCK()");
+            let attempt = self.read(attempt, self.statement_timeout(), parse_lock_attempt).await?;
+            self.had_proxies = attempt.has_proxies;
+            match (attempt.is_taken, attempt.holder) {
                 (true, _) => return Ok(RoleLockAcquired { killed_holder: ended }),
                 (false, Some(holder)) if Instant::now() >= deadline => return Err(self.lock_held_error(holder)),
                 (false, Some(holder)) => {
@@ -79,19 +82,31 @@ impl MysqlSession {
     }
 }
 
-/// The statement that acquires the role lock if it is free.
+/// The statement that acquires the role lock if it is free. It also checks for proxies, which saves the fencer a round
+/// trip.
 pub(super) fn try_lock_statement() -> String {
     format!(
         "SELECT IF(IS_USED_LOCK('{ROLE_LOCK}') = CONNECTION_ID(), 1, GET_LOCK('{ROLE_LOCK}', 0)) AS taken, \
-         IS_USED_LOCK('{ROLE_LOCK}') AS holder"
+         IS_USED_LOCK('{ROLE_LOCK}') AS holder, {}",
+        has_proxies_column()
     )
 }
 
-/// Parses the result of [`try_lock_statement`]: whether this session holds the lock, and the ID of the holder, if any.
-pub(super) fn parse_lock_attempt(answer: &ResultSets) -> Result<(bool, Option<u64>), RowParseError> {
+/// The result of [`try_lock_statement`].
+pub(super) struct LockAttempt {
+    pub(super) is_taken: bool,
+    holder: Option<u64>,
+    pub(super) has_proxies: bool,
+}
+
+pub(super) fn parse_lock_attempt(answer: &ResultSets) -> Result<LockAttempt, RowParseError> {
     let row = only_row(answer, 0)?;
     let taken: Option<bool> = column(row, "taken")?;
-    Ok((taken.unwrap_or(false), column(row, "holder")?))
+    Ok(LockAttempt {
+        is_taken: taken.unwrap_or(false),
+        holder: column(row, "holder")?,
+        has_proxies: column(row, "has_proxies")?,
+    })
 }
 
 pub(super) fn release_statement() -> String {

@@ -106,7 +106,13 @@ impl Session {
         } else if begins("SELECT COUNT(*) AS event_enabled") {
             row(["event_enabled", "scheduler_on", "lock_held", "watches"].map(|name| (name, text("1"))))
         } else if begins("SELECT IF(IS_USED_LOCK") {
-            row([("taken", text("1")), ("holder", number(self.id))])
+            row([
+                ("taken", text("1")),
+                ("holder", number(self.id)),
+                ("has_proxies", text("0")),
+            ])
+        } else if statement.ends_with("AS has_proxies") {
+            row([("has_proxies", text("0"))])
         } else if statement.ends_with("AS has_tables") {
             row([("has_tables", text("1"))])
         } else if WITHOUT_RESULT.into_iter().any(begins) {
