@@ -69,9 +69,9 @@ mysql:
 
 # Passwords of the servers' local accounts and of the application account.
 accounts:
-  # Secret with the keys `root-password`, `fence-password` and `app-password`. Default: the chart creates
-  # mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which cannot look up that Secret and would
-  # replace it on every render.
+  # Secret with the keys `root-password`, `fence-password` and `app-password`, and `proxy-password` if the proxy is
+  # enabled. Default: the chart creates mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which
+  # cannot look up that Secret and would replace it on every render.
   existingSecret: ""
 
 # Database and account for the application, created on first start. The initial password is `app-password` above; make
@@ -154,12 +154,37 @@ cache:
   podLabels: {}
   podAnnotations: {}
 
+# An optional proxy behind the Service mysql-<group>-proxy. Its clients get no errors in a planned failover; see
+# k8s/docs/proxy.md. It uses sidecar.image. In an existing group, run `kubectl bloodraven rollout` after enabling it,
+# because the servers create its account when they start.
+proxy:
+  enabled: false
+  replicas: 2
+  # Any proxy configuration key except passwords, such as `proxy.hold-timeout: 60s`; see k8s/docs/configuration.md.
+  settings: {}
+  resources:
+    requests:
+      cpu: 100m
+      memory: 64Mi
+    limits:
+      memory: 1Gi
+  # How long the sessions of a terminating pod get to finish their transactions.
+  terminationGracePeriodSeconds: 30
+  # Like the top-level values of the same names, for the proxies' pods.
+  topologySpreadConstraints: []
+  affinity: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
+
 networkPolicies:
-  # For default-deny namespaces: allow all clients to reach the server, sidecar and cache ports, and allow all egress
-  # from those pods. Enable it in the bloodraven chart too.
+  # For default-deny namespaces: allow all clients to reach the server, sidecar, proxy and cache ports, and allow all
+  # egress from those pods. Enable it in the bloodraven chart too.
   enabled: false
 
-# Scrape the sidecars' metrics with the Prometheus operator. Two of the bloodraven chart's alerts need them.
+# Scrape the sidecars' and proxies' metrics with the Prometheus operator. Two of the bloodraven chart's alerts need them.
 serviceMonitor:
   enabled: false
   interval: 15s

@@ -48,8 +48,17 @@ pub fn watch_groups(client: Client, namespace: Option<&str>) -> BoxStream<'stati
         Some(namespace) => Api::namespaced(client, namespace),
         None => Api::all(client),
     };
-    let config = watcher::Config::default().timeout(WATCH_TIMEOUT_SECONDS);
-    watcher(api, config)
+    watch(api, watcher::Config::default())
+}
+
+/// Like [`watch_groups`], for one group. A Role that names only this group is sufficient.
+pub fn watch_group(client: Client, key: &GroupKey) -> BoxStream<'static, GroupEvent> {
+    let selected = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
+    watch(Api::namespaced(client, &key.namespace), selected)
+}
+
+fn watch(api: Api<StoredGroup>, config: watcher::Config) -> BoxStream<'static, GroupEvent> {
+    watcher(api, config.timeout(WATCH_TIMEOUT_SECONDS))
         .backoff(ConstantBackoff)
         .scan(KnownGroups::default(), |known, event| {
             let events = match event {

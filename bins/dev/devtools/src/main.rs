@@ -29,6 +29,8 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
         Task::Bench(options) => match &options.kind {
             BenchKind::Switchover(options) => bench::run(workspace, options),
             BenchKind::Fleet(options) => bench::fleet::run(workspace, options),
+            BenchKind::Clients(options) => bench::proxy::run(workspace, options),
+            BenchKind::Proxy(options) => bench::proxy::overhead::run(workspace, options),
             BenchKind::Emergency { runs } => emergency::run(workspace, *runs),
         },
         Task::Compose(task) => compose::run(workspace, task),
@@ -65,10 +67,11 @@ mod tests {
     /// For the demo, `cargo xtask` builds exactly the binaries that a stack starts, and the plugin.
     #[test]
     fn every_program_is_built() {
-        let started = Component::ALL
-            .map(Component::name)
-            .into_iter()
-            .chain([Component::Sidecar.name(), "kubectl-bloodraven"]);
+        let started = Component::ALL.map(Component::name).into_iter().chain([
+            Component::Sidecar.name(),
+            Component::Proxy.name(),
+            "kubectl-bloodraven",
+        ]);
         assert_eq!(started.collect::<BTreeSet<_>>(), bloodraven_tasks::DEMO_BINARIES.into());
     }
 

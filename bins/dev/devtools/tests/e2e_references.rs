@@ -9,19 +9,21 @@ use syn::{Expr, ExprLit, Field, Item, Lit, Type};
 
 const REGENERATE: &str = "BLESS=1 cargo xtask test --level lab reference_is_current";
 /// The files that define configuration sections.
-const CONFIGURATION_SOURCES: [&str; 5] = [
+const CONFIGURATION_SOURCES: [&str; 6] = [
     "libs/service/src/config/common.rs",
     "libs/service/src/config/mysql.rs",
     "libs/runtime/src/config.rs",
     "bins/dragonfly-promoter/src/config.rs",
     "bins/sidecar/src/config.rs",
+    "bins/proxy/src/config.rs",
 ];
 /// The heading of each table, the type of its keys, and a binary that has them.
-const CONFIGURATIONS: [(&str, &str, &str); 4] = [
+const CONFIGURATIONS: [(&str, &str, &str); 5] = [
     ("All components", "CommonConfig", "bloodraven-topology-manager"),
     ("Topology manager", "DatabaseConfig", "bloodraven-topology-manager"),
     ("Dragonfly promoter", "PromoterConfig", "bloodraven-dragonfly-promoter"),
     ("Sidecar", "SidecarConfig", "bloodraven-sidecar"),
+    ("Proxy", "ProxyConfig", "bloodraven-proxy"),
 ];
 
 fn path(relative: &str) -> PathBuf {

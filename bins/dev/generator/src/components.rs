@@ -209,14 +209,14 @@ fn render_program_enum() -> String {
 
 use std::fmt;
 
-/// A Bloodraven component: a controller or the sidecar. A stack identifies its sidecars by site.
+/// A Bloodraven component: a controller, the sidecar or the proxy. A stack identifies its sidecars by site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Component {{
 {variants}
 }}
 
 impl Component {{
-    /// All controllers, that is, every component except the sidecar.
+    /// All controllers, that is, every component except the sidecar and the proxy.
     pub const ALL: [Self; {count}] = [
 {controllers}
     ];

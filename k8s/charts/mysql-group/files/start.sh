@@ -68,7 +68,8 @@ COMMIT;"
 }
 
 for file in /etc/mysql-controllers/password /etc/mysql-controllers/replication-password \
-    /etc/mysql-accounts/root-password /etc/mysql-accounts/fence-password /etc/mysql-accounts/app-password; do
+    /etc/mysql-accounts/root-password /etc/mysql-accounts/fence-password /etc/mysql-accounts/app-password \
+    ${PROXY_USER:+/etc/mysql-accounts/proxy-password}; do
     if [ ! -s "$file" ]; then
         say "$file is missing or empty: check the Secret that it is mounted from" >&2
         exit 1
@@ -95,6 +96,11 @@ done
     say "GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO $(quoted "$REPLICATION_USER")@'%';"
     account fence localhost /etc/mysql-accounts/fence-password
     say "GRANT SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SERVICE_CONNECTION_ADMIN ON *.* TO 'fence'@'localhost';"
+    if [ -n "${PROXY_USER:-}" ]; then
+        account "$PROXY_USER" % /etc/mysql-accounts/proxy-password
+        say "GRANT PROCESS ON *.* TO $(quoted "$PROXY_USER")@'%';"
+        say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
+    fi
     cat /etc/mysql-start/guard.sql
     say "GRANT EVENT ON bloodraven.* TO $controller;"
     say "GRANT SELECT, INSERT, UPDATE ON bloodraven.* TO 'fence'@'localhost';"

@@ -125,7 +125,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- if has .name $names -}}
 {{- fail (printf "sites: duplicate site name %q" .name) -}}
 {{- end -}}
-{{- if has .name (list "primary" "replicas") -}}
+{{- if or (has .name (list "primary" "replicas")) (and (eq .name "proxy") ($.Values.proxy).enabled) -}}
 {{- fail (printf "sites: %q is reserved for a group-wide Service; choose another site name" .name) -}}
 {{- end -}}
 {{- $names = append $names .name -}}
@@ -148,12 +148,14 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- if and .Values.certificates.certManager (ne $space .Release.Namespace) (not (lookup "cert-manager.io/v1" "Issuer" .Release.Namespace $issuer)) -}}
 {{- fail (printf "certificates.certManager: the issuers of release %s are in the namespace %s (controllers.namespace), and can only sign there. Set certificates.certManager=false here so that Helm signs with the same CAs, or install the bloodraven chart in %s" .Values.controllers.release $space .Release.Namespace) -}}
 {{- end -}}
-{{- range $key, $_ := .Values.sidecar.settings -}}
+{{- range $place, $settings := dict "sidecar" .Values.sidecar.settings "proxy" (.Values.proxy).settings -}}
+{{- range $key, $_ := $settings -}}
 {{- if hasSuffix "password" $key -}}
-{{- fail (printf "sidecar.settings.%s: this password would be visible to anyone who can read pods. The sidecar gets its password from accounts.existingSecret" $key) -}}
+{{- fail (printf "%s.settings.%s: this password would be visible to anyone who can read pods. The %s gets its password from accounts.existingSecret" $place $key $place) -}}
 {{- end -}}
 {{- end -}}
-{{- range $place, $labels := dict "podLabels" .Values.podLabels "cache.podLabels" .Values.cache.podLabels -}}
+{{- end -}}
+{{- range $place, $labels := dict "podLabels" .Values.podLabels "cache.podLabels" .Values.cache.podLabels "proxy.podLabels" (.Values.proxy).podLabels -}}
 {{- range $key, $_ := $labels -}}
 {{- if or (hasPrefix "shipstream.io/" $key) (has $key (list "app.kubernetes.io/name" "app.kubernetes.io/instance")) -}}
 {{- fail (printf "%s: the label %s is reserved, because Services and controllers select pods by it; use another key" $place $key) -}}

@@ -14,7 +14,7 @@ seccompProfile:
 {{- end -}}
 
 {{/*
-The scheduling fields of a pod. Takes a dict of `root`, `site`, `own` (the values of the servers or of the caches),
+The scheduling fields of a pod. Takes a dict of `root`, `site`, `own` (the values of the servers, caches or proxies),
 `peers` (the labels of the pods to keep apart) and `defaults` (whether to add the chart's spreading and toleration).
 
 Zone spreading is only a preference. A requirement would exclude nodes without a zone label, and would leave a pod

@@ -1,4 +1,4 @@
-{{- /* Two certificates per site: one for the sidecar, from a dedicated CA, and one for the MySQL server. */ -}}
+{{- /* Two certificates per site: one for the sidecar, from a dedicated CA, and one for the MySQL server. The proxies share one. */ -}}
 {{- $group := include "mysql-group.group" . -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- $labels := include "mysql-group.labels" . -}}
@@ -20,12 +20,16 @@
 {{- $authority = dict "Cert" $made.Cert "Key" $made.Key }}
 {{- end }}
 {{- end }}
-{{- range $site := $.Values.sites }}
+{{- $owners := $.Values.sites }}
+{{- if and (eq $kind "mysql") ($.Values.proxy).enabled }}
+{{- $owners = append $owners (dict "name" "proxy" "services" (list "proxy")) }}
+{{- end }}
+{{- range $site := $owners }}
 {{- $name := printf "%s-%s-%s" $fullname $site.name $kind }}
 {{- $hosts := list (printf "%s.%s.%s.sidecar.bloodraven" $site.name $group $.Release.Namespace) }}
 {{- if eq $kind "mysql" }}
 {{- $hosts = list }}
-{{- range $service := list $site.name "primary" "replicas" }}
+{{- range $service := $site.services | default (list $site.name "primary" "replicas") }}
 {{- range $end := list "" (printf ".%s" $.Release.Namespace) (printf ".%s.svc" $.Release.Namespace) (printf ".%s.svc.cluster.local" $.Release.Namespace) }}
 {{- $hosts = append $hosts (printf "%s-%s%s" $fullname $service $end) }}
 {{- end }}

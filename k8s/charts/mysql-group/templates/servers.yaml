@@ -70,6 +70,9 @@ spec:
             - {name: REPLICATION_USER, value: {{ $.Values.controllers.replicationUser | quote }}}
             - {name: APP_DATABASE, value: {{ $.Values.application.database | quote }}}
             - {name: APP_USER, value: {{ $.Values.application.user | quote }}}
+            {{- if ($.Values.proxy).enabled }}
+            - {name: PROXY_USER, value: bloodraven_proxy}
+            {{- end }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -11,4 +11,4 @@
 
 mod targets;
 
-pub use targets::{TARGETS, Target, annotation, envelope, gtid, marker, run_since};
+pub use targets::{TARGETS, Target, annotation, envelope, gtid, marker, mysql, run_since};

@@ -4,6 +4,10 @@ use std::fmt::Debug;
 
 use bloodraven_gtid::{GtidSet, parse_uuid};
 use bloodraven_messages::latest::{Message, decode, encode};
+use bloodraven_mysql_protocol::login::{self, Greeting, Login};
+use bloodraven_mysql_protocol::reply::{self, OkPacket, ServerError};
+use bloodraven_mysql_protocol::response::{Response, Shape};
+use bloodraven_mysql_protocol::{CapabilityFlags, execute, sql};
 use bloodraven_types::annotation::{PlannedFailoverRequest, RequestError, RunSince};
 use bloodraven_types::marker::{SCHEMA_VERSION, TerminalMarker};
 
@@ -11,16 +15,74 @@ use bloodraven_types::marker::{SCHEMA_VERSION, TerminalMarker};
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target.
-pub const TARGETS: [Target; 5] = [
+pub const TARGETS: [Target; 6] = [
     ("annotation", annotation),
     ("run_since", run_since),
     ("gtid", gtid),
     ("envelope", envelope),
     ("marker", marker),
+    ("mysql", mysql),
 ];
 
 /// Maximum length of a GTID error: the longest excerpt of a set plus room for the message.
 const LONGEST_GTID_ERROR: usize = 1024;
+
+/// Fuzzes the proxy's parsers with one packet, and with the response whose frames are the input's lines. A packet that
+/// the proxy writes again keeps its meaning.
+pub fn mysql(bytes: &[u8]) {
+    if let Ok(greeting) = Greeting::parse(bytes) {
+        let again = Greeting::parse(&greeting.encode());
+        assert_property(again == Ok(greeting), "a greeting does not round-trip", &again);
+    }
+    if let Ok(mut login) = Login::parse(bytes) {
+        let _ = login.parse_change_user(bytes);
+        login.capabilities |= Login::LAYOUT;
+        assert_property(
+            Login::parse(&login.encode()) == Ok(login),
+            "a login does not round-trip",
+            &bytes,
+        );
+    }
+    if let Ok(error) = ServerError::parse(bytes) {
+        assert_property(
+            error.encode().get(1..) == bytes.get(1..),
+            "an error does not round-trip",
+            &error,
+        );
+    }
+    if let Ok(ok) = OkPacket::parse(bytes) {
+        let is_same = |again: OkPacket<'_>| again.changes().eq(ok.changes()) && again.warnings == ok.warnings;
+        assert_property(
+            OkPacket::parse(&ok.encode(|_| true)).is_ok_and(is_same),
+            "an OK packet does not round-trip",
+            &ok,
+        );
+    }
+    let _ = (
+        login::parse_auth_switch(bytes),
+        reply::parse_column_type(bytes),
+        reply::parse_text_row(bytes),
+    );
+    let _ = (
+        sql::scan(bytes, true),
+        sql::assigned_variables(bytes, false),
+        sql::parse_kill(bytes),
+    );
+    execute::insert_parameter_types(
+        &mut bytes.to_vec(),
+        9,
+        execute::parameter_types(bytes, 1).unwrap_or_default(),
+    );
+    for shape in [Shape::Results, Shape::Prepared, Shape::Rows, Shape::Text] {
+        for capabilities in [CapabilityFlags::empty(), CapabilityFlags::CLIENT_DEPRECATE_EOF] {
+            let mut response = Response::new(shape, capabilities);
+            for frame in bytes.split(|byte| *byte == b'\n') {
+                let (was_done, part) = (response.is_done(), response.advance(frame));
+                assert_property(!was_done || part.is_err(), "a complete response accepts a frame", &part);
+            }
+        }
+    }
+}
 
 /// Fuzzes the planned-failover annotation. Accepted input matches the grammar and round-trips. Rejected input is quoted
 /// in the error and counted under a site name of bounded length (PF-REQ-02, PF-REQ-03, PF-REQ-04).

@@ -155,12 +155,18 @@ fn marker() {
     replay(TARGETS[4]);
 }
 
+/// The packets that the proxy parses, over their corpus and mutants of it.
+#[test]
+fn mysql() {
+    replay(TARGETS[5]);
+}
+
 /// Every fuzz target is replayed here and has a fuzzing binary.
 #[test]
 fn targets_are_complete() {
     assert_eq!(
         TARGETS.map(|(name, _)| name),
-        ["annotation", "run_since", "gtid", "envelope", "marker"]
+        ["annotation", "run_since", "gtid", "envelope", "marker", "mysql"]
     );
     for (name, _) in TARGETS {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("targets/fuzz_targets/{name}.rs"));

@@ -128,6 +128,9 @@ pub struct Credentials {
     pub app: Account,
     /// MySQL account of the sidecars. It can fence, but cannot read application data.
     pub fence: Account,
+    /// MySQL account of the proxies. It can read the Performance Schema, but no application data.
+    #[serde(default = "missing_proxy_account")]
+    pub proxy: Account,
     /// NATS account of the controllers.
     pub nats: Account,
     /// Passwords of the users in [`crate::LabOptions::nats_authorization`], keyed by variable name.
@@ -139,6 +142,14 @@ pub struct Credentials {
     pub valkey: Account,
     /// Name and secret (base64) of the key that signs DNS updates.
     pub knot: Account,
+}
+
+/// For state from before the proxy existed, whose servers do not have the account.
+fn missing_proxy_account() -> Account {
+    Account {
+        user: "bloodraven_proxy".to_owned(),
+        password: files::random_hex(PASSWORD_BYTES).unwrap_or_default(),
+    }
 }
 
 /// The whole state of a lab.
@@ -225,6 +236,7 @@ impl Credentials {
             bloodraven: account("bloodraven")?,
             replication: account("replication")?,
             app: account("app")?,
+            proxy: account("bloodraven_proxy")?,
             fence: account("fence")?,
             nats: account("bloodraven")?,
             nats_users: BTreeMap::new(),

@@ -63,7 +63,7 @@ impl Stack {
             site,
             source: Box::new(source),
         })?;
-        let store = self.dir().join("ledger.sqlite");
+        let store = self.dir().join(format!("{}.sqlite", options.table));
         let running = Ledger::start(options, &store)?;
         Ok(RunningLedger {
             running,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A Bloodraven component: a controller or the sidecar. A stack identifies its sidecars by site.
+/// A Bloodraven component: a controller, the sidecar or the proxy. A stack identifies its sidecars by site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Component {
     /// Turns annotations into requests.
@@ -23,10 +23,12 @@ pub enum Component {
     Publisher,
     /// Runs next to one MySQL server.
     Sidecar,
+    /// Moves client sessions to the new primary.
+    Proxy,
 }
 
 impl Component {
-    /// All controllers, that is, every component except the sidecar.
+    /// All controllers, that is, every component except the sidecar and the proxy.
     pub const ALL: [Self; 8] = [
         Self::Admission,
         Self::StatusWriter,
@@ -51,6 +53,7 @@ impl Component {
             Self::TopologyManager => "bloodraven-topology-manager",
             Self::Publisher => "bloodraven-publisher",
             Self::Sidecar => "bloodraven-sidecar",
+            Self::Proxy => "bloodraven-proxy",
         }
     }
 }

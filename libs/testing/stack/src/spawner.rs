@@ -10,12 +10,33 @@ use std::sync::mpsc::{Sender, channel};
 
 type Request = (Command, Sender<io::Result<Child>>);
 
-/// Builds a command whose process is killed when this process exits. Add arguments and pass it to [`spawn`].
-pub(crate) fn command_killed_on_exit(program: &std::path::Path) -> Command {
+/// Builds a command whose process is killed when this process exits. Add arguments and pass it to [`Spawned::start`].
+pub fn command_killed_on_exit(program: &std::path::Path) -> Command {
     // setpriv(1) sets the parent-death signal and then execs `program`, so the child's PID is the program's.
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);
     command
+}
+
+/// A third-party process. Dropping it kills the process.
+#[derive(Debug)]
+pub struct Spawned(pub Child);
+
+impl Spawned {
+    /// Starts a command from [`command_killed_on_exit`].
+    ///
+    /// # Errors
+    /// If the process cannot be started.
+    pub fn start(command: Command) -> io::Result<Self> {
+        spawn(command).map(Self)
+    }
+}
+
+impl Drop for Spawned {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }
 
 /// Spawns a process from the dedicated thread.

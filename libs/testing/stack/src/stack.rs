@@ -333,10 +333,15 @@ impl Stack {
                 text(&account.password)
             )
         };
-        let (bus, mysql) = if options.own_users {
+        let (bus, mysql) = if options.own_users && program != Component::Proxy {
             users::credential_config(&self.lab, &self.dir, program)?
         } else {
-            let controllers = account("user", "password", &credentials.bloodraven);
+            let own = if program == Component::Proxy {
+                &credentials.proxy
+            } else {
+                &credentials.bloodraven
+            };
+            let controllers = account("user", "password", own);
             let replication = account("replication-user", "replication-password", &credentials.replication);
             (
                 account("user", "password", &credentials.nats),

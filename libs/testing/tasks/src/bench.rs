@@ -30,6 +30,36 @@ pub enum BenchKind {
     /// Measure what many groups cost the controllers: at rest, when half of them lose their primary, and when no site
     /// responds. MySQL and the sidecars are simulated; the controllers, NATS and the API server are real.
     Fleet(Fleet),
+    /// Count the errors that sysbench, SQLAlchemy, HikariCP and `mysql_async` get in planned failovers, through two
+    /// proxies and through the Service. It names the Debian packages that it needs.
+    Clients(Clients),
+    /// Measure the proxy's latency, throughput and memory, and print them as JSON. It needs sysbench.
+    Proxy(ProxyOverhead),
+}
+
+/// The options of `cargo xtask bench clients`.
+#[derive(Debug, Args)]
+pub struct Clients {
+    /// Failovers for each way to connect.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
+    pub failovers: u32,
+    /// Print the results as JSON.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// The options of `cargo xtask bench proxy`.
+#[derive(Debug, Args)]
+pub struct ProxyOverhead {
+    /// Numbers of open connections. A proxy needs two open files for each.
+    #[arg(long, value_delimiter = ',', default_value = "1000,10000", value_parser = clap::value_parser!(u32).range(16..=20_000))]
+    pub connections: Vec<u32>,
+    /// Also measure this HAProxy binary.
+    #[arg(long, value_name = "PATH")]
+    pub haproxy: Option<PathBuf>,
+    /// Also measure this MySQL Router binary.
+    #[arg(long, value_name = "PATH")]
+    pub router: Option<PathBuf>,
 }
 
 /// The options of `cargo xtask bench fleet`.

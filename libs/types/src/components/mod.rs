@@ -1,13 +1,13 @@
 //! The definition of each component: its name, connections and Kubernetes permissions.
 //!
 //! `cargo xtask schema` generates the RBAC manifests, the chart's list of controllers, the scrape targets and the
-//! tools' lists of binaries from [`CONTROLLERS`] and [`SIDECAR`]. A dry run checks the permissions listed here.
+//! tools' lists of binaries from [`Component::all`]. A dry run checks the permissions listed here.
 
 mod table;
 
-pub use table::{CONTROLLERS, LEADER_ELECTION, SIDECAR};
+pub use table::{CONTROLLERS, LEADER_ELECTION, PROXY, SIDECAR};
 
-/// A controller or the sidecar.
+/// A controller, the sidecar or the proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Component {
@@ -22,9 +22,9 @@ pub struct Component {
 }
 
 impl Component {
-    /// All controllers, followed by the sidecar.
+    /// All controllers, followed by the sidecar and the proxy.
     pub fn all() -> impl Iterator<Item = &'static Self> {
-        CONTROLLERS.iter().chain([&SIDECAR])
+        CONTROLLERS.iter().chain([&SIDECAR, &PROXY])
     }
 
     /// The name of the component's package, executable and ServiceAccount.

@@ -129,6 +129,14 @@ pub const SIDECAR: Component = Component {
     ],
 };
 
+/// The optional proxy. It is installed with its group, and has a MySQL account of its own.
+pub const PROXY: Component = Component {
+    name: "proxy",
+    purpose: "Moves client sessions to the new primary.",
+    credentials: &[],
+    permissions: &[grant(GROUPS, &["list", "watch"], "Watches its group.")],
+};
+
 /// The permission that every controller has in the controllers' own namespace.
 pub const LEADER_ELECTION: Permission = grant(
     LEASES,

@@ -9,6 +9,7 @@ mod clients;
 pub(crate) mod fleet;
 mod floor;
 mod orchestrator;
+pub(crate) mod proxy;
 mod results;
 mod switchover;
 

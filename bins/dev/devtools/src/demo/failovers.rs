@@ -16,7 +16,8 @@ use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::{Group, Phase};
 use serde_json::json;
 
-use super::outcome::{CacheOutcome, LedgerOutcome, Outcome, PhaseOutcome, RunOutcome};
+use super::outcome::{CacheOutcome, ClientErrors, LedgerOutcome, Outcome, PhaseOutcome, RunOutcome};
+use super::proxy::ProxiedWriters;
 use super::{emergency, output};
 
 /// How many writes are acknowledged before the first run and between two runs, so that each run meets steady traffic.
@@ -65,12 +66,14 @@ async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome>
         stack.service()
     );
 
+    let proxied = ProxiedWriters::start(stack).await?;
+
     let sessions = match options.without_cache {
         true => None,
         false => Some(stack.start_sessions()?),
     };
     if sessions.is_some() {
-        println!("a fifth writer stores sessions in the cache");
+        println!("another writer stores sessions in the cache");
     }
 
     let mut completed = Vec::new();
@@ -81,6 +84,8 @@ async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome>
     }
     let missing = MIN_TOTAL_WRITES.saturating_sub(ledger.running.acknowledged());
     wait_for_writes(&ledger, missing).await?;
+
+    let client_errors = proxied.compare(stack, &ledger).await?;
 
     // Only planned failovers promise to keep the cache's sessions, so they are counted before the emergency failover.
     let cache = match sessions {
@@ -97,7 +102,7 @@ async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome>
         false => Some(emergency::kill_primary(stack, &ledger).await?),
     };
 
-    verify_writes(stack, ledger, &completed, cache, emergency).await
+    verify_writes(stack, ledger, &completed, cache, client_errors, emergency).await
 }
 
 /// Starts the servers and the controllers.
@@ -106,7 +111,7 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
     let mut stack_options = StackOptions {
         binary_dir: Some(programs),
         checkout: Some(workspace.root().to_owned()),
-        ..StackOptions::new(&format!("demo-{}", std::process::id()))
+        ..StackOptions::new(&format!("demo-{}", std::process::id())).with_proxies(1)
     };
     if !options.without_cache {
         let program = CacheImplementation::real_dragonfly().unwrap_or(CacheImplementation::Valkey);
@@ -136,6 +141,7 @@ async fn verify_writes(
     ledger: RunningLedger,
     completed: &[CompletedRun],
     cache: Option<CacheOutcome>,
+    client_errors: ClientErrors,
     emergency: Option<emergency::Completed>,
 ) -> anyhow::Result<Outcome> {
     let heartbeat = Heartbeat::begin("verifying the acknowledged writes");
@@ -157,6 +163,7 @@ async fn verify_writes(
         runs,
         emergency: emergency.map(|emergency| emergency.measure(&report)).transpose()?,
         cache,
+        client_errors,
         ledger: LedgerOutcome::from(&report),
         reasons: report.reasons.clone(),
     };

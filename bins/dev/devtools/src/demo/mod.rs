@@ -10,6 +10,7 @@ mod emergency;
 mod failovers;
 mod outcome;
 mod output;
+mod proxy;
 
 use std::path::Path;
 

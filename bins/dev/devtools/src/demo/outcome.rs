@@ -15,11 +15,20 @@ pub(crate) struct Outcome {
     pub(crate) emergency: Option<Drill>,
     /// The results for cached sessions, if the demo used a cache.
     pub(crate) cache: Option<CacheOutcome>,
+    /// The writes that failed in the planned failovers.
+    pub(crate) client_errors: ClientErrors,
     /// The verdict on the writes.
     pub(crate) ledger: LedgerOutcome,
     /// Why the ledger is not clean.
     #[serde(skip)]
     pub(crate) reasons: Vec<String>,
+}
+
+/// Failed writes, by the way in which the writers connect.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct ClientErrors {
+    pub(crate) service: u64,
+    pub(crate) proxy: u64,
 }
 
 /// The results for cached sessions.
@@ -197,6 +206,7 @@ mod tests {
             added_by_run_ms: vec![900.0],
         };
         Outcome {
+            client_errors: ClientErrors::default(),
             runs,
             emergency: None,
             cache: Some(cache),
@@ -217,6 +227,7 @@ mod tests {
                 "write_outage_ms": 12.5,
             }],
             "cache": { "engine": "valkey", "keys_before": 90, "keys_after": 100, "lost": 0, "client_errors_ms": 40.0, "added_outage_ms": 900.0 },
+            "client_errors": { "service": 0, "proxy": 0 },
             "ledger": { "acknowledged": 2000, "intact": 2000, "gone": 0, "stolen": 0, "overlap_ms": 0.0 },
         });
         assert_eq!(written, expected);

@@ -55,7 +55,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
     (
         "a group with the values of an earlier release",
         ["mysql-group", "orders", "shop"],
-        &["accounts=null", "networkPolicies=null"],
+        &["accounts=null", "networkPolicies=null", "proxy=null"],
     ),
     (
         "a group with passwords that are there",
@@ -63,6 +63,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
         &[
             "accounts.existingSecret=accounts",
             "cache.enabled=true",
+            "proxy.enabled=true",
             "cache.engine=dragonfly",
             "cache.existingSecret=cache",
             "networkPolicies.enabled=true",
@@ -73,6 +74,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
         ["mysql-group", "orders", "shop"],
         &[
             "cache.enabled=true",
+            "proxy.enabled=true",
             "serviceMonitor.enabled=true",
             "certificates.certManager=true",
             "spec.durability=SemiSync",
@@ -111,6 +113,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
             "priorityClassName=no",
             "mysql.storage.className=no",
             "cache.enabled=true",
+            "proxy.enabled=true",
             "cache.storage.className=no",
             "serviceMonitor.enabled=true",
         ],

@@ -45,6 +45,14 @@ pub(crate) const LABELS: &[(&str, &[&str])] = &[
 /// The meaning of each planned failover log line. Entries that no code logs are omitted from the reference.
 pub(crate) const LOG_LINES: &[(&str, &str)] = &[
     (
+        "holding sessions for a planned failover",
+        "A proxy has begun to pause its sessions between transactions.",
+    ),
+    (
+        "the planned failover has not completed; sessions resume if its source is writable",
+        "A proxy has held its sessions for three quarters of `proxy.hold-timeout`.",
+    ),
+    (
         "a planned failover is asked for",
         "A request annotation was seen. The status writer decides whether to accept it.",
     ),

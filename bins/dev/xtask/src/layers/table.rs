@@ -15,7 +15,7 @@ pub(crate) enum Layer {
     Gtid,
     /// The state machines.
     Failover,
-    /// The messages on the bus.
+    /// The messages on the bus, and the packets of the MySQL protocol.
     Messages,
     /// The custom resource.
     Crd,
@@ -72,6 +72,7 @@ const BASE_LAYERS: &[Layer] = &[Layer::Types, Layer::Gtid];
 pub(crate) const EXTRA_DEPENDENCIES: &[(&str, &str)] = &[
     ("bloodraven-bus", "bloodraven-messages"),
     ("bloodraven-kubernetes", "bloodraven-crd"),
+    ("bloodraven-mysql-proxy", "bloodraven-mysql-protocol"),
     ("bloodraven-lab", "bloodraven-server-binaries"),
 ];
 
@@ -82,9 +83,11 @@ pub(crate) const CRATES: &[(&str, Layer)] = &[
     ("bloodraven-failover", Layer::Failover),
     ("bloodraven-prerequisites", Layer::Failover),
     ("bloodraven-messages", Layer::Messages),
+    ("bloodraven-mysql-protocol", Layer::Messages),
     ("bloodraven-crd", Layer::Crd),
     ("bloodraven-ports", Layer::Ports),
     ("bloodraven-mysql", Layer::Adapter),
+    ("bloodraven-mysql-proxy", Layer::Adapter),
     ("bloodraven-cache", Layer::Adapter),
     ("bloodraven-bus", Layer::Adapter),
     ("bloodraven-dns", Layer::Adapter),
@@ -145,7 +148,7 @@ pub(crate) const CLIENTS: &[(&str, &[&str])] = &[
     ),
     ("domain", &["bloodraven-dns"]),
     ("axum", &["bloodraven-service", "kubectl-bloodraven"]),
-    ("tokio-rustls", &["bloodraven-sidecar-api"]),
+    ("tokio-rustls", &["bloodraven-sidecar-api", "bloodraven-mysql-proxy"]),
 ];
 
 impl Layer {

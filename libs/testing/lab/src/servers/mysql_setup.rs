@@ -216,6 +216,7 @@ fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
         &credentials.replication,
         &credentials.app,
         &credentials.fence,
+        &credentials.proxy,
     ];
     let mut statements: Vec<String> = accounts
         .iter()
@@ -234,6 +235,11 @@ fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
         format!(
             "GRANT {REPLICATION_PRIVILEGES} ON *.* TO '{}'@'%'",
             credentials.replication.user
+        ),
+        format!("GRANT PROCESS ON *.* TO '{}'@'%'", credentials.proxy.user),
+        format!(
+            "GRANT SELECT ON performance_schema.* TO '{}'@'%'",
+            credentials.proxy.user
         ),
         format!("GRANT ALL ON app.* TO '{}'@'%'", credentials.app.user),
         format!("GRANT {FENCE_PRIVILEGES} ON *.* TO '{}'@'%'", credentials.fence.user),

@@ -16,6 +16,7 @@ mod outcomes;
 mod planned;
 mod plugin;
 mod prepare;
+mod proxy;
 mod replicas;
 mod sizes;
 mod support;

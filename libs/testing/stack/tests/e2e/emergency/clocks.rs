@@ -80,7 +80,11 @@ async fn a_sidecar_tolerates_clock_steps() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_is_not_shortened_by_a_step_ahead() -> TestResult {
     let [ahead, _] = CLOCK_STEPS;
-    assert_full_lease_wait(Fixture::start(options("clock-ahead")?.with_lines()).await?, ahead).await
+    Box::pin(assert_full_lease_wait(
+        Fixture::start(options("clock-ahead")?.with_lines()).await?,
+        ahead,
+    ))
+    .await
 }
 
 /// Stepping the controllers' clock an hour back does not prolong the wait for a partitioned primary's lease.
@@ -91,7 +95,7 @@ async fn a_wait_is_not_prolonged_by_a_step_back() -> TestResult {
     let fixture = Fixture::start(options("clock-behind")?.with_lines()).await?;
     fixture.stack.lab().wall_clock(CONTROLLERS)?.set_ahead(ahead)?;
     wait_for_clock_step(&fixture.stack).await?;
-    assert_full_lease_wait(fixture, back).await
+    Box::pin(assert_full_lease_wait(fixture, back)).await
 }
 
 /// Waits until every controller has renewed its Lease with the advanced clock.

@@ -12,6 +12,7 @@
 mod cell;
 mod fixture;
 mod kill_point;
+mod proxied;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -104,15 +105,18 @@ async fn a_deleted_stream_loses_no_run() -> Result<(), Failure> {
     run_cells(selected_cells(points.map(Cell::deleted_stream))?).await
 }
 
-async fn run_cells(cells: Vec<Cell>) -> Result<(), Failure> {
-    let options = StackOptions::for_test("kill")
+fn stack_options() -> StackOptions {
+    StackOptions::for_test("kill")
         .with_gates()
         .with_spec("pollInterval", json!("500ms"))
         // No server fails here. With only three short polls, a stall of the test machine would
         // mark the target unreachable.
         .with_spec("failureThreshold", json!(12))
-        .with_spec("plannedFailover", json!({ "drainTimeout": "20s" }));
-    let stack = Stack::up(options).await?;
+        .with_spec("plannedFailover", json!({ "drainTimeout": "20s" }))
+}
+
+async fn run_cells(cells: Vec<Cell>) -> Result<(), Failure> {
+    let stack = Stack::up(stack_options()).await?;
     let mut ledger_options = stack.ledger_options();
     (ledger_options.writers, ledger_options.tick) = (2, Duration::from_millis(20));
     // A frozen binary can keep the primary fenced for 40 s, and 100 rejected writes a second use a quarter of a CPU.
@@ -175,7 +179,7 @@ fn cells() -> Result<Vec<Cell>, Failure> {
 }
 
 /// Returns the cells selected by name (`ONLY_VARIABLE`) or by part (`PART_VARIABLE`).
-fn selected_cells(cells: impl Iterator<Item = Cell>) -> Result<Vec<Cell>, Failure> {
+fn selected_cells<C: ToString>(cells: impl Iterator<Item = C>) -> Result<Vec<C>, Failure> {
     if let Ok(only) = std::env::var(ONLY_VARIABLE) {
         return Ok(cells.filter(|cell| cell.to_string().contains(&only)).collect());
     }

@@ -1,0 +1,41 @@
+import com.zaxxer.hikari.HikariDataSource;
+import java.sql.SQLException;
+import java.util.concurrent.locks.LockSupport;
+
+/** Commits through HikariCP, without retries. drivers.rs describes the arguments and the output. */
+public class Pool {
+    public static void main(String[] arguments) {
+        var ports = arguments[0].split(",");
+        for (var port : ports) {
+            var pool = new HikariDataSource();
+            pool.setJdbcUrl("jdbc:mariadb://127.0.0.1:" + port + "/app?useServerPrepStmts=true&useSsl=true&trustServerCertificate=true");
+            pool.setUsername("app");
+            pool.setPassword(System.getenv("MYSQL_PWD"));
+            pool.setAutoCommit(false);
+            pool.setMaximumPoolSize(8 / ports.length);
+            for (int thread = 0; thread < 4 / ports.length; thread++) {
+                new Thread(() -> work(pool)).start();
+            }
+        }
+    }
+
+    static void work(HikariDataSource pool) {
+        for (long last = 0; ; LockSupport.parkNanos(50_000_000)) {
+            try (var connection = pool.getConnection();
+                    var insert = connection.prepareStatement("INSERT INTO probe VALUES (?)");
+                    var select = connection.prepareStatement("SELECT LAST_INSERT_ID()")) {
+                insert.setLong(1, 0);
+                insert.executeUpdate();
+                var rows = select.executeQuery();
+                rows.next();
+                long row = rows.getLong(1);
+                connection.commit();
+                long now = System.nanoTime();
+                System.out.println("commit " + (last == 0 ? 0 : (now - last) / 1e6) + " " + row);
+                last = now;
+            } catch (SQLException error) {
+                System.out.println("error " + error);
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Applications on real drivers and pools. Each has four threads, spread over a list of ports on 127.0.0.1.
+//!
+//! The scripts take the ports as their last argument. They print `error <text>` for each failed transaction, and
+//! `commit <milliseconds since the thread's previous commit> <row id>` for each other one.
+
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use bloodraven_lab::{Lab, MysqlAccount};
+use bloodraven_stack::spawner::{Spawned, command_killed_on_exit};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Pool, TxOpts};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+const PACKAGES: &str =
+    "sysbench python3-sqlalchemy python3-pymysql python3-mysqldb default-jdk-headless libhikaricp-java libmariadb-java";
+const JARS: [&str; 4] = ["HikariCP", "mariadb-java-client", "slf4j-api", "slf4j-nop"];
+const THREADS: usize = 4;
+const THINK_TIME: Duration = Duration::from_millis(50);
+const RESTART_DELAY: Duration = Duration::from_millis(200);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Driver {
+    Sysbench,
+    SqlAlchemy(&'static str),
+    Hikari,
+    MysqlAsync,
+}
+
+pub(super) const DRIVERS: [(&str, Driver); 5] = [
+    ("sysbench", Driver::Sysbench),
+    ("SQLAlchemy, PyMySQL", Driver::SqlAlchemy("pymysql")),
+    ("SQLAlchemy, mysqlclient", Driver::SqlAlchemy("mysqldb")),
+    ("HikariCP, MariaDB Connector/J", Driver::Hikari),
+    ("mysql_async", Driver::MysqlAsync),
+];
+
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) errors: u64,
+    pub(super) last_error: String,
+    /// The IDs of the acknowledged rows.
+    pub(super) rows: Vec<u64>,
+    reports: usize,
+    longest_pause_ms: f64,
+}
+
+impl Tally {
+    fn record_error(&mut self, text: &str) {
+        self.errors += 1;
+        text.clone_into(&mut self.last_error);
+    }
+
+    fn record_commit(&mut self, pause_ms: f64, row: Option<u64>) {
+        self.reports += 1;
+        self.longest_pause_ms = self.longest_pause_ms.max(pause_ms);
+        self.rows.extend(row);
+    }
+
+    fn record_line(&mut self, line: &str) {
+        if let Some(text) = line.strip_prefix("error ") {
+            self.record_error(text);
+        } else if line.starts_with("FATAL") {
+            // Counted once, when the process exits.
+            line.clone_into(&mut self.last_error);
+        } else if let Some(pause_ms) = number_after(line, "commit ") {
+            self.record_commit(pause_ms, line.rsplit(' ').next().and_then(|row| row.parse().ok()));
+        } else if let Some(latency_ms) = number_after(line, "(ms,100%):").filter(|latency| *latency > 0.0) {
+            self.record_commit(latency_ms, None);
+        }
+    }
+}
+
+/// A running application. Dropping it stops the application.
+pub(super) struct Application {
+    pub(super) name: &'static str,
+    pub(super) tally: watch::Sender<Tally>,
+    driver: Driver,
+    _tasks: JoinSet<()>,
+}
+
+impl Application {
+    pub(super) fn start(
+        lab: &Lab,
+        (name, driver): (&'static str, Driver),
+        addresses: &[SocketAddr],
+    ) -> anyhow::Result<Self> {
+        let (tally, mut tasks) = (watch::Sender::default(), JoinSet::new());
+        let ports = join_ports(addresses);
+        let arguments: Vec<String> = match driver {
+            Driver::MysqlAsync => {
+                let pools: Vec<Pool> = addresses
+                    .iter()
+                    .map(|address| Pool::new(lab.mysql_opts_at(*address, MysqlAccount::App)))
+                    .collect();
+                for pool in pools.iter().cycle().take(THREADS) {
+                    tasks.spawn(commit_forever(pool.clone(), tally.clone()));
+                }
+                Vec::new()
+            }
+            Driver::Sysbench => {
+                let options = format!(
+                    "--threads={THREADS} --rate=40 --time=0 --report-interval=1 --percentile=100 oltp_read_write run"
+                );
+                sysbench(lab, addresses, &options)
+            }
+            Driver::SqlAlchemy(module) => ["/usr/bin/python3", "-c", include_str!("pool.py"), module, &ports]
+                .map(str::to_owned)
+                .into(),
+            Driver::Hikari => {
+                let source = lab.dir().join("Pool.java");
+                std::fs::write(&source, include_str!("Pool.java"))?;
+                let class_path = JARS.map(|jar| format!("/usr/share/java/{jar}.jar")).join(":");
+                [
+                    "java",
+                    "-XX:TieredStopAtLevel=1",
+                    "-cp",
+                    &class_path,
+                    &source.to_string_lossy(),
+                    &ports,
+                ]
+                .map(str::to_owned)
+                .into()
+            }
+        };
+        if !arguments.is_empty() {
+            tasks.spawn(supervise(
+                arguments,
+                lab.credentials().app.password.clone(),
+                tally.clone(),
+            ));
+        }
+        Ok(Self {
+            name,
+            tally,
+            driver,
+            _tasks: tasks,
+        })
+    }
+
+    /// Waits until the application commits again, and returns its longest pause since the previous call.
+    pub(super) async fn take_longest_pause_ms(&self) -> anyhow::Result<f64> {
+        // sysbench reports once a second.
+        let wanted = self.tally.borrow().reports
+            + if self.driver == Driver::Sysbench {
+                1
+            } else {
+                4 * THREADS
+            };
+        let mut tally = self.tally.subscribe();
+        let progress = tally.wait_for(|tally| tally.reports >= wanted || (tally.reports == 0 && tally.errors > 0));
+        let has_committed =
+            matches!(tokio::time::timeout(PROGRESS_TIMEOUT, progress).await, Ok(Ok(tally)) if tally.reports > 0);
+        if !has_committed {
+            bail!(
+                "{} does not commit: {}\nIt needs: apt-get install {PACKAGES}",
+                self.name,
+                self.tally.borrow().last_error
+            );
+        }
+        let mut longest = 0.0;
+        self.tally
+            .send_modify(|tally| longest = std::mem::take(&mut tally.longest_pause_ms));
+        Ok(longest)
+    }
+}
+
+/// Runs a process, and starts it again whenever it exits, which counts as an error.
+async fn supervise(arguments: Vec<String>, password: String, tally: watch::Sender<Tally>) {
+    loop {
+        let mut command = line_buffered(&arguments);
+        command.env("MYSQL_PWD", &password).stdout(Stdio::piped());
+        if let Ok(mut process) = Spawned::start(command)
+            && let Some(output) = process.0.stdout.take()
+        {
+            let (lines, tally) = (BufReader::new(output).lines().map_while(Result::ok), tally.clone());
+            let read = move || lines.for_each(|line| tally.send_modify(|tally| tally.record_line(&line)));
+            let _ = tokio::task::spawn_blocking(read).await;
+        }
+        tally.send_modify(|tally| tally.errors += 1);
+        tokio::time::sleep(RESTART_DELAY).await;
+    }
+}
+
+async fn commit_forever(pool: Pool, tally: watch::Sender<Tally>) {
+    let mut last = Instant::now();
+    loop {
+        let commit = async {
+            let mut transaction = pool.start_transaction(TxOpts::default()).await?;
+            transaction.exec_drop("INSERT INTO probe VALUES (?)", (0,)).await?;
+            let row = transaction.query_first("SELECT LAST_INSERT_ID()").await?;
+            transaction.commit().await.map(|()| row)
+        };
+        let outcome = commit.await;
+        tally.send_modify(|tally| match outcome {
+            Ok(row) => tally.record_commit(
+                std::mem::replace(&mut last, Instant::now()).elapsed().as_secs_f64() * 1000.0,
+                row,
+            ),
+            Err(error) => tally.record_error(&error.to_string()),
+        });
+        tokio::time::sleep(THINK_TIME).await;
+    }
+}
+
+fn line_buffered(arguments: &[String]) -> Command {
+    let mut command = command_killed_on_exit(Path::new("stdbuf"));
+    command.arg("-oL").args(arguments);
+    command
+}
+
+fn join_ports(addresses: &[SocketAddr]) -> String {
+    let ports: Vec<String> = addresses.iter().map(|address| address.port().to_string()).collect();
+    ports.join(",")
+}
+
+fn sysbench(lab: &Lab, addresses: &[SocketAddr], options: &str) -> Vec<String> {
+    let line = format!(
+        "sysbench --mysql-host={} --mysql-port={} --mysql-user=app --mysql-password={} --mysql-db=app --rand-type=uniform {options}",
+        addresses
+            .first()
+            .map(|address| address.ip().to_string())
+            .unwrap_or_default(),
+        join_ports(addresses),
+        lab.credentials().app.password
+    );
+    line.split(' ').map(str::to_owned).collect()
+}
+
+/// Runs sysbench to its end, and returns its output.
+pub(super) async fn run_sysbench(lab: &Lab, address: SocketAddr, options: &str) -> anyhow::Result<String> {
+    let mut command = tokio::process::Command::from(line_buffered(&sysbench(lab, &[address], options)));
+    let output = command.kill_on_drop(true).output().await.context("running sysbench")?;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if !output.status.success() {
+        bail!("sysbench failed; is its package installed?\n{text}");
+    }
+    Ok(text)
+}
+
+/// The number that follows the first occurrence of `label`.
+pub(super) fn number_after(text: &str, label: &str) -> Option<f64> {
+    text.split_once(label)?.1.split_whitespace().next()?.parse().ok()
+}

@@ -1,0 +1,183 @@
+//! `cargo xtask bench clients` counts the errors that applications get in planned failovers, with and without the proxy.
+//! `cargo xtask bench proxy` measures what the proxy costs them the rest of the time.
+
+mod drivers;
+pub(crate) mod overhead;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use bloodraven_stack::ledger_report::Options;
+use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_tasks::Workspace;
+use bloodraven_tasks::bench::Clients;
+use bloodraven_types::Phase;
+use futures::future::try_join_all;
+use mysql_async::prelude::Queryable;
+use serde::Serialize;
+
+use self::drivers::{Application, DRIVERS, run_sysbench};
+use super::clients::{Probe, create_probe_table};
+use super::switchover::{HOME, REMOTE};
+use crate::demo::interruption;
+
+const RUN_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Serialize)]
+struct ClientResult {
+    name: &'static str,
+    via: &'static str,
+    failovers: u32,
+    errors: u64,
+    /// The longest time between two commits of one thread, including its think time. For sysbench, the longest latency
+    /// of a transaction that succeeded.
+    longest_pause_ms: f64,
+    median_pause_ms: f64,
+    /// The write outage that a direct client of both servers saw in the same failovers.
+    median_outage_ms: f64,
+    /// The most by which a pause exceeded the write outage of its failover.
+    longest_excess_ms: f64,
+}
+
+/// Runs `bench clients`. Fails if a client of the proxy got an error, or an acknowledged row is missing.
+pub(crate) fn run(workspace: &Workspace, options: &Clients) -> anyhow::Result<()> {
+    let results = block_on(async {
+        let stack = start(stack_options(workspace, 2)).await?;
+        let mut results = measure(&stack, "proxy", &stack.proxy_addresses(), options.failovers).await?;
+        results.extend(measure(&stack, "service", &[stack.service()], options.failovers).await?);
+        stack.down().await?;
+        Ok(results)
+    })?;
+    if options.json {
+        println!("{:#}", serde_json::json!({ "clients": results }));
+    } else {
+        println!(
+            "{:<30} {:<8} errors  median outage  median pause  longest pause",
+            "client", "via"
+        );
+        for one in &results {
+            println!(
+                "{:<30} {:<8} {:>6} {:>11} ms {:>10} ms {:>11} ms",
+                one.name, one.via, one.errors, one.median_outage_ms, one.median_pause_ms, one.longest_pause_ms
+            );
+        }
+    }
+    ensure!(
+        results.iter().all(|one| one.via != "proxy" || one.errors == 0),
+        "a client of the proxy got an error"
+    );
+    Ok(())
+}
+
+/// Dropping `work` stops everything that it started.
+fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let work = Box::pin(work);
+    tokio::runtime::Runtime::new()?.block_on(async {
+        tokio::select! {
+            outcome = work => outcome,
+            signal = interruption() => signal.and(Err(anyhow::anyhow!("interrupted; all processes were stopped"))),
+        }
+    })
+}
+
+fn stack_options(workspace: &Workspace, proxies: usize) -> StackOptions {
+    StackOptions {
+        binary_dir: Some(workspace.programs()),
+        checkout: Some(workspace.root().to_owned()),
+        ..StackOptions::for_test("bench").with_sidecars().with_proxies(proxies)
+    }
+}
+
+async fn start(options: StackOptions) -> anyhow::Result<Stack> {
+    let stack = Box::pin(Stack::up(options)).await?;
+    create_probe_table(stack.lab(), &stack.wait_until_settled().await?).await?;
+    run_sysbench(stack.lab(), stack.service(), "oltp_read_write prepare").await?;
+    Ok(stack)
+}
+
+/// Fails over to the other candidate, and returns the longest gap between the writes of a client of `probed`.
+async fn fail_over(stack: &Stack, probed: &[SocketAddr]) -> anyhow::Result<f64> {
+    let target = if stack.wait_until_settled().await? == HOME {
+        REMOTE
+    } else {
+        HOME
+    };
+    let (probe, start) = (Probe::start(stack.lab(), probed).await?, Instant::now());
+    let request = stack.request_failover_by_api(target).await?;
+    let group = stack.wait_for_end(&request, RUN_TIMEOUT).await?;
+    let run = request.run(&group).context("the status has no planned failover")?;
+    ensure!(
+        run.phase == Phase::Succeeded,
+        "a failover did not succeed: {}",
+        run.message
+    );
+    Ok(probe.longest_gap_since(start).await?.as_secs_f64() * 1000.0)
+}
+
+/// Runs all applications at once, so that they meet the same failovers.
+async fn measure(
+    stack: &Stack,
+    via: &'static str,
+    addresses: &[SocketAddr],
+    failovers: u32,
+) -> anyhow::Result<Vec<ClientResult>> {
+    let lab = stack.lab();
+    let endpoints = addresses.iter().map(ToString::to_string).collect();
+    let ledger = stack
+        .start_ledger_with(&Options {
+            endpoints,
+            writers: 1,
+            ..stack.proxied_ledger_options()
+        })
+        .await?;
+    let applications = DRIVERS.map(|driver| Application::start(lab, driver, addresses));
+    let applications = applications.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    let take_pauses = || try_join_all(applications.iter().map(Application::take_longest_pause_ms));
+    // The first round waits until all have started, and the second discards the pauses that this caused.
+    take_pauses().await?;
+    take_pauses().await?;
+    let (mut outages, mut pauses) = (Vec::new(), DRIVERS.map(|_| Vec::new()));
+    for number in 1..=failovers {
+        eprintln!("failover {number} of {failovers}, with clients of the {via}");
+        outages.push(fail_over(stack, &[lab.site(HOME)?.address(), lab.site(REMOTE)?.address()]).await?);
+        pauses
+            .iter_mut()
+            .zip(take_pauses().await?)
+            .for_each(|(all, pause)| all.push(pause));
+    }
+    let (mut results, mut acknowledged) = (Vec::new(), Vec::<u64>::new());
+    for (application, pauses) in applications.into_iter().zip(pauses) {
+        let tally = application.tally.borrow();
+        if tally.errors > 0 {
+            eprintln!("the last error of {}: {}", application.name, tally.last_error);
+        }
+        acknowledged.extend(&tally.rows);
+        let excesses = pauses.iter().zip(&outages).map(|(pause, outage)| pause - outage);
+        results.push(ClientResult {
+            name: application.name,
+            via,
+            failovers,
+            errors: tally.errors,
+            longest_pause_ms: pauses.iter().copied().fold(0.0, f64::max).round(),
+            longest_excess_ms: excesses.fold(0.0, f64::max).round(),
+            median_pause_ms: median(pauses).round(),
+            median_outage_ms: median(outages.clone()).round(),
+        });
+    }
+    let mut primary = lab.mysql(&stack.wait_until_settled().await?).await?;
+    let mut stored = BTreeSet::from_iter(primary.query::<u64, _>("SELECT id FROM app.probe").await?);
+    ensure!(
+        acknowledged.iter().all(|row| stored.remove(row)),
+        "an acknowledged row is missing, or two have one ID"
+    );
+    let report = stack.verify_ledger(ledger).await?;
+    ensure!(report.is_clean(), "the ledger is not clean: {:?}", report.reasons);
+    Ok(results)
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or_default()
+}

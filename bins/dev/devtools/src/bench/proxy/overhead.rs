@@ -1,0 +1,173 @@
+//! Compares the latency, throughput and memory of the proxy with a direct connection, HAProxy and MySQL Router.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::Context;
+use bloodraven_lab::MysqlAccount;
+use bloodraven_stack::spawner::{Spawned, command_killed_on_exit};
+use bloodraven_stack::{Component, Stack};
+use bloodraven_tasks::Workspace;
+use bloodraven_tasks::bench::ProxyOverhead;
+use futures::{StreamExt, TryStreamExt, stream};
+use mysql_async::Conn;
+use serde_json::{Value, json};
+
+use super::drivers::{number_after, run_sysbench};
+use super::{block_on, fail_over, median, stack_options, start};
+
+/// The connections that send queries. The others stay idle, like most of a pool.
+const ACTIVE_CONNECTIONS: u32 = 16;
+const SPARE_CONNECTIONS: u32 = 60;
+const LATENCY_ROUNDS: usize = 5;
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A way to reach the primary.
+struct Target {
+    name: &'static str,
+    address: SocketAddr,
+    pid: Option<u32>,
+    _process: Option<Spawned>,
+}
+
+/// Prints the results as JSON.
+pub(crate) fn run(workspace: &Workspace, options: &ProxyOverhead) -> anyhow::Result<()> {
+    bloodraven_service::limits::raise_open_file_limit()?;
+    let limit = options.connections.iter().max().unwrap_or(&0) + SPARE_CONNECTIONS;
+    let mut setup = stack_options(workspace, 1)
+        .with_setting(Component::Proxy, "proxy.max-connections", &limit.to_string())
+        .with_spec("plannedFailover", json!({ "fenceGrace": "20s" }));
+    setup
+        .lab
+        .mysqld_config
+        .push(format!("max_connections={}", limit + 1000));
+    block_on(async {
+        let stack = start(setup).await?;
+        let latency = measure_latency(&stack, &start_targets(&stack, options, limit).await?).await?;
+        let mut load = Vec::new();
+        for &connections in &options.connections {
+            for target in start_targets(&stack, options, limit).await? {
+                let measured = measure_load(&stack, &target, connections).await;
+                let measured = measured.with_context(|| format!("{} with {connections} connections", target.name))?;
+                eprintln!("{measured}");
+                load.push(measured);
+            }
+        }
+        println!("{:#}", json!({ "latency": latency, "load": load }));
+        Ok(stack.down().await?)
+    })
+}
+
+/// Starts each proxy afresh. Ours comes last, because its measurement moves the primary.
+async fn start_targets(stack: &Stack, options: &ProxyOverhead, limit: u32) -> anyhow::Result<Vec<Target>> {
+    let primary = stack.lab().site(&stack.wait_until_settled().await?)?.address();
+    let mut targets = vec![Target {
+        name: "direct",
+        address: primary,
+        pid: None,
+        _process: None,
+    }];
+    if let Some(binary) = &options.haproxy {
+        let config = |address| {
+            format!(
+                "global\n maxconn {limit}\nlisten mysql\n bind {address}\n timeout connect 9s\n timeout client 1h\n timeout server 1h\n server primary {primary}\n"
+            )
+        };
+        targets.push(start_peer(stack, "haproxy", binary, "-f", config).await?);
+    }
+    if let Some(binary) = &options.router {
+        let config = |address| {
+            format!(
+                "[DEFAULT]\nlogging_folder=\nmax_total_connections={limit}\n[routing]\nbind_address={address}\ndestinations={primary}\nrouting_strategy=first-available\n"
+            )
+        };
+        targets.push(start_peer(stack, "router", binary, "-c", config).await?);
+    }
+    stack.restart(Component::Proxy).await?;
+    targets.push(Target {
+        name: Component::Proxy.name(),
+        address: stack.proxy_addresses().pop().context("the proxy is not running")?,
+        pid: stack.pids(Component::Proxy).pop(),
+        _process: None,
+    });
+    Ok(targets)
+}
+
+async fn start_peer(
+    stack: &Stack,
+    name: &'static str,
+    binary: &Path,
+    flag: &str,
+    config: impl Fn(SocketAddr) -> String,
+) -> anyhow::Result<Target> {
+    let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let file = stack.dir().join(format!("{name}.conf"));
+    std::fs::write(&file, config(address))?;
+    let mut command = command_killed_on_exit(binary);
+    command.arg(flag).arg(file).stdout(Stdio::null());
+    let process = Spawned::start(command)?;
+    let ready = async {
+        while Conn::new(stack.lab().mysql_opts_at(address, MysqlAccount::App))
+            .await
+            .is_err()
+        {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(START_TIMEOUT, ready)
+        .await
+        .with_context(|| format!("{} did not start", binary.display()))?;
+    Ok(Target {
+        name,
+        address,
+        pid: Some(process.0.id()),
+        _process: Some(process),
+    })
+}
+
+async fn queries_per_second(stack: &Stack, target: &Target, threads: u32, seconds: u32) -> anyhow::Result<f64> {
+    let options = format!("--threads={threads} --time={seconds} --db-ps-mode=disable oltp_point_select run");
+    let output = run_sysbench(stack.lab(), target.address, &options).await?;
+    Ok(number_after(&output, "total number of events:").context(output)? / f64::from(seconds))
+}
+
+/// The targets take turns, so that a slow period of the machine affects them all.
+async fn measure_latency(stack: &Stack, targets: &[Target]) -> anyhow::Result<Vec<Value>> {
+    let mut rates = vec![Vec::new(); targets.len()];
+    for _ in 0..LATENCY_ROUNDS {
+        for (target, rates) in targets.iter().zip(&mut rates) {
+            rates.push(queries_per_second(stack, target, 1, 1).await?);
+        }
+    }
+    let results = targets
+        .iter()
+        .zip(rates)
+        .map(|(target, rates)| json!({ "via": target.name, "query_us": (1e6 / median(rates)).round() }));
+    Ok(results.inspect(|result| eprintln!("{result}")).collect())
+}
+
+async fn measure_load(stack: &Stack, target: &Target, connections: u32) -> anyhow::Result<Value> {
+    let options = stack.lab().mysql_opts_at(target.address, MysqlAccount::App);
+    let logins = stream::iter(ACTIVE_CONNECTIONS..connections).map(|_| Conn::new(options.clone()));
+    let idle: Vec<Conn> = logins.buffer_unordered(8).try_collect().await?;
+    let rate = queries_per_second(stack, target, ACTIVE_CONNECTIONS, 3).await?;
+    let status = target
+        .pid
+        .map(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")))
+        .transpose()?;
+    let memory = status.and_then(|status| number_after(&status, "VmRSS:"));
+    let mut pause = None;
+    if target.name == Component::Proxy.name() {
+        pause = Some(fail_over(stack, &[target.address]).await?.round());
+    }
+    stream::iter(idle).map(Ok).try_for_each(Conn::disconnect).await?;
+    Ok(json!({
+        "via": target.name,
+        "connections": connections,
+        "queries_per_s": rate.round(),
+        "memory_mib": memory.map(|kib| (kib / 1024.0).round()),
+        "failover_pause_ms": pause,
+    }))
+}

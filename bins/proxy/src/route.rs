@@ -1,0 +1,64 @@
+//! Derives the proxy's route from its group, by the rule that also determines the pods' role labels.
+
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::status::roles::published_primary;
+use bloodraven_kubernetes::GroupEvent;
+use bloodraven_mysql_proxy::{Primary, Route};
+use bloodraven_ports::ServerAddress;
+use bloodraven_types::Group;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use tokio::sync::watch;
+
+/// Updates the route. Like a Service, the proxy keeps its last primary while the group is unreadable or names none.
+pub(crate) async fn follow(mut events: BoxStream<'static, GroupEvent>, routes: watch::Sender<Route>) {
+    let (mut last_primary, mut exists) = (None, false);
+    while let Some(event) = events.next().await {
+        match event {
+            GroupEvent::Applied(group) => {
+                exists = true;
+                let route = route_of(&group).or(last_primary.clone()).unwrap_or(Route::Lost);
+                if routes.send_replace(route.clone()) == route {
+                    continue;
+                }
+                match &route {
+                    Route::Primary(primary) => {
+                        tracing::info!(site = %primary.address.site, "routing clients to the primary");
+                        last_primary = Some(route);
+                    }
+                    Route::Switching => tracing::info!("holding sessions for a planned failover"),
+                    Route::Lost => {
+                        tracing::warn!("holding sessions until the group has a primary");
+                        last_primary = None;
+                    }
+                }
+            }
+            GroupEvent::Unreadable { problem, .. } => {
+                tracing::warn!(detail = problem, "cannot read the group; keeping the route")
+            }
+            GroupEvent::Listed if exists => {}
+            GroupEvent::Listed | GroupEvent::Deleted { .. } => {
+                tracing::warn!("the group does not exist; check proxy.group and kubernetes.namespace");
+            }
+        }
+    }
+}
+
+fn route_of(group: &Group) -> Option<Route> {
+    if let Some(site) = published_primary(group).and_then(|name| group.site(name)) {
+        let status = group.status.sites.iter().find(|known| known.name == site.name.as_str());
+        return Some(Route::Primary(Primary {
+            address: ServerAddress::client(site),
+            uuid: status.and_then(|status| status.server_uuid),
+        }));
+    }
+    if group
+        .status
+        .emergency
+        .as_ref()
+        .is_some_and(|run| run.phase.needs_claim())
+    {
+        return Some(Route::Lost);
+    }
+    matches!(claim::holder(group), Claim::Planned { .. }).then_some(Route::Switching)
+}

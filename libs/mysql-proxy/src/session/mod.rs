@@ -1,0 +1,342 @@
+//! One client's session, from its login to its end.
+//!
+//! ```text
+//!            a hold, and the session is not pinned: its state is saved
+//! attached ───────────────────────────────────────────────────────────► detached
+//!    ▲  └──── the server is lost, and the proxy knows all state ───────►   │
+//!    └──────────────── a primary is writable: the state is restored ───────┘
+//! ```
+
+mod backend;
+mod exchange;
+mod link;
+mod state;
+mod statements;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bloodraven_mysql_protocol::Malformed;
+use bloodraven_mysql_protocol::execute::statement_id;
+use bloodraven_mysql_protocol::reply::OkPacket;
+use bloodraven_mysql_protocol::sql::{self, Effects};
+use mysql_common::constants::Command;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use self::backend::Backend;
+pub(crate) use self::exchange::FIRST_ID;
+use self::exchange::{Client, Exchange, Kind, Reports, text};
+use self::state::Ending;
+use crate::client_login::{self, MAX_LOGIN_BYTES};
+use crate::error::{Error, UNKNOWN_COMMAND};
+use crate::metric;
+use crate::shared::{Drain, Shared, View, superseded};
+use crate::wire::Wire;
+
+/// How long an idle session stays attached during a hold, in case its next statement reads `ROW_COUNT()` or the like.
+const LINGER: Duration = Duration::from_millis(10);
+/// The same, if such a statement is likely.
+const EXPECTANT_LINGER: Duration = Duration::from_millis(200);
+/// A session counts as idle after this time. HikariCP validates connections that were idle for half as long.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+/// The timeout for the remaining frames of a large packet.
+const PACKET_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a client gets to read its final error.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+const RUNNING_STATEMENT: &str = "a running statement";
+
+/// Serves one client connection, which the client knows by `id`.
+pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, id: u32) {
+    let Ok(wire) = Wire::new(stream, MAX_LOGIN_BYTES) else {
+        return;
+    };
+    let mut client = Client {
+        wire,
+        reports: Reports::default(),
+    };
+    metric::add_sessions(1.0);
+    if let Err(error) = run(&shared, &mut client, id).await {
+        let reason = match &error {
+            Error::HoldExpired { .. } => Some("hold-timeout"),
+            Error::NotRestored(_) => Some("not-restored"),
+            Error::Cut(_) => Some("primary-lost"),
+            Error::Io(_)
+            | Error::Malformed(_)
+            | Error::TimedOut(_)
+            | Error::TooLarge(_)
+            | Error::Refused(_)
+            | Error::UnusableServer(_) => None,
+        };
+        if let Some(reason) = reason {
+            metric::count_dropped(reason);
+            tracing::warn!(session = id, address = %peer, %error, "closed a client's session");
+        } else {
+            tracing::debug!(session = id, address = %peer, %error, "a client's session ended");
+        }
+        if let Some(packet) = error.for_client() {
+            let _ = timeout(CLOSE_TIMEOUT, client.wire.send_and_close(&packet.encode())).await;
+        }
+    }
+    metric::add_sessions(-1.0);
+}
+
+async fn run(shared: &Arc<Shared>, client: &mut Client, id: u32) -> Result<(), Error> {
+    let options = &shared.options;
+    let mut greetings = shared.greeting.subscribe();
+    let _ = timeout(options.hold_timeout, greetings.wait_for(Option::is_some)).await;
+    let greeting = greetings.borrow().clone().ok_or_else(|| Error::HoldExpired {
+        timeout: options.hold_timeout,
+        cause: "the proxy has not reached a primary since it started; see its log".to_owned(),
+    })?;
+    let login = Box::pin(client_login::accept(shared, &mut client.wire, id, greeting));
+    let credentials = timeout(options.login_timeout, login).await??;
+    let mut session = Session {
+        shared,
+        id,
+        client,
+        backend: Backend::new(Arc::clone(shared), id, credentials),
+        views: shared.view.subscribe(),
+        idle_since: Instant::now(),
+        has_tried_to_detach: false,
+        reads_diagnostics: false,
+        next_idle_login: Some(Instant::now()),
+    };
+    session.log_in().await?;
+    while session.wait_for_command().await? && session.handle_command().await? {}
+    session.backend.quit().await;
+    Ok(())
+}
+
+struct Session<'a> {
+    shared: &'a Arc<Shared>,
+    id: u32,
+    client: &'a mut Client,
+    backend: Backend,
+    views: watch::Receiver<View>,
+    idle_since: Instant,
+    /// Whether the session was found pinned in this hold, and has run no command since.
+    has_tried_to_detach: bool,
+    /// Whether the client has ever asked for a previous statement's diagnostics.
+    reads_diagnostics: bool,
+    /// When to attach even without a command. `None` after a refusal, since repeating it could lock the account.
+    next_idle_login: Option<Instant>,
+}
+
+/// What an idle session does unless a command arrives first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Chore {
+    Detach,
+    Ping,
+    Attach,
+    Close,
+}
+
+impl Session<'_> {
+    async fn log_in(&mut self) -> Result<(), Error> {
+        let ok = self.attach().await?;
+        let reports = Reports::new(self.backend.credentials.login.capabilities);
+        self.client.reports = reports;
+        self.client.wire.limit = self.shared.options.max_packet_bytes;
+        let ok = OkPacket::parse(&ok)?.encode(|change| reports.includes(change));
+        Ok(self.client.wire.send(&ok).await?)
+    }
+
+    /// A client that disconnects during the hold has given up on its command, which then must not run.
+    async fn attach(&mut self) -> Result<Vec<u8>, Error> {
+        tokio::select! {
+            biased;
+            error = self.client.wire.closed() => Err(error),
+            outcome = self.backend.attach() => outcome,
+        }
+    }
+
+    /// Gives up a server that is no longer the primary. Returns whether a hold is in effect.
+    fn follow_view(&mut self) -> Result<bool, Error> {
+        let (generation, is_holding) = {
+            let view = self.views.borrow_and_update();
+            (view.generation, view.is_holding)
+        };
+        if self
+            .backend
+            .link
+            .as_ref()
+            .is_some_and(|link| link.generation() != generation)
+        {
+            self.backend.abandon()?;
+        }
+        Ok(is_holding)
+    }
+
+    fn next_chore(&self) -> Option<(Instant, Chore)> {
+        let (view, state) = (self.views.borrow(), &self.backend.state);
+        let (link, is_pinned) = (self.backend.link.as_ref(), self.backend.pin().is_some());
+        let after = |delay, chore| Some((self.idle_since + delay, chore));
+        if link.is_some() && view.is_holding && !self.has_tried_to_detach && (!is_pinned || state.needs_ping()) {
+            let is_expectant = self.reads_diagnostics || state.has_warnings;
+            after(if is_expectant { EXPECTANT_LINGER } else { LINGER }, Chore::Detach)
+        } else if link.is_some() && state.needs_ping() && (is_pinned || state.ending == Ending::Error) {
+            after(IDLE_TIME, Chore::Ping)
+        } else if !is_pinned && view.drain == Drain::All {
+            after(Duration::ZERO, Chore::Close)
+        } else if !is_pinned && view.drain == Drain::Idle && !link.is_some_and(link::Link::has_hidden_state) {
+            after(IDLE_TIME, Chore::Close)
+        } else if link.is_none() && view.open_primary().is_some() {
+            // An attached session is subject to `wait_timeout` and `KILL`, and outlives a change of its password.
+            self.next_idle_login.map(|at| (at, Chore::Attach))
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether a command has arrived, as opposed to the session having ended.
+    async fn wait_for_command(&mut self) -> Result<bool, Error> {
+        loop {
+            self.follow_view()?;
+            let (chore, shared) = (self.next_chore(), self.shared);
+            if chore.is_some_and(|(at, chore)| chore == Chore::Close && at <= Instant::now()) {
+                return Ok(false);
+            }
+            let due = async {
+                let (at, chore) = chore?;
+                sleep_until(at).await;
+                let permit = if chore == Chore::Attach {
+                    shared.idle_logins.acquire().await.ok()
+                } else {
+                    None
+                };
+                Some((chore, permit))
+            };
+            let link = self.backend.link.as_mut();
+            // A server sends nothing unrequested, except an error just before it disconnects.
+            let server_closed = async { Some(link?.server.wire.read_frame().await.map(<[u8]>::to_vec).ok()) };
+            tokio::select! {
+                biased;
+                Some(farewell) = server_closed => {
+                    if !Box::pin(self.survive_disconnect(farewell)).await? {
+                        return Ok(false);
+                    }
+                }
+                received = self.client.wire.wait_for_frame() => return received.map(|()| true),
+                _ = self.views.changed() => self.has_tried_to_detach = false,
+                Some((chore, _permit)) = due => Box::pin(self.do_chore(chore)).await?,
+            }
+        }
+    }
+
+    async fn do_chore(&mut self, chore: Chore) -> Result<(), Error> {
+        match chore {
+            Chore::Detach | Chore::Ping => {
+                self.has_tried_to_detach = chore == Chore::Detach;
+                self.backend.settle(chore == Chore::Detach).await?;
+            }
+            Chore::Attach => {
+                if let Err(error) = self.backend.try_attach().await {
+                    self.next_idle_login = error.is_transient().then(|| Instant::now() + IDLE_TIME);
+                }
+            }
+            Chore::Close => {}
+        }
+        Ok(())
+    }
+
+    /// Handles the end of an idle session's server connection. If the primary is healthy, the cause is `KILL` or
+    /// `wait_timeout`, and the client is disconnected too.
+    async fn survive_disconnect(&mut self, farewell: Option<Vec<u8>>) -> Result<bool, Error> {
+        let generation = self.backend.link.as_ref().map_or(0, link::Link::generation);
+        let survival = self.backend.abandon();
+        if self.shared.fresh_survey(generation).await.is_none() {
+            return survival.map(|()| true);
+        }
+        if let Some(packet) = farewell {
+            self.client.wire.queue_command(&packet);
+            timeout(CLOSE_TIMEOUT, self.client.wire.flush()).await??;
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the session continues.
+    async fn handle_command(&mut self) -> Result<bool, Error> {
+        let packet = timeout(PACKET_TIMEOUT, self.client.wire.read_packet()).await??;
+        let code = *packet.first().ok_or(Malformed)?;
+        if code == Command::COM_QUIT as u8 {
+            return Ok(false);
+        } else if code == Command::COM_CHANGE_USER as u8 {
+            Box::pin(self.change_user(&packet)).await?;
+        } else if let Some(kind) = Kind::of(code) {
+            self.forward(kind, packet).await?;
+        } else {
+            let message =
+                format!("command {code:#04x} is not supported; replication clients must connect to a server directly");
+            self.client.wire.send(&UNKNOWN_COMMAND.with(message).encode()).await?;
+        }
+        self.idle_since = Instant::now();
+        (self.has_tried_to_detach, self.next_idle_login) = (false, Some(self.idle_since));
+        Ok(true)
+    }
+
+    /// A new server connection has the same effect as `COM_CHANGE_USER`.
+    async fn change_user(&mut self, packet: &[u8]) -> Result<(), Error> {
+        if packet.len() > MAX_LOGIN_BYTES {
+            return Err(Error::TooLarge(MAX_LOGIN_BYTES));
+        }
+        self.client.wire.limit = MAX_LOGIN_BYTES;
+        let login = self.backend.credentials.login.parse_change_user(packet)?;
+        self.backend.quit().await;
+        let credentials = client_login::change_user(self.shared, &mut self.client.wire, self.id, login);
+        let credentials = timeout(self.shared.options.login_timeout, credentials).await??;
+        self.backend.change_user(credentials);
+        self.log_in().await
+    }
+
+    fn effects_of(&self, kind: Kind, packet: &[u8]) -> Effects {
+        if kind == Kind::Query || kind == Kind::Prepare {
+            return sql::scan(text(packet), self.backend.state.has_backslash_escapes());
+        }
+        let executed = statement_id(packet).filter(|_| kind == Kind::Execute);
+        let statement = executed.and_then(|id| self.backend.statements.by_id.get(&id));
+        statement.map(|statement| statement.effects).unwrap_or_default()
+    }
+
+    async fn forward(&mut self, kind: Kind, packet: Vec<u8>) -> Result<(), Error> {
+        let effects = self.effects_of(kind, &packet);
+        self.reads_diagnostics |= effects.reads.has_diagnostics() || effects.counts_found_rows;
+        // Drivers close a statement between its execution and the query for its diagnostics.
+        let is_follow_up = effects.reads.has_diagnostics() || kind == Kind::CloseStatement;
+        if self.follow_view()? && !is_follow_up {
+            Box::pin(self.backend.settle(true)).await?;
+        }
+        if self.backend.link.is_none() {
+            let began = Instant::now();
+            Box::pin(self.attach()).await?;
+            metric::record_hold(began.elapsed());
+        }
+        let pin = self.backend.pin();
+        let Backend {
+            link,
+            state,
+            statements,
+            credentials,
+            ..
+        } = &mut self.backend;
+        let link = link.as_mut().ok_or(Error::Cut(RUNNING_STATEMENT))?;
+        link.set_pin(pin.or(Some(RUNNING_STATEMENT)));
+        let generation = link.generation();
+        let mut exchange = Exchange {
+            client: self.client,
+            link,
+            state,
+            statements,
+            capabilities: &mut credentials.login.capabilities,
+        };
+        tokio::select! {
+            biased;
+            outcome = exchange.run(kind, packet, effects) => outcome?,
+            () = superseded(&mut self.views, generation) => return Err(Error::Cut(RUNNING_STATEMENT)),
+        }
+        self.backend.publish();
+        Ok(())
+    }
+}

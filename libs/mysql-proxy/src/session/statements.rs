@@ -1,0 +1,131 @@
+//! A session's prepared statements. Clients know them by the proxy's IDs, since each server connection assigns its own.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use bloodraven_mysql_protocol::Malformed;
+use bloodraven_mysql_protocol::execute::{insert_parameter_types, parameter_types};
+use bloodraven_mysql_protocol::reply::ServerError;
+use bloodraven_mysql_protocol::response::Shape;
+use bloodraven_mysql_protocol::sql::Effects;
+
+use super::state::Settings;
+use crate::error::Error;
+use crate::upstream::Upstream;
+
+pub(super) struct Statement {
+    /// The `COM_STMT_PREPARE` packet.
+    pub(super) packet: Vec<u8>,
+    pub(super) effects: Effects,
+    pub(super) settings: Arc<Settings>,
+    pub(super) parameters: u16,
+    /// The parameter types that the client sent last.
+    pub(super) types: Vec<u8>,
+    /// `None` after a move, until the statement's next use.
+    pub(super) server_id: Option<u32>,
+    /// Whether the current server connection has yet to receive `types`.
+    pub(super) needs_types: bool,
+}
+
+impl Statement {
+    /// The statement's ID on the server. Prepares it if necessary, with the schema and SQL mode that it had at first.
+    pub(super) async fn ensure_prepared(
+        &mut self,
+        server: &mut Upstream,
+        current: &Settings,
+    ) -> Result<Result<u32, ServerError>, Error> {
+        if let Some(id) = self.server_id {
+            return Ok(Ok(id));
+        }
+        let differs = !self.settings.parses_like(current);
+        let mut outcome = Ok(());
+        if differs {
+            let replies = server.pipeline(&self.settings.parser_commands()).await?;
+            outcome = replies.into_iter().try_for_each(|reply| reply.map(drop));
+        }
+        if outcome.is_ok() {
+            // No timeout: like the client's own command, this may wait for a metadata lock.
+            server.wire.queue_command(&self.packet);
+            server.wire.flush().await?;
+            outcome = server
+                .read_reply(Shape::Prepared)
+                .await?
+                .map(|reply| self.server_id = reply.statement_id);
+        }
+        if differs {
+            server.run_all(&current.parser_commands()).await?;
+        }
+        match outcome {
+            Ok(()) => Ok(Ok(self.server_id.ok_or(Malformed)?)),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    /// Remembers the parameter types of a `COM_STMT_EXECUTE` packet. A client sends them once, even if that call fails.
+    pub(super) fn record_types(&mut self, packet: &[u8]) {
+        if let Some(types) = parameter_types(packet, self.parameters) {
+            types.clone_into(&mut self.types);
+            self.needs_types = true;
+        }
+    }
+
+    /// Adds the parameter types to a `COM_STMT_EXECUTE` packet, if the server does not have them.
+    pub(super) fn supply_types(&mut self, packet: &mut Vec<u8>) {
+        if std::mem::take(&mut self.needs_types) {
+            insert_parameter_types(packet, self.parameters, &self.types);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Statements {
+    pub(super) by_id: HashMap<u32, Statement>,
+    last_id: u32,
+    pub(super) with_cursor: HashSet<u32>,
+    pub(super) with_long_data: HashSet<u32>,
+}
+
+impl Statements {
+    pub(super) fn next_id(&mut self) -> u32 {
+        loop {
+            self.last_id = self.last_id.checked_add(1).unwrap_or(1);
+            if !self.by_id.contains_key(&self.last_id) {
+                return self.last_id;
+            }
+        }
+    }
+
+    /// Records that a statement has neither a cursor nor long data any more.
+    pub(super) fn unpin(&mut self, id: u32) {
+        if self.pin().is_some() {
+            self.with_cursor.remove(&id);
+            self.with_long_data.remove(&id);
+        }
+    }
+
+    pub(super) fn pin(&self) -> Option<&'static str> {
+        let long_data = (!self.with_long_data.is_empty()).then_some("parameter data that awaits its statement");
+        (!self.with_cursor.is_empty()).then_some("an open cursor").or(long_data)
+    }
+
+    /// Forgets all statements. Their IDs are not reused, so that a stale one cannot run another statement.
+    pub(super) fn clear(&mut self) {
+        *self = Self {
+            last_id: self.last_id,
+            ..Self::default()
+        };
+    }
+
+    /// Switches to a new connection. Statements that read diagnostics are prepared at once, because preparing them at
+    /// their next use would clear what they read.
+    pub(super) async fn move_to(&mut self, server: &mut Upstream, current: &Settings) -> Result<(), Error> {
+        for statement in self.by_id.values_mut() {
+            (statement.server_id, statement.needs_types) = (None, true);
+            if statement.effects.reads.has_diagnostics() {
+                // The client gets the error when it uses the statement.
+                let _ = statement.ensure_prepared(server, current).await?;
+            }
+        }
+        Ok(())
+    }
+}

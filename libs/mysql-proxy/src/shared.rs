@@ -1,0 +1,167 @@
+//! The state that the sessions and the monitor share.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bloodraven_mysql_protocol::login::Greeting;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::Instant;
+
+use crate::options::{Options, Primary};
+use crate::rsa::RsaKey;
+use crate::survey::Survey;
+use crate::tls::{Tls, TlsError};
+
+/// Limits concurrent logins to the server, so that they do not all time out together after a failover.
+const MAX_LOGINS: usize = 64;
+/// How many of them may be for idle sessions, which must not delay the sessions with a waiting command.
+const MAX_IDLE_LOGINS: usize = 2;
+
+/// What the sessions must do now.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct View {
+    /// The primary, or during a planned failover its source.
+    pub(crate) primary: Option<Primary>,
+    /// Increases whenever the existing server connections must no longer be used.
+    pub(crate) generation: u64,
+    /// Whether sessions must detach at their next boundary.
+    pub(crate) is_holding: bool,
+    pub(crate) drain: Drain,
+}
+
+impl View {
+    /// The server to connect to, if connecting is allowed.
+    pub(crate) fn open_primary(&self) -> Option<&Primary> {
+        self.primary.as_ref().filter(|_| !self.is_holding)
+    }
+}
+
+/// Which sessions a shutdown closes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Drain {
+    #[default]
+    None,
+    /// Those that have been idle for a while. Connection pools validate those before their next use.
+    Idle,
+    /// Every session that is between transactions.
+    All,
+}
+
+/// The monitor's information on a session that has a server connection, or is opening one.
+#[derive(Default)]
+pub(crate) struct Attachment {
+    pub(crate) user: String,
+    pub(crate) generation: u64,
+    pub(crate) status: Mutex<AttachmentStatus>,
+    /// Whether the session may have state that only its server knows, and so cannot survive the loss of that server.
+    pub(crate) has_hidden_state: AtomicBool,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct AttachmentStatus {
+    /// The connection ID on the server, or 0 during the login.
+    pub(crate) server_id: u32,
+    /// Why the session cannot move, and since when it could not.
+    pub(crate) pin: Option<(&'static str, Instant)>,
+}
+
+pub(crate) struct Shared {
+    pub(crate) options: Options,
+    pub(crate) tls: Mutex<Tls>,
+    pub(crate) rsa: RsaKey,
+    pub(crate) view: watch::Sender<View>,
+    /// The greeting of the latest server that the monitor registered on.
+    pub(crate) greeting: watch::Sender<Option<Greeting>>,
+    /// The latest survey. `None` while the monitor is not registered.
+    pub(crate) survey: watch::Sender<Option<Arc<Survey>>>,
+    pub(crate) wake_monitor: Notify,
+    pub(crate) logins: Semaphore,
+    pub(crate) idle_logins: Semaphore,
+    /// Keyed by the connection ID that the client knows.
+    attachments: Mutex<HashMap<u32, Arc<Attachment>>>,
+}
+
+impl Shared {
+    pub(crate) fn new(options: Options) -> Result<Self, TlsError> {
+        Ok(Self {
+            tls: Mutex::new(Tls::load(&options.tls)?),
+            rsa: RsaKey::generate().map_err(|_| TlsError::Generate)?,
+            options,
+            view: watch::Sender::default(),
+            greeting: watch::Sender::default(),
+            survey: watch::Sender::default(),
+            wake_monitor: Notify::new(),
+            logins: Semaphore::new(MAX_LOGINS),
+            idle_logins: Semaphore::new(MAX_IDLE_LOGINS),
+            attachments: Mutex::default(),
+        })
+    }
+
+    /// Registers a session for the primary, unless a hold has begun. The view stays locked meanwhile, so a monitor that
+    /// sees a hold and then no attachment knows that none will follow.
+    pub(crate) fn attach(self: &Arc<Self>, id: u32, user: &[u8]) -> Option<(Primary, Registration)> {
+        let view = self.view.borrow();
+        let primary = view.open_primary()?.clone();
+        let attachment = Arc::new(Attachment {
+            user: String::from_utf8_lossy(user).into_owned(),
+            generation: view.generation,
+            ..Attachment::default()
+        });
+        lock(&self.attachments).insert(id, Arc::clone(&attachment));
+        let shared = Arc::clone(self);
+        Some((primary, Registration { shared, id, attachment }))
+    }
+
+    pub(crate) fn attachments(&self, generation: u64) -> Vec<Arc<Attachment>> {
+        let all = lock(&self.attachments);
+        all.values()
+            .filter(|one| one.generation == generation)
+            .cloned()
+            .collect()
+    }
+
+    /// A survey that starts after this call, or `None` if the monitor has no writable server of that generation.
+    /// Concurrent callers share one survey.
+    pub(crate) async fn fresh_survey(&self, generation: u64) -> Option<Arc<Survey>> {
+        let (asked, mut surveys) = (Instant::now(), self.survey.subscribe());
+        self.wake_monitor.notify_one();
+        let latest = surveys.wait_for(|survey| survey.as_ref().is_none_or(|survey| survey.started >= asked));
+        latest
+            .await
+            .ok()?
+            .clone()
+            .filter(|survey| survey.generation == generation)
+    }
+}
+
+/// Keeps a session in the monitor's list.
+pub(crate) struct Registration {
+    shared: Arc<Shared>,
+    id: u32,
+    pub(crate) attachment: Arc<Attachment>,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let was_last = {
+            let mut attachments = lock(&self.shared.attachments);
+            attachments.remove(&self.id);
+            attachments.is_empty()
+        };
+        if was_last && self.shared.view.borrow().is_holding {
+            self.shared.wake_monitor.notify_one();
+        }
+    }
+}
+
+/// Returns when the server connections of `generation` must no longer be used.
+pub(crate) async fn superseded(views: &mut watch::Receiver<View>, generation: u64) {
+    // The sender outlives every session.
+    let _ = views.wait_for(|view| view.generation != generation).await;
+}
+
+/// A panic ends the process, so no lock is ever poisoned.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

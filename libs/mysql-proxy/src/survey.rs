@@ -1,0 +1,144 @@
+//! Finds the session state that no tracker reports, in tables that an application's account may not read.
+
+use std::collections::HashMap;
+
+use bloodraven_mysql_protocol::Malformed;
+use tokio::time::Instant;
+
+use crate::error::Error;
+use crate::options::Primary;
+use crate::upstream::{PRIMARY_COLUMNS, Reply, Upstream, query, verify_primary};
+
+/// The limits on the user variables that move with one session.
+const MAX_VARIABLE_BYTES: usize = 1 << 20;
+const MAX_VARIABLES: usize = 500;
+
+/// Without this instrument, locks are invisible. The table is empty if the Performance Schema is off.
+const IS_INSTRUMENTED: &str = "(SELECT COUNT(*) FROM performance_schema.setup_instruments \
+     WHERE name = 'wait/lock/metadata/sql/mdl' AND enabled = 'YES')";
+
+const VARIABLES_QUERY: &str = "SELECT t.processlist_id, v.variable_name, COALESCE(LENGTH(v.variable_value), 0) \
+     FROM performance_schema.user_variables_by_thread v STRAIGHT_JOIN performance_schema.threads t ON t.thread_id = v.thread_id";
+
+/// Locks that outlast a transaction. Like the following queries, it returns a connection ID and an [`Obstacle`].
+const LOCKS_QUERY: &str = "SELECT t.processlist_id, CASE m.object_type \
+     WHEN 'USER LEVEL LOCK' THEN CONCAT('GET_LOCK(', QUOTE(m.object_name), ')') \
+     WHEN 'TABLE' THEN CONCAT('a HANDLER or lock on ', m.object_schema, '.', m.object_name) \
+     ELSE CONCAT('a lock of type ', m.object_type) END, CONCAT_WS(' ', m.object_instance_begin, m.owner_event_id) \
+     FROM performance_schema.metadata_locks m STRAIGHT_JOIN performance_schema.threads t ON t.thread_id = m.owner_thread_id \
+     WHERE m.lock_status = 'GRANTED' AND m.lock_duration = 'EXPLICIT'";
+
+const SQL_STATEMENTS_QUERY: &str = "SELECT t.processlist_id, CONCAT('the SQL statement PREPARE ', p.statement_name), p.statement_id \
+     FROM performance_schema.prepared_statements_instances p STRAIGHT_JOIN performance_schema.threads t ON t.thread_id = p.owner_thread_id \
+     WHERE p.statement_name IS NOT NULL";
+
+/// A session keeps its tablespace after it has dropped its tables, hence the join.
+const INNODB_TABLES_QUERY: &str = "SELECT s.id, 'a temporary table', i.table_id FROM information_schema.innodb_session_temp_tablespaces s \
+     JOIN information_schema.innodb_temp_table_info i ON i.space = s.space WHERE s.purpose = 'USER'";
+
+/// No table lists the temporary tables of other engines, but their memory is charged to the session.
+const OTHER_TABLES_QUERY: &str = "SELECT t.processlist_id, 'a temporary table that is not InnoDB', m.count_alloc FROM performance_schema.threads t \
+     STRAIGHT_JOIN performance_schema.memory_summary_by_thread_by_event_name m ON m.thread_id = t.thread_id \
+     WHERE m.event_name IN ('memory/memory/HP_SHARE', 'memory/myisam/MI_INFO') AND m.current_count_used > 0 \
+     AND t.processlist_id IN";
+
+/// The hidden state of all sessions of a writable server.
+pub(crate) struct Survey {
+    pub(crate) started: Instant,
+    pub(crate) generation: u64,
+    /// Keyed by the connection ID on the server. Sessions without hidden state are absent.
+    pub(crate) sessions: HashMap<u32, HiddenState>,
+}
+
+#[derive(Default)]
+pub(crate) struct HiddenState {
+    /// The names of the user variables.
+    pub(crate) variables: Vec<String>,
+    variable_bytes: usize,
+    /// The state that cannot move, and when each was first seen.
+    pub(crate) obstacles: HashMap<Obstacle, Instant>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+pub(crate) struct Obstacle {
+    pub(crate) what: String,
+    /// Distinguishes a lock that is held for long from one that is taken often.
+    instance: String,
+}
+
+impl Survey {
+    pub(crate) fn empty(generation: u64) -> Self {
+        Self {
+            started: Instant::now(),
+            generation,
+            sessions: HashMap::new(),
+        }
+    }
+
+    /// Fills a new survey in one round trip. The costlier queries run only if there are `suspects`: sessions whose
+    /// statements or trackers have hinted at hidden state.
+    pub(crate) async fn read(
+        &mut self,
+        server: &mut Upstream,
+        primary: &Primary,
+        suspects: &[u32],
+        previous: &Self,
+    ) -> Result<(), Error> {
+        let check = format!("SELECT {}, {IS_INSTRUMENTED}", PRIMARY_COLUMNS.join(", "));
+        let mut queries = Vec::from([&check, VARIABLES_QUERY, LOCKS_QUERY].map(query));
+        if !suspects.is_empty() {
+            let ids: Vec<String> = suspects.iter().map(u32::to_string).collect();
+            let other_tables = format!("{OTHER_TABLES_QUERY} ({})", ids.join(", "));
+            queries.extend([SQL_STATEMENTS_QUERY, INNODB_TABLES_QUERY, &other_tables].map(query));
+        }
+        let replies = server.run_all(&queries).await?;
+        let [check, variables, obstacles @ ..] = replies.as_slice() else {
+            return Err(Malformed.into());
+        };
+        verify_primary(primary, check.first_row()?)?;
+        if check.first_row()?.number::<u8>(2)? == 0 {
+            return Err(Error::UnusableServer(
+                "set performance_schema=ON, and enable its instrument wait/lock/metadata/sql/mdl".to_owned(),
+            ));
+        }
+        self.add_variables(variables, previous)?;
+        for row in obstacles.iter().flat_map(|reply| &reply.rows) {
+            // The server's background threads have no connection ID.
+            if let Ok(id) = row.number(0) {
+                self.add_obstacle(id, row.text(1), row.text(2), previous);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_variables(&mut self, reply: &Reply, previous: &Self) -> Result<(), Malformed> {
+        for row in &reply.rows {
+            let (Ok(id), name) = (row.number(0), row.text(1)) else {
+                continue;
+            };
+            let state = self.sessions.entry(id).or_default();
+            state.variable_bytes += row.number::<usize>(2)?;
+            let what = if !name.is_ascii() {
+                // The name would have to be sent in the client's character set.
+                "a user variable whose name is not ASCII"
+            } else if state.variable_bytes > MAX_VARIABLE_BYTES || state.variables.len() >= MAX_VARIABLES {
+                "too many or too large user variables"
+            } else {
+                state.variables.push(name);
+                continue;
+            };
+            self.add_obstacle(id, what.to_owned(), String::new(), previous);
+        }
+        Ok(())
+    }
+
+    fn add_obstacle(&mut self, id: u32, what: String, instance: String, previous: &Self) {
+        let obstacle = Obstacle { what, instance };
+        let known = previous
+            .sessions
+            .get(&id)
+            .and_then(|state| state.obstacles.get(&obstacle));
+        let since = known.copied().unwrap_or(self.started);
+        self.sessions.entry(id).or_default().obstacles.insert(obstacle, since);
+    }
+}

@@ -1,0 +1,118 @@
+//! Holds that do not end well, shutdown, and the loss of the primary.
+
+use std::time::Duration;
+
+use bloodraven_lab::ProcessName;
+use bloodraven_mysql_proxy::Route;
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::fixture::{Fixture, assert_disconnected, assert_error, route_to, run, value};
+use crate::raw::Raw;
+
+/// Every hold ends, and no statement runs twice or after its client was told otherwise.
+#[tokio::test(flavor = "multi_thread")]
+async fn holds_end_and_nothing_is_repeated() {
+    let mut fixture = Fixture::start("proxy-losses").await;
+    an_abandoned_command_does_not_run(&fixture).await;
+    holds_have_a_limit(&fixture).await;
+    shutdown_lets_transactions_finish(&fixture).await;
+    only_sessions_with_known_state_survive(&mut fixture, false).await;
+    only_sessions_with_known_state_survive(&mut fixture, true).await;
+}
+
+async fn count(fixture: &Fixture, n: u8) -> u8 {
+    value(
+        &mut fixture.root().await,
+        &format!("SELECT COUNT(*) FROM app.t WHERE n = {n}"),
+    )
+    .await
+}
+
+/// A held statement is dropped if its client disconnects, even with the `COM_QUIT` that drivers send after a timeout.
+async fn an_abandoned_command_does_not_run(fixture: &Fixture) {
+    let mut client = Raw::connect(fixture.proxy.address, 0).await;
+    fixture.hold().await;
+    client.write(0, b"\x03INSERT INTO t (n) VALUES (1)").await;
+    client.write(0, b"\x01").await;
+    client.0.shutdown().await.unwrap();
+    assert_eq!(client.0.read(&mut [0]).await.unwrap(), 0);
+    fixture.release().await;
+    assert_eq!(count(fixture, 1).await, 0);
+}
+
+/// A stalled run returns sessions to its writable source, and a route to a read-only server ends in an error.
+async fn holds_have_a_limit(fixture: &Fixture) {
+    let proxy = fixture
+        .add_proxy(|options| options.hold_timeout = Duration::from_secs(4))
+        .await;
+    let mut client = Conn::new(fixture.options(&proxy)).await.unwrap();
+    fixture.hold().await;
+    fixture.wait_for_sessions(0, "user = 'app'").await;
+    fixture.wait_for_sessions(1, "user = 'app'").await;
+    run(&mut client, "INSERT INTO t (n) VALUES (2)").await;
+    fixture.route.send_replace(route_to(&fixture.lab, fixture.sites[1]));
+    fixture.wait_for_sessions(0, "user = 'app'").await;
+    assert_error(
+        client.query_drop("INSERT INTO t (n) VALUES (2)").await,
+        1152,
+        "is read-only",
+    );
+    fixture.release().await;
+    assert_eq!(count(fixture, 2).await, 1);
+}
+
+/// A shutdown closes idle sessions, waits for an open transaction, and then completes.
+async fn shutdown_lets_transactions_finish(fixture: &Fixture) {
+    let proxy = fixture.add_proxy(|_| {}).await;
+    let mut busy = Conn::new(fixture.options(&proxy)).await.unwrap();
+    run(&mut busy, "BEGIN; INSERT INTO t (n) VALUES (3)").await;
+    let mut idle = Raw::connect(proxy.address, 0).await;
+    drop(proxy.stop);
+    assert_eq!(idle.0.read(&mut [0]).await.unwrap(), 0);
+    run(&mut busy, "COMMIT").await;
+    proxy.task.await.unwrap();
+    assert_eq!(count(fixture, 3).await, 1);
+}
+
+/// When the primary hangs or crashes, idle sessions move, and those with work in flight or unknown state are closed.
+async fn only_sessions_with_known_state_survive(fixture: &mut Fixture, crashes: bool) {
+    let mut idle = fixture.client("SET NAMES latin1 COLLATE latin1_bin; SET TRANSACTION READ WRITE; BEGIN; INSERT INTO t (n) VALUES (4); COMMIT").await;
+    let prepared = idle.prep("SELECT @@collation_connection").await.unwrap();
+    let mut doomed = Vec::new();
+    for setup in [
+        "BEGIN; INSERT INTO t (n) VALUES (5)",
+        "DO GET_LOCK('job', 0)",
+        "SELECT 1 INTO @a",
+        "CREATE TEMPORARY TABLE a (n INT)",
+    ] {
+        doomed.push(fixture.client(setup).await);
+    }
+    let (mut running, server) = (fixture.client("").await, ProcessName::mysql(fixture.sites[0]));
+    let lose = async {
+        fixture.wait_for_sessions(1, "state = 'User sleep'").await;
+        fixture.sync().await;
+        if crashes {
+            fixture.lab.kill(&server).await
+        } else {
+            fixture.lab.pause(&server).await
+        }
+        .unwrap();
+        fixture.route.send_replace(Route::Lost);
+    };
+    assert_disconnected(tokio::join!(running.query_drop("DO SLEEP(100)"), lose).0);
+    let options = fixture.options(&fixture.proxy);
+    let (collation, new, ()) = tokio::join!(idle.exec_first(&prepared, ()), Conn::new(options), fixture.promote());
+    assert_eq!(collation.unwrap(), Some("latin1_bin".to_owned()));
+    new.unwrap();
+    assert_error(idle.query_drop("SELECT LAST_INSERT_ID()").await, 1105, "was lost");
+    run(&mut idle, "INSERT INTO t (n) VALUES (4); SELECT LAST_INSERT_ID()").await;
+    for client in &mut doomed {
+        assert_disconnected(client.query_drop("COMMIT").await);
+    }
+    assert_eq!(count(fixture, 5).await, 0);
+    if !crashes {
+        fixture.lab.resume(&server).await.unwrap();
+    }
+}

@@ -1,0 +1,15 @@
+//! The proxy between real clients and two real MySQL servers. The tests play the controllers' part in a failover.
+//! Starting servers takes most of the time, so each test runs several cases on one pair.
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "helpers of tests may panic as tests may"
+)]
+
+mod fixture;
+mod logins;
+mod losses;
+mod moves;
+mod raw;
+mod relay;

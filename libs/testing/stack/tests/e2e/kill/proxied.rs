@@ -1,0 +1,102 @@
+//! The kill matrix for writers behind a proxy.
+
+use std::fmt;
+use std::time::Duration;
+
+use bloodraven_stack::lab::ProcessName;
+use bloodraven_stack::{Component, Replica, Stack};
+
+use super::fixture::{Failure, Fixture};
+use super::kill_point::KillPoint;
+use super::{EVERY_PHASE, selected_cells, stack_options};
+use crate::support::{is_interrupted_handshake, wait_for_run};
+
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Victim {
+    Proxy,
+    Fencer,
+    Nats,
+    ApiServer,
+}
+
+struct Cell(Victim, KillPoint);
+
+impl fmt::Display for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} killed in {:?}", self.0, self.1)
+    }
+}
+
+/// Killing the proxy, the fencer, NATS or the API server in any phase ends neither in an endless hold nor in a lost,
+/// repeated or overlapping write, and a dead proxy does not change the run's outcome.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_binary_leaves_no_proxied_client_waiting() -> Result<(), Failure> {
+    let victims = [Victim::Proxy, Victim::Fencer, Victim::Nats, Victim::ApiServer];
+    let cells = victims
+        .into_iter()
+        .flat_map(|victim| EVERY_PHASE.map(|point| Cell(victim, point)));
+    let mut options = stack_options().with_proxies(2);
+    options.lab.single_nats = true;
+    let stack = Stack::up(options).await?;
+    for cell in selected_cells(cells)? {
+        run(&stack, &cell).await.map_err(|error| format!("{cell}: {error}"))?;
+    }
+    Ok(stack.down_ignoring(is_interrupted_handshake).await?)
+}
+
+async fn run(stack: &Stack, cell: &Cell) -> Result<(), Failure> {
+    let (&Cell(victim, point), fixture) = (cell, Fixture::prepare(stack).await?);
+    let ledger = stack.start_ledger_with(&stack.proxied_ledger_options()).await?;
+    stack.wait_for_writes(&ledger, 10, RECOVERY_TIMEOUT).await?;
+    // Some kill points need writes after the hold has begun.
+    let mut options = stack.proxied_ledger_options();
+    options.endpoints = vec![stack.lab().site(&fixture.source)?.address().to_string()];
+    (options.writers, options.slot) = (1, Duration::from_millis(200));
+    let direct = stack.start_ledger_with(&options).await?;
+    let (asked, hold) = point.reach(&fixture).await?;
+    let server = if victim == Victim::Nats {
+        ProcessName::Nats(1)
+    } else {
+        ProcessName::KubeApiserver
+    };
+    match victim {
+        Victim::Proxy => {
+            stack
+                .kill_replica(Replica {
+                    program: Component::Proxy,
+                    number: 0,
+                })
+                .await?
+        }
+        Victim::Fencer => stack.kill(Component::Fencer).await?,
+        Victim::Nats | Victim::ApiServer => stack.lab().kill(&server).await?,
+    }
+    hold.release(stack).await?;
+    match victim {
+        // The run has to complete without it.
+        Victim::Proxy => {}
+        Victim::Fencer => stack.start(Component::Fencer).await?,
+        Victim::Nats | Victim::ApiServer => stack.lab().start(&server).await?,
+    }
+    let run = wait_for_run(stack, &asked, RECOVERY_TIMEOUT).await?;
+    if victim == Victim::Proxy {
+        fixture.check_outcome(&run, point.outcome()).await?;
+        stack.start(Component::Proxy).await?;
+    } else {
+        fixture.check_allowed_outcome(&run).await?;
+    }
+    stack.wait_for_writes(&ledger, 10, RECOVERY_TIMEOUT).await?;
+    println!("{cell}: {}, {:?}", run.phase, ledger.running.counts());
+    direct.running.stop().await?;
+    let report = stack.verify_ledger(ledger).await?;
+    // A repeated write would violate the unique key, and an endless hold would outlast the writers' timeout.
+    let is_allowed = |code: &str| !["1062", "statement-timeout", "connect-timeout"].contains(&code);
+    assert!(
+        report.is_clean() && report.errors.iter().all(|error| is_allowed(&error.code)),
+        "{cell}: {report}"
+    );
+    assert_eq!(report.refused.present, 0, "{cell}: {report}");
+    Ok(())
+}
