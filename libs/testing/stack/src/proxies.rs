@@ -29,13 +29,6 @@ impl StackOptions {
 }
 
 impl Stack {
-    /// The address of a running sidecar's HTTP endpoints, for a load balancer's health checks.
-    #[must_use]
-    pub fn sidecar_admin_address(&self, site: &str) -> Option<SocketAddr> {
-        let sidecars = self.sidecars.lock().ok()?;
-        sidecars.get(site)?.process.as_ref()?.admin_address()
-    }
-
     /// Ledger options for writers behind a proxy, which outwait a hold.
     #[must_use]
     pub fn proxied_ledger_options(&self) -> Options {

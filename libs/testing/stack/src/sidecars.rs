@@ -81,7 +81,11 @@ impl Stack {
         Ok(status == 200)
     }
 
-    fn sidecar_admin_address(&self, site: &str) -> Result<SocketAddr, StackError> {
+    /// The address of a sidecar's HTTP endpoints.
+    ///
+    /// # Errors
+    /// If the sidecar is not running.
+    pub fn sidecar_admin_address(&self, site: &str) -> Result<SocketAddr, StackError> {
         let slots = self.sidecar_slots();
         let process = slots.get(site).and_then(|slot| slot.process.as_ref());
         process.and_then(Process::admin_address).ok_or_else(not_running)

@@ -2,14 +2,15 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use bloodraven_failover::repair::reclone;
 use bloodraven_gtid::GtidSet;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::server::Server;
 use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
-use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold};
-use bloodraven_types::{Reason, RecloneRequest, RunId};
+use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold, SiteStatus};
+use bloodraven_types::{Phase, Reason, RecloneRequest, RunId};
 use futures::future::ready;
 use uuid::Uuid;
 

@@ -26,7 +26,7 @@ impl Haproxy {
         }
         let mut config = EXAMPLE.replace("bind :", &format!("bind {}/", stack.dir().display()));
         for node in stack.lab().sites() {
-            let sidecar = stack.sidecar_admin_address(&node.site).ok_or("no sidecar")?;
+            let sidecar = stack.sidecar_admin_address(&node.site)?;
             config = config.replace(
                 &format!("{}.db.example.com:3306 check port 8080", node.site),
                 &format!("{} check addr {} port {}", node.address(), sidecar.ip(), sidecar.port()),
