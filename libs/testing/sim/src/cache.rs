@@ -129,6 +129,11 @@ impl WorldState {
         let mut caches = self.caches();
         match what {
             CacheFault::Takeover(fault) => caches.takeover = Some(*fault),
+            CacheFault::Repointed(master) => {
+                if let Some(server) = caches.servers.get_mut(&SiteName::new(site)) {
+                    server.replica_of = Some(SiteName::new(*master));
+                }
+            }
             CacheFault::Frozen(_) => caches.set_reachability(site, CacheReachability::Unresponsive),
             CacheFault::Down(_) | CacheFault::BackAsConfigured(_) | CacheFault::Ended => {
                 caches.set_reachability(site, CacheReachability::Gone)

@@ -108,6 +108,8 @@ async fn record_primary_change(world: World, mut primary_sight: watch::Receiver<
             PrimaryState::SplitBrain(_) => "SplitBrain".to_owned(),
             PrimaryState::ForeignWritable(_) => "ForeignWritable".to_owned(),
         };
+        // The repairer waits on the same channel, which wakes its receivers in random order.
+        world.time.sleep(std::time::Duration::from_micros(1)).await;
         let mut state = world.state();
         if state.history.primary_state.as_ref() != Some(&name) {
             state.record_event(|| Event::PrimaryObserved(name.clone()));

@@ -48,7 +48,8 @@ impl Script {
 
 impl Script {
     /// Creates a replication cycle: after the cache fails over, the new master restarts with its original
-    /// configuration, as a replica of the old master, which now replicates from it.
+    /// configuration, as a replica of the old master, which now replicates from it. Half of the seeds repoint the new
+    /// master without a restart, because the handling of a restart also breaks the cycle.
     fn cache_replication_cycle(seed: u64) -> Self {
         let mut random = Random::new(seed ^ 0x21_46);
         let mut started_again = |site, from| {
@@ -59,11 +60,15 @@ impl Script {
                 what: DisturbanceKind::Cache(site, CacheFault::BackAsConfigured(length)),
             }
         };
+        // The old master exits during the takeover, and its supervisor restarts it.
+        let (old_master, mut new_master) = (started_again(SOURCE, 1), started_again(TARGET, 10));
+        if seed % 40 >= 20 {
+            new_master.what = DisturbanceKind::Cache(TARGET, CacheFault::Repointed(SOURCE));
+        }
         Self {
             kind: ScenarioKind::Cache,
             cache: Some(OnSyncTimeout::Proceed),
-            // The old master exits during the takeover, and its supervisor restarts it.
-            disturbances: vec![started_again(SOURCE, 1), started_again(TARGET, 10)],
+            disturbances: vec![old_master, new_master],
             ..Self::without_faults(seed)
         }
     }

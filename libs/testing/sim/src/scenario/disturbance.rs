@@ -68,6 +68,8 @@ pub enum CacheFault {
     /// The cache is down for this duration, then restarts empty with its original configuration, as a replica of the
     /// first master.
     BackAsConfigured(Duration),
+    /// An administrator makes the running cache a replica of this site's cache.
+    Repointed(&'static str),
     /// The cache is down until all faults are cleared.
     Ended,
 }
@@ -233,7 +235,7 @@ impl DisturbanceKind {
                 CacheFault::Frozen(length) | CacheFault::Down(length) | CacheFault::BackAsConfigured(length) => {
                     Some(*length)
                 }
-                CacheFault::Takeover(_) | CacheFault::Ended => None,
+                CacheFault::Takeover(_) | CacheFault::Repointed(_) | CacheFault::Ended => None,
             },
             Self::Object(object) => match object {
                 ObjectChange::Demoted(_, length) | ObjectChange::Claimed(_, length) | ObjectChange::Held(length) => {
