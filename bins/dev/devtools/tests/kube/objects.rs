@@ -252,7 +252,7 @@ async fn the_api_server_accepts_every_manifest() {
             if path.ends_with("/sidecar.yaml") {
                 let patch = ["patch", "statefulset", "mysql-orders-iad", "--patch-file", path];
                 server.kubectl(&[&patch[..], &["--dry-run=server", "--warnings-as-errors"]].concat());
-            } else {
+            } else if !path.ends_with("/haproxy.cfg") {
                 server.kubectl(&["apply", "--dry-run=server", "--validate=strict", "--filename", path]);
             }
         }

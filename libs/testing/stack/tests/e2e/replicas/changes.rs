@@ -6,7 +6,7 @@ use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, Rep
 use bloodraven_types::{Outcome, Phase};
 use serde_json::json;
 
-use crate::support::{TestResult, verify_ledger, wait_for_write, writable_sites};
+use crate::support::{TestResult, as_root, verify_ledger, wait_for_write, writable_sites};
 
 /// Timeout for a run that loses a leader: Lease expiry, a command retry, and slack for a busy machine.
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,6 +67,19 @@ async fn runs_survive_leader_changes() -> TestResult {
 async fn reach(stack: &Stack, point: FaultPoint) -> TestResult<(FailoverRequest, HeldStatement, String)> {
     let source = stack.wait_until_settled().await?;
     let target = if source == "iad" { "pdx" } else { "iad" };
+    if point.component == Component::LagWatcher {
+        // A run needs the lag watcher only if its target is behind at the fence.
+        let mut fence = stack.gate(&source)?.hold_next(FENCE, HoldPoint::Before);
+        let asked = stack.request_failover(target).await?;
+        fence.wait_until_reached().await?;
+        as_root(stack, target, &["STOP REPLICA SQL_THREAD"]).await?;
+        as_root(stack, &source, &["CREATE DATABASE IF NOT EXISTS unapplied"]).await?;
+        let mut held = stack.gate(target)?.hold_next(point.text, point.stop);
+        drop(fence);
+        held.wait_until_reached().await?;
+        as_root(stack, target, &["START REPLICA SQL_THREAD"]).await?;
+        return Ok((asked, held, target.to_owned()));
+    }
     let site = if point.at_target { target } else { &source };
     let mut held = stack.gate(site)?.hold_next(point.text, point.stop);
     let asked = stack.request_failover(target).await?;
