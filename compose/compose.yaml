@@ -1,6 +1,6 @@
 # Bloodraven with three MySQL sites, on one machine. See README.md in this directory.
 #
-#   setup ─► control plane, NATS, MySQL ─► prepare ─► sidecars ─► open ─► controllers, orders-primary ─► client
+#   setup ─► control plane, NATS, MySQL ─► prepare ─► sidecars ─► open ─► controllers, orders-primary, proxy ─► client
 #
 # Each site has its own network. The "sites" network connects the sites, the controllers and the Service.
 
@@ -155,6 +155,7 @@ services:
       - sidecar-pdx:/out/sidecar-pdx
       - sidecar-ord:/out/sidecar-ord
       - caches:/out/caches
+      - proxy:/out/proxy
       - client:/out/client
       - probe:/out/probe
 
@@ -417,6 +418,21 @@ services:
     volumes: ["client:/run/bloodraven:ro"]
     depends_on: { open: { condition: service_completed_successfully } }
 
+  # An alternative to the Service that keeps its clients' sessions through a failover.
+  proxy:
+    <<: *controller
+    command: [bloodraven-proxy]
+    stop_grace_period: 30s
+    environment:
+      BLOODRAVEN_KUBERNETES__KUBECONFIG: /run/bloodraven/kubeconfig
+      BLOODRAVEN_KUBERNETES__NAMESPACE: default
+      BLOODRAVEN_MYSQL__ALLOWED_HOSTS: iad,pdx,ord
+      BLOODRAVEN_MYSQL__USER: bloodraven_proxy
+      BLOODRAVEN_MYSQL__PASSWORD_FILE: /run/bloodraven/mysql-password
+      BLOODRAVEN_PROXY__GROUP: orders
+    ports: ["127.0.0.1:${PROXY_PORT-13307}:3306"]
+    volumes: ["proxy:/run/bloodraven:ro", "probe:/probe:ro"]
+
   # An application that writes through the Service and records every acknowledged write.
   client: &client
     <<: *tool
@@ -480,6 +496,7 @@ volumes:
   nats-keys: {}
   controllers: {}
   caches: {}
+  proxy: {}
   client: {}
   probe: {}
   ledger: {}

@@ -2,7 +2,7 @@
 //! credentials are written next to the compose file.
 //!
 //! ```text
-//! keys/state.json, keys/ca.* ─► out/control-plane, out/nats, out/controllers, out/sidecar-<site>, out/client ─► host/kubeconfig
+//! keys/state.json, keys/ca.* ─► out/control-plane, out/nats, out/controllers, out/sidecar-<site>, out/proxy, out/client ─► host/kubeconfig
 //! ```
 
 use std::fs::{self, Permissions};
@@ -30,6 +30,8 @@ const CACHE_SECRET: &str = "orders-cache";
 const ADMIN: &str = "admin";
 /// The sidecars' identity at the API server.
 const SIDECAR: &str = "bloodraven-sidecar";
+/// The proxy's identity at the API server.
+const PROXY: &str = "bloodraven-proxy";
 /// The identity that watches the pods of a Service.
 const SERVICE: &str = "service";
 /// The UID and GID of mysqld in the public image. The sidecar shares them so that it can read mysqld's files and kill
@@ -77,7 +79,10 @@ fn controller_identities() -> [String; 8] {
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut state = State::open(&arguments.keys)?;
     let programs = controller_identities();
-    let identities = programs.iter().map(String::as_str).chain([SIDECAR, ADMIN, SERVICE]);
+    let identities = programs
+        .iter()
+        .map(String::as_str)
+        .chain([SIDECAR, PROXY, ADMIN, SERVICE]);
     for identity in identities {
         if !state.tokens.contains_key(identity) {
             state
@@ -99,6 +104,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         setup.write_sidecar(site)?;
     }
     setup.write_caches()?;
+    setup.write_proxy()?;
     setup.write_client()?;
     setup.install_probe()?;
     let administrator = setup.kubeconfig(ADMIN, API_SERVER)?;
@@ -207,6 +213,12 @@ impl Setup<'_> {
         let text = secret.to_string();
         bloodraven_lab::write_private(&dir.join("caches.yaml"), text.as_bytes())?;
         Ok(())
+    }
+
+    fn write_proxy(&self) -> anyhow::Result<()> {
+        let dir = self.volume("proxy")?;
+        dir.write("mysql-password", &self.state.credentials.proxy.password)?;
+        dir.write("kubeconfig", &self.kubeconfig(PROXY, API_SERVER)?)
     }
 
     fn write_client(&self) -> anyhow::Result<()> {

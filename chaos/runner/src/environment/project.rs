@@ -25,6 +25,7 @@ const TOOLS_IMAGE_VARIABLE: &str = "BLOODRAVEN_TOOLS_IMAGE";
 const COMPOSE_VARIABLE: &str = "BLOODRAVEN_COMPOSE";
 /// The profiles of the compose file.
 const PROFILES: [&str; 5] = ["valkey", "dragonfly", "observability", "one-site", "judge"];
+const PROXY_SERVICE: &str = "proxy";
 /// The label on every resource that a project creates.
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 /// The number of projects that this process has created.
@@ -91,7 +92,7 @@ impl Project {
         let name = format!("bloodraven-test-{}-{number}", std::process::id());
         let dir = std::env::temp_dir().join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-        let mut settings = free_ports(&["API_PORT", "NATS_PORT", "MYSQL_PORT", "PROMETHEUS_PORT"])?;
+        let mut settings = free_ports(&["API_PORT", "NATS_PORT", "MYSQL_PORT", "PROXY_PORT", "PROMETHEUS_PORT"])?;
         settings.push(("BLOODRAVEN_FOLDER", dir.display().to_string()));
         settings.extend(extras.image.clone().map(|image| (IMAGE_VARIABLE, image)));
         settings.extend(tools_image.map(|image| (TOOLS_IMAGE_VARIABLE, image)));
@@ -140,7 +141,11 @@ impl Project {
 
     /// Starts all services except `without`, and returns when all dependencies are ready.
     pub fn up(&self, without: &[&str]) -> anyhow::Result<()> {
-        let none = without.iter().map(|service| format!("--scale={service}=0"));
+        let absent = (!self.has_proxy()).then_some(&PROXY_SERVICE);
+        let none = without
+            .iter()
+            .chain(absent)
+            .map(|service| format!("--scale={service}=0"));
         let arguments = ["up", "--detach"].map(str::to_owned).into_iter().chain(none);
         let status = self.command(arguments).status().context("running docker compose")?;
         if !status.success() {
@@ -150,6 +155,18 @@ impl Project {
             );
         }
         Ok(())
+    }
+
+    /// An upgrade runs without the proxy, which the earlier release may lack.
+    const fn has_proxy(&self) -> bool {
+        !self.is_upgraded()
+    }
+
+    /// Returns the proxy's address on the host, if the project has a proxy.
+    pub fn proxy_address(&self) -> anyhow::Result<Option<String>> {
+        self.has_proxy()
+            .then(|| self.published_address(PROXY_SERVICE, "3306"))
+            .transpose()
     }
 
     /// Whether components restart with another image.

@@ -1,6 +1,7 @@
 //! `cargo xtask compose`: starts, tests and stops Bloodraven with the compose file that users run.
 
 mod outcome;
+mod proxy;
 mod site;
 mod steps;
 

@@ -8,6 +8,7 @@ use bloodraven_chaos::environment::{ComposeGroup, Project, docker};
 use jiff::Timestamp;
 
 use super::outcome::{Outcome, Step};
+use super::proxy::ProxiedSession;
 use super::site;
 
 /// Runs all steps and verifies the writes with the ledger.
@@ -29,11 +30,13 @@ pub(super) async fn run_steps(project: &Project) -> anyhow::Result<Outcome> {
         "client-iad",
         "client-pdx",
     ])?;
+    let mut proxied = ProxiedSession::open(&group, "iad").await?;
+    let mut check_proxy = async |step: Step| proxied.check_moved_to(&step.to).await.map(|()| step);
     let acts = vec![
-        run_planned_failover(&group, "iad", "pdx").await?,
-        run_kill(&group, "pdx", "iad").await?,
-        run_partition(&group, "iad", "pdx").await?,
-        run_disconnect(&group, "pdx", "iad").await?,
+        check_proxy(run_planned_failover(&group, "iad", "pdx").await?).await?,
+        check_proxy(run_kill(&group, "pdx", "iad").await?).await?,
+        check_proxy(run_partition(&group, "iad", "pdx").await?).await?,
+        check_proxy(run_disconnect(&group, "pdx", "iad").await?).await?,
     ];
     check_health(project)?;
     project.compose(["--profile", "one-site", "stop", "client", "client-iad", "client-pdx"])?;
@@ -41,9 +44,9 @@ pub(super) async fn run_steps(project: &Project) -> anyhow::Result<Outcome> {
     Ok(Outcome::new(up_s, acts, group.verify_writes()?))
 }
 
-/// Checks that the health checks pass for third-party servers, whose images have no health check tool.
+/// Checks that the health checks pass for the proxy, and for third-party servers, whose images have no health check tool.
 fn check_health(project: &Project) -> anyhow::Result<()> {
-    for service in ["etcd", "kube-apiserver", "nats-1", "nats-2", "nats-3"] {
+    for service in ["proxy", "etcd", "kube-apiserver", "nats-1", "nats-2", "nats-3"] {
         let container = project.container(service)?;
         let health = docker(["inspect", "--format", "{{.State.Health.Status}}", &container])?;
         if health.trim() != "healthy" {
