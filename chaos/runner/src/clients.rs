@@ -11,11 +11,14 @@ use bloodraven_ledger::{
 use mysql_async::prelude::Queryable as _;
 
 use crate::environment::{APPLICATION, ComposeGroup, SITES};
+use crate::scenario::Scenario;
 
 /// Sites that can be primary.
 pub(crate) const CANDIDATES: [&str; 2] = ["iad", "pdx"];
 /// The number of clients that connect through the primary's Service.
 const SERVICE_CLIENTS: usize = 3;
+/// The number of clients that connect through the proxy.
+const PROXY_CLIENTS: usize = 2;
 /// The clients' database, which is the ledger's default.
 pub(crate) const DATABASE: &str = "app";
 pub(crate) const TABLE: &str = "ledger";
@@ -34,6 +37,8 @@ const SHORT_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The write timeout of one client, which exceeds the length of a partition. A commit that waits for a partitioned site
 /// returns only when the server is fenced or the link recovers, and no other client would see a false OK at that point.
 const LONG_WRITE_TIMEOUT: Duration = Duration::from_secs(90);
+/// `ER_DUP_ENTRY`. Every write has a new key, so only a repeated statement causes it.
+const DUPLICATE_KEY: &str = "1062";
 
 /// The running clients.
 pub(crate) struct Clients {
@@ -43,13 +48,20 @@ pub(crate) struct Clients {
     /// partitions. Only these clients detect writes on a former primary or on a site that is never promoted. An
     /// additional client on the initial primary has a long write timeout.
     by_address: Vec<LedgerRun>,
+    /// Clients that connect through the proxy, if the project has one.
+    by_proxy: Option<LedgerRun>,
     /// The ledger stores of the Service's clients and of the other clients.
     records: [PathBuf; 2],
 }
 
 impl Clients {
     /// Starts the clients, with their ledger stores in `dir`.
-    pub(crate) async fn start(group: &ComposeGroup<'_>, primary: &str, dir: &Path) -> anyhow::Result<Self> {
+    pub(crate) async fn start(
+        group: &ComposeGroup<'_>,
+        scenario: &Scenario,
+        primary: &str,
+        dir: &Path,
+    ) -> anyhow::Result<Self> {
         let mut session = group
             .application(primary)
             .await
@@ -81,6 +93,16 @@ impl Clients {
         let [service, address] = &records;
         let endpoint = group.project.published_address("orders-primary", "3306")?;
         let by_service = start(endpoint, SERVICE_CLIENTS, SHORT_WRITE_TIMEOUT, service)?;
+        // A proxied commit that a bad link delays beyond `fenceGrace` would roll back a run that has to succeed.
+        let proxy_timeout = if scenario.bounds.runs_end.is_some() && scenario.has_network_fault() {
+            SHORT_WRITE_TIMEOUT
+        } else {
+            LONG_WRITE_TIMEOUT
+        };
+        let by_proxy = group
+            .project
+            .proxy_address()?
+            .map(|proxy| start(proxy, PROXY_CLIENTS, proxy_timeout, address));
         let waits = SITES.map(|site| (site, SHORT_WRITE_TIMEOUT)).into_iter();
         let by_address = waits
             .chain([(primary, LONG_WRITE_TIMEOUT)])
@@ -88,6 +110,7 @@ impl Clients {
         Ok(Self {
             by_service,
             by_address: by_address.collect::<anyhow::Result<_>>()?,
+            by_proxy: by_proxy.transpose()?,
             records,
         })
     }
@@ -101,6 +124,19 @@ impl Clients {
         while self.by_service.acknowledged() < service || by_address() < address {
             if began.elapsed() > PROGRESS_TIMEOUT {
                 bail!("the clients have not written {MIN_WRITES} times within {PROGRESS_TIMEOUT:?}");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until more writes are acknowledged to the proxy's clients, which cannot happen during a hold.
+    pub(crate) async fn wait_for_proxied_writes(&self) -> anyhow::Result<()> {
+        let Some(clients) = &self.by_proxy else { return Ok(()) };
+        let (wanted, began) = (clients.acknowledged() + MIN_WRITES, Instant::now());
+        while clients.acknowledged() < wanted {
+            if began.elapsed() > PROGRESS_TIMEOUT {
+                bail!("the proxy's clients have not written {MIN_WRITES} times within {PROGRESS_TIMEOUT:?}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -126,6 +162,13 @@ impl Clients {
         primary: &str,
         is_whole: bool,
     ) -> anyhow::Result<VerifiedWrites> {
+        if let Some(running) = self.by_proxy {
+            let counts = running.stop().await.context("stopping the proxy's clients")?;
+            println!(
+                "writes through the proxy: {} acknowledged, {} refused, {} unknown",
+                counts.acknowledged, counts.refused, counts.unknown
+            );
+        }
         for running in self.by_address.into_iter().chain([self.by_service]) {
             running.stop().await.context("stopping clients")?;
         }
@@ -176,6 +219,11 @@ pub(crate) struct VerifiedWrites {
 }
 
 impl VerifiedWrites {
+    /// Whether a server received the same write twice.
+    pub(crate) fn has_repeated_write(&self) -> bool {
+        self.report.errors.iter().any(|error| error.code == DUPLICATE_KEY)
+    }
+
     /// Every acknowledged write, with the site that acknowledged it.
     pub(crate) fn writes(&self) -> impl Iterator<Item = (&str, &AcknowledgedWrite)> {
         self.history.acknowledged.iter().map(|write| (self.site(write), write))

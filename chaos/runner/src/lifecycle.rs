@@ -40,8 +40,8 @@ pub(crate) async fn run_scenario(group: &ComposeGroup<'_>, scenario: &Scenario, 
     group.take_errant_counts();
     let before = group.object.read().await?;
     // A group that reports ready but accepts no writes has failed, and a retry would hide that.
-    let clients = Clients::start(group, FIRST, dir).await.map_err(not_whole)?;
-    clients.wait_for_writes().await.map_err(not_whole)?;
+    let clients = Clients::start(group, scenario, FIRST, dir).await.map_err(not_whole)?;
+    tokio::try_join!(clients.wait_for_writes(), clients.wait_for_proxied_writes()).map_err(not_whole)?;
     let site_opts = SITES.into_iter().map(|site| Ok((site, group.client_opts(site)?)));
     let site_opts = site_opts.collect::<anyhow::Result<_>>()?;
     let observer = Observer::start(group.object.clone(), group.write_lease(), site_opts);
@@ -100,6 +100,11 @@ impl EndState {
     ) -> anyhow::Result<Outcome> {
         let recovered = wait_for_recovery(group, &clients, self.healed, scenario.bounds.whole_again).await;
         let ended = clients.now();
+        if recovered.is_ok()
+            && let Err(error) = clients.wait_for_proxied_writes().await
+        {
+            self.failures.push(error.to_string());
+        }
         let after = group.object.read().await?;
         let primary = after.status.active_site.as_ref().map_or(FIRST, |site| site.as_str());
         if let Err(error) = load::roll_back(group, primary).await {
@@ -107,6 +112,9 @@ impl EndState {
                 .push(format!("cannot stop the load on {primary}: {error:#}"));
         }
         let verified = clients.verify_writes(group, primary, recovered.is_ok()).await?;
+        if verified.has_repeated_write() {
+            self.failures.push("a write was sent twice".to_owned());
+        }
         let (errant_counts, seen) = (group.take_errant_counts(), observer.stop());
         let was_promoted = was_promoted(before, &after) || seen.has_promoted_since(before);
         let excused = (was_promoted && scenario.may_lose_writes()).then_some(&errant_counts);

@@ -283,6 +283,12 @@ impl Scenario {
         self.objects.iter().any(Object::needs_hardware)
     }
 
+    /// Whether the scenario cuts or degrades a link.
+    pub(crate) fn has_network_fault(&self) -> bool {
+        let mut faults = self.objects.iter().map(|object| &object.fault);
+        faults.any(|fault| matches!(fault, Fault::NetworkChaos(_)))
+    }
+
     /// Whether the scenario saturates the machine, so that no other scenario can run in parallel.
     pub fn is_exclusive(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);

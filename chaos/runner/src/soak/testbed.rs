@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bloodraven_stack::lab::SiteRole;
-use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::Durability;
 use kube::ResourceExt;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
@@ -56,6 +56,10 @@ impl Testbed {
             .with_own_users()
             .with_spec("durability", json!(durability))
             .with_spec("plannedFailover", limits);
+        // An earlier release may have no proxy.
+        if product.binary_dir.join(Component::Proxy.name()).exists() {
+            options = options.with_proxies(1);
+        }
         options.binary_dir = Some(product.binary_dir.clone());
         options.checkout = Some(product.checkout.clone());
         options.lab.single_nats = true;

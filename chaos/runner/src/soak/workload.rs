@@ -1,5 +1,5 @@
-//! The application: one client that writes through the Service, and one for each site that writes there directly. The direct
-//! clients would find a second writer, whichever site the Service selects.
+//! The application: one client that writes through the Service, one behind the proxy, and one for each site that writes there
+//! directly. The direct clients would find a second writer, whichever site the Service selects.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,6 +20,12 @@ const DIRECT_WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// Two direct clients are refused all the time, and each attempt costs a new connection.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(400);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(4);
+/// Longer than the proxy's `hold-timeout`.
+const PROXIED_STATEMENT_TIMEOUT: Duration = Duration::from_secs(35);
+const IDENTIFY: &str = "SELECT @@server_id, CONNECTION_ID()";
+
+/// The result of [`IDENTIFY`].
+type ServerConnection = (u32, u64);
 
 /// A row, whose table and content follow from its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +49,7 @@ impl Row {
 pub(super) struct Commit {
     pub(super) row: Row,
     pub(super) site: Arc<str>,
-    /// Identifies the connection.
+    /// Identifies the connection to the server.
     pub(super) session: u64,
     pub(super) sent: Instant,
     pub(super) acknowledged: Instant,
@@ -67,6 +73,7 @@ struct Shared {
 struct Record {
     commits: Vec<Commit>,
     last_through_service: Option<Commit>,
+    last_through_proxy: Option<Instant>,
 }
 
 /// The statements that create the tables and let `user` write to them.
@@ -94,9 +101,10 @@ impl Workload {
             next_session: AtomicU64::new(1),
             record: Mutex::default(),
         });
-        let direct = nodes.iter().map(|node| (node.address(), false));
+        let direct = nodes.iter().map(|node| (node.address(), Via::Direct));
+        let proxied = stack.proxy_addresses().into_iter().map(|address| (address, Via::Proxy));
         let mut clients = JoinSet::new();
-        for (address, uses_service) in direct.chain([(stack.service(), true)]) {
+        for (address, via) in direct.chain(proxied).chain([(stack.service(), Via::Service)]) {
             let options = OptsBuilder::from_opts(stack.lab().mysql_opts_at(address, MysqlAccount::App));
             let client = Client {
                 // With these two given, connecting takes one query less.
@@ -104,7 +112,7 @@ impl Workload {
                     .max_allowed_packet(Some(1 << 24))
                     .wait_timeout(Some(28_800))
                     .into(),
-                uses_service,
+                via,
                 shared: Arc::clone(&shared),
             };
             clients.spawn(client.run());
@@ -124,6 +132,10 @@ impl Workload {
         self.shared.record().last_through_service.clone()
     }
 
+    pub(super) fn has_proxied_commit_since(&self, since: Instant) -> bool {
+        self.shared.record().last_through_proxy > Some(since)
+    }
+
     /// Stops expecting rows whose loss was permitted and reported.
     pub(super) fn forget(&self, lost: &[Commit]) {
         let commits = &mut self.shared.record().commits;
@@ -137,9 +149,16 @@ impl Shared {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Via {
+    Direct,
+    Service,
+    Proxy,
+}
+
 struct Client {
     options: Opts,
-    uses_service: bool,
+    via: Via,
     shared: Arc<Shared>,
 }
 
@@ -157,11 +176,11 @@ impl Client {
             .await
             .ok()?
             .ok()?;
-        let identify = conn.query_first("SELECT @@server_id");
-        let server_id: u32 = timeout(STATEMENT_TIMEOUT, identify).await.ok()?.ok()??;
-        let (_, site) = self.shared.sites.iter().find(|(id, _)| *id == server_id)?;
-        let session = self.shared.next_session.fetch_add(1, Ordering::Relaxed);
-        let mut ticks = interval(if self.uses_service {
+        let identify = conn.query_first(IDENTIFY);
+        let mut server: ServerConnection = timeout(STATEMENT_TIMEOUT, identify).await.ok()?.ok()??;
+        let new_session = || self.shared.next_session.fetch_add(1, Ordering::Relaxed);
+        let mut session = new_session();
+        let mut ticks = interval(if self.via == Via::Service {
             SERVICE_WRITE_INTERVAL
         } else {
             DIRECT_WRITE_INTERVAL
@@ -179,7 +198,17 @@ impl Client {
                 row.payload()
             );
             let sent = Instant::now();
-            timeout(STATEMENT_TIMEOUT, conn.query_drop(insert)).await.ok()?.ok()?;
+            if self.via == Via::Proxy {
+                let current = timeout(PROXIED_STATEMENT_TIMEOUT, insert_and_identify(&mut conn, &insert))
+                    .await
+                    .ok()??;
+                if current != server {
+                    (server, session) = (current, new_session());
+                }
+            } else {
+                timeout(STATEMENT_TIMEOUT, conn.query_drop(insert)).await.ok()?.ok()?;
+            }
+            let (_, site) = self.shared.sites.iter().find(|(id, _)| *id == server.0)?;
             let commit = Commit {
                 row,
                 site: Arc::clone(site),
@@ -188,10 +217,19 @@ impl Client {
                 acknowledged: Instant::now(),
             };
             let mut record = self.shared.record();
-            if self.uses_service {
-                record.last_through_service = Some(commit.clone());
+            match self.via {
+                Via::Direct => {}
+                Via::Service => record.last_through_service = Some(commit.clone()),
+                Via::Proxy => record.last_through_proxy = Some(commit.acknowledged),
             }
             record.commits.push(commit);
         }
     }
+}
+
+/// Sends both statements in one command, because the proxy may move the session between two commands.
+async fn insert_and_identify(conn: &mut Conn, insert: &str) -> Option<ServerConnection> {
+    let mut results = conn.query_iter(format!("{insert}; {IDENTIFY}")).await.ok()?;
+    results.for_each(drop).await.ok()?;
+    results.collect_and_drop().await.ok()?.pop()
 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bloodraven_types::enums::Durability;
 
-use super::oracle::{self, Availability, Violation};
+use super::oracle::{self, Availability, Oracle, Violation};
 use super::plan::Plan;
 use super::step::Step;
 use super::testbed::Testbed;
@@ -135,10 +135,27 @@ impl Episode<'_> {
         }
         self.undo(Scope::Episode).await;
         if self.repair().await? {
+            self.check_proxy().await?;
             self.check_replicas().await?;
         } else {
             self.outcome.repair_failed = true;
         }
+        Ok(())
+    }
+
+    /// In a healthy group, the proxy must neither hold its client nor route it to a former primary.
+    async fn check_proxy(&mut self) -> Result<(), Abort> {
+        if self.bed.stack.proxy_addresses().is_empty() {
+            return Ok(());
+        }
+        let (since, limit) = (Instant::now(), self.outage_limit());
+        while !self.bed.workload.has_proxied_commit_since(since) {
+            if self.poll().await?.now - since > limit {
+                let evidence = format!("no commit through the proxy for {limit:?}, although the group is healthy");
+                return Err(Oracle::WriterReturns.violation(evidence).into());
+            }
+        }
+        self.log("the proxy's client commits");
         Ok(())
     }
 
