@@ -1,6 +1,7 @@
 //! `bloodraven-proxy`: routes MySQL clients to one group's primary, and moves their sessions during a failover.
 
 mod config;
+mod open_files;
 mod route;
 
 use std::process::ExitCode;
@@ -28,7 +29,9 @@ async fn serve(context: Context<ProxyConfig>) -> Result<(), BoxError> {
     let ready = context.health.register_check("primary");
     let (kubernetes, own) = (&context.config.common().kubernetes, &context.config.proxy);
     let key = GroupKey::new(kubernetes.namespace.clone().unwrap_or_default(), own.group.clone());
-    let proxy = Proxy::new(context.config.options()?)?;
+    let mut options = context.config.options()?;
+    options.max_connections = open_files::limit_connections(options.max_connections)?;
+    let proxy = Proxy::new(options)?;
     let client = bloodraven_kubernetes::connect(&ConnectOptions {
         kubeconfig: kubernetes.kubeconfig.clone(),
         component: "proxy",

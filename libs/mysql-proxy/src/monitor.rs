@@ -22,6 +22,10 @@ use crate::upstream::{Credentials, Upstream, literal, query};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const HOLDING_REPORT_INTERVAL: Duration = Duration::from_millis(100);
+/// Routine surveys are this many times their duration apart. The server's cost is quadratic in its number of sessions,
+/// and reaches 0.2 s at 10,000.
+const SURVEY_SPACING: u32 = 20;
+const MAX_SURVEY_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The short `wait_timeout` makes the server drop the registration of a frozen or unreachable proxy.
 const SETTINGS: &str = "SET NAMES utf8mb4, SESSION wait_timeout = 5, autocommit = 1, sql_mode = '', time_zone = '+00:00', \
@@ -60,6 +64,7 @@ pub(crate) async fn run(shared: &Shared) {
 async fn serve(shared: &Shared, primary: &Primary, generation: u64) -> Result<(), Error> {
     let (mut server, mut previous) = register(shared, primary, generation).await?;
     let mut reported: Option<Instant> = None;
+    let mut survey_due = Instant::now();
     loop {
         // Started before the suspects are listed, so that it covers every session that has asked for it.
         let mut survey = Survey::empty(generation);
@@ -69,22 +74,25 @@ async fn serve(shared: &Shared, primary: &Primary, generation: u64) -> Result<()
             server.quit().await;
             return Ok(());
         }
-        let suspects = attachments.iter().filter(|one| one.has_hidden_state.load(SeqCst));
-        let suspects: Vec<u32> = suspects.map(|one| lock(&one.status).server_id).collect();
-        survey.read(&mut server, primary, &suspects, &previous).await?;
-        for attachment in &attachments {
-            if survey.sessions.contains_key(&lock(&attachment.status).server_id) {
-                attachment.has_hidden_state.store(true, SeqCst);
+        if survey.started >= survey_due {
+            let suspects = attachments.iter().filter(|one| one.has_hidden_state.load(SeqCst));
+            let suspects: Vec<u32> = suspects.map(|one| lock(&one.status).server_id).collect();
+            survey.read(&mut server, primary, &suspects, &previous).await?;
+            for attachment in &attachments {
+                if survey.sessions.contains_key(&lock(&attachment.status).server_id) {
+                    attachment.has_hidden_state.store(true, SeqCst);
+                }
             }
+            survey_due = survey.started + MAX_SURVEY_INTERVAL.min(survey.started.elapsed() * SURVEY_SPACING);
+            previous = Arc::new(survey);
+            shared.survey.send_replace(Some(Arc::clone(&previous)));
         }
-        previous = Arc::new(survey);
-        shared.survey.send_replace(Some(Arc::clone(&previous)));
         if reported.is_none_or(|at| at.elapsed() >= HOLDING_REPORT_INTERVAL) {
             reported = Some(Instant::now());
             publish(&mut server, &report(&attachments, &previous, is_holding)).await?;
         }
         tokio::select! {
-            () = shared.wake_monitor.notified() => {}
+            () = shared.wake_monitor.notified() => survey_due = Instant::now(),
             () = sleep(if is_holding { HOLDING_REPORT_INTERVAL } else { REPORT_INTERVAL }) => {}
             error = server.wire.closed() => return Err(error),
         }
@@ -139,14 +147,16 @@ fn report(attachments: &[Arc<Attachment>], survey: &Survey, is_holding: bool) ->
             .get(&status.server_id)
             .into_iter()
             .flat_map(|state| &state.obstacles);
-        let hidden = hidden.map(|(obstacle, since)| (obstacle.what.as_str(), *since));
-        let oldest = hidden.chain(status.pin).min_by_key(|(what, since)| (*since, *what));
-        let (what, since) = oldest.or(is_holding.then_some(("state that is still being saved", survey.started)))?;
+        // An obstacle may have ended since the survey, so it does not age until the next one.
+        let hidden = hidden.map(|(obstacle, since)| (obstacle.what.as_str(), survey.started - *since));
+        let known = status.pin.map(|(what, since)| (what, since.elapsed()));
+        let oldest = hidden.chain(known).min_by_key(|(what, age)| (Reverse(*age), *what));
+        let (what, age) = oldest.or(is_holding.then_some(("state that is still being saved", Duration::ZERO)))?;
         Some(PinnedSession {
             id: status.server_id.into(),
             user: attachment.user.clone(),
             what: what.to_owned(),
-            seconds: since.elapsed().as_secs(),
+            seconds: age.as_secs(),
         })
     };
     let mut pinned: Vec<PinnedSession> = attachments.iter().filter_map(describe).collect();

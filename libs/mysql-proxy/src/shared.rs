@@ -17,6 +17,9 @@ use crate::tls::{Tls, TlsError};
 const MAX_LOGINS: usize = 64;
 /// How many of them may be for idle sessions, which must not delay the sessions with a waiting command.
 const MAX_IDLE_LOGINS: usize = 2;
+/// Limits the sessions that save their state at once. Thousands of runnable threads would starve the server's other
+/// clients, including the sidecar.
+const MAX_SAVES: usize = 128;
 
 /// What the sessions must do now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,6 +81,7 @@ pub(crate) struct Shared {
     pub(crate) wake_monitor: Notify,
     pub(crate) logins: Semaphore,
     pub(crate) idle_logins: Semaphore,
+    pub(crate) saves: Semaphore,
     /// Keyed by the connection ID that the client knows.
     attachments: Mutex<HashMap<u32, Arc<Attachment>>>,
 }
@@ -94,6 +98,7 @@ impl Shared {
             wake_monitor: Notify::new(),
             logins: Semaphore::new(MAX_LOGINS),
             idle_logins: Semaphore::new(MAX_IDLE_LOGINS),
+            saves: Semaphore::new(MAX_SAVES),
             attachments: Mutex::default(),
         })
     }
@@ -121,12 +126,15 @@ impl Shared {
             .collect()
     }
 
-    /// A survey that starts after this call, or `None` if the monitor has no writable server of that generation.
+    /// A survey that started after `since`, or `None` if the monitor has no writable server of that generation.
     /// Concurrent callers share one survey.
-    pub(crate) async fn fresh_survey(&self, generation: u64) -> Option<Arc<Survey>> {
-        let (asked, mut surveys) = (Instant::now(), self.survey.subscribe());
-        self.wake_monitor.notify_one();
-        let latest = surveys.wait_for(|survey| survey.as_ref().is_none_or(|survey| survey.started >= asked));
+    pub(crate) async fn survey_since(&self, since: Instant, generation: u64) -> Option<Arc<Survey>> {
+        let is_current = |survey: &Option<Arc<Survey>>| survey.as_ref().is_none_or(|survey| survey.started >= since);
+        let mut surveys = self.survey.subscribe();
+        if !is_current(&surveys.borrow()) {
+            self.wake_monitor.notify_one();
+        }
+        let latest = surveys.wait_for(is_current);
         latest
             .await
             .ok()?

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_mysql_protocol::StatusFlags;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::link::Link;
 use super::state::{Ending, State};
@@ -28,6 +28,8 @@ pub(super) struct Backend {
     pub(super) link: Option<Link>,
     /// Whether a server has accepted the credentials, so that there is state to restore.
     is_established: bool,
+    /// When the state may last have changed. Any later survey is valid for this session.
+    changed: Instant,
 }
 
 impl Backend {
@@ -40,6 +42,7 @@ impl Backend {
             statements: Statements::default(),
             link: None,
             is_established: false,
+            changed: Instant::now(),
         }
     }
 
@@ -62,6 +65,7 @@ impl Backend {
                 link.set_hidden_state(true);
             }
         }
+        self.changed = Instant::now();
     }
 
     /// Waits for a writable primary and attaches to it. Returns the OK packet of the login. Cancel-safe.
@@ -130,7 +134,9 @@ impl Backend {
         let mut views = self.shared.view.subscribe();
         let steps = async {
             if let Some(link) = self.link.as_mut().filter(|_| self.state.needs_ping()) {
+                let permit = self.shared.saves.acquire().await;
                 link.ping(&mut self.state).await?;
+                drop(permit);
                 self.publish();
             }
             if may_detach && self.pin().is_none() {
@@ -147,18 +153,20 @@ impl Backend {
 
     async fn detach(&mut self) -> Result<(), Error> {
         let Some(link) = &mut self.link else { return Ok(()) };
-        let Some(survey) = self.shared.fresh_survey(link.generation()).await else {
+        let Some(survey) = self.shared.survey_since(self.changed, link.generation()).await else {
             return Ok(());
         };
         let hidden = survey.sessions.get(&link.server.greeting.connection_id);
         if hidden.is_some_and(|hidden| !hidden.obstacles.is_empty()) {
             return Ok(());
         }
+        let permit = self.shared.saves.acquire().await;
         if !self.state.unreported.is_empty() {
             link.refresh(&mut self.state).await?;
         }
         link.capture(&mut self.state, hidden.map_or(&[], |hidden| &hidden.variables))
             .await?;
+        drop(permit);
         self.publish();
         if self.pin().is_none() {
             self.quit().await;

@@ -247,7 +247,7 @@ impl Session<'_> {
     async fn survive_disconnect(&mut self, farewell: Option<Vec<u8>>) -> Result<bool, Error> {
         let generation = self.backend.link.as_ref().map_or(0, link::Link::generation);
         let survival = self.backend.abandon();
-        if self.shared.fresh_survey(generation).await.is_none() {
+        if self.shared.survey_since(Instant::now(), generation).await.is_none() {
             return survival.map(|()| true);
         }
         if let Some(packet) = farewell {
