@@ -26,7 +26,7 @@ pub(crate) async fn follow(mut events: BoxStream<'static, GroupEvent>, routes: w
                         tracing::info!(site = %primary.address.site, "routing clients to the primary");
                         last_primary = Some(route);
                     }
-                    Route::Switching => tracing::info!("holding sessions for a planned failover"),
+                    Route::Switching { .. } => tracing::info!("holding sessions for a planned failover"),
                     Route::Lost => {
                         tracing::warn!("holding sessions until the group has a primary");
                         last_primary = None;
@@ -60,5 +60,6 @@ fn route_of(group: &Group) -> Option<Route> {
     {
         return Some(Route::Lost);
     }
-    matches!(claim::holder(group), Claim::Planned { .. }).then_some(Route::Switching)
+    let fence_grace = group.run()?.settings.fence_grace.get();
+    matches!(claim::holder(group), Claim::Planned { .. }).then_some(Route::Switching { fence_grace })
 }

@@ -17,6 +17,8 @@ pub(crate) const SERVER_SHUTDOWN: Code = Code(1053, b"08S01");
 pub(crate) const UNKNOWN_ERROR: Code = Code(1105, b"HY000");
 const ABORTED_CONNECTION: Code = Code(1152, b"08S01");
 const PACKET_TOO_LARGE: Code = Code(1153, b"08S01");
+const TOO_MANY_USER_CONNECTIONS: Code = Code(1203, b"42000");
+const USER_LIMIT_REACHED: Code = Code(1226, b"42000");
 pub(crate) const UNSUPPORTED_AUTH: Code = Code(1251, b"08004");
 pub(crate) const MUST_CHANGE_PASSWORD: Code = Code(1820, b"HY000");
 const OFFLINE_MODE: Code = Code(3032, b"HY000");
@@ -62,9 +64,15 @@ impl Error {
         match self {
             Self::Io(_) | Self::TimedOut(_) | Self::UnusableServer(_) => true,
             Self::Refused(error) => [SERVER_SHUTDOWN.0, OFFLINE_MODE.0].contains(&error.code),
-            Self::NotRestored(error) => {
-                [SERVER_SHUTDOWN.0, OFFLINE_MODE.0, TOO_MANY_CONNECTIONS.0].contains(&error.code)
-            }
+            // The session's previous connection may still count towards a limit.
+            Self::NotRestored(error) => [
+                SERVER_SHUTDOWN.0,
+                OFFLINE_MODE.0,
+                TOO_MANY_CONNECTIONS.0,
+                TOO_MANY_USER_CONNECTIONS.0,
+                USER_LIMIT_REACHED.0,
+            ]
+            .contains(&error.code),
             Self::Malformed(_) | Self::TooLarge(_) | Self::HoldExpired { .. } | Self::Cut(_) => false,
         }
     }

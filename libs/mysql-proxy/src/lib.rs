@@ -14,6 +14,7 @@ mod client_login;
 mod error;
 mod metric;
 mod monitor;
+mod nested;
 mod options;
 mod proxy;
 mod rsa;

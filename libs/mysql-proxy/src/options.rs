@@ -63,7 +63,10 @@ pub enum Route {
     /// On this server, provided that it is writable.
     Primary(Primary),
     /// A planned failover is in progress: sessions finish their transaction, and then wait.
-    Switching,
+    Switching {
+        /// How long the fencer waits for the sessions.
+        fence_grace: Duration,
+    },
     /// The primary is lost, or not known yet: sessions with work in flight are closed, and the others wait.
     Lost,
 }

@@ -16,7 +16,7 @@ use crate::session::{self, FIRST_ID};
 use crate::shared::{Drain, Shared, View, lock};
 use crate::tls::TlsError;
 use crate::wire::Wire;
-use crate::{metric, monitor};
+use crate::{metric, monitor, nested};
 
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a failed `accept`, which usually means that the process has run out of file descriptors.
@@ -138,8 +138,11 @@ async fn follow_routes(shared: Arc<Shared>, mut routes: watch::Receiver<Route>) 
         // If the API server or the fencer is down, the run stalls while its source may still be writable. Sessions
         // return to it before their hold expires. They verify that it is writable, and otherwise keep waiting.
         let give_up = async {
-            if route == Route::Switching {
-                sleep(shared.options.hold_timeout * 3 / 4).await;
+            if let Route::Switching { fence_grace } = route {
+                let limit = shared.options.hold_timeout * 3 / 4;
+                // The transactions of released sessions get the second half of the grace period to finish.
+                let releases = timeout(limit.min(fence_grace / 2), nested::resolve_stalls(&shared));
+                let _ = tokio::join!(releases, sleep(limit));
                 tracing::warn!("the planned failover has not completed; sessions resume if its source is writable");
                 shared.view.send_modify(|view| view.is_holding = false);
             }
@@ -153,9 +156,9 @@ async fn follow_routes(shared: Arc<Shared>, mut routes: watch::Receiver<Route>) 
 }
 
 fn apply_route(view: &mut View, route: &Route) {
-    view.is_holding = *route == Route::Switching;
+    view.is_holding = matches!(route, Route::Switching { .. });
     let next = match route {
-        Route::Switching => return,
+        Route::Switching { .. } => return,
         Route::Primary(primary) => Some(primary),
         Route::Lost => None,
     };

@@ -1,6 +1,7 @@
 //! The state that the sessions and the monitor share.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,6 +9,7 @@ use bloodraven_mysql_protocol::login::Greeting;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
+use crate::nested::{Activity, HeldSessions};
 use crate::options::{Options, Primary};
 use crate::rsa::RsaKey;
 use crate::survey::Survey;
@@ -52,8 +54,9 @@ pub(crate) enum Drain {
 }
 
 /// The monitor's information on a session that has a server connection, or is opening one.
-#[derive(Default)]
 pub(crate) struct Attachment {
+    /// The client's address.
+    pub(crate) host: IpAddr,
     pub(crate) user: String,
     pub(crate) generation: u64,
     pub(crate) status: Mutex<AttachmentStatus>,
@@ -61,8 +64,9 @@ pub(crate) struct Attachment {
     pub(crate) has_hidden_state: AtomicBool,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct AttachmentStatus {
+    pub(crate) activity: Activity,
     /// The connection ID on the server, or 0 during the login.
     pub(crate) server_id: u32,
     /// Why the session cannot move, and since when it could not.
@@ -82,6 +86,7 @@ pub(crate) struct Shared {
     pub(crate) logins: Semaphore,
     pub(crate) idle_logins: Semaphore,
     pub(crate) saves: Semaphore,
+    pub(crate) held: HeldSessions,
     /// Keyed by the connection ID that the client knows.
     attachments: Mutex<HashMap<u32, Arc<Attachment>>>,
 }
@@ -99,21 +104,37 @@ impl Shared {
             logins: Semaphore::new(MAX_LOGINS),
             idle_logins: Semaphore::new(MAX_IDLE_LOGINS),
             saves: Semaphore::new(MAX_SAVES),
+            held: HeldSessions::default(),
             attachments: Mutex::default(),
         })
     }
 
-    /// Registers a session for the primary, unless a hold has begun. The view stays locked meanwhile, so a monitor that
-    /// sees a hold and then no attachment knows that none will follow.
-    pub(crate) fn attach(self: &Arc<Self>, id: u32, user: &[u8]) -> Option<(Primary, Registration)> {
+    /// Registers a session for the primary. During a hold, only a released session can, and only while another one is
+    /// attached. The view stays locked meanwhile, so a monitor that sees a hold and then no attachment knows that none
+    /// will follow.
+    pub(crate) fn attach(
+        self: &Arc<Self>,
+        id: u32,
+        host: IpAddr,
+        user: &[u8],
+        is_released: bool,
+    ) -> Option<(Primary, Registration)> {
         let view = self.view.borrow();
-        let primary = view.open_primary()?.clone();
+        let mut all = lock(&self.attachments);
+        let may_attach = !view.is_holding || (is_released && all.values().any(|one| one.generation == view.generation));
+        let primary = view.primary.clone().filter(|_| may_attach)?;
         let attachment = Arc::new(Attachment {
+            host,
             user: String::from_utf8_lossy(user).into_owned(),
             generation: view.generation,
-            ..Attachment::default()
+            status: Mutex::new(AttachmentStatus {
+                activity: Activity::start(),
+                server_id: 0,
+                pin: None,
+            }),
+            has_hidden_state: AtomicBool::new(false),
         });
-        lock(&self.attachments).insert(id, Arc::clone(&attachment));
+        all.insert(id, Arc::clone(&attachment));
         let shared = Arc::clone(self);
         Some((primary, Registration { shared, id, attachment }))
     }

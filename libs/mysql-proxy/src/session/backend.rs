@@ -1,5 +1,6 @@
 //! The server's end of a session, which outlives each server connection: attaching, detaching, and losing the server.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::state::{Ending, State};
 use super::statements::Statements;
 use crate::error::Error;
 use crate::metric;
+use crate::nested::Pass;
 use crate::options::Primary;
 use crate::shared::{Registration, Shared, lock, superseded};
 use crate::upstream::{Credentials, Upstream};
@@ -21,6 +23,8 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct Backend {
     shared: Arc<Shared>,
     id: u32,
+    host: IpAddr,
+    pub(super) pass: Pass,
     pub(super) credentials: Credentials,
     pub(super) state: State,
     pub(super) statements: Statements,
@@ -33,10 +37,12 @@ pub(super) struct Backend {
 }
 
 impl Backend {
-    pub(super) fn new(shared: Arc<Shared>, id: u32, credentials: Credentials) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, id: u32, host: IpAddr, credentials: Credentials) -> Self {
         Self {
             shared,
             id,
+            host,
+            pass: Pass::default(),
             credentials,
             state: State::default(),
             statements: Statements::default(),
@@ -61,6 +67,7 @@ impl Backend {
     pub(super) fn publish(&mut self) {
         if let Some(link) = &self.link {
             link.set_pin(self.pin());
+            link.finish_command();
             if std::mem::take(&mut self.state.may_hide_state) {
                 link.set_hidden_state(true);
             }
@@ -68,15 +75,24 @@ impl Backend {
         self.changed = Instant::now();
     }
 
-    /// Waits for a writable primary and attaches to it. Returns the OK packet of the login. Cancel-safe.
-    pub(super) async fn attach(&mut self) -> Result<Vec<u8>, Error> {
+    /// Waits for a writable primary and attaches to it, for a command that the client sent at `arrived`. Returns the OK
+    /// packet of the login. Cancel-safe.
+    pub(super) async fn attach(&mut self, arrived: Instant) -> Result<Vec<u8>, Error> {
         let (limit, mut views) = (self.shared.options.hold_timeout, self.shared.view.subscribe());
         let mut cause = "a failover is in progress".to_owned();
         let attempts = async {
             let mut interval = MIN_RETRY_INTERVAL;
             loop {
-                let _ = views.wait_for(|view| view.open_primary().is_some()).await;
-                match self.try_attach().await {
+                let is_released = self.pass.redeem()
+                    || tokio::select! {
+                        biased;
+                        _ = views.wait_for(|view| view.open_primary().is_some()) => false,
+                        pass = self.shared.held.wait_for_pass(self.id, self.host, arrived) => {
+                            self.pass = pass;
+                            true
+                        }
+                    };
+                match self.try_attach(is_released).await {
                     Err(error) if error.is_transient() => cause = error.to_string(),
                     outcome => return outcome,
                 }
@@ -89,11 +105,13 @@ impl Backend {
     }
 
     /// Makes one attempt to attach.
-    pub(super) async fn try_attach(&mut self) -> Result<Vec<u8>, Error> {
+    pub(super) async fn try_attach(&mut self, is_released: bool) -> Result<Vec<u8>, Error> {
         let shared = Arc::clone(&self.shared);
         let moved = || Error::UnusableServer("a failover is in progress".to_owned());
         let _permit = shared.logins.acquire().await;
-        let (primary, registration) = shared.attach(self.id, &self.credentials.login.user).ok_or_else(moved)?;
+        let (primary, registration) = shared
+            .attach(self.id, self.host, &self.credentials.login.user, is_released)
+            .ok_or_else(moved)?;
         let (generation, mut views) = (registration.attachment.generation, shared.view.subscribe());
         let outcome = tokio::select! {
             outcome = self.connect(&primary, registration) => outcome,

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::state::{BASELINE_VARIABLES, Captured, ENABLE_TRACKERS, Ending, State};
 use crate::client_login::ID_ATTRIBUTE;
 use crate::error::{Error, MUST_CHANGE_PASSWORD};
+use crate::nested::Activity;
 use crate::options::Primary;
 use crate::shared::{Registration, lock};
 use crate::upstream::{PRIMARY_COLUMNS, Reply, Row, Upstream, command, literal, query, text_columns, verify_primary};
@@ -50,6 +51,15 @@ impl Link {
     pub(super) fn set_pin(&self, pin: Option<&'static str>) {
         let known = &mut lock(&self.registration.attachment.status).pin;
         *known = pin.map(|what| (what, known.map_or_else(Instant::now, |(_, since)| since)));
+    }
+
+    pub(super) fn start_command(&self) {
+        lock(&self.registration.attachment.status).activity = Activity::start();
+    }
+
+    pub(super) fn finish_command(&self) {
+        let activity = &mut lock(&self.registration.attachment.status).activity;
+        activity.finished.get_or_insert_with(Instant::now);
     }
 
     /// Starts tracking a new or reset session. Checks first that the server is `primary`, if that is given.

@@ -13,7 +13,7 @@ mod link;
 mod state;
 mod statements;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAd
         reports: Reports::default(),
     };
     metric::add_sessions(1.0);
-    if let Err(error) = run(&shared, &mut client, id).await {
+    if let Err(error) = run(&shared, &mut client, id, peer.ip()).await {
         let reason = match &error {
             Error::HoldExpired { .. } => Some("hold-timeout"),
             Error::NotRestored(_) => Some("not-restored"),
@@ -83,7 +83,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAd
     metric::add_sessions(-1.0);
 }
 
-async fn run(shared: &Arc<Shared>, client: &mut Client, id: u32) -> Result<(), Error> {
+async fn run(shared: &Arc<Shared>, client: &mut Client, id: u32, host: IpAddr) -> Result<(), Error> {
     let options = &shared.options;
     let mut greetings = shared.greeting.subscribe();
     let _ = timeout(options.hold_timeout, greetings.wait_for(Option::is_some)).await;
@@ -97,7 +97,7 @@ async fn run(shared: &Arc<Shared>, client: &mut Client, id: u32) -> Result<(), E
         shared,
         id,
         client,
-        backend: Backend::new(Arc::clone(shared), id, credentials),
+        backend: Backend::new(Arc::clone(shared), id, host, credentials),
         views: shared.view.subscribe(),
         idle_since: Instant::now(),
         has_tried_to_detach: false,
@@ -136,7 +136,7 @@ enum Chore {
 
 impl Session<'_> {
     async fn log_in(&mut self) -> Result<(), Error> {
-        let ok = self.attach().await?;
+        let ok = self.attach(Instant::now()).await?;
         let reports = Reports::new(self.backend.credentials.login.capabilities);
         self.client.reports = reports;
         self.client.wire.limit = self.shared.options.max_packet_bytes;
@@ -145,11 +145,11 @@ impl Session<'_> {
     }
 
     /// A client that disconnects during the hold has given up on its command, which then must not run.
-    async fn attach(&mut self) -> Result<Vec<u8>, Error> {
+    async fn attach(&mut self, arrived: Instant) -> Result<Vec<u8>, Error> {
         tokio::select! {
             biased;
             error = self.client.wire.closed() => Err(error),
-            outcome = self.backend.attach() => outcome,
+            outcome = self.backend.attach(arrived) => outcome,
         }
     }
 
@@ -233,7 +233,7 @@ impl Session<'_> {
                 self.backend.settle(chore == Chore::Detach).await?;
             }
             Chore::Attach => {
-                if let Err(error) = self.backend.try_attach().await {
+                if let Err(error) = self.backend.try_attach(false).await {
                     self.next_idle_login = error.is_transient().then(|| Instant::now() + IDLE_TIME);
                 }
             }
@@ -305,13 +305,14 @@ impl Session<'_> {
         self.reads_diagnostics |= effects.reads.has_diagnostics() || effects.counts_found_rows;
         // Drivers close a statement between its execution and the query for its diagnostics.
         let is_follow_up = effects.reads.has_diagnostics() || kind == Kind::CloseStatement;
+        let arrived = Instant::now();
         if self.follow_view()? && !is_follow_up {
-            Box::pin(self.backend.settle(true)).await?;
+            let is_released = self.backend.pin().is_none() && self.backend.pass.redeem();
+            Box::pin(self.backend.settle(!is_released)).await?;
         }
         if self.backend.link.is_none() {
-            let began = Instant::now();
-            Box::pin(self.attach()).await?;
-            metric::record_hold(began.elapsed());
+            Box::pin(self.attach(arrived)).await?;
+            metric::record_hold(arrived.elapsed());
         }
         let pin = self.backend.pin();
         let Backend {
@@ -322,6 +323,7 @@ impl Session<'_> {
             ..
         } = &mut self.backend;
         let link = link.as_mut().ok_or(Error::Cut(RUNNING_STATEMENT))?;
+        link.start_command();
         link.set_pin(pin.or(Some(RUNNING_STATEMENT)));
         let generation = link.generation();
         let mut exchange = Exchange {

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const SWITCHING: Route = Route::Switching { fence_grace: TIMEOUT };
 
 pub(crate) struct Fixture {
     pub(crate) lab: Lab,
@@ -99,7 +100,7 @@ impl Fixture {
 
     /// Starts a hold, and waits for it as the fencer does.
     pub(crate) async fn hold(&self) {
-        self.route.send_replace(Route::Switching);
+        self.route.send_replace(SWITCHING);
         let mut fencer = self.controller().await;
         eventually(async || match fencer.has_proxies().await.unwrap() {
             true => Err(format!("{:?}", fencer.proxy_reports().await)),

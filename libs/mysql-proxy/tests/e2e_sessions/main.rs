@@ -11,5 +11,6 @@ mod fixture;
 mod logins;
 mod losses;
 mod moves;
+mod nested;
 mod raw;
 mod relay;

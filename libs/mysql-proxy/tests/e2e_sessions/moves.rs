@@ -1,10 +1,10 @@
 //! Planned failovers: each kind of session state either survives or pins its session by name.
 
-use bloodraven_mysql_proxy::Route;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 
-use crate::fixture::{Fixture, assert_error, run, value};
+use crate::fixture::{Fixture, SWITCHING, assert_error, run, value};
+use crate::nested;
 use crate::raw::Raw;
 
 /// Statements that create state, and a query whose types and values must not change in a failover.
@@ -128,6 +128,9 @@ async fn state_survives_or_pins_its_session() {
     prepared_statements_keep_their_meaning(&mut fixture).await;
     lost_diagnostics_are_an_error(&mut fixture).await;
     a_reset_session_is_tracked_again(&mut fixture).await;
+    nested::busy_threads_reach_a_boundary(&mut fixture).await;
+    nested::a_lock_holder_can_log_in_again(&mut fixture).await;
+    nested::releases_end_before_the_fence(&fixture).await;
 }
 
 async fn describe(client: &mut Conn, query: &str) -> impl PartialEq + std::fmt::Debug + use<> {
@@ -170,7 +173,7 @@ async fn other_state_is_named(fixture: &mut Fixture) {
     let id = value(&mut failed, "SELECT CONNECTION_ID()").await;
     assert_error(failed.query_drop("INSERT INTO t VALUES (900, 1)").await, 1062, "");
     sessions.push((failed, id, "an open transaction", "ROLLBACK"));
-    fixture.route.send_replace(Route::Switching);
+    fixture.route.send_replace(SWITCHING);
     for (client, id, what, cleanup) in &mut sessions {
         fixture.wait_until_named(*id, what).await;
         run(client, cleanup).await;
@@ -193,7 +196,7 @@ async fn protocol_state_is_named(fixture: &mut Fixture) {
     cursor.call(b"\x1c\x01\0\0\0\x01\0\0\0").await;
     long.call(b"\x16SELECT UPPER(?)").await;
     long.call(b"\x18\x01\0\0\0\0\0long").await;
-    fixture.route.send_replace(Route::Switching);
+    fixture.route.send_replace(SWITCHING);
     fixture.wait_until_named(ids.0, "cursor").await;
     fixture.wait_until_named(ids.1, "parameter data").await;
     let (rows, result, ()) = tokio::join!(
@@ -245,7 +248,7 @@ async fn lost_diagnostics_are_an_error(fixture: &mut Fixture) {
 async fn a_reset_session_is_tracked_again(fixture: &mut Fixture) {
     let mut client = fixture.client("SET timestamp = 1000, unique_checks = 0, @a = 1").await;
     let id = value(&mut client, "SELECT CONNECTION_ID()").await;
-    fixture.route.send_replace(Route::Switching);
+    fixture.route.send_replace(SWITCHING);
     fixture.wait_until_named(id, "SET timestamp").await;
     fixture.release().await;
     assert!(client.reset().await.unwrap());

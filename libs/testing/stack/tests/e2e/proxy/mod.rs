@@ -29,7 +29,7 @@ async fn proxied_clients_get_no_errors() -> TestResult {
 
     a_pinned_session_delays_admission(&stack).await?;
     haproxy.wait_for_routes(&stack, "pdx", &["iad", "ord"]).await?;
-    nested_connections_roll_the_run_back(&stack).await?;
+    overlapping_transactions_roll_the_run_back(&stack).await?;
     end_blockers_gives_up_a_pinned_session(&stack).await?;
     a_frozen_proxy_does_not_stop_the_run(&stack).await?;
     wait_for_write(&ledger).await?;
@@ -88,8 +88,8 @@ async fn a_pinned_session_delays_admission(stack: &Stack) -> TestResult {
     Ok(long.query_drop("INSERT INTO t VALUES (2)").await?)
 }
 
-/// A transaction that waits for a held connection fails the fence by name, and neither connection gets an error.
-async fn nested_connections_roll_the_run_back(stack: &Stack) -> TestResult {
+/// A client that always has a transaction open on one of two connections fails the fence by name, and gets no error.
+async fn overlapping_transactions_roll_the_run_back(stack: &Stack) -> TestResult {
     let (mut outer, mut inner) = (connect(stack, "DO 1").await?, connect(stack, "DO 1").await?);
     let asked = stack.request_failover("iad").await?;
     let nested = async {
