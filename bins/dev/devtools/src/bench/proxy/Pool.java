@@ -20,7 +20,8 @@ public class Pool {
     }
 
     static void work(HikariDataSource pool) {
-        for (long last = 0; ; LockSupport.parkNanos(50_000_000)) {
+        long thinkNanos = Long.parseLong(System.getenv("THINK_MS")) * 1_000_000;
+        for (; ; LockSupport.parkNanos(thinkNanos)) {
             try (var connection = pool.getConnection();
                     var insert = connection.prepareStatement("INSERT INTO probe VALUES (?)");
                     var select = connection.prepareStatement("SELECT LAST_INSERT_ID()")) {
@@ -30,9 +31,7 @@ public class Pool {
                 rows.next();
                 long row = rows.getLong(1);
                 connection.commit();
-                long now = System.nanoTime();
-                System.out.println("commit " + (last == 0 ? 0 : (now - last) / 1e6) + " " + row);
-                last = now;
+                System.out.println("commit " + Thread.currentThread().getName() + " " + row);
             } catch (SQLException error) {
                 System.out.println("error " + error);
             }

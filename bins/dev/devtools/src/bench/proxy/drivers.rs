@@ -1,8 +1,9 @@
 //! Applications on real drivers and pools. Each has four threads, spread over a list of ports on 127.0.0.1.
 //!
-//! The scripts take the ports as their last argument. They print `error <text>` for each failed transaction, and
-//! `commit <milliseconds since the thread's previous commit> <row id>` for each other one.
+//! The scripts take the ports as their last argument, and sleep for `THINK_MS` between transactions. They print
+//! `error <text>` for each failed transaction, and `commit <thread> [<row id>]` for each other one.
 
+use std::collections::HashMap;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,7 +22,8 @@ const PACKAGES: &str =
     "sysbench python3-sqlalchemy python3-pymysql python3-mysqldb default-jdk-headless libhikaricp-java libmariadb-java";
 const JARS: [&str; 4] = ["HikariCP", "mariadb-java-client", "slf4j-api", "slf4j-nop"];
 const THREADS: usize = 4;
-const THINK_TIME: Duration = Duration::from_millis(50);
+/// Long enough that the clients do not saturate two cores, which would add to every pause.
+const THINK_TIME: Duration = Duration::from_millis(100);
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -47,8 +49,8 @@ pub(super) struct Tally {
     pub(super) last_error: String,
     /// The IDs of the acknowledged rows.
     pub(super) rows: Vec<u64>,
-    reports: usize,
-    longest_pause_ms: f64,
+    last_commits: HashMap<String, Instant>,
+    longest_pause: Duration,
 }
 
 impl Tally {
@@ -57,9 +59,10 @@ impl Tally {
         text.clone_into(&mut self.last_error);
     }
 
-    fn record_commit(&mut self, pause_ms: f64, row: Option<u64>) {
-        self.reports += 1;
-        self.longest_pause_ms = self.longest_pause_ms.max(pause_ms);
+    fn record_commit(&mut self, thread: &str, row: Option<u64>) {
+        if let Some(previous) = self.last_commits.insert(thread.to_owned(), Instant::now()) {
+            self.longest_pause = self.longest_pause.max(previous.elapsed().saturating_sub(THINK_TIME));
+        }
         self.rows.extend(row);
     }
 
@@ -69,10 +72,9 @@ impl Tally {
         } else if line.starts_with("FATAL") {
             // Counted once, when the process exits.
             line.clone_into(&mut self.last_error);
-        } else if let Some(pause_ms) = number_after(line, "commit ") {
-            self.record_commit(pause_ms, line.rsplit(' ').next().and_then(|row| row.parse().ok()));
-        } else if let Some(latency_ms) = number_after(line, "(ms,100%):").filter(|latency| *latency > 0.0) {
-            self.record_commit(latency_ms, None);
+        } else if let Some(fields) = line.strip_prefix("commit ") {
+            let (thread, row) = fields.split_once(' ').unwrap_or((fields, ""));
+            self.record_commit(thread, row.parse().ok());
         }
     }
 }
@@ -81,7 +83,6 @@ impl Tally {
 pub(super) struct Application {
     pub(super) name: &'static str,
     pub(super) tally: watch::Sender<Tally>,
-    driver: Driver,
     _tasks: JoinSet<()>,
 }
 
@@ -99,15 +100,15 @@ impl Application {
                     .iter()
                     .map(|address| Pool::new(lab.mysql_opts_at(*address, MysqlAccount::App)))
                     .collect();
-                for pool in pools.iter().cycle().take(THREADS) {
-                    tasks.spawn(commit_forever(pool.clone(), tally.clone()));
+                for (thread, pool) in pools.iter().cycle().take(THREADS).enumerate() {
+                    tasks.spawn(commit_forever(thread.to_string(), pool.clone(), tally.clone()));
                 }
                 Vec::new()
             }
             Driver::Sysbench => {
-                let options = format!(
-                    "--threads={THREADS} --rate=40 --time=0 --report-interval=1 --percentile=100 oltp_read_write run"
-                );
+                let script = lab.dir().join("paced.lua");
+                std::fs::write(&script, include_str!("paced.lua"))?;
+                let options = format!("--threads={THREADS} --time=0 {} run", script.display());
                 sysbench(lab, addresses, &options)
             }
             Driver::SqlAlchemy(module) => ["/usr/bin/python3", "-c", include_str!("pool.py"), module, &ports]
@@ -139,24 +140,18 @@ impl Application {
         Ok(Self {
             name,
             tally,
-            driver,
             _tasks: tasks,
         })
     }
 
-    /// Waits until the application commits again, and returns its longest pause since the previous call.
+    /// Waits until every thread has committed again, and returns the longest pause since the previous call.
     pub(super) async fn take_longest_pause_ms(&self) -> anyhow::Result<f64> {
-        // sysbench reports once a second.
-        let wanted = self.tally.borrow().reports
-            + if self.driver == Driver::Sysbench {
-                1
-            } else {
-                4 * THREADS
-            };
-        let mut tally = self.tally.subscribe();
-        let progress = tally.wait_for(|tally| tally.reports >= wanted || (tally.reports == 0 && tally.errors > 0));
+        let (since, mut tally) = (Instant::now(), self.tally.subscribe());
+        let has_resumed = |tally: &Tally| tally.last_commits.values().filter(|at| **at > since).count() >= THREADS;
+        let progress =
+            tally.wait_for(|tally| has_resumed(tally) || (tally.last_commits.is_empty() && tally.errors > 0));
         let has_committed =
-            matches!(tokio::time::timeout(PROGRESS_TIMEOUT, progress).await, Ok(Ok(tally)) if tally.reports > 0);
+            matches!(tokio::time::timeout(PROGRESS_TIMEOUT, progress).await, Ok(Ok(tally)) if has_resumed(&tally));
         if !has_committed {
             bail!(
                 "{} does not commit: {}\nIt needs: apt-get install {PACKAGES}",
@@ -164,10 +159,10 @@ impl Application {
                 self.tally.borrow().last_error
             );
         }
-        let mut longest = 0.0;
+        let mut longest = Duration::ZERO;
         self.tally
-            .send_modify(|tally| longest = std::mem::take(&mut tally.longest_pause_ms));
-        Ok(longest)
+            .send_modify(|tally| longest = std::mem::take(&mut tally.longest_pause));
+        Ok(longest.as_secs_f64() * 1000.0)
     }
 }
 
@@ -175,7 +170,10 @@ impl Application {
 async fn supervise(arguments: Vec<String>, password: String, tally: watch::Sender<Tally>) {
     loop {
         let mut command = line_buffered(&arguments);
-        command.env("MYSQL_PWD", &password).stdout(Stdio::piped());
+        command
+            .env("MYSQL_PWD", &password)
+            .env("THINK_MS", THINK_TIME.as_millis().to_string())
+            .stdout(Stdio::piped());
         if let Ok(mut process) = Spawned::start(command)
             && let Some(output) = process.0.stdout.take()
         {
@@ -188,8 +186,7 @@ async fn supervise(arguments: Vec<String>, password: String, tally: watch::Sende
     }
 }
 
-async fn commit_forever(pool: Pool, tally: watch::Sender<Tally>) {
-    let mut last = Instant::now();
+async fn commit_forever(thread: String, pool: Pool, tally: watch::Sender<Tally>) {
     loop {
         let commit = async {
             let mut transaction = pool.start_transaction(TxOpts::default()).await?;
@@ -199,10 +196,7 @@ async fn commit_forever(pool: Pool, tally: watch::Sender<Tally>) {
         };
         let outcome = commit.await;
         tally.send_modify(|tally| match outcome {
-            Ok(row) => tally.record_commit(
-                std::mem::replace(&mut last, Instant::now()).elapsed().as_secs_f64() * 1000.0,
-                row,
-            ),
+            Ok(row) => tally.record_commit(&thread, row),
             Err(error) => tally.record_error(&error.to_string()),
         });
         tokio::time::sleep(THINK_TIME).await;

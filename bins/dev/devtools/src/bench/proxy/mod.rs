@@ -31,8 +31,7 @@ struct ClientResult {
     via: &'static str,
     failovers: u32,
     errors: u64,
-    /// The longest time between two commits of one thread, including its think time. For sysbench, the longest latency
-    /// of a transaction that succeeded.
+    /// The longest time between two commits of one thread, less its think time.
     longest_pause_ms: f64,
     median_pause_ms: f64,
     /// The write outage that a direct client of both servers saw in the same failovers.
@@ -140,12 +139,11 @@ async fn measure(
     take_pauses().await?;
     let (mut outages, mut pauses) = (Vec::new(), DRIVERS.map(|_| Vec::new()));
     for number in 1..=failovers {
-        eprintln!("failover {number} of {failovers}, with clients of the {via}");
-        outages.push(fail_over(stack, &[lab.site(HOME)?.address(), lab.site(REMOTE)?.address()]).await?);
-        pauses
-            .iter_mut()
-            .zip(take_pauses().await?)
-            .for_each(|(all, pause)| all.push(pause));
+        let outage = fail_over(stack, &[lab.site(HOME)?.address(), lab.site(REMOTE)?.address()]).await?;
+        let latest = take_pauses().await?;
+        eprintln!("{via}, failover {number} of {failovers}: write outage {outage:.0} ms, pauses {latest:.0?} ms");
+        outages.push(outage);
+        pauses.iter_mut().zip(latest).for_each(|(all, pause)| all.push(pause));
     }
     let (mut results, mut acknowledged) = (Vec::new(), Vec::<u64>::new());
     for (application, pauses) in applications.into_iter().zip(pauses) {

@@ -13,6 +13,8 @@ use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::ProxyOverhead;
 use futures::{StreamExt, TryStreamExt, stream};
 use mysql_async::Conn;
+use mysql_async::prelude::Queryable as _;
+use nix::sys::resource::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use super::drivers::{number_after, run_sysbench};
@@ -20,7 +22,10 @@ use super::{block_on, fail_over, median, stack_options, start};
 
 /// The connections that send queries. The others stay idle, like most of a pool.
 const ACTIVE_CONNECTIONS: u32 = 16;
-const SPARE_CONNECTIONS: u32 = 60;
+const SPARE_CONNECTIONS: u32 = 25;
+/// The open files that a proxy needs besides two for each connection.
+const RESERVED_FILES: u64 = 150;
+const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
 const LATENCY_ROUNDS: usize = 5;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -35,7 +40,8 @@ struct Target {
 /// Prints the results as JSON.
 pub(crate) fn run(workspace: &Workspace, options: &ProxyOverhead) -> anyhow::Result<()> {
     bloodraven_service::limits::raise_open_file_limit()?;
-    let limit = options.connections.iter().max().unwrap_or(&0) + SPARE_CONNECTIONS;
+    let counts = possible_connections(&options.connections)?;
+    let limit = counts.iter().max().unwrap_or(&0) + SPARE_CONNECTIONS;
     let mut setup = stack_options(workspace, 1)
         .with_setting(Component::Proxy, "proxy.max-connections", &limit.to_string())
         .with_spec("plannedFailover", json!({ "fenceGrace": "20s" }));
@@ -47,9 +53,11 @@ pub(crate) fn run(workspace: &Workspace, options: &ProxyOverhead) -> anyhow::Res
         let stack = start(setup).await?;
         let latency = measure_latency(&stack, &start_targets(&stack, options, limit).await?).await?;
         let mut load = Vec::new();
-        for &connections in &options.connections {
+        for &connections in &counts {
             for target in start_targets(&stack, options, limit).await? {
-                let measured = measure_load(&stack, &target, connections).await;
+                let measured = tokio::time::timeout(LOAD_TIMEOUT, Box::pin(measure_load(&stack, &target, connections)))
+                    .await
+                    .unwrap_or_else(|elapsed| Err(elapsed.into()));
                 let measured = measured.with_context(|| format!("{} with {connections} connections", target.name))?;
                 eprintln!("{measured}");
                 load.push(measured);
@@ -58,6 +66,17 @@ pub(crate) fn run(workspace: &Workspace, options: &ProxyOverhead) -> anyhow::Res
         println!("{:#}", json!({ "latency": latency, "load": load }));
         Ok(stack.down().await?)
     })
+}
+
+/// Lowers the connection counts that no proxy could serve within the limit on open files.
+fn possible_connections(wanted: &[u32]) -> anyhow::Result<Vec<u32>> {
+    let (files, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    let possible = u32::try_from(files.saturating_sub(RESERVED_FILES) / 2).unwrap_or(u32::MAX);
+    let possible = possible.saturating_sub(SPARE_CONNECTIONS);
+    if wanted.iter().any(|count| *count > possible) {
+        eprintln!("measuring at most {possible} connections, because `ulimit -Hn` is {files}");
+    }
+    Ok(wanted.iter().map(|count| possible.min(*count)).collect())
 }
 
 /// Starts each proxy afresh. Ours comes last, because its measurement moves the primary.
@@ -151,7 +170,7 @@ async fn measure_latency(stack: &Stack, targets: &[Target]) -> anyhow::Result<Ve
 async fn measure_load(stack: &Stack, target: &Target, connections: u32) -> anyhow::Result<Value> {
     let options = stack.lab().mysql_opts_at(target.address, MysqlAccount::App);
     let logins = stream::iter(ACTIVE_CONNECTIONS..connections).map(|_| Conn::new(options.clone()));
-    let idle: Vec<Conn> = logins.buffer_unordered(8).try_collect().await?;
+    let mut idle: Vec<Conn> = logins.buffer_unordered(8).try_collect().await?;
     let rate = queries_per_second(stack, target, ACTIVE_CONNECTIONS, 3).await?;
     let status = target
         .pid
@@ -161,6 +180,13 @@ async fn measure_load(stack: &Stack, target: &Target, connections: u32) -> anyho
     let mut pause = None;
     if target.name == Component::Proxy.name() {
         pause = Some(fail_over(stack, &[target.address]).await?.round());
+        let pings = stream::iter(&mut idle)
+            .map(|session| session.ping())
+            .buffer_unordered(8);
+        pings
+            .try_collect::<()>()
+            .await
+            .context("an idle session did not survive the failover")?;
     }
     stream::iter(idle).map(Ok).try_for_each(Conn::disconnect).await?;
     Ok(json!({

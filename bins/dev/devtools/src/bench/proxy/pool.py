@@ -9,18 +9,16 @@ import sqlalchemy
 
 
 def work(engine):
-    last = None
     while True:
         try:
             with engine.begin() as connection:
                 row = connection.execute(sqlalchemy.text("INSERT INTO probe VALUES ()")).lastrowid
                 assert connection.execute(sqlalchemy.text("SELECT LAST_INSERT_ID()")).scalar() == row
-            now = time.monotonic()
-            line, last = f"commit {(now - (last or now)) * 1000} {row}", now
+            line = f"commit {threading.get_ident()} {row}"
         except Exception as error:
             line = f"error {error!r}"
         os.write(1, f"{line}\n".encode())
-        time.sleep(0.05)
+        time.sleep(int(os.environ["THINK_MS"]) / 1000)
 
 
 driver, ports = sys.argv[1], sys.argv[2].split(",")
