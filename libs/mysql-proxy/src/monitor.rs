@@ -75,9 +75,9 @@ async fn serve(shared: &Shared, primary: &Primary, generation: u64) -> Result<()
             return Ok(());
         }
         if survey.started >= survey_due {
-            let suspects = attachments.iter().filter(|one| one.has_hidden_state.load(SeqCst));
-            let suspects: Vec<u32> = suspects.map(|one| lock(&one.status).server_id).collect();
-            survey.read(&mut server, primary, &suspects, &previous).await?;
+            survey
+                .read(&mut server, primary, &suspects(&attachments), &previous)
+                .await?;
             for attachment in &attachments {
                 if survey.sessions.contains_key(&lock(&attachment.status).server_id) {
                     attachment.has_hidden_state.store(true, SeqCst);
@@ -118,8 +118,10 @@ async fn register(shared: &Shared, primary: &Primary, generation: u64) -> Result
     server.run(query(SETTINGS)).await?;
     // With a suspect, every query runs, so that a missing privilege shows now and not during a failover.
     let (mut survey, own_id) = (Survey::empty(generation), server.greeting.connection_id);
+    let mut ids = suspects(&shared.attachments(generation));
+    ids.push(own_id);
     survey
-        .read(&mut server, primary, &[own_id], &Survey::empty(generation))
+        .read(&mut server, primary, &ids, &Survey::empty(generation))
         .await?;
     let attempts: String = lock_names()
         .map(|name| format!("WHEN GET_LOCK('{name}', 0) THEN 1 "))
@@ -133,9 +135,17 @@ async fn register(shared: &Shared, primary: &Primary, generation: u64) -> Result
     let survey = Arc::new(survey);
     shared.survey.send_replace(Some(Arc::clone(&survey)));
     shared.greeting.send_replace(Some(server.greeting.clone()));
+    // If a hold has begun meanwhile, its sessions found no survey and have to try again.
+    shared.view.send_if_modified(|view| view.is_holding);
     metric::set_registered(true);
     tracing::info!(site = %primary.address.site, "the proxy is registered on the primary");
     Ok((server, survey))
+}
+
+/// The server's IDs of the sessions that may have hidden state.
+fn suspects(attachments: &[Arc<Attachment>]) -> Vec<u32> {
+    let suspects = attachments.iter().filter(|one| one.has_hidden_state.load(SeqCst));
+    suspects.map(|one| lock(&one.status).server_id).collect()
 }
 
 /// Names each pinned session by its oldest obstacle. During a hold, every session that is still attached is named.
