@@ -49,6 +49,12 @@ pub(crate) async fn accept(
         let message = "connect with TLS, or set proxy.allow-unencrypted-clients";
         return Err(SECURE_TRANSPORT_REQUIRED.with(message).into());
     }
+    // mysqlnd and Connector/Python compress even if the greeting does not offer it, and both sides would then hang.
+    if login.capabilities.contains(Flags::CLIENT_COMPRESS) {
+        return Err(BAD_HANDSHAKE
+            .with("compression is not supported; disable it in the driver")
+            .into());
+    }
     login.capabilities &= greeting.capabilities;
     login.capabilities.set(Flags::CLIENT_SSL, is_encrypted);
     read_credentials(shared, client, id, login, &greeting.nonce).await

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::fixture::{Fixture, assert_error, proxy_options, run, spawn_proxy, unverified_tls, value};
-use crate::raw::Raw;
+use crate::raw::{COMPRESS, Raw};
 use crate::relay;
 
 /// A client can log in and work through the proxy as it can directly, within the proxy's limits.
@@ -25,6 +25,7 @@ async fn clients_work_as_on_a_direct_connection() {
     relay::kill_finds_its_session(&mut fixture).await;
     certificates_are_verified(&fixture).await;
     limits_are_enforced(&fixture).await;
+    compression_is_refused(&fixture).await;
 }
 
 fn account(fixture: &Fixture, user: &str, password: &str) -> OptsBuilder {
@@ -141,6 +142,16 @@ async fn certificates_are_verified(fixture: &Fixture) {
             "has not reached a primary",
         );
     }
+}
+
+/// A driver that requests compression although it was not offered gets an error instead of a hanging connection.
+async fn compression_is_refused(fixture: &Fixture) {
+    let response = Raw::send_login(fixture.proxy.address, COMPRESS).await.read().await;
+    assert!(
+        response.ends_with(b"disable it in the driver"),
+        "{}",
+        response.escape_ascii()
+    );
 }
 
 /// Too many connections, oversized packets, malformed logins and slow logins are refused.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+pub(crate) const COMPRESS: u32 = 1 << 5;
 pub(crate) const DEPRECATE_EOF: u32 = 1 << 24;
 /// Protocol 4.1 with a schema, transactions, multiple statements and results, and authentication plugins.
 const CAPABILITIES: u32 = 0x000f_a208;
@@ -15,6 +16,12 @@ pub(crate) struct Raw(pub(crate) TcpStream);
 impl Raw {
     /// Logs in to an account without a password.
     pub(crate) async fn connect(address: SocketAddr, capabilities: u32) -> Self {
+        let mut client = Self::send_login(address, capabilities).await;
+        assert_eq!(client.read().await[1], 0);
+        client
+    }
+
+    pub(crate) async fn send_login(address: SocketAddr, capabilities: u32) -> Self {
         let mut client = Self(TcpStream::connect(address).await.unwrap());
         client.0.set_nodelay(true).unwrap();
         client.read().await;
@@ -31,7 +38,6 @@ impl Raw {
                 .concat(),
             )
             .await;
-        assert_eq!(client.read().await[1], 0);
         client
     }
 
