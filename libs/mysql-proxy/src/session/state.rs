@@ -32,8 +32,10 @@ pub(super) const BASELINE_VARIABLES: [&str; 7] = [
 ];
 
 /// The variables for which the tracker's empty string means `NULL`.
-const NULLABLE_VARIABLES: [&str; 3] = [
+const NULLABLE_VARIABLES: [&str; 5] = [
     "character_set_results",
+    "external_table_secondary_storage_engine",
+    "external_table_storage_engine",
     "innodb_ft_user_stopword_table",
     "innodb_tmpdir",
 ];

@@ -123,6 +123,7 @@ async fn state_survives_or_pins_its_session() {
         )
         .await;
     movable_state_survives(&mut fixture).await;
+    every_variable_survives(&mut fixture).await;
     other_state_is_named(&mut fixture).await;
     protocol_state_is_named(&mut fixture).await;
     prepared_statements_keep_their_meaning(&mut fixture).await;
@@ -157,6 +158,24 @@ async fn movable_state_survives(fixture: &mut Fixture) {
             assert_eq!(value::<u8>(client, "SELECT @@read_only LIMIT 1").await, 0);
         }
     }
+}
+
+/// Every variable of this server version that an application can assign is restored, unless it pins the session.
+async fn every_variable_survives(fixture: &mut Fixture) {
+    let mut client = fixture.client("").await;
+    let movable = "SELECT variable_name FROM performance_schema.session_variables \
+         WHERE variable_name NOT RLIKE '^(timestamp|insert_id|rand_seed.|pseudo_thread_id)$'";
+    let mut assigned = Vec::new();
+    for name in client.query::<String, _>(movable).await.unwrap() {
+        if client.query_drop(format!("SET {name} = @@{name}")).await.is_ok() {
+            assigned.push(format!("@@{name}"));
+        }
+    }
+    assert!(assigned.len() > 50, "{assigned:?}");
+    let query = format!("SELECT {}", assigned.join(", "));
+    let before = describe(&mut client, &query).await;
+    fixture.switch().await;
+    assert_eq!(describe(&mut client, &query).await, before, "{query}");
 }
 
 /// A pinned session is named, keeps working during the hold, and moves once the obstacle is gone.
