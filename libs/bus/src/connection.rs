@@ -9,6 +9,7 @@ use bloodraven_messages::latest::inbox_prefix;
 use bloodraven_ports::Password;
 use bloodraven_types::requirements::{NATS, Version};
 use secrecy::ExposeSecret as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -22,6 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest delay between connection attempts.
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
+/// A server's greeting has a few hundred bytes.
+const MAX_GREETING_BYTES: u64 = 16 * 1024;
 
 /// How to reach the bus.
 #[derive(Clone)]
@@ -31,7 +34,7 @@ pub struct BusOptions {
     pub urls: Vec<String>,
     /// Credentials, if the servers require authentication.
     pub credentials: Option<Credentials>,
-    /// CA certificates for `tls://` URLs. Default: the system trust store.
+    /// CA certificates of the servers. If set, TLS is required. Default: the system trust store, for `tls://` URLs.
     pub certificates: Option<PathBuf>,
     /// The component's name, such as `fencer`. Used as the source of its messages and as the connection name.
     pub name: String,
@@ -54,6 +57,8 @@ pub struct Connection {
     pub(crate) name: String,
     /// The servers, without user and password.
     servers: Vec<String>,
+    /// Whether a CA is configured.
+    has_ca: bool,
     /// Counts events that may have lost messages: disconnects and overflows of the client's queues.
     pub(crate) disruptions: watch::Receiver<u64>,
 }
@@ -86,6 +91,11 @@ impl Connection {
         for server in &self.servers {
             if let Some(problem) = dns_problem(server).await {
                 return Some(problem);
+            }
+            if (self.has_ca || server.starts_with("tls://")) && offers_tls(server).await == Some(false) {
+                return Some(format!(
+                    "{server} does not offer TLS, which bus.ca-file and tls:// require; enable TLS on the NATS servers"
+                ));
             }
         }
         None
@@ -129,8 +139,10 @@ pub async fn connect(options: BusOptions) -> Result<Connection> {
             let disrupted = disrupted.clone();
             async move { on_event(&event, &disrupted) }
         });
+    let has_ca = options.certificates.is_some();
     if let Some(file) = options.certificates {
-        connect = connect.add_root_certificates(file);
+        // The server's greeting is not encrypted, so it must not decide whether the password is.
+        connect = connect.add_root_certificates(file).require_tls(true);
     }
     let urls = servers.join(",");
     let known = servers.clone();
@@ -146,6 +158,7 @@ pub async fn connect(options: BusOptions) -> Result<Connection> {
         jetstream,
         name: options.name,
         servers: known,
+        has_ca,
         disruptions,
     })
 }
@@ -156,19 +169,41 @@ fn version_problem(version: &str) -> Option<String> {
     (found < NATS).then(|| format!("the bus is NATS {version}, but {NATS} or later is required; upgrade its servers"))
 }
 
-/// Returns an error message if the server's host name cannot be resolved.
-async fn dns_problem(server: &str) -> Option<String> {
+/// The `host:port` of a server's URL.
+fn socket_address(server: &str) -> String {
     let rest = server.split_once("://").map_or(server, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
     let has_port = authority
         .rsplit_once(':')
         .is_some_and(|(_, port)| port.parse::<u16>().is_ok() && !authority.ends_with(']'));
-    let address = if has_port {
+    if has_port {
         authority.to_owned()
     } else {
         format!("{authority}:4222")
+    }
+}
+
+/// Whether the server's greeting offers TLS. `None` if there is no greeting.
+async fn offers_tls(server: &str) -> Option<bool> {
+    let mut line = String::new();
+    let read = async {
+        let stream = tokio::net::TcpStream::connect(socket_address(server)).await?;
+        BufReader::new(stream.take(MAX_GREETING_BYTES))
+            .read_line(&mut line)
+            .await
     };
-    let error = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(&address))
+    tokio::time::timeout(CONNECT_TIMEOUT, read).await.ok()?.ok()?;
+    let info: serde_json::Value = serde_json::from_str(line.strip_prefix("INFO ")?).ok()?;
+    Some(
+        ["tls_required", "tls_available"]
+            .iter()
+            .any(|key| info.get(key).is_some_and(|value| *value == true)),
+    )
+}
+
+/// Returns an error message if the server's host name cannot be resolved.
+async fn dns_problem(server: &str) -> Option<String> {
+    let error = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(socket_address(server)))
         .await
         .ok()?
         .err()?;

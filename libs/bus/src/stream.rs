@@ -23,6 +23,8 @@ const MAX_BYTES: i64 = 256 * 1024 * 1024;
 const MAX_PER_SUBJECT: i64 = 500;
 /// The number of stream replicas, if the cluster has enough servers.
 const REPLICAS: usize = 3;
+/// How often a stream with fewer replicas is offered more.
+const REPLICA_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the stream or updates an existing one. Idempotent and safe to call concurrently.
 ///
@@ -35,6 +37,16 @@ pub async fn ensure_stream(connection: &Connection) -> Result<()> {
     match connection.jetstream.get_stream(STREAM).await {
         Ok(stream) => update_if_different(connection, stream.cached_info()).await,
         Err(_) => create(connection).await,
+    }
+}
+
+/// Keeps adding replicas to a stream that was created while servers were missing, until the future is dropped.
+pub(crate) async fn maintain_replicas(connection: Connection) {
+    loop {
+        tokio::time::sleep(REPLICA_CHECK_INTERVAL).await;
+        if let Ok(stream) = connection.jetstream.get_stream(STREAM).await {
+            add_missing_replicas(&connection, stream.cached_info().config.clone()).await;
+        }
     }
 }
 
@@ -104,14 +116,22 @@ async fn update_if_different(connection: &Connection, info: &Info) -> Result<()>
             source: Box::new(error),
         })?;
     }
-    if found.num_replicas < REPLICAS {
+    add_missing_replicas(connection, config).await;
+    Ok(())
+}
+
+async fn add_missing_replicas(connection: &Connection, mut config: Config) {
+    if config.num_replicas < REPLICAS && connection.client.server_info().cluster.is_some() {
         // A cluster that has grown accepts the extra replicas. Any other rejects them, which is fine.
         config.num_replicas = REPLICAS;
         match connection.jetstream.update_stream(&config).await {
-            Ok(_) => {}
+            Ok(_) => info!(
+                stream = STREAM,
+                replicas = REPLICAS,
+                "increased the stream's replica count"
+            ),
             Err(error) if matches!(error.kind(), CreateStreamErrorKind::JetStream(_)) => {}
             Err(error) => warn!(%error, stream = STREAM, "could not increase the stream's replica count"),
         }
     }
-    Ok(())
 }

@@ -5,10 +5,11 @@
 mod common;
 
 use std::io::Error;
+use std::process::Command;
 use std::time::Duration;
 
-use bloodraven_bus::{Connection, Inbox, InboxOptions, STREAM, read_run};
-use bloodraven_lab::ProcessName;
+use bloodraven_bus::{BusOptions, Connection, Inbox, InboxOptions, STREAM, connect, read_run};
+use bloodraven_lab::{LabOptions, ProcessName};
 use bloodraven_messages::latest::{Message, SubjectFilter};
 use bloodraven_ports::Bus as _;
 use bloodraven_types::Fact;
@@ -214,4 +215,70 @@ async fn superseded_messages_are_not_republished() {
         .collect();
     assert_eq!(revisions, [2]);
     assert_eq!(wait_for_stored_messages(&connection, "carts", 1).await.len(), 1);
+}
+
+/// A stream with one replica, as when it was created while NATS was starting, gets three without a reconnection.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_regains_its_replicas() {
+    let lab = common::lab("bus-replicas").await;
+    let (connection, _bus) = publisher(&lab).await;
+    let _inbox = Inbox::open(&connection, options("replicas")).await.unwrap();
+    wait_for_consumer(&connection, "replicas").await;
+    let stream = retry_until_ok("the stream is read", || connection.jetstream().get_stream(STREAM)).await;
+    let mut config = stream.cached_info().config.clone();
+    config.num_replicas = 1;
+    let shrunk = retry_until_ok("the stream shrinks", || connection.jetstream().update_stream(&config)).await;
+    assert_eq!(shrunk.config.num_replicas, 1);
+    retry_until_ok("the stream has three replicas", || async {
+        let replicas = stream.get_info().await.map_err(Error::other)?.config.num_replicas;
+        (replicas == 3)
+            .then_some(())
+            .ok_or(Error::other(format!("{replicas} replicas")))
+    })
+    .await;
+}
+
+/// With a CA, a server without TLS is refused by name, and is used once it has a certificate.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ca_requires_tls() {
+    let lab = common::lab_with(LabOptions {
+        single_nats: true,
+        ..LabOptions::for_test("bus-tls")
+    })
+    .await;
+    let server = ProcessName::Nats(1);
+    let dir = lab.dir().join(server.to_string());
+    let request = "req -config /dev/null -x509 -newkey rsa:2048 -nodes -subj /CN=nats -keyout key.pem -out cert.pem \
+                   -addext subjectAltName=IP:127.0.0.1";
+    let issued = Command::new("openssl")
+        .args(request.split(' '))
+        .current_dir(&dir)
+        .output()
+        .unwrap();
+    assert!(issued.status.success(), "{issued:?}");
+    let options = BusOptions {
+        urls: lab.nats_urls(),
+        credentials: None,
+        certificates: Some(dir.join("cert.pem")),
+        name: "fencer".to_owned(),
+    };
+    let connection = connect(options).await.unwrap();
+    let problem = retry_until_ok("a problem is named", || async {
+        connection.problem().await.ok_or(Error::other("none"))
+    })
+    .await;
+    assert!(
+        problem.contains("does not offer TLS") && !connection.is_connected(),
+        "{problem}"
+    );
+
+    lab.kill(&server).await.unwrap();
+    let config = std::fs::read_to_string(dir.join("nats.conf")).unwrap();
+    let tls = format!(
+        "tls {{ cert_file: \"{0}/cert.pem\", key_file: \"{0}/key.pem\" }}\n",
+        dir.display()
+    );
+    std::fs::write(dir.join("nats.conf"), config + &tls).unwrap();
+    lab.start(&server).await.unwrap();
+    wait_until("connected with TLS", || connection.is_connected()).await;
 }

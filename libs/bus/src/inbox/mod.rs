@@ -31,6 +31,7 @@ use crate::backlog::Backlog;
 use crate::connection::{Connection, subscribe};
 use crate::error::Result;
 use crate::records::RecordFeed;
+use crate::stream::maintain_replicas;
 
 /// How many messages can be in flight; further ones stay in the stream. This is enough for dozens of groups whose
 /// messages cannot be handled.
@@ -95,6 +96,7 @@ impl Inbox {
             let (deliver, deliveries) = mpsc::channel(MAX_IN_FLIGHT * 2);
             let records = RecordFeed::default();
             let stop = CancellationToken::new();
+            let keeps_stream = options.keeps_stream;
             let task = InboxTask::new(
                 connection.clone(),
                 options,
@@ -104,6 +106,12 @@ impl Inbox {
                 stop.clone(),
             )
             .await?;
+            if keeps_stream {
+                tokio::spawn(
+                    stop.clone()
+                        .run_until_cancelled_owned(maintain_replicas(connection.clone())),
+                );
+            }
             let task = Some(tokio::spawn(task.run()));
             Ok(Self {
                 deliveries,
