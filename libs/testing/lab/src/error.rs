@@ -25,6 +25,14 @@ pub enum LabError {
         #[source]
         source: serde_json::Error,
     },
+    /// A process logged a secret.
+    #[error("line {line} of {path} contains a password or a private key")]
+    SecretInLog {
+        /// The log.
+        path: PathBuf,
+        /// The line number.
+        line: usize,
+    },
     /// No free port is left in the lab's range.
     #[error("no free port is left for {port} on {host} between {first} and {last}")]
     NoFreePort {

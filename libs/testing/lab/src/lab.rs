@@ -113,9 +113,11 @@ impl Lab {
     ///
     /// # Errors
     /// `TimedOut` when a process cannot be killed, `Io` when a file cannot be removed.
+    /// `SecretInLog` if any log contains one of the lab's passwords or a private key. The lab is still removed.
     pub fn down(mut self) -> Result<(), LabError> {
         self.owned = false;
-        self.tear_down()
+        let checked = crate::leaks::check_logs(&self.dir, self.credentials());
+        self.tear_down().and(checked)
     }
 
     /// The lab's name.

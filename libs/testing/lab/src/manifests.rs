@@ -45,7 +45,7 @@ struct Manifest {
     object: DynamicObject,
 }
 
-/// Applies all objects in the given directories and returns the ServiceAccounts among them. Objects without a namespace
+/// Applies all objects in the given files and directories and returns the ServiceAccounts among them. Objects without a namespace
 /// go to `namespace`.
 ///
 /// # Errors
@@ -147,13 +147,15 @@ async fn supports_validation_rules(client: &Client) -> Result<bool, LabError> {
     Ok(minor >= FIRST_MINOR_WITH_RULES)
 }
 
-/// Reads the objects of all YAML files in a directory, in file name order. A missing directory yields no objects.
+/// Reads the objects of a YAML file, or of all those in a directory in file name order. A missing directory yields no
+/// objects.
 fn read_manifests(dir: &Path) -> Result<Vec<Manifest>, LabError> {
     let mut paths: Vec<PathBuf> = std::fs::read_dir(dir)
         .into_iter()
         .flatten()
         .flatten()
         .map(|entry| entry.path())
+        .chain([dir.to_owned()])
         .filter(|path| is_yaml(path))
         .collect();
     paths.sort();
