@@ -330,6 +330,7 @@ services:
       - --site=ord
       - --manifests=/k8s/crds
       - --manifests=/k8s/rbac
+      - --manifests=/k8s/optional/cache-password.yaml
       - --manifests=/keys/manifests
       - --manifests=/manifests
       - --nats=nats-1:8222

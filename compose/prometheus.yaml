@@ -17,3 +17,6 @@ scrape_configs:
   - job_name: bloodraven-sidecar
     static_configs:
       - targets: [iad:8080, pdx:8080, ord:8080]
+  - job_name: bloodraven-proxy
+    static_configs:
+      - targets: [proxy:8080]

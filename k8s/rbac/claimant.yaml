@@ -21,7 +21,7 @@ rules:
     verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
+kind: RoleBinding
 metadata:
   name: bloodraven-claimant
 roleRef:

@@ -19,7 +19,7 @@ rules:
     verbs: [get, list, create, update, delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
+kind: RoleBinding
 metadata:
   name: bloodraven-deployer
 roleRef:

@@ -32,7 +32,7 @@ fn main() -> ExitCode {
 /// Starts serving commands and reconciling caches once this pod is the leader.
 async fn start(context: Context<PromoterConfig>, clients: Clients) -> Result<(), BoxError> {
     let known = CachePasswords::default();
-    let labels = KubernetesCaches::new(clients.client.clone());
+    let labels = KubernetesCaches::new(clients.client.clone(), clients.policy.clone());
     let passwords = Passwords::new(labels.clone(), known.clone());
     let options = CacheOptions {
         allowed_hosts: clients.allowed_hosts.clone(),

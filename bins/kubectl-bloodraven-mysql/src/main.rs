@@ -22,11 +22,11 @@ use tokio::runtime::Runtime;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
-    // Exit instead of aborting on a panic. A release build would otherwise dump core, including passwords and keys.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
-        std::process::exit(101);
+        if !bloodraven_ports::is_panic_contained() {
+            report(panic);
+        }
     }));
     if std::env::args_os().len() > 1 || std::io::stdin().is_terminal() {
         eprintln!(
@@ -93,12 +93,14 @@ async fn connect(session: &str, login: Target) -> Result<Administrator, Administ
     options.tls = match login.encryption {
         Encryption::Disabled => ClientTls::new(TlsMode::Disabled, None),
         Encryption::Required => ClientTls::new(TlsMode::Required, None),
+        Encryption::VerifyCa(authority) => ClientTls::new(TlsMode::VerifyCa, Some(authority)),
         Encryption::VerifyIdentity(authority) => ClientTls::new(TlsMode::VerifyIdentity, Some(authority)),
     };
     let address = ServerAddress {
         site: session.into(),
         host: login.host,
         port: login.port,
+        group: None,
     };
     Administrator::connect(&options, &address, Some(&login.certificate_host)).await
 }

@@ -269,7 +269,8 @@ pub(crate) struct Runs {
     /// Run ID, a prefix of it, or `latest`. Default: list all runs.
     #[arg(value_name = "RUN-ID")]
     pub(crate) run_id: Option<String>,
-    /// URL of a bus server, such as nats://user:password@nats-0.nats:4222. Repeat for each server.
+    /// URL of a bus server, such as tls://nats-0.nats:4222. Repeat for each server. Put a URL with
+    /// user:password@ in the environment variable, because other users can read arguments.
     #[arg(
         long,
         env = "BLOODRAVEN_BUS_URL",
@@ -278,7 +279,7 @@ pub(crate) struct Runs {
         hide_env_values = true
     )]
     pub(crate) bus: Vec<String>,
-    /// CA certificates (PEM) for tls:// servers.
+    /// CA certificates (PEM) of the servers. With this option, TLS is required.
     #[arg(long, value_name = "FILE")]
     pub(crate) bus_ca_file: Option<PathBuf>,
 }

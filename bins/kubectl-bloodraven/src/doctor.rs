@@ -62,12 +62,12 @@ fn report(group: &Group, found: &[Finding]) -> Value {
 }
 
 async fn check_servers(server: &Server, group: &Group, options: &Doctor) -> anyhow::Result<Vec<Finding>> {
-    let known = passwords::resolve_accounts(server, &options.accounts).await?;
-    let Some(login) = passwords::administrator_credentials(server, &options.access).await? else {
+    let Some(login) = passwords::administrator_credentials(server, group, &options.access).await? else {
         let detail = "not checked: the MySQL servers' versions, settings, accounts, plugins, GTIDs, guards and clocks";
         let fix = "pass a MySQL administrator's credentials with --user or --secret";
         return Ok(vec![Finding::note(detail).with_fix(fix)]);
     };
+    let known = passwords::resolve_accounts(server, group, &options.accounts).await?;
     let sites = connect_to_sites(server, group, &options.access, &login, &known).await?;
     let survey = Survey {
         group,
@@ -165,9 +165,10 @@ async fn run_controller_checks(server: &Server, group: &Group, objects: &mut Obj
     match request_dry_run(server, &group.key.name, request).await {
         Ok(DryRunOutcome::Completed(answer)) => objects.dry_run = Some(*answer),
         Ok(DryRunOutcome::TimedOut(_)) => objects.dry_run_timed_out = true,
-        Ok(DryRunOutcome::Busy) => objects
-            .skipped
-            .push("the controllers' own checks (the group kept changing)".to_owned()),
+        Ok(DryRunOutcome::Busy) => objects.skipped.push(
+            "the controllers' own checks (the dry run could not be requested because of concurrent updates; try again)"
+                .to_owned(),
+        ),
         Err(error) => objects.skipped.push(format!("the controllers' own checks ({error:#})")),
     }
 }

@@ -6,6 +6,9 @@
 //! promote ─► read ─► validate ─► conditional annotation ─► watch ─► follow ─► exit code by outcome
 //! ```
 
+#[macro_use]
+mod terminal;
+
 mod absent;
 mod api;
 mod args;
@@ -59,8 +62,7 @@ use api::Server;
 use args::{Arguments, Verb};
 
 fn main() -> ExitCode {
-    // Exit instead of aborting on a panic. A release build would otherwise dump core, even when it only printed to a
-    // closed pipe.
+    // A panic in a background task must end the command too.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);

@@ -29,7 +29,7 @@ use crate::servers::connections::{Sites, connect_to_sites};
 use crate::servers::execute::{
     DISABLE_BINLOG, OFFLINE_STATEMENTS, ONLINE_STATEMENTS, REFENCE_STATEMENTS, StepExecutor, UNFENCE_STATEMENTS,
 };
-use crate::servers::passwords::{self, Credentials, KnownAccounts};
+use crate::servers::passwords::{self, Administrator, KnownAccounts};
 
 /// How long to wait for the claim.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ const MAX_STATUS_AGE: Duration = Duration::from_secs(60);
 /// Why the group's claim was not acquired in time.
 #[derive(Debug, thiserror::Error)]
 enum ClaimError {
-    #[error("the group kept changing")]
+    #[error("every attempt to acquire the claim conflicted with another update of the group; try again")]
     Conflict,
     #[error(transparent)]
     Refused(ClaimRefusal),
@@ -57,8 +57,8 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
     if let Some(problem) = usage_error(&group, options) {
         return Ok(report_error(exit::USAGE, &problem));
     }
-    let known = passwords::resolve_accounts(server, &options.accounts).await?;
-    let Some(login) = passwords::administrator_credentials(server, &options.access).await? else {
+    let known = passwords::resolve_accounts(server, &group, &options.accounts).await?;
+    let Some(login) = passwords::administrator_credentials(server, &group, &options.access).await? else {
         return Ok(report_error(
             exit::USAGE,
             "pass a MySQL administrator's credentials with --user or --secret",
@@ -125,10 +125,10 @@ pub(crate) async fn update_guards(
     server: &Server,
     name: &str,
     access: &Access,
-    login: &Credentials,
+    login: &Administrator,
 ) -> anyhow::Result<u8> {
     let group = server.group(name).await?;
-    let known = passwords::resolve_accounts(server, &Accounts::default()).await?;
+    let known = passwords::resolve_accounts(server, &group, &Accounts::default()).await?;
     let mut sites = connect_to_sites(server, &group, access, login, &known).await?;
     let is_included = |finding: &Finding| {
         let site = finding.site.as_ref();

@@ -30,10 +30,11 @@ pub(crate) async fn run(cluster: &Cluster, options: &Runs) -> anyhow::Result<u8>
     while !connection.is_connected() {
         if started.elapsed() > CONNECT_TIMEOUT {
             // The message names the controllers' configuration key; the plugin has a flag instead.
-            let problem = connection
-                .problem()
-                .await
-                .map(|problem| problem.replace("bus.urls", "--bus"));
+            let problem = connection.problem().await.map(|problem| {
+                problem
+                    .replace("bus.urls", "--bus")
+                    .replace("bus.ca-file", "--bus-ca-file")
+            });
             bail!(problem.unwrap_or_else(|| unreachable_message(&options.bus)));
         }
         tokio::time::sleep(CONNECT_POLL_INTERVAL).await;
@@ -69,7 +70,7 @@ fn unreachable_message(urls: &[String]) -> String {
     let host = |url: &String| url.rsplit(['@', '/']).find(|part| !part.is_empty()).map(str::to_owned);
     let hosts: Vec<String> = urls.iter().filter_map(host).collect();
     format!(
-        "the bus at {} is unreachable or rejected the credentials; check the user and password in --bus, and that the \
+        "the bus at {} is unreachable or rejected the credentials; check the user, the password and --bus-ca-file, and that the \
          bus is reachable from here (in a cluster, use kubectl port-forward)",
         hosts.join(", ")
     )

@@ -12,6 +12,7 @@ use crate::api::Server;
 use crate::args::{Output, Status};
 use crate::feed::{Change, Feed, Groups, Scope};
 use crate::render::{Columns, GroupSnapshot, detail, list, unmanaged_warning};
+use crate::terminal::escape_lines;
 use crate::{clock, exit};
 
 /// Changes within this time are shown together, which bounds the work for a large fleet.
@@ -85,14 +86,14 @@ impl<'a> View<'a> {
             self.groups.apply(change);
         }
         if let Some((height, width)) = screen {
-            return Ok(fit_to_screen(&self.frame(), height.into(), width.into()));
+            return Ok(fit_to_screen(&escape_lines(&self.frame()), height.into(), width.into()));
         }
         match &self.groups.problem {
             problem if *problem == known_problem => {}
             Some(problem) => eprintln!("not live: {problem}"),
             None => eprintln!("live again"),
         }
-        Ok(if is_table { self.changed_groups() } else { documents })
+        Ok(escape_lines(&if is_table { self.changed_groups() } else { documents }))
     }
 
     fn documents(&self, change: &Change) -> anyhow::Result<String> {

@@ -48,7 +48,7 @@ fn route_of(group: &Group) -> Option<Route> {
     if let Some(site) = published_primary(group).and_then(|name| group.site(name)) {
         let status = group.status.sites.iter().find(|known| known.name == site.name.as_str());
         return Some(Route::Primary(Primary {
-            address: ServerAddress::client(site),
+            address: ServerAddress::client(group, site),
             uuid: status.and_then(|status| status.server_uuid),
         }));
     }

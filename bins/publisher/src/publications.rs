@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bloodraven_dns::DnsUpdates;
 use bloodraven_kubernetes::{KubernetesPublication, KubernetesTaints};
 use bloodraven_ports::{
-    NodeTaints, PodLabels, Publication, PublicationError, TaintAction, TaintChange, TaintOutcome, ValidityCheck,
+    NodeTaints, PodLabels, Policy, PolicyViolation, Publication, PublicationError, TaintAction, TaintChange,
+    TaintOutcome, ValidityCheck,
 };
 use bloodraven_runtime::Clients;
 use bloodraven_service::SystemClock;
@@ -32,6 +33,7 @@ pub(crate) struct Publications {
     kubernetes: KubernetesPublication,
     updates: DnsUpdates<KubernetesPublication, SystemClock>,
     taints: KubernetesTaints,
+    policy: Policy,
 }
 
 impl Publications {
@@ -42,7 +44,16 @@ impl Publications {
                 .with_allowed_hosts(clients.allowed_hosts.clone()),
             taints: KubernetesTaints::new(clients.client.clone()),
             kubernetes,
+            policy: clients.policy.clone(),
         }
+    }
+}
+
+fn refusal(group: &Group, item: &str, violation: &PolicyViolation) -> PublicationError {
+    PublicationError {
+        item: item.to_owned(),
+        group: group.key.to_string(),
+        detail: violation.to_string(),
     }
 }
 
@@ -61,6 +72,8 @@ fn record_taint_changes(outcome: TaintOutcome) -> TaintOutcome {
 
 impl Publication for Publications {
     async fn set_labels(&self, group: &Group, labels: &BTreeMap<SiteName, PodLabels>) -> Result<u32, PublicationError> {
+        let allowed = self.policy.check_mysql_pods(group);
+        allowed.map_err(|violation| refusal(group, "the labels", &violation))?;
         self.kubernetes.set_labels(group, labels).await
     }
 
@@ -71,6 +84,8 @@ impl Publication for Publications {
         site: &SiteName,
         recheck: &'a ValidityCheck<'a>,
     ) -> Result<bool, PublicationError> {
+        let allowed = self.policy.check_dns_name(group);
+        allowed.map_err(|violation| refusal(group, "the DNS record", &violation))?;
         let uses_rfc2136 = group.spec.dns.as_ref().is_some_and(|dns| dns.rfc2136.is_some());
         let moved = if uses_rfc2136 {
             self.updates.point_to_site(group, site, recheck).await?
@@ -86,6 +101,13 @@ impl Publication for Publications {
 
 impl NodeTaints for Publications {
     async fn set_taints(&self, group: &Group, sites: Option<&BTreeMap<SiteName, bool>>) -> TaintOutcome {
+        if let Err(violation) = self.policy.check_nodes(group) {
+            // A taint that no longer follows the primary could keep applications off the primary's nodes.
+            return TaintOutcome {
+                problem: Some(refusal(group, "the node taints", &violation)),
+                ..self.clear_taints(&group.key).await
+            };
+        }
         record_taint_changes(self.taints.set_taints(group, sites).await)
     }
 

@@ -35,10 +35,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 struct RequestSender(mpsc::Sender<IncomingRequest>);
 
 impl Responder for RequestSender {
-    async fn handle(&self, request: Request) -> Answer {
-        let (sender, answered) = oneshot::channel();
+    async fn handle(&self, from: Option<SiteName>, request: Request) -> Answer {
+        let (answer, answered) = oneshot::channel();
         let gone = || Answer::Refused("the sidecar is shutting down".to_owned());
-        if self.0.send((request, sender)).await.is_err() {
+        if self.0.send(IncomingRequest { from, request, answer }).await.is_err() {
             return gone();
         }
         answered.await.unwrap_or_else(|_| gone())
@@ -123,6 +123,7 @@ fn local_server_options(config: &SidecarConfig) -> LocalOptions {
         tls: ClientTls {
             mode: own.tls.mode,
             ca_file: own.tls.ca_file.clone(),
+            ca_pem: None,
             certificate: own.tls.cert_file.clone().zip(own.tls.key_file.clone()),
         },
         user: mysql.user.clone(),

@@ -115,6 +115,7 @@ mod tests {
                 semi_sync: Default::default(),
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),
+                credentials: None,
             },
             status: from_value(status).unwrap(),
             holds: Vec::new(),

@@ -24,10 +24,23 @@ struct OnDisk {
     /// The file was missing, so the promises of earlier processes are unknown. A file from an older release lacks this
     /// field and is complete.
     incomplete: bool,
+    /// Orders only the writes of one process.
+    #[serde(skip)]
+    revision: u64,
 }
 
-/// The promise file. Clones share the same file. Stored promises and consents never decrease, whatever the order of the
-/// writers.
+impl OnDisk {
+    const fn record(&self) -> PromiseRecord {
+        PromiseRecord {
+            consented: self.consented,
+            longest: self.longest_promise_seconds,
+            revision: self.revision,
+            incomplete: self.incomplete,
+        }
+    }
+}
+
+/// The promise file. Clones share the same file. Its content does not depend on the order of the writers.
 #[derive(Clone, Debug)]
 pub(crate) struct PromiseFile {
     dir: PathBuf,
@@ -59,12 +72,7 @@ impl PromiseFile {
 
     /// The promises and consents on disk.
     pub(crate) fn record(&self) -> PromiseRecord {
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        PromiseRecord {
-            consented: written.consented,
-            longest: written.longest_promise_seconds,
-            incomplete: written.incomplete,
-        }
+        self.written.lock().unwrap_or_else(PoisonError::into_inner).record()
     }
 
     /// Whether a fence blocked application connections and they have not been unblocked since.
@@ -78,9 +86,11 @@ impl PromiseFile {
     /// Persists promises and consents. Blocks until they are on disk.
     pub(crate) fn persist(&self, record: PromiseRecord) -> io::Result<()> {
         self.update(|on_disk| {
-            on_disk.consented = on_disk.consented.max(record.consented);
-            on_disk.longest_promise_seconds = on_disk.longest_promise_seconds.max(record.longest);
-            on_disk.incomplete &= record.incomplete;
+            let merged = on_disk.record().merge(record);
+            on_disk.consented = merged.consented;
+            on_disk.longest_promise_seconds = merged.longest;
+            on_disk.revision = merged.revision;
+            on_disk.incomplete = merged.incomplete;
         })
     }
 
@@ -176,6 +186,7 @@ mod tests {
         let record = |consented, seconds| PromiseRecord {
             consented: LeaseEpoch::new(consented),
             longest: Some(LeaseDuration::seconds(seconds)),
+            revision: 0,
             incomplete: false,
         };
         assert!(file.record().incomplete, "there was no file");
@@ -219,6 +230,7 @@ mod tests {
         let kept = PromiseRecord {
             consented: LeaseEpoch::new(4),
             longest: Some(LeaseDuration::seconds(10)),
+            revision: 0,
             incomplete: false,
         };
         assert_eq!(file.record(), kept);

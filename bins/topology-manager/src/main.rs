@@ -25,7 +25,9 @@ async fn start(context: Context<DatabaseConfig>, clients: Clients) -> Result<(),
     let ctx = clients.step_context(context.binary, &context.config.common().mysql);
     let steps = Steps::default();
     let sidecars = context.config.sidecars.client(context.clock)?;
-    let sidecars = sidecars.with_allowed_hosts(clients.allowed_hosts.clone());
+    let sidecars = sidecars
+        .with_allowed_hosts(clients.allowed_hosts.clone())
+        .with_group_secrets(clients.secrets.clone());
     let latest_probes = LatestProbes::default();
     watch::spawn(
         &context,

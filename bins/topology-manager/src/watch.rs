@@ -12,6 +12,7 @@ use bloodraven_runtime::{
     Clients, DatabaseConfig, DatabaseContext, DryRuns, TopologyContext, watch_group_events, watch_lease_changes,
 };
 use bloodraven_service::Context;
+use bloodraven_service::config::Config as _;
 use bloodraven_sidecar_api::SidecarClient;
 use bloodraven_types::RunId;
 use futures::StreamExt;
@@ -46,7 +47,7 @@ pub(crate) fn spawn(
     let slots = FailoverSlots::default();
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let (connection, bus, ids) = (clients.connection.clone(), clients.bus.clone(), context.ids);
-    let dry_runs = DryRuns::of(clients);
+    let dry_runs = DryRuns::new(clients, context.config.common());
     let groups = supervise_groups(news, can_keep_tasks, move |feed| {
         let key = &feed.latest().key;
         let generation = steps.start_generation(key);

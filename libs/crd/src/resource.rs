@@ -2,8 +2,8 @@
 
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{
-    DnsSpec, DragonflySpec, GroupSpec, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec, SidecarSpec,
-    SplitBrainPolicySpec, WriteLeaseSpec,
+    CredentialsSpec, DnsSpec, DragonflySpec, GroupSpec, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec,
+    SidecarSpec, SplitBrainPolicySpec, WriteLeaseSpec,
 };
 use bloodraven_types::{ConfigDuration, SiteSpec};
 use kube::CustomResource;
@@ -96,6 +96,11 @@ pub struct MysqlFailoverGroupSpec {
     /// The timeout for killing the application sessions that remain on a former primary.
     #[serde(default = "default_connection_drain_timeout")]
     pub connection_drain_timeout: ConfigDuration,
+    /// The Secrets with the group's own accounts and CAs, each with the label
+    /// `bloodraven.shipstream.io/credentials-for=<group>`. If unset, the controllers use the accounts that all their
+    /// groups share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<CredentialsSpec>,
 }
 
 impl From<MysqlFailoverGroupSpec> for GroupSpec {
@@ -117,6 +122,7 @@ impl From<MysqlFailoverGroupSpec> for GroupSpec {
             semi_sync: spec.semi_sync,
             clone_timeout: spec.clone_timeout,
             connection_drain_timeout: spec.connection_drain_timeout,
+            credentials: spec.credentials,
         }
     }
 }
@@ -140,6 +146,7 @@ impl From<GroupSpec> for MysqlFailoverGroupSpec {
             semi_sync: spec.semi_sync,
             clone_timeout: spec.clone_timeout,
             connection_drain_timeout: spec.connection_drain_timeout,
+            credentials: spec.credentials,
         }
     }
 }

@@ -21,7 +21,6 @@ pub(crate) struct DurationRule {
 }
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3600);
 
 /// Every duration of the spec.
 pub(crate) const DURATION_RULES: &[DurationRule] = &[
@@ -77,8 +76,8 @@ pub(crate) const DURATION_RULES: &[DurationRule] = &[
         path: "sidecar.leaseTimeout",
         shortest: "3s",
         longest: "1h",
-        least: Duration::from_secs(3),
-        most: HOUR,
+        least: bounds::LEASE_TIMEOUT.0,
+        most: bounds::LEASE_TIMEOUT.1,
         value: |spec| Some(spec.sidecar.lease_timeout),
     },
     DurationRule {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_ports::{CacheLabels, CachePod, CachePublication, PublicationError};
+use bloodraven_ports::{CacheLabels, CachePod, CachePublication, Policy, PublicationError};
 use bloodraven_types::{Group, SiteName, SiteSpec};
 use kube::{Client, ResourceExt as _};
 use secrecy::SecretString;
@@ -24,6 +24,7 @@ const OPERATOR_LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "dragonfly
 pub struct KubernetesCaches {
     client: Client,
     pods: PodCache,
+    policy: Policy,
 }
 
 /// An error reading the cache password.
@@ -38,10 +39,11 @@ pub struct PasswordError {
 
 impl KubernetesCaches {
     /// Creates the adapter.
-    pub fn new(client: Client) -> Self {
+    pub fn new(client: Client, policy: Policy) -> Self {
         Self {
             client,
             pods: PodCache::default(),
+            policy,
         }
     }
 
@@ -87,6 +89,8 @@ impl CachePublication for KubernetesCaches {
         group: &Group,
         labels: &BTreeMap<SiteName, CacheLabels>,
     ) -> Result<u32, PublicationError> {
+        let allowed = self.policy.check_cache_pods(group);
+        allowed.map_err(|violation| error(group, "the cache's labels", violation.to_string()))?;
         let labels = labels.iter().map(|(site, labels)| (site.clone(), to_labels(*labels)));
         let (changed, problems) = self.pods(group).update_labels(&labels.collect(), |_, _| true).await;
         if problems.is_empty() {

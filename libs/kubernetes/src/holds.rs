@@ -15,6 +15,7 @@ use kube::{Api, Client};
 use crate::failure::Failure;
 use crate::requests::await_with_timeout;
 use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
+use crate::watch_api::watch_api;
 
 /// Timeout for deleting a hold. The caller retries.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,10 +68,7 @@ impl HoldStore for KubernetesHolds {
 
 /// Watches the holds in one namespace or in all. The stream never ends: after a failure, it lists the holds again.
 pub fn watch_holds(client: Client, namespace: Option<&str>) -> impl Stream<Item = HoldEvent> + Send + use<> {
-    let api: Api<Lease> = match namespace {
-        Some(namespace) => Api::namespaced(client, namespace),
-        None => Api::all(client),
-    };
+    let api: Api<Lease> = watch_api(client, namespace);
     let config = watcher::Config::default()
         .labels(&format!("{HOLD_KIND_LABEL}={HOLD_KIND}"))
         .timeout(WATCH_TIMEOUT_SECONDS);

@@ -26,6 +26,7 @@ use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{BuiltRequest, await_with_timeout, patch_params, post_params};
 use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
+use crate::watch_api::watch_api;
 
 /// Each request in flight needs a connection of its own. Without a limit, a slow API server would also have to perform a
 /// TLS handshake for every group.
@@ -67,7 +68,7 @@ impl KubernetesLeaders {
 
     /// Returns notifications that the Lease may have changed. Callers read the Lease before acting.
     pub fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
-        let api: Api<Lease> = Api::namespaced(self.client.clone(), &self.namespace);
+        let api: Api<Lease> = watch_api(self.client.clone(), Some(&self.namespace));
         let one = watcher::Config::default()
             .fields(&format!("metadata.name={}", self.name))
             .timeout(WATCH_TIMEOUT_SECONDS);

@@ -26,6 +26,7 @@ use crate::adaptive_timeout::AdaptiveTimeout;
 use crate::failure::Failure;
 use crate::requests::{BuiltRequest, await_with_timeout, patch_params, post_params, with_timeout};
 use crate::watch::WATCH_TIMEOUT_SECONDS;
+use crate::watch_api::watch_api;
 
 /// Label of every write lease, which keeps the far more numerous Leases of nodes and leaders out of the watch.
 const WRITE_LEASE_LABEL: &str = "bloodraven.shipstream.io/is-write-lease";
@@ -133,10 +134,7 @@ impl LeaseStore for KubernetesLeases {
 
 /// Watches the write leases in one namespace or in all. A Lease that only an older release has written is not reported.
 pub fn watch_write_leases(client: Client, namespace: Option<&str>) -> impl Stream<Item = LeaseChange> + Send + use<> {
-    let api: Api<PartialObjectMeta<Lease>> = match namespace {
-        Some(namespace) => Api::namespaced(client, namespace),
-        None => Api::all(client),
-    };
+    let api: Api<PartialObjectMeta<Lease>> = watch_api(client, namespace);
     let config = watcher::Config::default()
         .labels(WRITE_LEASE_LABEL)
         .timeout(WATCH_TIMEOUT_SECONDS);

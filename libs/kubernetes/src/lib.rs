@@ -6,6 +6,7 @@
 //!         ─► KubernetesTaints       NodeTaints: taints that move applications off nodes
 //!         ─► KubernetesHolds        HoldStore: conditional deletion of deployment holds; see also watch_holds
 //!         ─► KubernetesCaches       CachePublication: cache pod labels and the cache password
+//!         ─► KubernetesSecrets      GroupSecrets: the Secrets in spec.credentials
 //!         ─► KubernetesLeases       LeaseStore: a group's write lease; see also watch_write_leases
 //!         ─► KubernetesLeaders      LeaderStore: leader election; see also leader_only_client
 //!         ─► watch_terminating_pods the MySQL pods that are being deleted or evicted
@@ -20,6 +21,7 @@ mod cache;
 mod connect;
 mod events;
 mod failure;
+mod group_secrets;
 mod holds;
 mod leadership;
 mod lease;
@@ -33,9 +35,11 @@ mod taints;
 mod terminating;
 mod tolerations;
 mod watch;
+mod watch_api;
 
 pub use cache::{KubernetesCaches, PasswordError};
 pub use connect::{ConnectError, ConnectOptions, connect, version_hint};
+pub use group_secrets::KubernetesSecrets;
 pub use holds::{KubernetesHolds, watch_holds};
 /// The Kubernetes client that this crate's adapters use.
 pub use kube::Client;

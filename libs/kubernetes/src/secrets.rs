@@ -14,7 +14,7 @@ pub(crate) enum SecretError {
     Request(Failure),
     #[error("the Secret has no such key")]
     NoSuchKey,
-    #[error("the value is not valid UTF-8")]
+    #[error("the value is not UTF-8 text without a byte order mark")]
     NotUtf8,
 }
 
@@ -30,7 +30,14 @@ pub(crate) async fn read_secret(
         .await
         .map_err(SecretError::Request)?;
     let value = secret.data.as_ref().and_then(|data| data.get(entry));
-    let bytes = value.ok_or(SecretError::NoSuchKey)?;
-    let text = std::str::from_utf8(&bytes.0).map_err(|_| SecretError::NotUtf8)?;
+    decode_value(&value.ok_or(SecretError::NoSuchKey)?.0)
+}
+
+/// Refuses the encodings that Windows tools produce, whose extra bytes would become part of a password.
+pub(crate) fn decode_value(bytes: &[u8]) -> Result<SecretString, SecretError> {
+    let text = std::str::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.starts_with('\u{feff}') && !text.contains('\0'));
+    let text = text.ok_or(SecretError::NotUtf8)?;
     Ok(SecretString::from(text.trim_end_matches(['\r', '\n']).to_owned()))
 }

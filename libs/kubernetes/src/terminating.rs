@@ -10,6 +10,7 @@ use kube::{Api, Client, ResourceExt};
 use crate::pods::Pod;
 use crate::publication::ROLE_LABEL;
 use crate::watch::{ConstantBackoff, WATCH_TIMEOUT_SECONDS};
+use crate::watch_api::watch_api;
 
 /// Yields all terminating pods that have a role label, after each listing and whenever that set changes. The publisher
 /// sets the label on every site's pods, whatever their selector, so the watch receives no other pods.
@@ -17,10 +18,7 @@ pub fn watch_terminating_pods(
     client: Client,
     namespace: Option<&str>,
 ) -> impl Stream<Item = Vec<TerminatingPod>> + Send + use<> {
-    let api: Api<Pod> = match namespace {
-        Some(namespace) => Api::namespaced(client, namespace),
-        None => Api::all(client),
-    };
+    let api: Api<Pod> = watch_api(client, namespace);
     let config = watcher::Config::default()
         .labels(ROLE_LABEL)
         .timeout(WATCH_TIMEOUT_SECONDS);

@@ -13,6 +13,8 @@ use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::{self, watcher};
 use kube::{Api, Client};
 
+use crate::watch_api::watch_api;
+
 /// Server-side timeout of one watch, in seconds. A connection that broke silently is detected shortly after this time.
 pub(crate) const WATCH_TIMEOUT_SECONDS: u32 = 30;
 /// Delay before retrying a failed watch.
@@ -44,17 +46,14 @@ pub enum GroupEvent {
 /// Watches the groups in one namespace or in all. The stream never ends: after any failure, including 410 Gone, it
 /// lists the groups again and reports those that were deleted in the meantime.
 pub fn watch_groups(client: Client, namespace: Option<&str>) -> BoxStream<'static, GroupEvent> {
-    let api: Api<StoredGroup> = match namespace {
-        Some(namespace) => Api::namespaced(client, namespace),
-        None => Api::all(client),
-    };
+    let api: Api<StoredGroup> = watch_api(client, namespace);
     watch(api, watcher::Config::default())
 }
 
 /// Like [`watch_groups`], for one group. A Role that names only this group is sufficient.
 pub fn watch_group(client: Client, key: &GroupKey) -> BoxStream<'static, GroupEvent> {
     let selected = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
-    watch(Api::namespaced(client, &key.namespace), selected)
+    watch(watch_api(client, Some(&key.namespace)), selected)
 }
 
 fn watch(api: Api<StoredGroup>, config: watcher::Config) -> BoxStream<'static, GroupEvent> {

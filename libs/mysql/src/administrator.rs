@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bloodraven_ports::ServerAddress;
-use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Row, Value};
+use mysql_async::{Row, Value};
 
+use crate::connection::Connection;
 use crate::connector::{ConnectError, Connector};
 use crate::error_text::error_text;
 use crate::login::{self, LoginAttempt};
 use crate::options::MysqlOptions;
-use crate::worker::query;
 
 /// Session settings: predictable quoting, short lock waits, and an idle timeout long enough for interactive use. Every
 /// MySQL variant supports these.
@@ -27,7 +26,7 @@ pub type TextRows = Vec<BTreeMap<String, Option<String>>>;
 /// A session with one server.
 #[derive(Debug)]
 pub struct Administrator {
-    connection: Conn,
+    connection: Connection,
     attempt: LoginAttempt,
 }
 
@@ -65,7 +64,7 @@ impl Administrator {
         let attempt = LoginAttempt::new(&options.user, &options.tls, None);
         let connected = connector.connect_named(certificate_host, connector.deadline()).await;
         let mut connection = connected.map_err(|error| connect_error(&error, &attempt))?;
-        let set = connection.query_drop(SESSION_SETTINGS).await;
+        let set = connection.query(SESSION_SETTINGS).await;
         set.map_err(|error| query_error(&error, &attempt))?;
         Ok(Self { connection, attempt })
     }
@@ -75,7 +74,9 @@ impl Administrator {
     /// # Errors
     /// Fails if the server does not respond or rejects a statement. Statements after a rejected one are not executed.
     pub async fn query(&mut self, text: &str) -> Result<Vec<TextRows>, AdministratorError> {
-        let answer = query(&mut self.connection, text)
+        let answer = self
+            .connection
+            .query(text)
             .await
             .map_err(|error| query_error(&error, &self.attempt))?;
         Ok(answer
@@ -86,8 +87,7 @@ impl Administrator {
 
     /// Closes the session.
     pub async fn close(self) {
-        // The session ends with its connection, even if the disconnect fails.
-        drop(self.connection.disconnect().await);
+        self.connection.close().await;
     }
 }
 
@@ -97,9 +97,10 @@ fn connect_error(error: &ConnectError, attempt: &LoginAttempt) -> AdministratorE
             source: source @ mysql_async::Error::Server(_),
             ..
         } => query_error(source, attempt),
-        ConnectError::Client { .. } | ConnectError::Host(_) | ConnectError::Timeout { .. } => {
-            AdministratorError::Unreachable(error.to_string())
-        }
+        ConnectError::Client { .. }
+        | ConnectError::Host(_)
+        | ConnectError::Credentials(_)
+        | ConnectError::Timeout { .. } => AdministratorError::Unreachable(error.to_string()),
     }
 }
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 use bloodraven_types::observation::{BlockerKind, BlockingSession};
 use mysql_async::Row;
 
-use crate::rows::{ResultSets, RowParseError, column, rows, seconds};
+use crate::rows::{ResultSets, RowParseError, column, display_column, rows, seconds};
 
 /// Lists the current statement of each session.
 pub(crate) const STATEMENTS_QUERY: &str = "SELECT id AS id, user AS user, command AS command, time AS time, state AS state, \
@@ -151,7 +151,7 @@ fn parse_held_lock(row: &Row) -> Result<HeldLock, RowParseError> {
         who: parse_session_info(row)?,
         object_type: column(row, "object_type")?,
         lock_type: column(row, "lock_type")?,
-        object: column::<Option<String>>(row, "object")?.unwrap_or_default(),
+        object: display_column(row, "object")?,
     })
 }
 
@@ -159,7 +159,7 @@ fn parse_session_info(row: &Row) -> Result<SessionInfo, RowParseError> {
     let command: Option<String> = column(row, "command")?;
     Ok(SessionInfo {
         id: column(row, "id")?,
-        user: column::<Option<String>>(row, "user")?.unwrap_or_default(),
+        user: display_column(row, "user")?,
         seconds: seconds(row, "time")?,
         is_idle: command.as_deref() == Some("Sleep"),
     })
@@ -169,7 +169,8 @@ fn parse_statement(row: &Row) -> Result<Statement, RowParseError> {
     Ok(Statement {
         who: parse_session_info(row)?,
         state: column::<Option<String>>(row, "state")?.unwrap_or_default(),
-        text: column(row, "info")?,
+        // A statement may contain binary literals.
+        text: column::<Option<Vec<u8>>>(row, "info")?.map(|text| String::from_utf8_lossy(&text).into_owned()),
     })
 }
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::ServerAddress;
+use bloodraven_ports::{CredentialsError, ServerAddress};
 use bloodraven_types::tls::TlsMode;
-use mysql_async::{ClientIdentity, Conn, OptsBuilder, SslOpts};
+use mysql_async::{ClientIdentity, OptsBuilder, SslOpts};
 use secrecy::ExposeSecret as _;
 use tokio::time::Instant;
 
+use crate::connection::Connection;
 use crate::error_text::error_text;
 use crate::host::{Host, InvalidHost};
 use crate::login;
@@ -40,6 +41,9 @@ pub(crate) enum ConnectError {
     /// The host is malformed or not allowed.
     #[error(transparent)]
     Host(#[from] InvalidHost),
+    /// The group's credentials are not available.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
     /// The connection attempt timed out.
     #[error("no connection to {address} within {timeout:?}")]
     Timeout { address: String, timeout: Duration },
@@ -58,7 +62,7 @@ impl Connector {
     }
 
     /// Connects and authenticates before `deadline`.
-    pub(crate) async fn connect(&self, deadline: Instant) -> Result<Conn, ConnectError> {
+    pub(crate) async fn connect(&self, deadline: Instant) -> Result<Connection, ConnectError> {
         let host = self.parse_allowed_host(&self.address.host)?;
         let options = self.client_options(&host);
         self.connect_with(&host, options, deadline).await
@@ -69,7 +73,7 @@ impl Connector {
         &self,
         certificate_host: Option<&str>,
         deadline: Instant,
-    ) -> Result<Conn, ConnectError> {
+    ) -> Result<Connection, ConnectError> {
         let host = self.parse_allowed_host(&self.address.host)?;
         let named = certificate_host.map_or_else(|| Ok(host.clone()), Host::parse)?;
         let options = self
@@ -80,7 +84,7 @@ impl Connector {
 
     /// Connects with the replication account before `deadline`. Uses this adapter's CA and client certificate, because
     /// the replicas' certificate files exist only on the replicas' hosts.
-    pub(crate) async fn connect_as_replica(&self, deadline: Instant) -> Result<Conn, ConnectError> {
+    pub(crate) async fn connect_as_replica(&self, deadline: Instant) -> Result<Connection, ConnectError> {
         let host = self.parse_allowed_host(&self.address.host)?;
         let (options, tls) = (&self.options, self.replica_tls());
         let account = self
@@ -103,9 +107,14 @@ impl Connector {
         }
     }
 
-    async fn connect_with(&self, host: &Host, options: OptsBuilder, deadline: Instant) -> Result<Conn, ConnectError> {
+    async fn connect_with(
+        &self,
+        host: &Host,
+        options: OptsBuilder,
+        deadline: Instant,
+    ) -> Result<Connection, ConnectError> {
         let address = format!("{host}:{}", self.address.port);
-        match tokio::time::timeout_at(deadline, Conn::new(options)).await {
+        match tokio::time::timeout_at(deadline, Connection::open(options)).await {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) => Err(ConnectError::Client {
                 address,
@@ -145,9 +154,13 @@ const ANY_NAME: &str = "NotValidForName";
 /// Returns the client's TLS options, or `None` if TLS is disabled.
 pub(crate) fn client_tls(choice: &ClientTls, host: &Host) -> Option<SslOpts> {
     let certificate = choice.certificate.clone();
+    let roots = match &choice.ca_pem {
+        Some(pem) => vec![pem.clone().into_bytes().into()],
+        None => choice.ca_file.iter().map(|file| file.clone().into()).collect(),
+    };
     let options = SslOpts::default()
         .with_client_identity(certificate.map(|(file, key)| ClientIdentity::new(file.into(), key.into())))
-        .with_root_certs(choice.ca_file.iter().map(|file| file.clone().into()).collect())
+        .with_root_certs(roots)
         .with_disable_built_in_roots(choice.mode.verifies());
     match choice.mode {
         TlsMode::Disabled => None,

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use bloodraven_ports::{Database, DatabaseError, ServerAddress};
+use bloodraven_ports::{Database, DatabaseError, SecretAge, ServerAddress};
 use bloodraven_types::tls::ChannelTls;
-use mysql_async::prelude::Queryable as _;
 
 use crate::connector::{ConnectError, Connector};
 use crate::login::{self, LoginAttempt};
@@ -21,7 +20,7 @@ pub struct MysqlDatabase {
 }
 
 impl MysqlDatabase {
-    /// Creates an adapter that uses the same accounts for all servers.
+    /// Creates the adapter.
     pub fn new(options: MysqlOptions) -> Self {
         Self {
             options: Arc::new(options),
@@ -40,10 +39,15 @@ impl Database for MysqlDatabase {
             address: address.clone(),
         };
         let deadline = connector.deadline();
-        match connector.connect(deadline).await {
-            Ok(connection) => MysqlSession::start(connector, connection, deadline).await,
+        match connector.log_in(deadline).await {
+            Ok((connector, connection)) => MysqlSession::start(connector, connection, deadline).await,
             Err(error) => {
-                let attempt = LoginAttempt::new(&self.options.user, &self.options.tls, TLS_CONFIG_SECTION);
+                let used = connector
+                    .with_group_credentials(SecretAge::Any)
+                    .await
+                    .unwrap_or(connector)
+                    .options;
+                let attempt = LoginAttempt::new(&used.user, &used.tls, TLS_CONFIG_SECTION);
                 Err(open_error(address, error, &attempt))
             }
         }
@@ -58,8 +62,15 @@ impl Database for MysqlDatabase {
             options: Arc::clone(&self.options),
             address: address.clone(),
         };
+        let connector = connector
+            .with_group_credentials(SecretAge::Recent)
+            .await
+            .map_err(|error| DatabaseError::Unreachable {
+                site: address.site.clone(),
+                detail: error.to_string(),
+            })?;
         let attempt = LoginAttempt::new(
-            &self.options.replication_user,
+            &connector.options.replication_user,
             &connector.replica_tls(),
             TLS_CONFIG_SECTION,
         );
@@ -71,8 +82,8 @@ impl Database for MysqlDatabase {
         // This statement requires `REPLICATION SLAVE`, the only privilege that a replica needs.
         let statement = "SHOW REPLICAS";
         let site = || address.site.clone();
-        let outcome = match tokio::time::timeout_at(deadline, connection.query_drop(statement)).await {
-            Ok(Ok(())) => Ok(()),
+        match tokio::time::timeout_at(deadline, connection.query(statement)).await {
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(mysql_async::Error::Server(refusal))) => Err(DatabaseError::Refused {
                 site: site(),
                 statement: statement.to_owned(),
@@ -87,10 +98,7 @@ impl Database for MysqlDatabase {
                 site: site(),
                 detail: format!("no response within {:?}", self.options.connect_timeout),
             }),
-        };
-        // The connection was only a test, so a slow or failed disconnect does not matter.
-        drop(tokio::time::timeout_at(deadline, connection.disconnect()).await);
-        outcome
+        }
     }
 }
 

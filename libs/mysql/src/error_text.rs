@@ -1,14 +1,46 @@
 //! Formats errors from the MySQL client library.
 
-use mysql_async::{Error, IoError};
+use bloodraven_types::text::escape_controls;
+use mysql_async::{DriverError, Error, IoError};
+
+/// What is wrong with a server's certificate, by a word in the TLS library's error, which exposes only its text.
+const CERTIFICATE_PROBLEMS: [(&str, &str); 5] = [
+    (
+        "UnsupportedCertVersion",
+        "the server's certificate is X.509 version 1, which no TLS mode accepts; reissue it as version 3 with a \
+         subjectAltName (openssl x509 -extfile), then run ALTER INSTANCE RELOAD TLS",
+    ),
+    (
+        "UnknownIssuer",
+        "the configured CA did not sign the server's certificate",
+    ),
+    (
+        "BadSignature",
+        "the configured CA did not sign the server's certificate, or an RSA key has fewer than 2048 bits",
+    ),
+    (
+        "CaUsedAsEndEntity",
+        "the server presents a CA certificate; issue a certificate for the server with that CA",
+    ),
+    (
+        "not valid for name",
+        "add the site's host to the certificate's subjectAltName, or use the mode verify-ca",
+    ),
+];
 
 /// Returns the error's message. The library prefixes an OS error with "Input/output error: " twice, which suggests a
 /// disk failure, so the prefix is omitted.
 pub(crate) fn error_text(error: &Error) -> String {
-    if let Error::Io(IoError::Io(cause)) = error {
-        cause.to_string()
-    } else {
-        error.to_string()
+    if matches!(error, Error::Driver(DriverError::NoClientSslFlagFromServer)) {
+        return "the server does not offer TLS; give it a certificate, or set the TLS mode to disabled".to_owned();
+    }
+    let Error::Io(IoError::Io(cause)) = error else {
+        return escape_controls(&error.to_string());
+    };
+    let text = escape_controls(&cause.to_string());
+    match CERTIFICATE_PROBLEMS.iter().find(|(word, _)| text.contains(word)) {
+        Some((_, problem)) => format!("{text} ({problem})"),
+        None => text,
     }
 }
 

@@ -6,7 +6,7 @@ use bloodraven_types::observation::{EventStatus, OpenTransaction, ScheduledEvent
 use mysql_async::Row;
 
 use crate::blockers::{self, LOCKS_QUERY, STATEMENTS_QUERY};
-use crate::rows::{ResultSets, RowParseError, column, only_row, rows, seconds};
+use crate::rows::{ResultSets, RowParseError, column, display_column, only_row, rows, seconds};
 use crate::semi_sync;
 
 /// A write statement or a lock counts as a blocker once it has lasted this long.
@@ -122,7 +122,7 @@ fn parse_transaction(row: &Row) -> Result<OpenTransaction, RowParseError> {
     let command: Option<String> = column(row, "command")?;
     Ok(OpenTransaction {
         session: column(row, "id")?,
-        user: column(row, "user")?,
+        user: display_column(row, "user")?,
         seconds: seconds(row, "time")?,
         rows_modified: column(row, "rows_modified")?,
         idle: command.as_deref() == Some("Sleep"),

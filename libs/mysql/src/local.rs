@@ -20,6 +20,7 @@ use mysql_async::{Conn, OptsBuilder, ServerError};
 use secrecy::ExposeSecret as _;
 use tokio::sync::Mutex;
 
+use crate::connection::query;
 use crate::connector::client_tls;
 use crate::error_text::error_text;
 use crate::guard::{self, GUARD_LOCK, RESTART_EVENT_SCHEDULER, ServerClock};
@@ -30,7 +31,6 @@ use crate::process::ServerProcess;
 use crate::rows::{column, only_row, parse_column};
 use crate::semi_sync;
 use crate::version;
-use crate::worker::query;
 
 /// The address of the local server and the account to use.
 #[derive(Clone, Debug)]
@@ -354,7 +354,7 @@ impl LocalServer {
                 Ok(connection)
             }
             Err(mysql_async::Error::Server(refusal)) => {
-                let unsupported = version::query_unsupported_reason(&mut connection).await;
+                let unsupported = version::explain_rejection(query(&mut connection, version::QUERY).await);
                 Err(self.login_error(&refusal, unsupported))
             }
             Err(error) => Err(LocalError::Unresponsive(error.to_string())),

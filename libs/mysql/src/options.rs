@@ -1,9 +1,10 @@
 //! Connection options, and the accounts that do not count as applications.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{AllowedHosts, Leadership, Password};
+use bloodraven_ports::{AllowedHosts, GroupSecrets, Leadership, Password};
 use bloodraven_types::tls::{ChannelTls, TlsMode};
 
 /// Settings of the adapter. `Debug` shows no secret.
@@ -29,6 +30,10 @@ pub struct MysqlOptions {
     pub replication_tls: ReplicationTls,
     /// The hosts that the adapter may connect to or configure as a replication source.
     pub allowed_hosts: AllowedHosts,
+    /// The source of the credentials that replace the accounts and the CA above for a group with `spec.credentials`.
+    pub group_secrets: Option<Arc<dyn GroupSecrets>>,
+    /// Whether a server without a group mark is refused.
+    pub require_group_mark: bool,
     /// Statements are sent only while this process is the leader. Afterwards a statement is not sent and never
     /// completes.
     pub leadership: Leadership,
@@ -41,6 +46,8 @@ pub struct ClientTls {
     pub mode: TlsMode,
     /// A PEM file of CA certificates, for the two modes that verify the server.
     pub ca_file: Option<PathBuf>,
+    /// CA certificates as PEM text, which replace `ca_file`.
+    pub ca_pem: Option<String>,
     /// PEM files of the client certificate and its key, for accounts with `REQUIRE X509`.
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
@@ -51,6 +58,7 @@ impl ClientTls {
         Self {
             mode,
             ca_file: authority,
+            ca_pem: None,
             certificate: None,
         }
     }
@@ -120,6 +128,8 @@ format!("the replication password is longer than the {MAX_SOURCE_PASSWORD_LENGTH
             tls: ClientTls::default(),
             replication_tls: ReplicationTls::default(),
             allowed_hosts: AllowedHosts::default(),
+            group_secrets: None,
+            require_group_mark: false,
             leadership: Leadership::default(),
         }
     }

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use bloodraven_ports::{ApplicationSession, Channel, ServerObservation};
 use bloodraven_types::ServerUuid;
+use bloodraven_types::text::escape_controls;
 use mysql_async::Row;
 use mysql_async::prelude::FromValue;
 
@@ -56,6 +57,12 @@ pub(crate) fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, RowParseE
         Some(Err(error)) => Err(format!("column {name}: {error}")),
         None => Err(format!("column {name} is empty")),
     }
+}
+
+/// Reads a name or a message that a MySQL user may have chosen, for display. NULL is empty.
+pub(crate) fn display_column(row: &Row, name: &str) -> Result<String, RowParseError> {
+    let bytes = column::<Option<Vec<u8>>>(row, name)?.unwrap_or_default();
+    Ok(escape_controls(&String::from_utf8_lossy(&bytes)))
 }
 
 /// Reads a text column and parses it as `T`.
@@ -166,7 +173,7 @@ fn heartbeat_age_ms(channel: &str, heard: &[Row]) -> Result<Option<u64>, RowPars
 /// An error with its number, such as `1062: Could not execute ...`.
 fn last_error(row: &Row, number: &str, message: &str) -> Result<Option<String>, RowParseError> {
     let number: u64 = column(row, number)?;
-    let message: String = column(row, message)?;
+    let message = display_column(row, message)?;
     Ok((number != 0).then(|| format!("{number}: {message}")))
 }
 
@@ -174,8 +181,8 @@ fn last_error(row: &Row, number: &str, message: &str) -> Result<Option<String>, 
 pub(crate) fn parse_application_session(row: &Row) -> Result<ApplicationSession, RowParseError> {
     Ok(ApplicationSession {
         id: column(row, "id")?,
-        user: column(row, "user")?,
-        host: column(row, "host")?,
+        user: display_column(row, "user")?,
+        host: display_column(row, "host")?,
         seconds: seconds(row, "time")?,
     })
 }

@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use bloodraven_types::ServerUuid;
-use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Row};
 
+use crate::connection::Connection;
 use crate::connector::{ConnectError, Connector};
-use crate::rows::{RowParseError, column, parse_column};
+use crate::rows::{RowParseError, column, only_row, parse_column};
 use crate::statement::{SESSION_LOCK_PREFIX, quoted};
 
 /// Time to wait for a killed session to disappear.
@@ -55,7 +54,7 @@ struct SessionState {
 
 /// Kills the session and waits until it is gone. Takes at most the connect timeout plus [`KILL_TIMEOUT`].
 pub(crate) async fn kill_and_confirm(connector: &Connector, identity: &SessionIdentity) -> Result<(), KillError> {
-    let mut side = connector.connect(connector.deadline()).await?;
+    let (_, mut side) = connector.log_in(connector.deadline()).await?;
     let outcome = match tokio::time::timeout(KILL_TIMEOUT, kill_until_gone(&mut side, identity)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => Err(KillError::StillRunning {
@@ -69,7 +68,7 @@ pub(crate) async fn kill_and_confirm(connector: &Connector, identity: &SessionId
 
 /// A session holds its lock until its last statement has finished. If the lock is already free before the kill, the
 /// session is gone even if its ID is listed: the server has restarted and reused the ID.
-async fn kill_until_gone(side: &mut Conn, identity: &SessionIdentity) -> Result<(), KillError> {
+async fn kill_until_gone(side: &mut Connection, identity: &SessionIdentity) -> Result<(), KillError> {
     let mut killed = false;
     loop {
         let state = probe_session(side, identity).await?;
@@ -92,27 +91,27 @@ async fn kill_until_gone(side: &mut Conn, identity: &SessionIdentity) -> Result<
     }
 }
 
-async fn probe_session(side: &mut Conn, identity: &SessionIdentity) -> Result<SessionState, KillError> {
+async fn probe_session(side: &mut Connection, identity: &SessionIdentity) -> Result<SessionState, KillError> {
     let id = identity.connection_id;
     let lock = quoted(&format!("{SESSION_LOCK_PREFIX}{}", identity.token));
     let query = format!(
         "SELECT @@server_uuid AS server_uuid, IFNULL(IS_USED_LOCK({lock}) = {id}, 0) AS holds_its_lock, \
          EXISTS (SELECT 1 FROM information_schema.processlist WHERE id = {id}) AS is_listed"
     );
-    let row: Option<Row> = side.query_first(query).await?;
-    let row = row.ok_or_else(|| KillError::Malformed("no row".to_owned()))?;
+    let answer = side.query(&query).await?;
+    let row = only_row(&answer, 0).map_err(KillError::Malformed)?;
     let read = || -> Result<SessionState, RowParseError> {
         Ok(SessionState {
-            server_uuid: parse_column(&row, "server_uuid")?,
-            holds_its_lock: column(&row, "holds_its_lock")?,
-            is_listed: column(&row, "is_listed")?,
+            server_uuid: parse_column(row, "server_uuid")?,
+            holds_its_lock: column(row, "holds_its_lock")?,
+            is_listed: column(row, "is_listed")?,
         })
     };
     read().map_err(KillError::Malformed)
 }
 
-async fn kill(side: &mut Conn, connection_id: u64) -> Result<(), KillError> {
-    match side.query_drop(format!("KILL CONNECTION {connection_id}")).await {
+async fn kill(side: &mut Connection, connection_id: u64) -> Result<(), KillError> {
+    match side.query(&format!("KILL CONNECTION {connection_id}")).await.map(drop) {
         Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_THREAD => Ok(()),
         outcome => Ok(outcome?),
     }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use bloodraven_types::observation::ScheduledEvent;
 pub(crate) use bloodraven_types::sql::quoted;
+use bloodraven_types::text::escape_controls;
 use bloodraven_types::tls::TlsMode;
 use secrecy::ExposeSecret as _;
 
@@ -183,7 +184,7 @@ impl Statement {
         if self.has_secret && code == PARSE_ERROR {
             "syntax error (the message is withheld since it quotes the statement)".to_owned()
         } else {
-            message.to_owned()
+            escape_controls(message)
         }
     }
 }

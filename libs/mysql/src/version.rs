@@ -1,8 +1,11 @@
 //! Checks whether a server's reported version is supported.
 
 use bloodraven_types::requirements::{MYSQL, Version};
-use mysql_async::Conn;
-use mysql_async::prelude::Queryable as _;
+
+use crate::rows::{ResultSets, column, only_row};
+
+/// Selects the server's version.
+pub(crate) const QUERY: &str = "SELECT VERSION() AS version";
 
 /// Returns why this version is unsupported and how to fix that, or `None` if it is supported. Percona Server uses the
 /// same version numbers as MySQL.
@@ -16,10 +19,11 @@ pub(crate) fn unsupported_reason(version: &str) -> Option<String> {
     is_old.then(|| format!("MySQL {version} is older than the minimum version {MYSQL}; upgrade the server"))
 }
 
-/// Queries the version and applies [`unsupported_reason`]. For a server that rejected a statement that every supported version
-/// accepts.
-pub(crate) async fn query_unsupported_reason(connection: &mut Conn) -> Option<String> {
-    let version: String = connection.query_first("SELECT VERSION()").await.ok()??;
+/// Returns why the server is unsupported, given its response to [`QUERY`]. For a server that rejected a statement that
+/// every supported version accepts.
+pub(crate) fn explain_rejection(response: mysql_async::Result<ResultSets>) -> Option<String> {
+    let answer = response.ok()?;
+    let version: String = column(only_row(&answer, 0).ok()?, "version").ok()?;
     unsupported_reason(&version)
 }
 

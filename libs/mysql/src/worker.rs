@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use bloodraven_ports::DatabaseError;
-use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, ServerError};
+use mysql_async::ServerError;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::connection::Connection;
 use crate::connector::Connector;
 use crate::error_text::error_text;
 use crate::rows::ResultSets;
@@ -27,7 +27,7 @@ pub(crate) struct Request {
 
 /// A session's connection, with everything needed to kill the session from another connection.
 pub(crate) struct Worker {
-    pub(crate) connection: Conn,
+    pub(crate) connection: Connection,
     pub(crate) connector: Connector,
     pub(crate) identity: SessionIdentity,
 }
@@ -73,13 +73,6 @@ impl Worker {
             }
             // If the caller has just been dropped, the result is not needed.
             drop(answer.send(result));
-        }
-        let timeout = self.connector.options.connect_timeout;
-        if tokio::time::timeout(timeout, Box::pin(self.connection.disconnect()))
-            .await
-            .is_err()
-        {
-            tracing::debug!(site = %self.connector.address.site, "timed out while closing the MySQL connection");
         }
     }
 
@@ -166,28 +159,13 @@ impl Worker {
 }
 
 /// Sends the statement and reads all of its result sets.
-async fn send(connection: &mut Conn, statement: &Statement, timeout: Duration) -> Completion {
-    match tokio::time::timeout(timeout, query(connection, statement.text())).await {
+async fn send(connection: &mut Connection, statement: &Statement, timeout: Duration) -> Completion {
+    match tokio::time::timeout(timeout, connection.query(statement.text())).await {
         Ok(Ok(rows)) => Completion::Succeeded(rows),
         Ok(Err(mysql_async::Error::Server(error))) if !SESSION_FATAL_ERRORS.contains(&error.code) => {
             Completion::Refused(error)
         }
         Ok(Err(error)) => Completion::Lost(error_text(&error)),
         Err(_elapsed) => Completion::TimedOut,
-    }
-}
-
-/// Executes one or more statements in a single round trip.
-pub(crate) async fn query(connection: &mut Conn, text: &str) -> mysql_async::Result<ResultSets> {
-    let mut result = connection.query_iter(text).await?;
-    let mut answer = ResultSets::new();
-    loop {
-        answer.push(result.collect().await?);
-        if result.is_empty() {
-            // The client library defers the error of a later statement to the next query on the connection. Draining
-            // the result returns that error to this caller instead.
-            result.drop_result().await?;
-            return Ok(answer);
-        }
     }
 }

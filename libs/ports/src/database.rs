@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
@@ -11,8 +12,9 @@ use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, ServerUuid, SiteName};
 
+use crate::credentials::GroupAccess;
 use crate::proxy::RegisteredProxy;
 
 /// The address of a site's server. A server is identified by its UUID, never by its address.
@@ -24,6 +26,9 @@ pub struct ServerAddress {
     pub host: String,
     /// The administrative port if there is one, otherwise the client port.
     pub port: u16,
+    /// The group that the server must belong to. As part of the address, it keeps groups from sharing a pooled session.
+    /// `None` for an administrator's session.
+    pub group: Option<Arc<GroupAccess>>,
 }
 
 /// An application's session.
@@ -443,20 +448,31 @@ pub trait DatabaseSession: Send + 'static {
 
 impl ServerAddress {
     /// How replicas reach the site: through its client port.
-    pub fn client(site: &SiteSpec) -> Self {
+    pub fn client(group: &Group, site: &SiteSpec) -> Self {
         Self {
             site: site.name.clone(),
             host: site.host.clone(),
             port: site.port,
+            group: Some(Arc::new(group.into())),
         }
     }
 
     /// How the controllers reach the site: through its administrative port when it has one.
-    pub fn administrative(site: &SiteSpec) -> Self {
+    pub fn administrative(group: &Group, site: &SiteSpec) -> Self {
+        Self {
+            port: site.admin_port.unwrap_or(site.port),
+            ..Self::client(group, site)
+        }
+    }
+
+    /// The administrative address of another site of the same group.
+    #[must_use]
+    pub fn of_peer(&self, site: &SiteSpec) -> Self {
         Self {
             site: site.name.clone(),
             host: site.host.clone(),
             port: site.admin_port.unwrap_or(site.port),
+            group: self.group.clone(),
         }
     }
 }

@@ -7,6 +7,8 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
 use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, ResourceVersion, SiteName, WriteLease};
 
+use crate::credentials::GroupAccess;
+
 /// An error reading or writing the write lease.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
@@ -107,7 +109,7 @@ pub trait Sidecars: Clone + Send + Sync + 'static {
     /// Asks a candidate's sidecar to consent to `epoch`, after which it makes no promises for older epochs.
     fn request_consent(
         &self,
-        group: &GroupKey,
+        group: &GroupAccess,
         site: &SiteSpec,
         epoch: LeaseEpoch,
     ) -> impl Future<Output = Result<Consented, SidecarError>> + Send;
@@ -115,7 +117,7 @@ pub trait Sidecars: Clone + Send + Sync + 'static {
     /// Reads the sidecar's status.
     fn status(
         &self,
-        group: &GroupKey,
+        group: &GroupAccess,
         site: &SiteSpec,
     ) -> impl Future<Output = Result<SidecarStatus, SidecarError>> + Send;
 }

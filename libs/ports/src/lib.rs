@@ -11,11 +11,15 @@ mod allowed_hosts;
 mod bus;
 mod cache;
 mod clock;
+mod connection_limit;
+mod containment;
+mod credentials;
 mod database;
 mod leadership;
 mod lease;
 mod local;
 mod password;
+mod policy;
 mod presence;
 pub mod proxy;
 mod publication;
@@ -30,6 +34,9 @@ pub use bloodraven_types::observation::{
 pub use bus::{Bus, BusError};
 pub use cache::{Cache, CacheAddress, CacheError, CacheTakeover, ConfirmedTakeover, TakeoverError};
 pub use clock::Clock;
+pub use connection_limit::{ConnectionLimit, ConnectionSlot};
+pub use containment::{ContainedPanic, contain_panic, is_panic_contained};
+pub use credentials::{CredentialsError, GroupAccess, GroupSecret, GroupSecrets, SecretAge};
 pub use database::{
     ApplicationSession, BlockedApplier, Database, DatabaseError, DatabaseSession, FenceReadBack, KillResult,
     ReplicationSource, RoleLockAcquired, ServerAddress, SessionSnapshot, TableLocks,
@@ -38,6 +45,7 @@ pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseChange, LeaseError, LeaseStore, SidecarError, Sidecars};
 pub use local::{LocalDatabase, LocalError, LocalProbe, SemiSyncWaits};
 pub use password::Password;
+pub use policy::{InvalidEntry, Policy, PolicyViolation};
 pub use presence::{Actor, PresenceReply};
 pub use publication::{
     CacheLabels, CachePod, CachePublication, ClientAddressError, DnsKeys, NodeTaints, PodLabels, PodRole, Publication,

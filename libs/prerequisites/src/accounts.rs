@@ -5,6 +5,7 @@ use bloodraven_types::{SiteName, SiteState};
 
 use crate::facts::{Account, Server};
 use crate::finding::Finding;
+use crate::mark;
 use crate::plan::{Need, Stage};
 use crate::role::{AccountSpec, Role};
 use crate::sql::Sql;
@@ -211,7 +212,8 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Ac
         let grants = grants
             .iter()
             .map(move |(schema, privileges)| grant_statement(schema, privileges, account));
-        std::iter::once(create).chain(grants)
+        let mark = (login.role == Role::Controllers).then(|| mark::statement(account, &view.survey.group.key));
+        std::iter::once(create).chain(mark).chain(grants)
     });
     view.needs_table_write(
         finding,
@@ -290,6 +292,13 @@ fn account_problems(
                 vec![grant_statement(schema, &lacks, &shown)],
             ));
         }
+    }
+    if login.role == Role::Controllers && !account.is_marked {
+        let detail = format!("{shown} has no group mark, so nothing identifies the server as this group's");
+        found.push(change(
+            Finding::warning(detail),
+            vec![mark::statement(&shown, &view.survey.group.key)],
+        ));
     }
     if account.locked {
         found.push(change(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
 use bloodraven_types::sql::quoted;
 
 /// A row, keyed by lowercase column name. `None` is SQL NULL.
@@ -22,7 +23,7 @@ pub struct Server {
     pub origins: BTreeMap<String, String>,
     /// The plugins that are active.
     pub plugins: BTreeSet<String>,
-    /// The accounts with the queried user names.
+    /// The accounts with the queried user names or a group mark.
     pub accounts: Vec<Account>,
     /// The privileges that the server supports, in uppercase.
     pub privileges: BTreeSet<String>,
@@ -48,6 +49,8 @@ pub struct Server {
     pub certificate_end: Option<String>,
     /// The number of application events that would run if the event scheduler were on.
     pub enabled_events: u64,
+    /// The groups whose mark is on any of the server's accounts.
+    pub group_marks: BTreeSet<String>,
 }
 
 /// An account and its privileges.
@@ -67,6 +70,8 @@ pub struct Account {
     pub expires: bool,
     /// Whether it requires a client certificate.
     pub needs_certificate: bool,
+    /// Whether it has a group mark.
+    pub is_marked: bool,
     /// Its privileges by schema; `*` for global privileges.
     pub granted: BTreeMap<String, BTreeSet<String>>,
 }
@@ -138,8 +143,9 @@ pub fn fact_queries(users: &[&str]) -> String {
         "SELECT plugin_name AS name FROM information_schema.plugins WHERE plugin_status = 'ACTIVE'".to_owned(),
         format!(
             "SELECT user AS user, host AS host, plugin AS plugin, account_locked AS locked, password_expired AS expired, \
-             COALESCE(password_lifetime, @@GLOBAL.default_password_lifetime) AS lifetime, ssl_type AS ssl_type \
-             FROM mysql.user WHERE user IN ({names}) ORDER BY user, host"
+             COALESCE(password_lifetime, @@GLOBAL.default_password_lifetime) AS lifetime, ssl_type AS ssl_type, \
+             user_attributes->>'$.metadata.{GROUP_MARK_ATTRIBUTE}' AS mark \
+             FROM mysql.user HAVING user IN ({names}) OR mark IS NOT NULL ORDER BY user, host"
         ),
         format!(
             "SELECT grantee AS grantee, '*' AS place, privilege_type AS privilege FROM information_schema.user_privileges WHERE {grantees} \
@@ -217,6 +223,7 @@ impl Server {
             guard_watches: column_text(state, "watches") == "1",
             has_data: column_text(state, "has_data") == "1",
             enabled_events: column_text(state, "events").parse().unwrap_or(0),
+            group_marks: users.iter().filter_map(|row| row.get("mark")?.clone()).collect(),
             guard: guard.first().map(|row| Guard {
                 enabled: column_text(row, "status") == "ENABLED",
                 body: column_text(row, "body"),
@@ -274,6 +281,7 @@ fn parse_account(row: &Row, grants: &[Row]) -> Account {
         expired: column_text(row, "expired") == "Y",
         expires: column_text(row, "lifetime") != "0",
         needs_certificate: matches!(column_text(row, "ssl_type").as_str(), "X509" | "SPECIFIED"),
+        is_marked: row.get("mark").is_some_and(Option::is_some),
         granted,
         user,
         host,

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bloodraven_types::SiteName;
+use bloodraven_types::text::escape_controls;
 use serde::Serialize;
 
 /// The severity of a finding, in report order.
@@ -55,7 +56,7 @@ impl Finding {
         Self {
             severity,
             site: None,
-            detail: detail.into(),
+            detail: escape_controls(&detail.into()),
             fix: None,
         }
     }
@@ -88,7 +89,7 @@ impl Finding {
     #[must_use]
     pub fn with_fix(self, fix: impl Into<String>) -> Self {
         Self {
-            fix: Some(fix.into()),
+            fix: Some(escape_controls(&fix.into())),
             ..self
         }
     }

@@ -102,7 +102,7 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
     for (secret, entry) in &objects.missing_secrets {
         let detail = format!("the group references a Secret or key that does not exist: {secret} ({entry})");
         let fix = format!(
-            "kubectl create secret generic {secret} --from-literal={entry}=…; if the Secret exists: kubectl edit \
+            "kubectl create secret generic {secret} --from-file={entry}=FILE; if the Secret exists: kubectl edit \
              secret {secret}"
         );
         found.push(Finding::error(detail).with_fix(fix));
@@ -115,6 +115,11 @@ pub fn check_group(group: &Group, objects: &Objects, now: Timestamp) -> Vec<Find
     }
     let answer = objects.dry_run.iter().flat_map(|answer| &answer.findings);
     found.extend(answer.filter_map(|finding| from_dry_run(finding, group, objects)));
+    let insecure = objects.dry_run.iter().flat_map(|answer| &answer.security_warnings);
+    found.extend(
+        insecure
+            .map(|warning| Finding::warning(warning).with_fix("see k8s/docs/security.md#hardening-an-installation")),
+    );
     found.extend(
         objects
             .skipped
@@ -374,7 +379,10 @@ fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) 
         Check::PrivilegeMissing | Check::ReplicationLoginFails => {
             format!("kubectl bloodraven prepare {name}, with the passwords that the controllers have")
         }
-        Check::ApiRightMissing => "helm upgrade, or without Helm: kubectl apply -f k8s/rbac".to_owned(),
+        Check::ApiRightMissing => {
+            "helm upgrade, or without Helm: kubectl apply -f k8s/rbac; k8s/optional has the roles for Secrets and nodes"
+                .to_owned()
+        }
         Check::ProgramSilent => {
             let inspect = objects.controllers_command("get pods");
             format!("check that the controller is running and can reach NATS: {inspect}")

@@ -18,6 +18,7 @@ mod group;
 mod gtid;
 mod guard;
 mod identity;
+mod mark;
 mod plan;
 mod product;
 mod role;

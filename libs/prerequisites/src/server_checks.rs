@@ -2,10 +2,14 @@
 
 use crate::plan::Need;
 use crate::survey::{Survey, View};
-use crate::{accounts, channel, gtid, guard, identity, variables};
+use crate::{accounts, channel, gtid, guard, identity, mark, variables};
 
 /// Finds every prerequisite that the servers do not meet.
 pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
+    let foreign = mark::find_foreign_servers(survey);
+    if !foreign.is_empty() {
+        return foreign;
+    }
     let (primary, unknown) = match survey.primary() {
         Ok(primary) => (Some(primary), None),
         Err(finding) => (None, Some(Need::manual(finding))),
@@ -27,6 +31,10 @@ pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
 
 /// Finds only the needs of the servers' guards.
 pub fn find_guard_needs(survey: &Survey<'_>) -> Vec<Need> {
+    let foreign = mark::find_foreign_servers(survey);
+    if !foreign.is_empty() {
+        return foreign;
+    }
     let primary = match survey.primary() {
         Ok(primary) => Some(primary),
         Err(finding) => return vec![Need::manual(finding)],

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::facts::Table;
 
 /// The protocol version, which the client prints first. A mismatch means that the client is from another release.
-pub const PROTOCOL_VERSION: u32 = 2;
+pub const PROTOCOL_VERSION: u32 = 3;
 
 /// A request from the plugin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +132,8 @@ pub enum Encryption {
     Disabled,
     /// Encrypted, without verifying the certificate.
     Required,
+    /// Encrypted; the certificate must be signed by the CA in this PEM file.
+    VerifyCa(PathBuf),
     /// Encrypted; the certificate must be signed by the CA in this PEM file and match the host name.
     VerifyIdentity(PathBuf),
 }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use bloodraven_bus::{BusOptions, Connection, Credentials, NatsBus};
 use bloodraven_controllers::StepContext;
 use bloodraven_controllers::topology_manager::group::GroupContext;
-use bloodraven_kubernetes::{Client, ConnectOptions, KubernetesStore, StoreOptions};
+use bloodraven_kubernetes::{Client, ConnectOptions, KubernetesSecrets, KubernetesStore, StoreOptions};
 use bloodraven_mysql::{ClientTls, MysqlDatabase, MysqlOptions, ReplicationTls};
-use bloodraven_ports::{AllowedHosts, Clock, Leadership};
+use bloodraven_ports::{AllowedHosts, Clock, GroupSecrets, Leadership, Policy};
 use bloodraven_service::config::{CommonConfig, MysqlConfig};
 use bloodraven_service::{BoxError, Context, SystemClock};
 use bloodraven_sidecar_api::SidecarClient;
 
-use crate::readiness;
+use crate::{readiness, security};
 
 /// How long a process's last messages may take to reach the stream at shutdown.
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,6 +50,10 @@ pub struct Clients {
     instance: String,
     /// The hosts that a group's spec may direct this controller to.
     pub allowed_hosts: AllowedHosts,
+    /// What a group's spec may make this controller publish.
+    pub policy: Policy,
+    /// The groups' own credentials.
+    pub secrets: Arc<dyn GroupSecrets>,
     /// The groups' records.
     pub store: KubernetesStore,
     /// The clock.
@@ -75,6 +79,9 @@ impl Clients {
     /// Connects to the bus and the API server, and keeps the `bus` readiness check in sync with the connection.
     pub(crate) async fn connect(context: &SharedContext) -> Result<Self, BoxError> {
         let common = &context.config;
+        for problem in security::configuration_warnings(common, None) {
+            tracing::warn!(problem, "INSECURE CONFIGURATION");
+        }
         let credentials = common.bus.user.as_ref().map(|user| Credentials {
             user: user.clone(),
             password: common.bus.login_password(),
@@ -100,6 +107,8 @@ impl Clients {
         Ok(Self {
             connection,
             bus,
+            secrets: Arc::new(KubernetesSecrets::new(client.clone())),
+            policy: common.policy.to_policy(),
             client,
             leadership,
             deadline,
@@ -126,6 +135,8 @@ impl Clients {
         (options.tls, options.replication_tls) = tls_options(config);
         options.leadership = self.leadership.clone();
         options.allowed_hosts = self.allowed_hosts.clone();
+        options.group_secrets = Some(Arc::clone(&self.secrets));
+        options.require_group_mark = config.require_group_mark;
         StepContext::new(MysqlDatabase::new(options), self.store.clone(), self.clock)
     }
 }
@@ -184,6 +195,7 @@ fn tls_options(config: &MysqlConfig) -> (ClientTls, ReplicationTls) {
     let sessions = ClientTls {
         mode: own.mode,
         ca_file: own.ca_file.clone(),
+        ca_pem: None,
         certificate: own.cert_file.clone().zip(own.key_file.clone()),
     };
     let channels = ReplicationTls {

@@ -25,8 +25,8 @@ pub struct BusOnlyConfig {
 pub struct DatabaseConfig {
     #[serde(flatten)]
     common: CommonConfig,
-    /// This controller's client identity for the sidecars. Without it, sidecars are not queried and no site counts as
-    /// ready for a write lease.
+    /// This controller's client identity for the sidecars. Without it, a site counts as ready for a write lease only
+    /// if its group has `spec.credentials.sidecarsSecret`.
     pub sidecars: SidecarsConfig,
 }
 
@@ -58,7 +58,7 @@ impl SidecarsConfig {
                 let credentials = Credentials::load_and_watch(&identity, clock)?;
                 Ok(SidecarClient::new(credentials, None, SIDECAR_TIMEOUT))
             }
-            (_, _, _) => Ok(SidecarClient::without_identity()),
+            (_, _, _) => Ok(SidecarClient::without_identity(SIDECAR_TIMEOUT)),
         }
     }
 }

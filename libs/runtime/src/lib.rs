@@ -13,6 +13,7 @@ mod groups;
 mod lead;
 pub mod permissions;
 mod readiness;
+mod security;
 mod serve;
 
 pub use acknowledgement::Acknowledgement;

@@ -33,7 +33,7 @@ struct RequiredPermission {
 }
 
 /// A permission check request: the group's namespace and the optional features that it uses.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Question {
     namespace: String,
@@ -41,24 +41,39 @@ struct Question {
     dns_secret: Option<String>,
     /// Whether the group taints nodes.
     taints: bool,
+    /// The Secret that holds the caches' password.
+    cache_secret: Option<String>,
+    /// The Secrets with the group's own MySQL accounts and CA.
+    #[serde(default)]
+    credential_secrets: Vec<String>,
 }
 
 impl Question {
     fn of(group: &Group) -> Self {
         let update = group.spec.dns.as_ref().and_then(|dns| dns.rfc2136.as_ref());
+        let cache = group.spec.dragonfly.as_ref().and_then(|cache| cache.auth.as_ref());
+        let own = group.spec.credentials.iter();
+        let own = own.flat_map(|own| std::iter::once(&own.accounts_secret).chain(&own.mysql_ca_secret));
         Self {
+            cache_secret: cache.map(|auth| auth.secret_name.clone()),
+            credential_secrets: own.cloned().collect(),
             namespace: group.key.namespace.clone(),
             dns_secret: update.map(|update| update.secret_name.clone()),
             taints: group.spec.sites.iter().any(SiteSpec::has_tainted_nodes),
         }
     }
 
-    fn uses_feature(&self, feature: Feature) -> bool {
-        let dns = match self.dns_secret {
-            Some(_) => Feature::DnsUpdates,
-            None => Feature::ExternalDns,
+    /// The objects on which the group needs a feature's permissions. `None` stands for all objects.
+    fn objects_for(&self, feature: Option<Feature>) -> Vec<Option<String>> {
+        let names = match feature {
+            Some(Feature::DnsUpdates) => self.dns_secret.as_slice(),
+            Some(Feature::CachePassword) => self.cache_secret.as_slice(),
+            Some(Feature::OwnCredentials) => &self.credential_secrets,
+            Some(Feature::ExternalDns) if self.dns_secret.is_some() => &[],
+            Some(Feature::NodeTaints) if !self.taints => &[],
+            Some(_) | None => return vec![None],
         };
-        feature == dns || (feature == Feature::NodeTaints && self.taints)
+        names.iter().cloned().map(Some).collect()
     }
 }
 
@@ -67,21 +82,21 @@ fn required_permissions(binary: &str, question: &Question) -> Vec<RequiredPermis
     let controller = CONTROLLERS.iter().filter(|controller| controller.name == binary);
     let checked = controller
         .flat_map(|controller| controller.permissions)
-        .filter(|permission| permission.check != DryRunCheck::Skipped)
-        .filter(|permission| permission.feature.is_none_or(|feature| question.uses_feature(feature)));
+        .filter(|permission| permission.check != DryRunCheck::Skipped);
     let mut needed = Vec::new();
     for permission in checked {
-        let is_for_dns_key = permission.feature == Some(Feature::DnsUpdates);
-        needed.extend(permission.verbs.iter().map(|verb| RequiredPermission {
-            right: Permission {
-                verb,
-                group: permission.resource.group,
-                resource: permission.resource.name,
-                subresource: permission.resource.subresource,
-            },
-            name: question.dns_secret.clone().filter(|_| is_for_dns_key),
-            optional: permission.check == DryRunCheck::Optional,
-        }));
+        for name in question.objects_for(permission.feature) {
+            needed.extend(permission.verbs.iter().map(|verb| RequiredPermission {
+                right: Permission {
+                    verb,
+                    group: permission.resource.group,
+                    resource: permission.resource.name,
+                    subresource: permission.resource.subresource,
+                },
+                name: name.clone(),
+                optional: permission.check == DryRunCheck::Optional,
+            }));
+        }
     }
     needed
 }
@@ -146,11 +161,7 @@ mod tests {
     /// spec: X-DRY-01, report: B62
     #[test]
     fn the_cache_controller_reports_missing_permissions() {
-        let question = Question {
-            namespace: "default".to_owned(),
-            dns_secret: None,
-            taints: false,
-        };
+        let question = Question::default();
         let needed = required_permissions(CACHE_CONTROLLER, &question);
         let needed: Vec<String> = needed.iter().map(|one| one.right.to_string()).collect();
         for right in ["patch pods", "update mysqlfailovergroups/status"] {
@@ -166,6 +177,7 @@ mod tests {
                 namespace: "default".to_owned(),
                 dns_secret: dns_secret.map(str::to_owned),
                 taints,
+                ..Question::default()
             };
             let optional = required_permissions("publisher", &question)
                 .into_iter()

@@ -11,6 +11,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
@@ -18,15 +19,27 @@ use axum::http::header::{CONTENT_TYPE, DATE};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use bloodraven_ports::ConnectionLimit;
 use futures::future::BoxFuture;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use serde_json::json;
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::wall_clock_now;
 use crate::health::{Failing, Health};
 use crate::listen;
 use crate::metrics::MetricsHandle;
+
+/// Anyone may connect, so these limits keep the port from using up the process's files and memory.
+const MAX_CONNECTIONS: usize = 128;
+const MAX_CONNECTIONS_PER_ADDRESS: usize = 32;
+const MAX_BUFFER_BYTES: usize = 32 * 1024;
+/// How long a connection may wait before it sends a complete request. It is not a common scrape interval, so that a
+/// connection is not closed just as it is reused.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 #[derive(Clone)]
 struct Endpoints {
@@ -61,16 +74,24 @@ pub(crate) fn serve(
             .route("/{hook}", get(hook).options(hook))
             .with_state(endpoints);
         // Not a tracked task: probes and metrics are served until the drain ends, and this task never delays shutdown.
-        tokio::spawn(async move {
-            if let Some(Err(error)) = stop
-                .run_until_cancelled(axum::serve(listener, router).into_future())
-                .await
-            {
-                tracing::error!(%error, "admin server failed");
-            }
-        });
+        tokio::spawn(stop.run_until_cancelled_owned(accept_connections(listener, router)));
         Ok(address)
     })
+}
+
+async fn accept_connections(mut listener: TcpListener, router: Router) {
+    let limit = ConnectionLimit::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT)
+        .max_buf_size(MAX_BUFFER_BYTES);
+    loop {
+        // This variant of `accept` retries after an error.
+        let (stream, address) = axum::serve::Listener::accept(&mut listener).await;
+        let served = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.clone()));
+        tokio::spawn(limit.admit(address.ip()).run(served));
+    }
 }
 
 async fn livez(State(endpoints): State<Endpoints>) -> Response {
@@ -125,8 +146,6 @@ async fn configz(State(endpoints): State<Endpoints>) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 

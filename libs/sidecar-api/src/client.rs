@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{AllowedHosts, SidecarError, Sidecars};
+use bloodraven_ports::{AllowedHosts, CredentialsError, GroupAccess, GroupSecrets, SecretAge, SidecarError, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
 use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName, names};
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::credentials::Credentials;
-use crate::identity::server_name;
+use crate::identity::{client_config_from_secret, server_name};
 use crate::wire::{
     BODY_LIMIT, CONSENT_PATH, ConsentBody, ConsentedBody, PROMISE_PATH, PromiseBody, Refusal, STATUS_PATH,
 };
@@ -26,8 +26,9 @@ use crate::wire::{
 /// A client for the sidecars of other sites.
 #[derive(Clone)]
 pub struct SidecarClient {
-    /// Without credentials, every request fails.
+    /// For groups without a CA of their own.
     credentials: Option<Credentials>,
+    secrets: Option<Arc<dyn GroupSecrets>>,
     /// The site that requests promises. `None` for controllers, which never request one.
     own_site: Option<SiteName>,
     timeout: Duration,
@@ -40,19 +41,26 @@ impl SidecarClient {
         Self {
             credentials: Some(credentials),
             own_site,
+            ..Self::without_identity(timeout)
+        }
+    }
+
+    /// Creates a client without a certificate of its own.
+    pub fn without_identity(timeout: Duration) -> Self {
+        Self {
+            credentials: None,
+            secrets: None,
+            own_site: None,
             timeout,
             allowed: AllowedHosts::default(),
         }
     }
 
-    /// Creates a client whose requests all fail, for a deployment without certificates.
-    pub fn without_identity() -> Self {
-        Self {
-            credentials: None,
-            own_site: None,
-            timeout: Duration::ZERO,
-            allowed: AllowedHosts::default(),
-        }
+    /// Lets the client use the certificate in a group's `spec.credentials.sidecarsSecret`.
+    #[must_use]
+    pub fn with_group_secrets(mut self, secrets: Arc<dyn GroupSecrets>) -> Self {
+        self.secrets = Some(secrets);
+        self
     }
 
     /// Restricts the client to `hosts`.
@@ -62,9 +70,23 @@ impl SidecarClient {
         self
     }
 
+    async fn tls_config(&self, group: &GroupAccess, age: SecretAge) -> Result<Arc<ClientConfig>, ExchangeError> {
+        let own = group
+            .credentials
+            .as_ref()
+            .and_then(|own| own.sidecars_secret.as_deref());
+        match (own, &self.secrets, &self.credentials) {
+            (Some(name), Some(secrets), _) => {
+                Ok(client_config_from_secret(&*secrets.read(&group.key, name, age).await?)?)
+            }
+            (None, _, Some(credentials)) => Ok(credentials.client()),
+            (Some(_), None, _) | (None, _, None) => Err(ExchangeError::NoCertificate),
+        }
+    }
+
     async fn request<T: DeserializeOwned>(
         &self,
-        group: &GroupKey,
+        group: &GroupAccess,
         site: &SiteSpec,
         method: Method,
         path: &str,
@@ -74,17 +96,20 @@ impl SidecarClient {
             site: site.name.clone(),
             detail,
         };
-        let Some(credentials) = &self.credentials else {
-            return Err(no_answer("no client certificate is configured".to_owned()));
-        };
         self.allowed
             .check(&site.host)
             .map_err(|refused| no_answer(format!("request not sent: {refused}")))?;
-        let result = tokio::time::timeout(
-            self.timeout,
-            exchange(credentials.client(), group, site, method, path, body),
-        )
-        .await;
+        let attempt = async {
+            let config = self.tls_config(group, SecretAge::Any).await?;
+            let result = exchange(config, &group.key, site, method, path, body).await;
+            if matches!(&result, Err(ExchangeError::Connect(error)) if error.kind() == std::io::ErrorKind::InvalidData)
+            {
+                // The group's CA may have been replaced. Load it for the next request.
+                self.tls_config(group, SecretAge::Recent).await?;
+            }
+            result
+        };
+        let result = tokio::time::timeout(self.timeout, Box::pin(attempt)).await;
         let (status, bytes) = result
             .map_err(|_| no_answer(format!("no response within {:?}", self.timeout)))?
             .map_err(|error| no_answer(error.to_string()))?;
@@ -102,6 +127,10 @@ impl SidecarClient {
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 enum ExchangeError {
+    #[error("no client certificate is configured")]
+    NoCertificate,
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
     #[error("{0} is not a valid DNS name for a certificate")]
     InvalidName(String),
     /// The TCP connection or the TLS handshake failed.
@@ -178,7 +207,11 @@ impl Sidecars for SidecarClient {
             epoch,
             duration_seconds: duration,
         });
-        let promise: Promise = self.request(group, site, Method::POST, PROMISE_PATH, body).await?;
+        let group = GroupAccess {
+            key: group.clone(),
+            credentials: None,
+        };
+        let promise: Promise = self.request(&group, site, Method::POST, PROMISE_PATH, body).await?;
         if promise.epoch == epoch && promise.duration >= duration {
             return Ok(promise);
         }
@@ -190,7 +223,7 @@ impl Sidecars for SidecarClient {
 
     async fn request_consent(
         &self,
-        group: &GroupKey,
+        group: &GroupAccess,
         site: &SiteSpec,
         epoch: LeaseEpoch,
     ) -> Result<Consented, SidecarError> {
@@ -202,7 +235,7 @@ impl Sidecars for SidecarClient {
         })
     }
 
-    async fn status(&self, group: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
+    async fn status(&self, group: &GroupAccess, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
         self.request(group, site, Method::GET, STATUS_PATH, Vec::new()).await
     }
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bloodraven_ports::{CredentialsError, GroupSecret};
 use bloodraven_types::Timestamp;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -122,7 +123,9 @@ impl Identity {
         &self,
         files: &Files,
     ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), IdentityError> {
-        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|source| file_error(&self.key, source))?;
+        // The parser's error may quote a line of the key.
+        let key =
+            PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| file_error(&self.key, pem::Error::NoItemsFound))?;
         Ok((certificates(&self.certificate, &files.certificate)?, key))
     }
 
@@ -140,6 +143,25 @@ impl Identity {
             detail: error.to_string(),
         }
     }
+}
+
+/// Builds the client configuration from a group's `spec.credentials.sidecarsSecret`.
+pub(crate) fn client_config_from_secret(secret: &GroupSecret) -> Result<Arc<ClientConfig>, CredentialsError> {
+    let [certificate, key, authority] = ["tls.crt", "tls.key", "ca.crt"];
+    let files = Files {
+        certificate: secret.expose(certificate)?.into(),
+        key: secret.expose(key)?.into(),
+        authority: secret.expose(authority)?.into(),
+    };
+    let names = Identity {
+        certificate: certificate.into(),
+        key: key.into(),
+        ca_file: authority.into(),
+    };
+    names.client_config(&files).map_err(|error| CredentialsError {
+        secret: secret.name.clone(),
+        detail: error.to_string(),
+    })
 }
 
 fn certificates(path: &Path, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityError> {

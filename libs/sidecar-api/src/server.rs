@@ -5,8 +5,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_ports::{ConnectionLimit, ConnectionSlot};
 pub use bloodraven_types::lease::{SidecarAnswer as Answer, SidecarRequest as Request};
-use bloodraven_types::{GroupKey, names};
+use bloodraven_types::{GroupKey, SiteName, names};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -15,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use crate::credentials::Credentials;
@@ -24,37 +25,43 @@ use crate::wire::{
     BODY_LIMIT, CONSENT_PATH, ConsentBody, ConsentedBody, PROMISE_PATH, PromiseBody, Refusal, STATUS_PATH,
 };
 
-/// Maximum number of concurrent connections. Clients are a few peers and controllers, each with one request at a time.
-const MAX_CONNECTIONS: usize = 64;
+/// Limits on the connections that have not completed their TLS handshake.
+const MAX_HANDSHAKES: usize = 256;
+const MAX_HANDSHAKES_PER_ADDRESS: usize = 32;
+/// Twice the time after which peers and controllers abandon a request.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limits on authenticated connections, which are counted separately so that no stranger can displace one. Clients are
+/// a few peers and controllers, each with few requests at a time.
+const MAX_AUTHENTICATED: usize = 64;
+const MAX_PER_CERTIFICATE: usize = 16;
 /// Maximum lifetime of a connection. Requests normally complete in milliseconds.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The request handler, implemented by the sidecar.
 pub trait Responder: Clone + Send + Sync + 'static {
-    /// Handles one request.
-    fn handle(&self, request: Request) -> impl Future<Output = Answer> + Send;
+    /// Handles one request. `from` is the authenticated site, if a sidecar sent it.
+    fn handle(&self, from: Option<SiteName>, request: Request) -> impl Future<Output = Answer> + Send;
 }
 
 /// Serves requests until the returned future is dropped.
 pub async fn serve(listener: TcpListener, credentials: Credentials, group: GroupKey, responder: impl Responder) {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let handshakes = ConnectionLimit::new(MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
+    let server = Server {
+        credentials,
+        group,
+        responder,
+        authenticated: ConnectionLimit::new(MAX_AUTHENTICATED, MAX_PER_CERTIFICATE),
+    };
     let mut connections = tokio::task::JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
-            return;
-        };
         match listener.accept().await {
-            Ok((stream, _)) => {
-                let (group, responder) = (group.clone(), responder.clone());
-                let acceptor = TlsAcceptor::from(credentials.server());
+            Ok((stream, address)) => {
+                let served = server.clone().serve_connection(stream, handshakes.admit(address.ip()));
                 connections.spawn(async move {
-                    let served = handle_connection(stream, &acceptor, &group, responder);
-                    match tokio::time::timeout(CONNECTION_TIMEOUT, served).await {
-                        Ok(Ok(())) | Err(_) => {}
-                        Ok(Err(error)) => tracing::debug!(%error, "a sidecar connection was rejected or failed"),
+                    if let Err(error) = served.await {
+                        tracing::debug!(%address, %error, "a sidecar connection was rejected or failed");
                     }
-                    drop(permit);
                 });
             }
             Err(error) => {
@@ -69,32 +76,44 @@ pub async fn serve(listener: TcpListener, credentials: Credentials, group: Group
 #[derive(Debug, thiserror::Error)]
 enum ConnectionError {
     #[error(transparent)]
-    Handshake(std::io::Error),
+    Handshake(#[from] std::io::Error),
     #[error(transparent)]
-    Http(hyper::Error),
+    Http(#[from] hyper::Error),
+    #[error("timed out")]
+    Timeout(#[from] tokio::time::error::Elapsed),
+    #[error("the client has too many connections")]
+    Displaced,
 }
 
-async fn handle_connection(
-    stream: TcpStream,
-    acceptor: &TlsAcceptor,
-    group: &GroupKey,
-    responder: impl Responder,
-) -> Result<(), ConnectionError> {
-    let stream = acceptor.accept(stream).await.map_err(ConnectionError::Handshake)?;
-    let peer: Option<CertificateDer<'static>> = stream
-        .get_ref()
-        .1
-        .peer_certificates()
-        .and_then(|chain| chain.first().cloned().map(CertificateDer::into_owned));
-    let peer = Arc::new(peer);
-    let service = service_fn(|request: http::Request<Incoming>| {
-        let (peer, group, responder) = (Arc::clone(&peer), group.clone(), responder.clone());
-        async move { Ok::<_, Infallible>(respond(request, peer.as_ref().as_ref(), &group, responder).await) }
-    });
-    hyper::server::conn::http1::Builder::new()
-        .serve_connection(TokioIo::new(stream), service)
-        .await
-        .map_err(ConnectionError::Http)
+#[derive(Clone)]
+struct Server<R> {
+    credentials: Credentials,
+    group: GroupKey,
+    responder: R,
+    /// Keyed by the client's certificate.
+    authenticated: ConnectionLimit<Option<Vec<u8>>>,
+}
+
+impl<R: Responder> Server<R> {
+    async fn serve_connection(self, stream: TcpStream, slot: ConnectionSlot) -> Result<(), ConnectionError> {
+        let handshake = timeout(
+            HANDSHAKE_TIMEOUT,
+            TlsAcceptor::from(self.credentials.server()).accept(stream),
+        );
+        let stream = slot.run(handshake).await.ok_or(ConnectionError::Displaced)???;
+        let chain = stream.get_ref().1.peer_certificates();
+        let peer = Arc::new(chain.and_then(|chain| chain.first().cloned()));
+        let slot = self.authenticated.admit(peer.as_deref().map(<[u8]>::to_vec));
+        let service = service_fn(|request: http::Request<Incoming>| {
+            let (peer, group, responder) = (Arc::clone(&peer), self.group.clone(), self.responder.clone());
+            async move { Ok::<_, Infallible>(respond(request, peer.as_ref().as_ref(), &group, responder).await) }
+        });
+        let served = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+        Ok(slot
+            .run(timeout(CONNECTION_TIMEOUT, served))
+            .await
+            .ok_or(ConnectionError::Displaced)???)
+    }
 }
 
 async fn respond(
@@ -107,11 +126,11 @@ async fn respond(
     let Ok(body) = Limited::new(request.into_body(), BODY_LIMIT).collect().await else {
         return error_response(StatusCode::BAD_REQUEST, "cannot read the request body");
     };
-    let parsed = match parse_and_authorize(&method, &path, &body.to_bytes(), peer, group) {
+    let (from, parsed) = match parse_and_authorize(&method, &path, &body.to_bytes(), peer, group) {
         Ok(parsed) => parsed,
         Err((status, detail)) => return error_response(status, &detail),
     };
-    match responder.handle(parsed).await {
+    match responder.handle(from, parsed).await {
         Answer::Promise(promise) => response(StatusCode::OK, &promise),
         Answer::Consented(consented) => response(
             StatusCode::OK,
@@ -138,7 +157,7 @@ fn parse_and_authorize(
     body: &[u8],
     peer: Option<&CertificateDer<'_>>,
     group: &GroupKey,
-) -> Result<Request, (StatusCode, String)> {
+) -> Result<(Option<SiteName>, Request), (StatusCode, String)> {
     let malformed = |error: serde_json::Error| (StatusCode::BAD_REQUEST, error.to_string());
     let forbidden = |detail: String| (StatusCode::FORBIDDEN, detail);
     let is_controller = is_valid_for_name(peer, names::CONTROLLER_CERTIFICATE);
@@ -149,16 +168,14 @@ fn parse_and_authorize(
             if !is_valid_for_name(peer, &name) {
                 return Err(forbidden(format!("the client certificate is not valid for {name}")));
             }
-            Ok(Request::Promise {
-                epoch: body.epoch,
-                duration: body.duration_seconds,
-            })
+            let (epoch, duration) = (body.epoch, body.duration_seconds);
+            Ok((Some(body.site), Request::Promise { epoch, duration }))
         }
         ("POST", CONSENT_PATH) if is_controller => {
             let body: ConsentBody = serde_json::from_slice(body).map_err(malformed)?;
-            Ok(Request::Consent { epoch: body.epoch })
+            Ok((None, Request::Consent { epoch: body.epoch }))
         }
-        ("GET", STATUS_PATH) if is_controller => Ok(Request::Status),
+        ("GET", STATUS_PATH) if is_controller => Ok((None, Request::Status)),
         ("POST", CONSENT_PATH) | ("GET", STATUS_PATH) => Err(forbidden(
             "the client certificate is not a controller certificate".to_owned(),
         )),

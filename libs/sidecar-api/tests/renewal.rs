@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use bloodraven_ports::{AllowedHosts, Clock as _, SidecarError, Sidecars as _};
+use bloodraven_ports::{AllowedHosts, Clock as _, GroupAccess, SidecarError, Sidecars as _};
 use bloodraven_service::SystemClock;
 use bloodraven_sidecar_api::{
     Answer, Credentials, Identity, Request, Responder, SidecarClient, certificate_expiry, serve,
@@ -23,7 +23,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 struct HealthySidecar;
 
 impl Responder for HealthySidecar {
-    async fn handle(&self, _: Request) -> Answer {
+    async fn handle(&self, _: Option<SiteName>, _: Request) -> Answer {
         Answer::Status(SidecarStatus {
             site: "iad".into(),
             server_uuid: None,
@@ -127,7 +127,7 @@ fn a_certificate_verifies_only_for_its_name() {
 }
 
 struct Fixture {
-    group: GroupKey,
+    group: GroupAccess,
     site: SiteSpec,
     client: SidecarClient,
     credentials: Credentials,
@@ -164,7 +164,10 @@ impl Fixture {
         tokio::spawn(serve(listener, credentials.clone(), group.clone(), HealthySidecar));
         let client = Credentials::load_and_watch(&at_controller.identity(), clock).unwrap();
         Self {
-            group,
+            group: GroupAccess {
+                key: group,
+                credentials: None,
+            },
             site: serde_json::from_value(site).unwrap(),
             client: SidecarClient::new(client, None, Duration::from_secs(5)),
             credentials,

@@ -21,6 +21,8 @@ pub const MAX_LAG_AT_FENCE: Bounds = (SECOND, HOUR);
 pub const FENCE_GRACE: Bounds = (SECOND, Duration::from_secs(20));
 /// The cache's `maxSyncWait`.
 pub const MAX_SYNC_WAIT: Bounds = (SECOND, TEN_MINUTES);
+/// `sidecar.leaseTimeout`.
+pub const LEASE_TIMEOUT: Bounds = (Duration::from_secs(3), HOUR);
 
 const SECOND: Duration = Duration::from_secs(1);
 const TEN_MINUTES: Duration = Duration::from_secs(600);

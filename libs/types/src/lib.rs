@@ -38,6 +38,7 @@ pub mod schedule;
 pub mod scheduled_failover;
 pub mod sql;
 pub mod taints;
+pub mod text;
 pub mod time;
 pub mod tls;
 

@@ -17,6 +17,13 @@ pub const CONTROLLERS: [&str; components::CONTROLLERS.len()] = {
 /// The name in the certificate with which controllers authenticate to sidecars.
 pub const CONTROLLER_CERTIFICATE: &str = "controller.bloodraven";
 
+/// The label that lets one group use a Secret in `spec.credentials`. Its value is the group's name.
+pub const CREDENTIALS_LABEL: &str = "bloodraven.shipstream.io/credentials-for";
+
+/// The attribute of the controllers' MySQL account that marks a server as a group's. Its value is `namespace/name`.
+/// Unlike a table, it needs no privilege to read, and its absence is not an error.
+pub const GROUP_MARK_ATTRIBUTE: &str = "bloodraven_group";
+
 /// The name in the certificate of a site's sidecar.
 pub fn sidecar_certificate(group: &GroupKey, site: &SiteName) -> String {
     format!("{site}.{}.{}.sidecar.bloodraven", group.name, group.namespace)

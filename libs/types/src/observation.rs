@@ -256,9 +256,9 @@ pub enum EventStatus {
 }
 
 impl ScheduledEvent {
-    /// `schema.name`.
+    /// `schema.name`, with control characters escaped.
     pub fn full_name(&self) -> String {
-        format!("{}.{}", self.schema, self.name)
+        crate::text::escape_controls(&format!("{}.{}", self.schema, self.name))
     }
 }
 

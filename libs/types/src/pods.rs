@@ -74,6 +74,7 @@ mod tests {
                 semi_sync: Default::default(),
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),
+                credentials: None,
             },
             status: GroupStatus::default(),
             holds: Vec::new(),

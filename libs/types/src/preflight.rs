@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::enums::{Check, Severity};
 use crate::ids::SiteName;
+use crate::text::escape_controls;
 use crate::time::Timestamp;
 
 /// The result of a dry run. A dry run performs every check against the live servers, but takes no claim and changes
@@ -35,6 +36,10 @@ pub struct DryRun {
     /// The findings, with blocking findings first.
     #[serde(default)]
     pub findings: Vec<Finding>,
+    /// The settings that make the group or its controllers unsafe in a shared cluster, each with its fix. They do not
+    /// affect a failover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub security_warnings: Vec<String>,
 }
 
 /// A finding of a preflight check.
@@ -95,7 +100,7 @@ impl Finding {
             user: None,
             seconds: None,
             code: None,
-            detail: detail.into(),
+            detail: escape_controls(&detail.into()),
         }
     }
 

@@ -55,7 +55,7 @@ enum Task {
 }
 
 fn main() -> ExitCode {
-    // A release build would otherwise abort on panic, and leave a core dump that contains passwords and keys.
+    // A panic in a background task must end the process too.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);

@@ -9,7 +9,8 @@ use syn::{Expr, ExprLit, Field, Item, Lit, Type};
 
 const REGENERATE: &str = "BLESS=1 cargo xtask test --level lab reference_is_current";
 /// The files that define configuration sections.
-const CONFIGURATION_SOURCES: [&str; 6] = [
+const CONFIGURATION_SOURCES: [&str; 7] = [
+    "libs/service/src/config/policy.rs",
     "libs/service/src/config/common.rs",
     "libs/service/src/config/mysql.rs",
     "libs/runtime/src/config.rs",

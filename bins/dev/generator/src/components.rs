@@ -1,6 +1,6 @@
 //! The files that are generated from the table of components in `libs/types`.
 
-use bloodraven_types::components::{CONTROLLERS, Component, LEADER_ELECTION, Permission};
+use bloodraven_types::components::{CONTROLLERS, Component, Feature, LEADER_ELECTION, Permission};
 
 use crate::files::Files;
 
@@ -13,6 +13,7 @@ const NAMESPACE: &str = "bloodraven-system";
 pub(crate) fn generate_files() -> Files {
     let lists = [
         ("k8s/rbac/leader.yaml", render_leader_manifest()),
+        ("k8s/cluster-wide-rbac.yaml", render_cluster_wide_manifest()),
         ("k8s/charts/bloodraven/templates/_components.tpl", render_chart_list()),
         ("compose/prometheus.yaml", render_prometheus_config()),
         // `cargo xtask` cannot read the table itself: it must start before the product's crates are built.
@@ -38,7 +39,7 @@ fn join_lines<T>(items: impl IntoIterator<Item = T>, render: impl FnMut(T) -> St
     items.into_iter().map(render).collect::<Vec<_>>().join("\n")
 }
 
-/// A component's ServiceAccount, ClusterRole and ClusterRoleBinding.
+/// A component's ServiceAccount, and its Role and RoleBinding in the namespace of the current context.
 fn render_manifest(component: &Component) -> String {
     let (name, purpose) = (component.full_name(), component.purpose);
     let permissions: Vec<Permission> = component.default_permissions().copied().collect();
@@ -47,31 +48,62 @@ fn render_manifest(component: &Component) -> String {
     } else {
         ""
     };
-    let (rules, subject) = (render_rules(&permissions), render_subject(component));
+    let role = render_role("Role", component, &permissions);
     format!(
         "\
 # {NOTICE}
 # {name}: {purpose}{optional}
+# The Role and its binding belong in the groups' namespace.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {name}
   namespace: {NAMESPACE}
+{role}"
+    )
+}
+
+/// The cluster-wide roles, with the names and the access to Secrets that earlier releases had by default.
+fn render_cluster_wide_manifest() -> String {
+    let mut manifest = format!(
+        "# {NOTICE}\n# Lets the components manage groups in every namespace. They can then read any Secret, patch any pod and change\n\
+         # any Lease in the cluster: see k8s/docs/security.md.\n"
+    );
+    for component in Component::all() {
+        let cache = component
+            .permissions
+            .iter()
+            .filter(|one| one.feature == Some(Feature::CachePassword));
+        let permissions: Vec<Permission> = component.default_permissions().chain(cache).copied().collect();
+        manifest.push_str(&render_role("ClusterRole", component, &permissions));
+    }
+    manifest
+}
+
+/// A Role or ClusterRole, and its binding.
+fn render_role(kind: &str, component: &Component, permissions: &[Permission]) -> String {
+    let (name, rules, subject) = (
+        component.full_name(),
+        render_rules(permissions),
+        render_subject(component),
+    );
+    format!(
+        "\
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
+kind: {kind}
 metadata:
   name: {name}
 rules:
 {rules}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
+kind: {kind}Binding
 metadata:
   name: {name}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
-  kind: ClusterRole
+  kind: {kind}
   name: {name}
 subjects:
 {subject}
@@ -171,6 +203,9 @@ scrape_configs:
   - job_name: bloodraven-sidecar
     static_configs:
       - targets: [iad:8080, pdx:8080, ord:8080]
+  - job_name: bloodraven-proxy
+    static_configs:
+      - targets: [proxy:8080]
 "
     )
 }

@@ -75,6 +75,7 @@ mod tests {
             time: "2026-04-20T14:32:00Z".parse().unwrap(),
             target_lag_milliseconds: Some(12),
             missing_transactions: Some(0),
+            security_warnings: Vec::new(),
             findings,
         }
     }

@@ -21,7 +21,7 @@ use crate::api::Server;
 use crate::args::{Kind, Output, Promote, Rollout};
 use crate::exit::{self, report_error};
 use crate::promote::{self, print_progress};
-use crate::servers::passwords::{self, Credentials};
+use crate::servers::passwords::{self, Administrator};
 use crate::{claim, clock, pods, prepare};
 
 /// How often the group and its pods are read.
@@ -68,11 +68,11 @@ pub(crate) async fn run(server: &Server, options: &Rollout) -> anyhow::Result<u8
         return Ok(if is_refused { exit::NOT_STARTED } else { exit::SUCCESS });
     }
     // Prompt for the password now, so that the rest runs unattended.
-    let login = passwords::administrator_credentials(server, &options.access).await?;
+    let login = passwords::administrator_credentials(server, &first.group, &options.access).await?;
     Box::pin(take_steps(server, options, login.as_ref())).await
 }
 
-async fn take_steps(server: &Server, options: &Rollout, login: Option<&Credentials>) -> anyhow::Result<u8> {
+async fn take_steps(server: &Server, options: &Rollout, login: Option<&Administrator>) -> anyhow::Result<u8> {
     let start = Instant::now();
     let mut step_start = start;
     let mut proposal: Option<Proposal> = None;
@@ -132,7 +132,7 @@ async fn take_steps(server: &Server, options: &Rollout, login: Option<&Credentia
 async fn complete_rollout(
     server: &Server,
     options: &Rollout,
-    login: Option<&Credentials>,
+    login: Option<&Administrator>,
     snapshot: &Snapshot,
     start: Instant,
 ) -> anyhow::Result<u8> {

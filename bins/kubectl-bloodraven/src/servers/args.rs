@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bloodraven_prerequisites::Role;
+use bloodraven_prerequisites::wire::Encryption;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use clap::{ArgGroup, Args, ValueEnum};
 
@@ -28,8 +29,9 @@ pub(crate) struct Prepare {
     /// How to issue the certificates with which sidecars authenticate each other and the controllers.
     #[arg(long, value_enum, default_value = "secrets", value_name = "HOW")]
     pub(crate) certificates: Certificates,
-    /// Secret with the CA that signs the certificates. Default: the CA that the running controllers trust; if none run
-    /// yet, bloodraven-sidecar-authority is created in the group's namespace.
+    /// Secret with the CA that signs the certificates. Default: with spec.credentials.sidecarsSecret, a CA for this
+    /// group alone, created as GROUP-sidecar-ca. Otherwise the CA that the running controllers trust; if none run yet,
+    /// bloodraven-sidecar-authority is created in the group's namespace.
     #[arg(long, value_name = "[NAMESPACE/]SECRET", value_parser = parse_secret_name)]
     pub(crate) authority: Option<String>,
     #[command(flatten)]
@@ -85,22 +87,40 @@ pub(crate) struct Access {
     /// the cluster and unreachable from this machine, a port that is forwarded to the site's pod.
     #[arg(long, value_name = "SITE=HOST:PORT", value_parser = parse_key_value)]
     pub(crate) address: Vec<(String, String)>,
-    /// TLS mode, as in the mysql client.
-    #[arg(long, value_enum, default_value = "required")]
-    pub(crate) ssl_mode: SslMode,
+    /// TLS mode, as in the mysql client. Default: verify-ca with --ssl-ca, otherwise required.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub(crate) ssl_mode: Option<SslMode>,
     /// CA certificates (PEM) for verifying the server certificates.
-    #[arg(long, value_name = "FILE", required_if_eq("ssl_mode", "verify-identity"))]
+    #[arg(long, value_name = "FILE")]
+    #[arg(required_if_eq_any([("ssl_mode", "verify-ca"), ("ssl_mode", "verify_ca")]))]
+    #[arg(required_if_eq_any([("ssl_mode", "verify-identity"), ("ssl_mode", "verify_identity")]))]
     pub(crate) ssl_ca: Option<PathBuf>,
 }
 
-/// The TLS mode of the administrator's connection.
+impl Access {
+    /// The effective TLS settings.
+    pub(crate) fn encryption(&self) -> Encryption {
+        match (self.ssl_mode, self.ssl_ca.clone()) {
+            (Some(SslMode::Disabled), _) => Encryption::Disabled,
+            (Some(SslMode::Required), _) | (None, None) => Encryption::Required,
+            (Some(SslMode::VerifyCa) | None, file) => Encryption::VerifyCa(file.unwrap_or_default()),
+            (Some(SslMode::VerifyIdentity), file) => Encryption::VerifyIdentity(file.unwrap_or_default()),
+        }
+    }
+}
+
+/// The TLS mode of a connection to a MySQL server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum SslMode {
     /// Do not encrypt.
     Disabled,
     /// Encrypt, but do not verify the certificate.
     Required,
+    /// Encrypt, and verify the certificate's CA.
+    #[value(alias = "verify_ca")]
+    VerifyCa,
     /// Encrypt, and verify the certificate's CA and host name.
+    #[value(alias = "verify_identity")]
     VerifyIdentity,
 }
 
@@ -115,7 +135,7 @@ pub(crate) struct Replication {
         value_enum,
         value_name = "MODE"
     )]
-    pub(crate) mode: Option<ReplicationMode>,
+    pub(crate) mode: Option<SslMode>,
     /// CA certificates (PEM) for verifying the primary's certificate.
     #[arg(long = "replication-ca-file", id = "replication-ca-file", value_name = "FILE", value_parser = parse_absolute_path)]
     #[arg(requires = "replication-tls-mode")]
@@ -131,26 +151,13 @@ pub(crate) struct Replication {
     pub(crate) key_file: Option<String>,
 }
 
-/// The TLS mode between a replica and its source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ReplicationMode {
-    /// Do not encrypt.
-    Disabled,
-    /// Encrypt, but do not verify the certificate.
-    Required,
-    /// Encrypt, and verify the certificate's CA.
-    VerifyCa,
-    /// Encrypt, and verify the certificate's CA and host name.
-    VerifyIdentity,
-}
-
 impl Replication {
     fn tls_mode(&self) -> TlsMode {
         match self.mode {
-            Some(ReplicationMode::Disabled) => TlsMode::Disabled,
-            Some(ReplicationMode::Required) | None => TlsMode::Required,
-            Some(ReplicationMode::VerifyCa) => TlsMode::VerifyCa,
-            Some(ReplicationMode::VerifyIdentity) => TlsMode::VerifyIdentity,
+            Some(SslMode::Disabled) => TlsMode::Disabled,
+            Some(SslMode::Required) | None => TlsMode::Required,
+            Some(SslMode::VerifyCa) => TlsMode::VerifyCa,
+            Some(SslMode::VerifyIdentity) => TlsMode::VerifyIdentity,
         }
     }
 
@@ -183,6 +190,7 @@ impl Replication {
 #[command(next_help_heading = "Group accounts (ROLE is controllers, replication or sidecar)")]
 pub(crate) struct Accounts {
     /// Secret with an account's credentials: the key password, and the key username unless the default name is used.
+    /// Default for controllers and replication: spec.credentials.accountsSecret.
     #[arg(long = "account", value_name = "ROLE=[NAMESPACE/]SECRET", value_parser = parse_role_secret)]
     pub(crate) secrets: Vec<(Role, String)>,
     /// File with an account's password.
@@ -277,6 +285,7 @@ mod tests {
             ("prepare orders --account sidecar", "NAME=VALUE"),
             ("prepare orders --account sidecar=Shop/fence", "up to 63 of a-z"),
             ("doctor orders --user root --secret admin", "cannot be used with"),
+            ("doctor orders --user root --ssl-mode VERIFY_CA", "--ssl-ca"),
             ("doctor orders --password-file x", "--user"),
             ("doctor orders --user root --ssl-mode verify-identity", "--ssl-ca"),
             (

@@ -14,6 +14,11 @@ pub(super) const CA_NAME: &str = "bloodraven-sidecar-authority";
 const UNKNOWN_CA_MESSAGE: &str =
     "cannot determine which CA the controllers trust; specify its Secret: --authority [NAMESPACE/]SECRET";
 
+/// The Secret with the controllers' certificate, if the group has its own CA.
+pub(super) fn own_controllers_secret(group: &Group) -> Option<&str> {
+    group.spec.credentials.as_ref()?.sidecars_secret.as_deref()
+}
+
 /// Finds the signing CA. Installed controllers already have one and would reject certificates from any other.
 pub(super) async fn find_signing_ca(
     server: &Server,
@@ -28,6 +33,13 @@ pub(super) async fn find_signing_ca(
             bail!("Secret {} not found (from --authority)", place.full_name());
         }
         return Ok(place);
+    }
+    if let Some(controllers) = own_controllers_secret(group) {
+        let authority = SecretLocation::read(server, own, &format!("{}-sidecar-ca", group.key.name)).await?;
+        if authority.stored.is_none() && SecretLocation::read(server, own, controllers).await?.stored.is_some() {
+            bail!("the CA of Secret {controllers} was not found; specify its Secret: --authority SECRET");
+        }
+        return Ok(authority);
     }
     let here = SecretLocation::read(server, own, CA_NAME).await?;
     let Some(controllers) = server

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context, anyhow};
-use bloodraven_prerequisites::wire::{Encryption, Target};
+use bloodraven_prerequisites::wire::Target;
 use bloodraven_prerequisites::{
     Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
 };
@@ -12,9 +12,9 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName};
 use secrecy::ExposeSecret as _;
 
-use super::args::{Access, SslMode};
+use super::args::Access;
 use super::client::{Client, Refusal};
-use super::passwords::{Credentials, KnownAccounts};
+use super::passwords::{Administrator, Credentials, KnownAccounts};
 use super::route::{Route, open_routes};
 use crate::api::Server;
 
@@ -47,9 +47,10 @@ pub(crate) async fn connect_to_sites(
     server: &Server,
     group: &Group,
     access: &Access,
-    login: &Credentials,
+    login: &Administrator,
     known: &KnownAccounts,
 ) -> anyhow::Result<Sites> {
+    let login = login.credentials_for(group, access)?;
     let routes = open_routes(server, group, access).await?;
     let mut sites = Sites {
         client: Client::start().await?,
@@ -65,9 +66,7 @@ pub(crate) async fn connect_to_sites(
         let target = target(site, route, access, login);
         match sites.client.connect(site.name.as_str(), target).await? {
             Ok(()) => sites.reached.push(site.name.clone()),
-            Err(refusal) => sites
-                .unread
-                .push(unreadable_site_finding(&site.name, route, access, &refusal)),
+            Err(refusal) => sites.unread.push(unreadable_site_finding(&site.name, route, &refusal)),
         }
     }
     sites.routes = routes;
@@ -76,22 +75,16 @@ pub(crate) async fn connect_to_sites(
     Ok(sites)
 }
 
-fn unreadable_site_finding(site: &SiteName, route: &Route, access: &Access, refusal: &Refusal) -> Finding {
+fn unreadable_site_finding(site: &SiteName, route: &Route, refusal: &Refusal) -> Finding {
     let forwarding_failure = route.forwarding_failure().filter(|_| refusal.code.is_none());
     let fix = if refusal.code.is_some() {
         "use an administrator account that may connect from here; through a forwarded port, the client address is \
          often the pod's own. To list accounts: SELECT user, host FROM mysql.user"
             .to_owned()
     } else {
-        let may_lack_tls = forwarding_failure.is_none() && access.ssl_mode != SslMode::Disabled;
-        let tls_hint = if may_lack_tls {
-            "; --ssl-mode disabled is needed for a server without TLS"
-        } else {
-            ""
-        };
         format!(
             "check that the server is running (kubectl get pods); if this machine reaches it at another address, \
-             pass --address {site}=HOST:PORT{tls_hint}"
+             pass --address {site}=HOST:PORT"
         )
     };
     let cause = forwarding_failure.unwrap_or_else(|| refusal.to_string());
@@ -106,11 +99,7 @@ fn target(site: &SiteSpec, route: &Route, access: &Access, login: &Credentials) 
         host: route.host.clone(),
         port: route.port,
         certificate_host: site.host.clone(),
-        encryption: match (access.ssl_mode, &access.ssl_ca) {
-            (SslMode::Disabled, _) => Encryption::Disabled,
-            (SslMode::VerifyIdentity, Some(file)) => Encryption::VerifyIdentity(file.clone()),
-            (SslMode::Required | SslMode::VerifyIdentity, _) => Encryption::Required,
-        },
+        encryption: access.encryption(),
         user: login.user.clone(),
         password: login.password.expose_secret().to_owned(),
     }
@@ -216,20 +205,14 @@ mod tests {
     /// did not respond.
     #[test]
     fn an_unread_server_has_a_command() {
-        for (code, mode, command) in [
-            (Some(ACCESS_DENIED), "required", "SELECT user, host FROM mysql.user"),
-            (None, "required", "--address pdx=HOST:PORT; --ssl-mode disabled"),
-            (None, "disabled", "kubectl get pods"),
+        for (code, command) in [
+            (Some(ACCESS_DENIED), "SELECT user, host FROM mysql.user"),
+            (None, "--address pdx=HOST:PORT"),
         ] {
-            let words = ["kubectl-bloodraven", "doctor", "orders", "--ssl-mode", mode];
-            let Verb::Doctor(options) = Arguments::parse_from(words).verb else {
-                panic!("another verb")
-            };
             let detail = "no".to_owned();
             let found = unreadable_site_finding(
                 &SiteName::new("pdx"),
                 &Route::direct("db", 3306),
-                &options.access,
                 &Refusal { code, detail },
             );
             assert!(found.fix.as_ref().is_some_and(|fix| fix.contains(command)), "{found:?}");

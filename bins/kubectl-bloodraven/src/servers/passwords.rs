@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use bloodraven_prerequisites::wire::Encryption;
 use bloodraven_prerequisites::{AccountSpec, Role};
+use bloodraven_types::Group;
+use bloodraven_types::names::CREDENTIALS_LABEL;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
+use kube::{Api, ResourceExt as _};
 use secrecy::SecretString;
 
 use super::args::{Access, Accounts};
@@ -34,8 +37,61 @@ pub(crate) struct KnownAccounts {
     pub(crate) passwords: BTreeMap<Role, SecretString>,
 }
 
-/// The administrator's credentials, or `None` if none were specified.
-pub(crate) async fn administrator_credentials(server: &Server, access: &Access) -> anyhow::Result<Option<Credentials>> {
+/// An administrator's credentials, and the servers that the user was told would receive them.
+#[derive(Debug)]
+pub(crate) struct Administrator {
+    credentials: Credentials,
+    destinations: String,
+}
+
+impl Administrator {
+    /// The credentials, unless the group's hosts have changed since they were shown.
+    pub(super) fn credentials_for(&self, group: &Group, access: &Access) -> anyhow::Result<&Credentials> {
+        if list_destinations(group, access) != self.destinations {
+            bail!("no password was sent, because the group's hosts have changed; check them and run the command again");
+        }
+        Ok(&self.credentials)
+    }
+}
+
+fn list_destinations(group: &Group, access: &Access) -> String {
+    let lines =
+        group.spec.sites.iter().map(
+            |site| match access.address.iter().rfind(|(name, _)| name == site.name.as_str()) {
+                Some((_, address)) => format!("\n  {}  {address}", site.name),
+                None => format!("\n  {}  {}:{}", site.name, site.host.escape_default(), site.port),
+            },
+        );
+    lines.collect()
+}
+
+/// Shows which servers will receive the administrator's password, and then reads it. Anyone who can edit the group
+/// chooses those servers. `None` if no administrator was specified.
+pub(crate) async fn administrator_credentials(
+    server: &Server,
+    group: &Group,
+    access: &Access,
+) -> anyhow::Result<Option<Administrator>> {
+    let destinations = list_destinations(group, access);
+    if access.user.is_some() || access.secret.is_some() {
+        let protection = match (access.encryption(), &access.ssl_ca) {
+            (Encryption::Disabled, _) => "WITHOUT TLS",
+            (Encryption::Required, None) => "WITHOUT verifying their certificates (see --ssl-ca)",
+            (Encryption::Required, Some(_)) => {
+                "WITHOUT verifying their certificates (--ssl-mode required ignores --ssl-ca)"
+            }
+            (Encryption::VerifyCa(_) | Encryption::VerifyIdentity(_), _) => "after verifying their certificates",
+        };
+        eprintln!("passwords will be sent to these servers, {protection}:{destinations}");
+    }
+    let credentials = read_administrator(server, access).await?;
+    Ok(credentials.map(|credentials| Administrator {
+        credentials,
+        destinations,
+    }))
+}
+
+async fn read_administrator(server: &Server, access: &Access) -> anyhow::Result<Option<Credentials>> {
     if let Some(name) = &access.secret {
         let (user, password) = read_secret_credentials(server, server.namespace(), name, None).await?;
         let user = user
@@ -54,8 +110,12 @@ pub(crate) async fn administrator_credentials(server: &Server, access: &Access) 
     Ok(Some(Credentials { user, password }))
 }
 
-/// Resolves the group's accounts from the arguments.
-pub(crate) async fn resolve_accounts(server: &Server, accounts: &Accounts) -> anyhow::Result<KnownAccounts> {
+/// Resolves the group's accounts from the arguments, or else from `spec.credentials`.
+pub(crate) async fn resolve_accounts(
+    server: &Server,
+    group: &Group,
+    accounts: &Accounts,
+) -> anyhow::Result<KnownAccounts> {
     let mut known = KnownAccounts {
         accounts: Vec::new(),
         passwords: BTreeMap::new(),
@@ -81,7 +141,10 @@ pub(crate) async fn resolve_accounts(server: &Server, accounts: &Accounts) -> an
                 Some(password)
             }
             (None, Some(path)) => Some(read_password_file(Path::new(&path))?),
-            (None, None) => None,
+            (None, None) => read_own_account(server, group, role).await?.map(|(named, password)| {
+                user = user.take().or(named);
+                password
+            }),
         };
         let from = accounts
             .from
@@ -97,6 +160,32 @@ pub(crate) async fn resolve_accounts(server: &Server, accounts: &Accounts) -> an
         known.passwords.extend(password.map(|password| (role, password)));
     }
     Ok(known)
+}
+
+/// An account in the group's `spec.credentials`. As for the controllers, the Secret must be labelled for the group.
+async fn read_own_account(
+    server: &Server,
+    group: &Group,
+    role: Role,
+) -> anyhow::Result<Option<(Option<String>, SecretString)>> {
+    let Some(own) = group.spec.credentials.as_ref().filter(|_| role != Role::Sidecar) else {
+        return Ok(None);
+    };
+    let (name, owner) = (&own.accounts_secret, &group.key.name);
+    let place = || format!("Secret {name} (spec.credentials.accountsSecret)");
+    let api: Api<Secret> = Api::namespaced(server.client(), &group.key.namespace);
+    let secret = api.get(name).await.with_context(place)?;
+    if secret.labels().get(CREDENTIALS_LABEL) != Some(owner) {
+        bail!(
+            "{} is not labelled for this group; if it belongs to it, run: kubectl label secret {name} {CREDENTIALS_LABEL}={owner}",
+            place()
+        );
+    }
+    let data = secret.data.unwrap_or_default();
+    if !data.contains_key("replication-password") {
+        bail!("{} has no key replication-password", place());
+    }
+    account_credentials(&data, Some(role)).with_context(place).map(Some)
 }
 
 /// `username` and `password` of a Secret.

@@ -149,6 +149,7 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
+            credentials: None,
         },
         status: GroupStatus {
             planned_failover: revision.map(|_| run),

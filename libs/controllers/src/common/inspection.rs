@@ -22,7 +22,7 @@ pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     site: &SiteSpec,
 ) -> Result<Inspection, DatabaseError> {
-    let mut session = ctx.sessions.take(&ServerAddress::administrative(site)).await?;
+    let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
     let commits = session.commit_activity().await?;
     // Behind a commit that hangs on a full disk, reading the settings would hang too, and leave one unkillable session per probe.
     let settings = if are_commits_hanging(&ctx.clock, &mut session, &commits).await? {

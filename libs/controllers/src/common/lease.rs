@@ -166,7 +166,8 @@ pub(crate) async fn check_lease_readiness<D: Database, S: GroupStore, C: Clock, 
         return None;
     }
     let target = &site.name;
-    let (guard, status) = futures::join!(read_guard_problem(ctx, site), sidecars.status(&group.key, site));
+    let access = group.into();
+    let (guard, status) = futures::join!(read_guard_problem(ctx, group, site), sidecars.status(&access, site));
     match guard {
         Err(error) => return Some(format!("cannot read the guard of target \"{target}\": {error}")),
         Ok(Some(problem)) => return Some(format!("target \"{target}\": {problem}")),
@@ -191,14 +192,19 @@ pub async fn describe_guard_problem<D: Database, S: GroupStore, C: Clock>(
         return None;
     }
     // A server that cannot be queried now is checked again later.
-    read_guard_problem(ctx, site).await.ok().flatten().map(str::to_owned)
+    read_guard_problem(ctx, group, site)
+        .await
+        .ok()
+        .flatten()
+        .map(str::to_owned)
 }
 
 async fn read_guard_problem<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    group: &Group,
     site: &SiteSpec,
 ) -> Result<Option<&'static str>, DatabaseError> {
-    let address = ServerAddress::administrative(site);
+    let address = ServerAddress::administrative(group, site);
     let mut session = ctx.sessions.take_verified(&address).await?;
     let observed = session.read_guard_state().await?;
     ctx.sessions.put(session);

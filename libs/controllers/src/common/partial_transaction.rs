@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_ports::{
-    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress,
-    ServerObservation,
+    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerObservation,
 };
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteState};
@@ -153,6 +152,8 @@ pub(crate) async fn sources_without_new_transactions<D: Database, S: GroupStore,
 
 /// The address at which other sites replicate from this site.
 pub(crate) fn replication_source(site: &SiteSpec) -> ReplicationSource {
-    let ServerAddress { host, port, .. } = ServerAddress::client(site);
-    ReplicationSource { host, port }
+    ReplicationSource {
+        host: site.host.clone(),
+        port: site.port,
+    }
 }

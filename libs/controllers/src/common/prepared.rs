@@ -15,13 +15,14 @@ use crate::common::time::timeout;
 /// may not list them.
 pub(crate) async fn list_on_site<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    group: &Group,
     site: &SiteSpec,
     limit: Duration,
 ) -> Vec<String> {
     let query = async {
         let mut session = ctx
             .sessions
-            .take_verified(&ServerAddress::administrative(site))
+            .take_verified(&ServerAddress::administrative(group, site))
             .await
             .ok()?;
         let prepared = session.list_prepared_xa().await.ok()?;

@@ -40,16 +40,18 @@ pub async fn probe_sites_within<D: Database, S: GroupStore, C: Clock>(
     limit: Duration,
 ) -> ProbeResults {
     let asked = group.spec.sites.iter().filter(|site| !except.contains(&&site.name));
-    let answers = asked.map(|site| async move { (site.name.clone(), probe_site_within(ctx, site, limit).await) });
+    let answers =
+        asked.map(|site| async move { (site.name.clone(), probe_site_within(ctx, group, site, limit).await) });
     futures::future::join_all(answers).await.into_iter().collect()
 }
 
 /// Probes one site.
 pub async fn probe_site<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    group: &Group,
     site: &SiteSpec,
 ) -> ProbeResult {
-    probe_site_within(ctx, site, PROBE_TIMEOUT).await
+    probe_site_within(ctx, group, site, PROBE_TIMEOUT).await
 }
 
 /// Probes again if the results requested at `began` are too old to make a server writable. A slow API server would age
@@ -79,10 +81,11 @@ pub fn site_state(answer: Option<&ProbeResult>) -> SiteState {
 
 async fn probe_site_within<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    group: &Group,
     site: &SiteSpec,
     limit: Duration,
 ) -> ProbeResult {
-    let address = ServerAddress::administrative(site);
+    let address = ServerAddress::administrative(group, site);
     let answer = timeout(&ctx.clock, limit, observe_server(&ctx.sessions, &address)).await;
     match drop_sessions_if_hung(&ctx.sessions, &address, answer) {
         Some(answer) => answer.map_err(|error| ProbeError::Failed(error.to_string())),
@@ -100,7 +103,7 @@ pub async fn probe_site_state<D: Database, S: GroupStore, C: Clock>(
     site: &SiteName,
 ) -> SiteState {
     match group.site(site) {
-        Some(site) => site_state(Some(&probe_site(ctx, site).await)),
+        Some(site) => site_state(Some(&probe_site(ctx, group, site).await)),
         None => SiteState::Unknown,
     }
 }
@@ -109,10 +112,11 @@ pub async fn probe_site_state<D: Database, S: GroupStore, C: Clock>(
 /// the session with "too many connections", or whose version is unsupported, has responded and is therefore alive.
 pub async fn probe_for_detector<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    group: &Group,
     site: &SiteSpec,
     deadline: Duration,
 ) -> ProbeOutcome {
-    let address = ServerAddress::administrative(site);
+    let address = ServerAddress::administrative(group, site);
     let answer = timeout_allowing_for_load(&ctx.clock, deadline, observe_server(&ctx.sessions, &address)).await;
     match drop_sessions_if_hung(&ctx.sessions, &address, answer) {
         Some(Ok(observation)) => ProbeOutcome::Responded(Box::new(observation)),

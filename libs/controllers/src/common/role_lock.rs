@@ -177,6 +177,6 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
 fn address_of(group: &Group, site: &SiteName) -> Result<ServerAddress, StepError> {
     group
         .site(site)
-        .map(ServerAddress::administrative)
+        .map(|site| ServerAddress::administrative(group, site))
         .ok_or(StepError::SiteRemoved)
 }

@@ -41,13 +41,18 @@ impl<D: Database> SessionPool<D> {
     /// Ensures a healthy idle session to every site of the group. Unresponsive sites are skipped; the procedure that
     /// needs one gets the error.
     pub async fn warm(&self, group: &Group) {
-        let addresses = group.spec.sites.iter().map(ServerAddress::administrative).collect();
+        let addresses = group
+            .spec
+            .sites
+            .iter()
+            .map(|site| ServerAddress::administrative(group, site))
+            .collect();
         self.warmed
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .insert(group.key.clone(), addresses);
         let checks = group.spec.sites.iter().map(|site| async {
-            let address = ServerAddress::administrative(site);
+            let address = ServerAddress::administrative(group, site);
             match self.take_verified(&address).await {
                 Ok(session) => self.put(session),
                 Err(error) => tracing::debug!(%address, %error, "cannot open a session in advance"),

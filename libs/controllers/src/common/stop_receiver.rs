@@ -49,7 +49,7 @@ pub(crate) fn managed_replicas<'a>(group: &'a Group, lost: &'a SiteName) -> impl
 
 /// Whether the channel's source is the primary that the group's emergency failover replaces.
 pub(crate) fn is_channel_from(group: &Group, lost: &SiteSpec, channel: &Channel) -> bool {
-    let ServerAddress { host, port, .. } = ServerAddress::client(lost);
+    let ServerAddress { host, port, .. } = ServerAddress::client(group, lost);
     let uuid = group.status.emergency.as_deref().and_then(|run| run.source_server_uuid);
     (channel.source_host == host && channel.source_port == port) || (uuid.is_some() && channel.source_uuid == uuid)
 }

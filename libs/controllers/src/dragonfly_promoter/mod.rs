@@ -168,7 +168,7 @@ async fn observe<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
     site: &SiteName,
 ) -> judge::ProbeResult {
     match group.site(site) {
-        Some(spec) => probe::probe_site(&ctx.ctx, spec).await,
+        Some(spec) => probe::probe_site(&ctx.ctx, group, spec).await,
         None => Err(judge::ProbeError::UnknownSite(site.clone())),
     }
 }

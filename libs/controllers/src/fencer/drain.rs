@@ -278,7 +278,9 @@ fn completed_fact(killed: u32, protected_sessions: Vec<NamedSession>) -> Fact {
 }
 
 fn source_address(group: &Group, given: &ReceivedCommand<DrainSource>) -> Option<ServerAddress> {
-    group.site(&given.command.source).map(ServerAddress::administrative)
+    group
+        .site(&given.command.source)
+        .map(|site| ServerAddress::administrative(group, site))
 }
 
 fn drained(remaining_connections: Option<u32>, killed: u32, error: Option<String>) -> Fact {

@@ -47,7 +47,7 @@ pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
     };
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     bloodraven_failover::ownership::claim::check_live(&group, &given.about, None, ctx.clock.now())?;
-    let address = |site: &SiteName| group.site(site).map(ServerAddress::administrative);
+    let address = |site: &SiteName| group.site(site).map(|site| ServerAddress::administrative(&group, site));
     let (Some(source), Some(target)) = (address(&command.source), address(&command.target)) else {
         return Ok(failed(
             Reason::UnknownSite,

@@ -221,10 +221,13 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         missing: &GtidSet,
         grace: Duration,
     ) -> Result<Option<String>, StepError> {
-        let Some(site) = self.group.as_ref().and_then(|group| group.site(from)) else {
+        let Some(group) = &self.group else {
             return Ok(None);
         };
-        let seen = probe::probe_site(self.ctx, site).await;
+        let Some(site) = group.site(from) else {
+            return Ok(None);
+        };
+        let seen = probe::probe_site(self.ctx, group, site).await;
         let seen = seen.map_err(|error| StepError::Retry(error.to_string()))?;
         self.is_supplier_ready = has_applied_all(&seen)
             || seen
@@ -263,7 +266,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             .into_iter()
             .map(|(site, is_chosen)| async move {
                 let ProbeOutcome::Responded(answer) =
-                    probe::probe_for_detector(self.ctx, site, OTHER_CANDIDATE_PROBE_TIMEOUT).await
+                    probe::probe_for_detector(self.ctx, group, site, OTHER_CANDIDATE_PROBE_TIMEOUT).await
                 else {
                     return None;
                 };

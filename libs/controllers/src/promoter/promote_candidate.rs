@@ -287,7 +287,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let except: Vec<&SiteName> = source.into_iter().chain([&command.target]).collect();
         let probe_source = async {
             let site = group.site(source?)?;
-            match probe::probe_for_detector(self.ctx, site, OPTIONAL_PROBE_TIMEOUT).await {
+            match probe::probe_for_detector(self.ctx, group, site, OPTIONAL_PROBE_TIMEOUT).await {
                 ProbeOutcome::Responded(answer) => Some((site.name.clone(), Ok(*answer))),
                 ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
             }

@@ -179,7 +179,7 @@ async fn verify_source<D: Database, S: GroupStore, C: Clock>(
     let Some(source) = group.site(&command.source) else {
         return Err(SourceError::UnknownSite(command.source.clone()));
     };
-    match probe::probe_site(ctx, source).await {
+    match probe::probe_site(ctx, group, source).await {
         Ok(answer) if answer.server_uuid == command.source_server_uuid => Ok(()),
         Ok(answer) => Err(SourceError::Replaced(answer.server_uuid)),
         Err(error) => Err(SourceError::Unreadable(error)),

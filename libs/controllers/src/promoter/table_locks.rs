@@ -57,7 +57,10 @@ pub(super) async fn release_reader_locks<D: Database, S: GroupStore, C: Clock>(
         return;
     };
     let watched = async {
-        let mut session = ctx.sessions.take_verified(&ServerAddress::administrative(site)).await?;
+        let mut session = ctx
+            .sessions
+            .take_verified(&ServerAddress::administrative(&group, site))
+            .await?;
         watch_table_locks(ctx, &group, &mut session, readers).await?;
         ctx.sessions.put(session);
         Ok::<(), DatabaseError>(())

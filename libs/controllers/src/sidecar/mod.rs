@@ -43,8 +43,16 @@ pub enum Report<'a> {
 /// Receives each report.
 pub type Reporter = Arc<dyn Fn(Report<'_>) + Send + Sync>;
 
-/// A request from a peer or controller, and the channel for the reply.
-pub type IncomingRequest = (SidecarRequest, oneshot::Sender<SidecarAnswer>);
+/// A request from a peer or controller.
+#[derive(Debug)]
+pub struct IncomingRequest {
+    /// The authenticated site, if a peer sent the request.
+    pub from: Option<SiteName>,
+    /// The request.
+    pub request: SidecarRequest,
+    /// The channel for the reply.
+    pub answer: oneshot::Sender<SidecarAnswer>,
+}
 
 /// Runs the work that the state machine requests, concurrently with the loop.
 pub trait WorkRunner: Send + 'static {
@@ -142,8 +150,8 @@ impl<W: WorkRunner, C: Clock> SidecarLoop<W, C> {
     }
 
     /// Answers a request. Promises and consents are persisted before the reply is sent.
-    fn handle_request(&mut self, (request, answer): IncomingRequest) {
-        let mut reply = self.sidecar.handle_request(self.now(), &request);
+    fn handle_request(&mut self, IncomingRequest { from, request, answer }: IncomingRequest) {
+        let mut reply = self.sidecar.handle_request(self.now(), from.as_ref(), &request);
         if let SidecarAnswer::Status(status) = &mut reply {
             status.certificate_end = (self.certificate_end)();
         }
@@ -299,7 +307,9 @@ mod tests {
             epoch: LeaseEpoch::new(1),
             duration: LeaseDuration::seconds(3),
         };
-        let questions = futures::stream::iter([(request, oneshot::channel().0)]).chain(futures::stream::pending());
+        let (from, answer) = (Some("iad".into()), oneshot::channel().0);
+        let questions =
+            futures::stream::iter([IncomingRequest { from, request, answer }]).chain(futures::stream::pending());
         let lived = looping.run(questions, futures::stream::pending()).now_or_never();
         assert!(lived.is_none());
         let done = recorder.0.lock().unwrap_or_else(PoisonError::into_inner).clone();

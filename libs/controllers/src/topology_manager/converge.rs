@@ -42,12 +42,12 @@ const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Returns `None` if another controller or run holds the claim, or if the primary has changed.
 pub async fn converge<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    key: &GroupKey,
+    known: &Group,
     primary: &SiteSpec,
     replica: &SiteSpec,
 ) -> Option<ConvergenceResult> {
     let is_free = |group: &Group| claim::holder(group) == Claim::Free && is_current_primary(group, &primary.name);
-    match try_converge(ctx, key, primary, replica, &is_free).await {
+    match try_converge(ctx, known, primary, replica, &is_free).await {
         Ok(converged) => converged,
         Err(error) => {
             let reason = if error.is_unresponsive() {
@@ -95,7 +95,7 @@ pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepCo
     let others = others.filter(|other| is_emergency || durability::is_acker(&group.spec, other));
     let others = others.filter(|other| reclone::replication_obstacle(&group, &other.name).is_none());
     let brought = others.map(|replica| async {
-        match try_converge(ctx, &about.group, site, replica, &may_follow).await {
+        match try_converge(ctx, &group, site, replica, &may_follow).await {
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(site = %replica.name, %error, "could not repoint a replica to the new primary yet")
@@ -128,14 +128,15 @@ struct Repoint {
 
 async fn try_converge<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    key: &GroupKey,
+    known: &Group,
     primary: &SiteSpec,
     replica: &SiteSpec,
     may_act: &(impl Fn(&Group) -> bool + Sync),
 ) -> Result<Option<ConvergenceResult>, DatabaseError> {
+    let key = &known.key;
     let mut session = ctx
         .sessions
-        .take_verified(&ServerAddress::administrative(replica))
+        .take_verified(&ServerAddress::administrative(known, replica))
         .await?;
     let work = match check_replica(ctx, key, primary, may_act, &mut session).await? {
         ReplicaCheck::Done(converged) => {
@@ -152,7 +153,7 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
         ctx.sessions.put(session);
         return Ok(None);
     }
-    session.acquire_role_lock().await?;
+    let (_, observed) = session.acquire_role_lock_and_observe().await?;
     let Some(group) = read_group_if_allowed(ctx, key, may_act).await else {
         return Ok(None);
     };
@@ -165,7 +166,7 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
             detail: Some(detail),
         }));
     }
-    repoint(ctx, &group, primary, session, work).await.map(Some)
+    repoint(ctx, &group, primary, session, observed, work).await.map(Some)
 }
 
 /// Why the replica's replication must not be touched, if there is a reason. Call this under the role lock: starting an
@@ -188,13 +189,15 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     session: &mut D::Session,
 ) -> Result<ReplicaCheck, DatabaseError> {
     let mut harmless = GtidSet::new();
-    let mut judged = compare_with_primary(ctx, primary, session, &harmless).await?;
+    let mut observed = session.observe().await?;
+    let mut judged = compare_with_primary(ctx, primary, session, &observed, &harmless).await?;
     if let Some(divergent) = judged.as_ref().and_then(|done| done.divergent.clone())
         && let Some(group) = read_group_if_allowed(ctx, key, may_act).await
         && let Some(errant) = divergence::find_harmless_divergence(ctx, &group, session, &divergent).await?
     {
         harmless = divergent;
-        judged = compare_with_primary(ctx, primary, session, &harmless).await?;
+        observed = session.observe().await?;
+        judged = compare_with_primary(ctx, primary, session, &observed, &harmless).await?;
         let follows = judged
             .as_ref()
             .is_some_and(|done| done.state == ConvergenceState::Converged);
@@ -224,7 +227,11 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
             ..done
         }));
     }
-    let Some(stopped) = stop_reason(&session.observe().await?, primary) else {
+    if !observed.channels.is_empty() {
+        // A receiver may have connected or failed during the comparison.
+        observed = session.observe().await?;
+    }
+    let Some(stopped) = stop_reason(&observed, primary) else {
         return Ok(ReplicaCheck::Repoint(Repoint {
             stopped: None,
             harmless,
@@ -265,10 +272,11 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     group: &Group,
     primary: &SiteSpec,
     mut session: D::Session,
+    mut observed: ServerObservation,
     work: Repoint,
 ) -> Result<ConvergenceResult, DatabaseError> {
     let site = session.address().site.clone();
-    let channels = session.observe().await?.channels;
+    let channels = observed.channels.clone();
     let was_primary = channels.is_empty();
     if !was_primary && session.blocked_applier().await?.is_some() {
         return repoint_receiver(ctx, group, primary, session, work).await;
@@ -280,13 +288,17 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
         let others = async { vec![partial_transaction::replication_source(primary)] };
         partial_transaction::drop_partial_transaction(&mut session, &ctx.clock, others).await?
     };
-    match session.stop_replica().await {
-        Err(error) if error.is_locked_for_backup() && !was_primary => {
-            return repoint_receiver(ctx, group, primary, session, work).await;
+    // A former primary has no applier to stop. Under `SemiSync`, clients wait for each round trip until it is attached.
+    if !was_primary {
+        match session.stop_replica().await {
+            Err(error) if error.is_locked_for_backup() => {
+                return repoint_receiver(ctx, group, primary, session, work).await;
+            }
+            stopped => stopped?,
         }
-        stopped => stopped?,
+        observed = session.observe().await?;
     }
-    let judged = compare_with_primary(ctx, primary, &mut session, &work.harmless).await?;
+    let judged = compare_with_primary(ctx, primary, &mut session, &observed, &work.harmless).await?;
     if let Some(done) = judged.filter(|done| done.state == ConvergenceState::Blocked) {
         // Keep applying the relay log: no other site may have those transactions.
         if forgotten == ChannelChange::SourceChanged {
@@ -332,7 +344,8 @@ async fn repoint_receiver<D: Database, S: GroupStore, C: Clock>(
     work: Repoint,
 ) -> Result<ConvergenceResult, DatabaseError> {
     session.stop_receiver().await?;
-    let judged = compare_with_primary(ctx, primary, &mut session, &work.harmless).await?;
+    let observed = session.observe().await?;
+    let judged = compare_with_primary(ctx, primary, &mut session, &observed, &work.harmless).await?;
     let converged = match judged.filter(|done| done.state == ConvergenceState::Blocked) {
         Some(blocked) => blocked,
         None => {

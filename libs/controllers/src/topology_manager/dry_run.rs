@@ -80,6 +80,7 @@ pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
             .lag
             .map(|behind| u64::try_from(behind.upper_bound.as_millis()).unwrap_or(u64::MAX)),
         missing_transactions: following.missing,
+        security_warnings: Vec::new(),
         findings,
     }
 }

@@ -28,6 +28,9 @@ pub trait DryRunClient: Send + Sync {
     /// The permissions reported by the controllers that a run of this group needs.
     fn check_permissions(&self, group: &Group) -> impl Future<Output = Rights> + Send;
 
+    /// The settings that make the group or this controller unsafe in a shared cluster.
+    fn security_warnings(&self, group: &Group) -> impl Future<Output = Vec<String>> + Send;
+
     /// Writes the result to the group's status.
     fn write_result(&self, group: &Group, answer: &DryRun) -> impl Future<Output = Result<(), StoreError>> + Send;
 }
@@ -83,11 +86,13 @@ async fn run_and_record<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
             time: ctx.clock.now().whole_seconds(),
             target_lag_milliseconds: None,
             missing_transactions: None,
+            security_warnings: Vec::new(),
             findings: vec![Finding::blocks(Check::Request, error.to_string())],
         },
     };
     let answer = DryRun {
         request: value.to_owned(),
+        security_warnings: client.security_warnings(group).await,
         ..answer
     };
     tracing::info!(group = %group.key, request = value, wouldStart = answer.would_start(), findings = answer.findings.len(), "dry run completed");

@@ -194,7 +194,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
 
     async fn list_prepared_xa(&self, group: &Group, waiter: &Waiter) -> Vec<String> {
         match group.site(&waiter.former_holder().site) {
-            Some(site) => prepared::list_on_site(self.ctx, site, PROBE_TIMEOUT).await,
+            Some(site) => prepared::list_on_site(self.ctx, group, site, PROBE_TIMEOUT).await,
             None => Vec::new(),
         }
     }
@@ -225,7 +225,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             .into_values()
             .filter(|site| site.name != *former && waiter.lacks_consent_of(&site.name));
         let asked = missing.map(|site| async {
-            match self.sidecars.request_consent(&group.key, site, waiter.epoch()).await {
+            match self.sidecars.request_consent(&group.into(), site, waiter.epoch()).await {
                 Ok(consented) => Some(ReceivedConsent { site: site.name.clone(), consented, received: self.now() }),
                 Err(error) => {
                     tracing::debug!(group = %group.key, site = %site.name, %error, "could not get the sidecar's consent");
@@ -241,7 +241,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
     async fn verify_former_holder_fenced(&self, group: &Group, waiter: &Waiter) -> Option<ServerUuid> {
         let holder = waiter.former_holder();
         let site = group.site(&holder.site)?;
-        match probe::probe_for_detector(self.ctx, site, PROBE_TIMEOUT).await {
+        match probe::probe_for_detector(self.ctx, group, site, PROBE_TIMEOUT).await {
             ProbeOutcome::Responded(answer) if answer.is_fenced() && answer.server_uuid == holder.server_uuid => {}
             ProbeOutcome::Responded(_) | ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => {
                 return None;

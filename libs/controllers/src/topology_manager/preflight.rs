@@ -179,7 +179,10 @@ async fn open_session<D: Database, S: GroupStore, C: Clock>(
     let spec = group
         .site(site)
         .ok_or_else(|| PreflightError::UnknownSite(site.clone()))?;
-    let opened = ctx.sessions.take_verified(&ServerAddress::administrative(spec)).await;
+    let opened = ctx
+        .sessions
+        .take_verified(&ServerAddress::administrative(group, spec))
+        .await;
     Ok(opened?)
 }
 
@@ -281,6 +284,9 @@ async fn check_replication_login<D: Database, S: GroupStore, C: Clock>(
     let Some(site) = group.site(target) else {
         return Err(PreflightError::UnknownSite(target.clone()));
     };
-    let tried = ctx.sessions.try_replication_login(&ServerAddress::client(site)).await;
+    let tried = ctx
+        .sessions
+        .try_replication_login(&ServerAddress::client(group, site))
+        .await;
     Ok(tried?)
 }

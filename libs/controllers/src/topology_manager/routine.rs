@@ -153,7 +153,7 @@ mod tests {
         let world = WorldBuilder::new(1).build();
         let ctx = crate::StepContext::new(world.database(), world.store(), world.clock());
         let first = world.group();
-        let probe = probe::probe_site(&ctx, first.site(&TARGET.into()).unwrap());
+        let probe = probe::probe_site(&ctx, &first, first.site(&TARGET.into()).unwrap());
         let healthy = world.run(probe).unwrap().unwrap();
         let checked_probes = |groups, is_healthy: bool| {
             let pace = Pace::default();

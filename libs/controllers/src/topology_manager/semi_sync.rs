@@ -54,7 +54,10 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     primary: &SiteSpec,
     site: &SiteSpec,
 ) -> Result<Option<String>, SemiSyncError> {
-    let mut session = ctx.sessions.take_verified(&ServerAddress::administrative(site)).await?;
+    let mut session = ctx
+        .sessions
+        .take_verified(&ServerAddress::administrative(group, site))
+        .await?;
     let found = session.read_semi_sync().await?;
     let step = Reconciliation {
         ctx,
@@ -282,7 +285,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         let mut session = self
             .ctx
             .sessions
-            .take_verified(&ServerAddress::administrative(primary))
+            .take_verified(&ServerAddress::administrative(group, primary))
             .await?;
         let clients = session
             .read_semi_sync()
@@ -315,7 +318,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         };
         let sites: Vec<&SiteSpec> = group.spec.sites.iter().filter(is_acker).filter(responds).collect();
         let probes = sites.into_iter().map(|site| async move {
-            let answer = probe::probe_site(self.ctx, site).await.ok()?;
+            let answer = probe::probe_site(self.ctx, group, site).await.ok()?;
             let receives = |channel: &Channel| channel.io_running && channel.source_uuid == Some(primary);
             executed_or_received(&answer).filter(|_| answer.channels.iter().any(receives))
         });

@@ -106,7 +106,7 @@ impl SidecarState {
     ) -> Vec<SiteChange> {
         let name = &site.name;
         let (problem, end) = if group.spec.write_lease.enabled {
-            match sidecars.status(&group.key, site).await {
+            match sidecars.status(&group.into(), site).await {
                 Ok(status) => {
                     let said = || format!("the sidecar of \"{name}\" is not ready: {}", status.problems.join("; "));
                     ((!status.problems.is_empty()).then(said), status.certificate_end)
@@ -172,6 +172,8 @@ mod tests {
     use bloodraven_types::lease::{Consented, Promise, SidecarStatus};
     use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch};
 
+    use bloodraven_ports::GroupAccess;
+
     use super::*;
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -191,11 +193,16 @@ mod tests {
             std::future::pending().await
         }
 
-        async fn request_consent(&self, _: &GroupKey, _: &SiteSpec, _: LeaseEpoch) -> Result<Consented, SidecarError> {
+        async fn request_consent(
+            &self,
+            _: &GroupAccess,
+            _: &SiteSpec,
+            _: LeaseEpoch,
+        ) -> Result<Consented, SidecarError> {
             std::future::pending().await
         }
 
-        async fn status(&self, _: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
+        async fn status(&self, _: &GroupAccess, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
             let end = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
             Ok(SidecarStatus {
                 site: site.name.clone(),

@@ -121,7 +121,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                 .poll_interval
                 .get()
                 .clamp(MIN_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
-            let look = probe::probe_for_detector(&self.ctx, &self.site, deadline).await;
+            let look = probe::probe_for_detector(&self.ctx, &known, &self.site, deadline).await;
             let took = clock.monotonic().saturating_sub(began);
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
@@ -315,7 +315,7 @@ async fn converge_replica<D: Database, S: GroupStore, C: Clock>(
     // Let a previous generation's step on this site finish first. Two steps that repoint one replica would undo each
     // other.
     let _step = begin_convergence(ctx, group, site, generation)?;
-    converge::converge(ctx, &group.key, primary, site).await
+    converge::converge(ctx, group, primary, site).await
 }
 
 /// Reconciles the site's semi-sync settings.

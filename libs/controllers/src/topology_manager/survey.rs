@@ -59,7 +59,7 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         } else {
             PROBE_TIMEOUT
         };
-        let look = probe::probe_for_detector(ctx, site, probe_timeout);
+        let look = probe::probe_for_detector(ctx, &group, site, probe_timeout);
         let (look, consent) = probe_and_consent(look, request_consent(sidecars, &group, site, given)).await;
         let delay = match &look {
             ProbeOutcome::Responded(observation) => {
@@ -119,7 +119,7 @@ async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
     site: &SiteSpec,
 ) -> Option<String> {
     durability::wait_count(&group.spec).filter(|_| site.role == SiteRole::PrimaryCandidate)?;
-    let address = ServerAddress::client(site);
+    let address = ServerAddress::client(group, site);
     let error = timeout(
         &ctx.clock,
         SETTINGS_TIMEOUT,
@@ -190,7 +190,7 @@ async fn request_consent<X: Sidecars>(
     }
 
     match sidecars
-        .request_consent(&group.key, site, given.command.lease_epoch)
+        .request_consent(&group.into(), site, given.command.lease_epoch)
         .await
     {
         Ok(consented) if consented.epoch >= given.command.lease_epoch => Consent::Given {
@@ -216,7 +216,7 @@ async fn check_repeated_lease_loss<X: Sidecars>(sidecars: &X, group: &Group, sit
     {
         return None;
     }
-    let status = sidecars.status(&group.key, site).await.ok()?;
+    let status = sidecars.status(&group.into(), site).await.ok()?;
     let message = format!(
         "its sidecar could not keep the write lease, and is still not ready: {}",
         status.problems.first()?

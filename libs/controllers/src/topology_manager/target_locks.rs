@@ -40,7 +40,7 @@ async fn kill_holders<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), DatabaseError> {
     let mut session = ctx
         .sessions
-        .take_verified(&ServerAddress::administrative(target))
+        .take_verified(&ServerAddress::administrative(group, target))
         .await?;
     for lock in locks {
         let Some(id) = lock.session else { continue };

@@ -28,7 +28,7 @@ fn world_with_chained_replica() -> World {
 fn run_pass_concurrently(world: &World, meanwhile: impl Future<Output = ()>) -> Option<ConvergenceResult> {
     let (group, ctx) = (world.group(), world.step_context());
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
-    let pass = converge(&ctx, &group.key, site(SOURCE), site(PEER));
+    let pass = converge(&ctx, &group, site(SOURCE), site(PEER));
     world.run(async { futures::join!(pass, meanwhile).0 }).unwrap()
 }
 
@@ -138,7 +138,7 @@ fn a_recurring_error_stays_visible() {
         world.state().change(PEER, |server| {
             server.channels[0].sql_error = Some("1050: Table 'own' already exists".to_owned());
         });
-        let pass = converge(&ctx, &group.key, site(SOURCE), site(PEER));
+        let pass = converge(&ctx, &group, site(SOURCE), site(PEER));
         let converged = world.run(pass).unwrap().unwrap();
         assert_eq!(converged.state, ConvergenceState::Pending);
         assert!(
@@ -161,7 +161,7 @@ fn a_slow_receiver_is_not_restarted() {
     let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
     let mut starts = 0;
     for _ in 0..60 {
-        let pass = converge(&ctx, &group.key, site(SOURCE), site(PEER));
+        let pass = converge(&ctx, &group, site(SOURCE), site(PEER));
         if world.run(pass).unwrap().unwrap().state == ConvergenceState::Converged {
             assert_eq!(starts, 1);
             return;

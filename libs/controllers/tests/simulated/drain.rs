@@ -150,7 +150,7 @@ fn hung_idle_sessions_cost_one_timeout() {
     let ctx = world.step_context();
     let idle = async {
         let group = world.group();
-        let address = ServerAddress::administrative(group.site(&SiteName::new(SOURCE)).unwrap());
+        let address = ServerAddress::administrative(&group, group.site(&SiteName::new(SOURCE)).unwrap());
         let both = [ctx.sessions.take(&address).await, ctx.sessions.take(&address).await];
         both.into_iter().for_each(|session| ctx.sessions.put(session.unwrap()));
     };

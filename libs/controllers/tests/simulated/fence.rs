@@ -306,7 +306,7 @@ fn an_earlier_role_lock_holder_is_killed() {
     let world = world_fencing();
     let scenario = async {
         let group = world.group();
-        let address = ServerAddress::administrative(group.site(&SiteName::new(SOURCE)).unwrap());
+        let address = ServerAddress::administrative(&group, group.site(&SiteName::new(SOURCE)).unwrap());
         let mut old = world.database().open(&address).await.unwrap();
         old.acquire_role_lock().await.unwrap();
         let ctx = world.step_context();

@@ -60,7 +60,7 @@ fn run_to_completion(world: &World) -> Reclone {
         if reclone.phase == ReclonePhase::Rejoining {
             let ctx = world.step_context();
             let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
-            world.run(converge(&ctx, &group.key, site(SOURCE), site(PEER))).unwrap();
+            world.run(converge(&ctx, &group, site(SOURCE), site(PEER))).unwrap();
         }
         world.run(world.time.sleep(Duration::from_secs(1))).unwrap();
     }

@@ -154,7 +154,7 @@ fn a_former_primary_stops_waiting_before_it_applies() {
     });
     let (group, ctx) = (world.group(), world.step_context());
     let of = |name: &str| group.site(&SiteName::new(name)).unwrap();
-    world.run(converge(&ctx, &group.key, of(SOURCE), of(PEER))).unwrap();
+    world.run(converge(&ctx, &group, of(SOURCE), of(PEER))).unwrap();
     let given = [
         Kind::StopReplica,
         Kind::ChangeSource,

@@ -11,10 +11,26 @@ use bloodraven_types::{LeaseDuration, LeaseEpoch, MonotonicTime};
 pub struct PromiseRecord {
     /// The newest epoch that was consented to. No promise is made for an older one.
     pub consented: LeaseEpoch,
-    /// The longest promise that was made since that epoch, if any was.
+    /// The longest promise that may not have expired yet.
     pub longest: Option<LeaseDuration>,
+    /// Counts the changes of `longest`, so that writes that complete out of order keep the latest value.
+    pub revision: u64,
     /// Whether an earlier record may have been lost, so that earlier promises and consents are unknown.
     pub incomplete: bool,
+}
+
+impl PromiseRecord {
+    /// The record to store when `written` is written over this one. Their order does not affect the result.
+    #[must_use]
+    pub fn merge(self, written: Self) -> Self {
+        let (revision, longest) = (self.revision, self.longest).max((written.revision, written.longest));
+        Self {
+            consented: self.consented.max(written.consented),
+            longest,
+            revision,
+            incomplete: self.incomplete && written.incomplete,
+        }
+    }
 }
 
 /// The promises of one candidate's sidecar. It answers a request only after [`Promises::record`] is on disk.
@@ -75,10 +91,20 @@ impl Promises {
         }
         let ends = now.after(duration.for_waiter());
         self.ends = Some(self.ends.map_or(ends, |last| last.max(ends)));
-        // Keep the longest duration ever promised. An expired promise only makes a restarted process wait; it never
-        // loses a write.
-        self.record.longest = Some(self.record.longest.map_or(duration, |last| last.max(duration)));
+        self.set_longest(self.record.longest.max(Some(duration)));
         Ok(Promise { epoch, duration })
+    }
+
+    /// Removes expired promises from the record, so that a restart does not count them again. Returns whether the
+    /// record changed.
+    pub fn forget_expired(&mut self, now: MonotonicTime) -> bool {
+        self.ends.is_some_and(|ends| now >= ends) && self.set_longest(None)
+    }
+
+    fn set_longest(&mut self, longest: Option<LeaseDuration>) -> bool {
+        let has_changed = std::mem::replace(&mut self.record.longest, longest) != longest;
+        self.record.revision += u64::from(has_changed);
+        has_changed
     }
 
     /// Consents to an epoch, after which no promise is made for an older one. The call is idempotent.
@@ -142,6 +168,25 @@ mod tests {
         );
         assert_eq!(book.assume_lost_record(at(11_500), TEN_SECONDS), Duration::ZERO);
         assert!(!book.record().incomplete);
+    }
+
+    /// X-LEASE-02: a promise leaves the record only once it has expired, and a late write of that change does not erase
+    /// a newer promise.
+    #[test]
+    fn only_expired_promises_are_forgotten() {
+        let mut book = Promises::load(PromiseRecord::default(), at(0));
+        book.promise(at(0), LeaseEpoch::new(1), TEN_SECONDS).unwrap();
+        let long = book.record();
+        assert!(!book.forget_expired(at(10_499)));
+        assert!(book.forget_expired(at(10_500)));
+        let empty = book.record();
+        assert_eq!(long.merge(empty).longest, None);
+        book.promise(at(11_000), LeaseEpoch::new(1), LeaseDuration::FLOOR)
+            .unwrap();
+        assert_eq!(
+            long.merge(book.record()).merge(empty).longest,
+            Some(LeaseDuration::FLOOR)
+        );
     }
 
     /// X-LEASE-02: a restarted sidecar counts its last promise in full again and remembers its consent.

@@ -60,7 +60,7 @@ fn promise(epoch: u64) -> SidecarRequest {
 /// Requests consent to epoch 5 and returns the remaining time of the sidecar's promises.
 fn consent(sidecar: &mut Sidecar, now: u64) -> Option<Duration> {
     let epoch = LeaseEpoch::new(5);
-    let answer = sidecar.handle_request(at(now), &SidecarRequest::Consent { epoch });
+    let answer = sidecar.handle_request(at(now), None, &SidecarRequest::Consent { epoch });
     let SidecarAnswer::Consented(consented) = answer else {
         return None;
     };
@@ -135,7 +135,7 @@ fn a_fence_cause_is_described() {
 fn a_held_epoch_is_persisted() {
     let sidecar = renewed_sidecar();
     assert_eq!(sidecar.promise_record().consented, LeaseEpoch::new(5));
-    let answer = restart_sidecar(&sidecar).handle_request(at(1), &promise(4));
+    let answer = restart_sidecar(&sidecar).handle_request(at(1), Some(&"pdx".into()), &promise(4));
     assert!(matches!(answer, SidecarAnswer::Refused(_)), "{answer:?}");
 }
 
@@ -145,12 +145,13 @@ fn a_held_epoch_is_persisted() {
 fn a_promise_is_persisted_before_it_is_sent() {
     let mut sidecar = Sidecar::new(SiteName::from("iad"), PersistedState::default(), at(0));
     assert!(matches!(
-        sidecar.handle_request(at(0), &promise(4)),
+        sidecar.handle_request(at(0), Some(&"pdx".into()), &promise(4)),
         SidecarAnswer::Promise(_)
     ));
     let kept = PromiseRecord {
         consented: LeaseEpoch::default(),
         longest: Some(LeaseDuration::seconds(10)),
+        revision: 1,
         incomplete: false,
     };
     assert_eq!(sidecar.promise_record(), kept);
@@ -329,12 +330,12 @@ fn a_missing_record_is_waited_for() {
     assert_eq!(consent(&mut sidecar, 1), None, "how long a lease is is not known");
     sidecar.handle(at(2), spec_read(true));
     assert!(matches!(
-        sidecar.handle_request(at(500), &promise(4)),
+        sidecar.handle_request(at(500), Some(&"pdx".into()), &promise(4)),
         SidecarAnswer::Refused(_)
     ));
     assert_eq!(consent(&mut sidecar, 500), Some(Duration::from_millis(10_000)));
     assert!(matches!(
-        sidecar.handle_request(at(10_600), &promise(5)),
+        sidecar.handle_request(at(10_600), Some(&"pdx".into()), &promise(5)),
         SidecarAnswer::Promise(_)
     ));
 }
@@ -347,13 +348,34 @@ fn a_writable_site_refuses_promises() {
     let mut sidecar = renewed_sidecar();
     let before = consent(&mut sidecar, 50);
     assert!(matches!(
-        sidecar.handle_request(at(60), &promise(9)),
+        sidecar.handle_request(at(60), Some(&"pdx".into()), &promise(9)),
         SidecarAnswer::Refused(_)
     ));
     assert_eq!((before, consent(&mut sidecar, 70)), (Some(Duration::ZERO), before));
     sidecar.handle(at(300), probed(290, false, false));
+    sidecar.handle(at(305), Event::Lease(Input::RequestFailed));
     assert!(matches!(
-        sidecar.handle_request(at(310), &promise(9)),
+        sidecar.handle_request(at(310), Some(&"pdx".into()), &promise(9)),
         SidecarAnswer::Promise(_)
     ));
+}
+
+/// Another site than the known holder gets a promise only for a newer epoch, and only while the lease cannot be read.
+/// X-LEASE-02
+#[test]
+fn only_a_possible_holder_gets_a_promise() {
+    let mut sidecar = start_sidecar(PersistedState::default());
+    let mut held = lease("1", 5, ME);
+    held.holder.site = "pdx".into();
+    for (input, expected) in [
+        (Input::Read(Some(held)), [true, false, false]),
+        (Input::RequestFailed, [true, false, true]),
+    ] {
+        sidecar.handle(at(1), Event::Lease(input));
+        let granted = [("pdx", 5), ("ord", 5), ("ord", 6)].map(|(site, epoch)| {
+            let answer = sidecar.handle_request(at(1), Some(&site.into()), &promise(epoch));
+            matches!(answer, SidecarAnswer::Promise(_))
+        });
+        assert_eq!(granted, expected);
+    }
 }

@@ -65,9 +65,9 @@ fn expected_permissions() -> BTreeMap<&'static str, BTreeSet<String>> {
     expected
 }
 
-async fn is_allowed(client: &Client, verb: &str, group: &str, resource: &str, subresource: &str) -> bool {
+async fn is_allowed(client: &Client, namespace: &str, verb: &str, [group, resource, subresource]: [&str; 3]) -> bool {
     let attributes = ResourceAttributes {
-        namespace: Some("default".to_owned()),
+        namespace: Some(namespace.to_owned()),
         verb: Some(verb.to_owned()),
         group: Some(group.to_owned()),
         resource: Some(resource.to_owned()),
@@ -86,7 +86,8 @@ async fn is_allowed(client: &Client, verb: &str, group: &str, resource: &str, su
     answer.status.unwrap().allowed
 }
 
-/// With `k8s/rbac` applied, the API server grants each ServiceAccount its listed permissions and no others.
+/// With `k8s/rbac` applied, the API server grants each ServiceAccount its listed permissions and no others, only in
+/// the groups' namespace, and on no Secret.
 #[tokio::test]
 async fn permissions_are_exactly_those_listed() {
     let cluster = Cluster::up("rights").await;
@@ -100,7 +101,13 @@ async fn permissions_are_exactly_those_listed() {
                 format!("{resource}/{subresource}")
             };
             for verb in VERBS {
-                if is_allowed(&client, verb, group, resource, subresource).await {
+                let subject = [group, resource, subresource];
+                if is_allowed(&client, "default", verb, subject).await {
+                    assert_ne!(resource, "secrets", "{binary}");
+                    assert!(
+                        !is_allowed(&client, "kube-system", verb, subject).await,
+                        "{binary} may {verb} {name} elsewhere"
+                    );
                     found.insert(format!("{verb} {name}"));
                 }
             }

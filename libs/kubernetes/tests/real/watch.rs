@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bloodraven_crd::MysqlFailoverGroup;
-use bloodraven_kubernetes::{GroupEvent, watch_groups, watch_write_leases};
-use bloodraven_lab::ProcessName;
+use bloodraven_kubernetes::{ConnectOptions, GroupEvent, connect, watch_groups, watch_write_leases};
+use bloodraven_lab::{HttpFault, HttpRule, ProcessName};
 use bloodraven_ports::{AnnotationChanges, GroupStore, LeaseChange, LeaseStore};
 use bloodraven_types::{Group, GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, LeaseState, annotation};
 use futures::{Stream, StreamExt};
@@ -104,7 +104,7 @@ async fn the_watch_reports_changes_by_kubectl() {
 /// With the topology manager's permissions, the watch on the write leases reports a grant and a release.
 async fn check_lease_watch(cluster: &Cluster) {
     let identity = "bloodraven-topology-manager";
-    let mut changes = Box::pin(watch_write_leases(cluster.client(identity).await, None));
+    let mut changes = Box::pin(watch_write_leases(cluster.client(identity).await, Some("default")));
     let (store, group) = (
         cluster.store(identity).await,
         GroupKey::new("default", "mysql-a-writer"),
@@ -141,7 +141,7 @@ async fn a_gap_in_the_history_causes_a_relist() {
     let second = EXAMPLE.replace("name: orders", "name: users");
     cluster.kubectl(&["create"], Some(&second)).unwrap();
     let client = cluster.client("bloodraven-admission").await;
-    let mut events: Events = watch_groups(client, None);
+    let mut events: Events = watch_groups(client, Some("default"));
     let listed = next(&mut events, applied_group).await;
     next(&mut events, applied_group).await;
 
@@ -164,4 +164,32 @@ async fn a_gap_in_the_history_causes_a_relist() {
     })
     .await;
     assert_eq!(deleted, "users");
+}
+
+/// The watch recovers from a list and from a watch request that never get a response.
+#[tokio::test]
+async fn hung_requests_are_repeated() {
+    let cluster = Cluster::up("hung").await;
+    cluster.create_example();
+    let proxy = cluster.lab.api_fault_proxy().await.unwrap();
+    let recover_from = async |identity: &str, query: &str| {
+        let kubeconfig = cluster.lab.dir().join(identity);
+        let direct = cluster.lab.kubeconfig("admin").unwrap();
+        proxy.write_kubeconfig(&direct, identity, &kubeconfig).unwrap();
+        let options = ConnectOptions {
+            kubeconfig: Some(kubeconfig),
+            component: "test",
+        };
+        let mut rule = proxy.rule(HttpRule::new(HttpFault::DropRequest).from(identity).path(query));
+        let mut events: Events = watch_groups(connect(&options).await.unwrap(), None);
+        let key = format!("bloodraven.shipstream.io/{identity}");
+        let annotate = async {
+            rule.wait_for_hits(1, Duration::from_secs(30)).await.unwrap();
+            rule.remove();
+            cluster.annotate(&format!("{key}=hung"));
+        };
+        let is_annotated = |event| applied_group(event).filter(|group| group.annotation(&key).is_some());
+        tokio::join!(annotate, next(&mut events, is_annotated));
+    };
+    tokio::join!(recover_from("list", "limit="), recover_from("watch", "watch=true"));
 }

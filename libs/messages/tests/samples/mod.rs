@@ -303,6 +303,7 @@ pub(crate) fn group(phase: Phase) -> Group {
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
+            credentials: None,
         },
         status: GroupStatus {
             active_site: Some("iad".into()),

@@ -225,6 +225,7 @@ fn address(lab: &Lab, site: &str) -> ServerAddress {
         site: site.into(),
         host: node.host.to_string(),
         port: node.port,
+        group: None,
     }
 }
 

@@ -76,7 +76,7 @@ impl MysqlSession {
     /// Clones the donor's data, with the TLS settings that a replication channel would use.
     pub(super) async fn run_clone(&self, donor: &ReplicationSource) -> Result<(), DatabaseError> {
         let host = self.parse_allowed_host(&donor.host, "CLONE INSTANCE")?;
-        let options = &self.connector.options;
+        let options = &self.current_options().await;
         let variables = channel_tls::clone_variables(&options.replication_tls, self.read_channel_tls().await?.as_ref());
         let statement = Statement::clone_from(&host, donor.port, options, &variables);
         match self.run_within(statement, CLONE_TIMEOUT).await {

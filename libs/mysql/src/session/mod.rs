@@ -15,21 +15,23 @@ mod semi_sync;
 mod settings;
 mod waits;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::DatabaseError;
-use mysql_async::Conn;
+use bloodraven_ports::{DatabaseError, SecretAge};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::connection::Connection;
 use crate::connector::{Connector, SESSION_SETTINGS};
 use crate::error_text::error_text;
 use crate::host::{Host, InvalidHost};
+use crate::options::MysqlOptions;
 use crate::rows::{ResultSets, RowParseError, column, only_row, parse_column};
 use crate::settle::SessionIdentity;
 use crate::statement::{SESSION_LOCK_PREFIX, Statement};
 use crate::version;
-use crate::worker::{Request, Worker, query};
+use crate::worker::{Request, Worker};
 
 /// Timeout for the liveness check of an idle session. A false alarm costs only a new connection.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,23 +63,23 @@ impl MysqlSession {
     /// Initializes a new connection in one round trip, before `deadline`, and hands it to a worker task.
     pub(crate) async fn start(
         connector: Connector,
-        mut connection: Conn,
+        mut connection: Connection,
         deadline: Instant,
     ) -> Result<Self, DatabaseError> {
+        let mark = connector.mark_column();
         let text = format!(
             "{SESSION_SETTINGS}; SET @bloodraven_session = UUID(); \
              SELECT @@server_uuid AS server_uuid, CONNECTION_ID() AS connection_id, VERSION() AS version, @bloodraven_session AS token, \
-             GET_LOCK(CONCAT('{SESSION_LOCK_PREFIX}', @bloodraven_session), 0) AS locked"
+             GET_LOCK(CONCAT('{SESSION_LOCK_PREFIX}', @bloodraven_session), 0) AS locked, {mark}"
         );
         let site = || connector.address.site.clone();
         let statement = || "(prepare the session)".to_owned();
-        let answer = match tokio::time::timeout_at(deadline, query(&mut connection, &text)).await {
+        let answer = match tokio::time::timeout_at(deadline, connection.query(&text)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(mysql_async::Error::Server(error))) => {
-                let unsupported =
-                    tokio::time::timeout_at(deadline, version::query_unsupported_reason(&mut connection)).await;
+                let version = tokio::time::timeout_at(deadline, connection.query(version::QUERY)).await;
                 let (site, statement) = (site(), statement());
-                if let Ok(Some(detail)) = unsupported {
+                if let Ok(Some(detail)) = version.map(version::explain_rejection) {
                     return Err(DatabaseError::Unsupported { site, detail });
                 }
                 return Err(DatabaseError::Refused {
@@ -110,6 +112,8 @@ impl MysqlSession {
         if let Some(detail) = version::unsupported_reason(&version) {
             return Err(DatabaseError::Unsupported { site: site(), detail });
         }
+        let row = only_row(&answer, answer.len().saturating_sub(1)).map_err(malformed)?;
+        connector.check_mark(column(row, "group_mark").map_err(malformed)?)?;
         let worker = Worker {
             connection,
             connector: connector.clone(),
@@ -176,6 +180,12 @@ impl MysqlSession {
             statement: shown,
             detail,
         })
+    }
+
+    /// The options with the group's current replication password, which may be newer than this session.
+    async fn current_options(&self) -> Arc<MysqlOptions> {
+        let current = self.connector.with_group_credentials(SecretAge::Recent).await;
+        Arc::clone(&current.as_ref().unwrap_or(&self.connector).options)
     }
 
     fn closed_error(&self) -> DatabaseError {

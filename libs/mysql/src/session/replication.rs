@@ -26,7 +26,7 @@ impl MysqlSession {
     /// settings.
     pub(super) async fn replicate_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
         let host = self.parse_allowed_host(&source.host, CHANGE_SOURCE)?;
-        let options = &self.connector.options;
+        let options = &self.current_options().await;
         let known = |answer: &ResultSets| Ok((channel_tls::read(answer)?, rows::lost_relay_log(answer)?));
         let channels = Statement::read_only(rows::CHANNELS_QUERY);
         let (current_tls, lost_relay_log) = self.read(channels, self.statement_timeout(), known).await?;

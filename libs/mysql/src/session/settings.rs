@@ -53,7 +53,10 @@ impl MysqlSession {
             .with_display_text("SELECT the replication settings");
         let mut settings = self.read(statement, self.statement_timeout(), parse_settings).await?;
         settings.binlog_filters = self.read_binlog_filters().await?;
-        settings.unusable_credentials = self.connector.options.unusable_replication_credentials();
+        if self.connector.options.unusable_replication_credentials().is_some() {
+            // The Secret may have been corrected since this session was opened.
+            settings.unusable_credentials = self.current_options().await.unusable_replication_credentials();
+        }
         if settings.purged.is_empty() && settings.channels.is_empty() {
             settings.first_events = self.read_first_events(settings.reset_count).await?;
         }

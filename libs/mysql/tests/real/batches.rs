@@ -22,6 +22,7 @@ async fn session_through(lab: &Lab, site: &str, relay: SocketAddr) -> MysqlSessi
         site: site.into(),
         host: relay.ip().to_string(),
         port: relay.port(),
+        group: None,
     };
     MysqlDatabase::new(options(lab)).open(&address).await.unwrap()
 }

@@ -95,6 +95,7 @@ pub(crate) fn address(lab: &Lab, site: &str) -> ServerAddress {
         site: site.into(),
         host: address.ip().to_string(),
         port: address.port(),
+        group: None,
     }
 }
 

@@ -2,6 +2,8 @@
 // `cfg(test)` is always set here. It tells clippy that helpers may panic as tests do.
 
 #[cfg(test)]
+mod bad_servers;
+#[cfg(test)]
 mod batches;
 #[cfg(test)]
 mod blockers;

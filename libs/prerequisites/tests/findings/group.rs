@@ -130,7 +130,7 @@ fn each_problem_is_found() {
             |_, seen| seen.missing_secrets = vec![("orders-dns".to_owned(), "secret".to_owned())],
             Severity::Error,
             "orders-dns (secret)",
-            "kubectl create secret generic orders-dns --from-literal=secret=",
+            "kubectl create secret generic orders-dns --from-file=secret=",
         ),
         (
             |_, seen| {

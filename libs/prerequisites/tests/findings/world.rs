@@ -196,6 +196,11 @@ impl Execute for Server {
                     ..Account::default()
                 });
             }
+            ["ALTER", "USER", account, "ATTRIBUTE", ..] => {
+                for known in &mut self.accounts {
+                    known.is_marked |= *account == format!("'{}'@'{}'", known.user, known.host);
+                }
+            }
             ["GRANT", ..] => {
                 let (list, rest) = sql.trim_start_matches("GRANT ").split_once(" ON ").unwrap();
                 let (place, account) = rest.split_once(".* TO ").unwrap();

@@ -9,6 +9,7 @@ use bloodraven_ports::Password;
 use serde::{Deserialize, Serialize};
 
 use super::mysql::{MYSQL_PASSWORD_KEY, MysqlConfig, REPLICATION_PASSWORD_KEY};
+use super::policy::PolicyConfig;
 use super::{Problems, Secret, duration, secret_file};
 use crate::wildcard_address;
 
@@ -32,6 +33,8 @@ pub struct CommonConfig {
     pub log: LogConfig,
     /// MySQL connection settings.
     pub mysql: MysqlConfig,
+    /// What groups may publish.
+    pub policy: PolicyConfig,
     /// How long tasks may keep running after shutdown is requested.
     #[serde(with = "duration")]
     pub shutdown_grace: Duration,
@@ -49,7 +52,7 @@ pub struct BusConfig {
     pub password: Secret,
     /// File containing the password of the NATS user.
     pub password_file: Option<PathBuf>,
-    /// CA certificates (PEM) to trust for `tls://` servers. Default: the system trust store.
+    /// CA certificates (PEM) of the servers. If set, TLS is required. Default: the system trust store, for `tls://` servers.
     pub ca_file: Option<PathBuf>,
 }
 
@@ -115,6 +118,7 @@ impl Default for CommonConfig {
             admin: AdminConfig::default(),
             log: LogConfig::default(),
             mysql: MysqlConfig::default(),
+            policy: PolicyConfig::default(),
             // Shorter than a pod's default grace period of 30 s, so that slow tasks are logged before Kubernetes kills
             // the process.
             shutdown_grace: Duration::from_secs(25),
@@ -220,6 +224,7 @@ impl CommonConfig {
         let [shortest, longest] = [Duration::from_millis(1), Duration::from_secs(3600)];
         problems.check_duration_range("shutdown-grace", self.shutdown_grace, shortest, longest);
         self.mysql.validate(problems);
+        self.policy.validate(problems);
     }
 
     fn validate_leader(&self, problems: &mut Problems) {

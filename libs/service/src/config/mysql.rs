@@ -16,7 +16,7 @@ pub(super) const REPLICATION_PASSWORD_KEY: &str = "mysql.replication-password";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct MysqlConfig {
-    /// Administrative account.
+    /// Administrative account. A group with `spec.credentials` has its own accounts instead.
     pub user: String,
     /// Password of the administrative account.
     pub password: Secret,
@@ -41,6 +41,8 @@ pub struct MysqlConfig {
     /// Hosts in a group's spec that the components may connect to (MySQL servers, caches, sidecars and name servers):
     /// names, patterns such as `*.db.example.com`, addresses and networks. Default: all hosts.
     pub allowed_hosts: Vec<String>,
+    /// Refuse a server that has no group mark. A server with another group's mark is always refused.
+    pub require_group_mark: bool,
 }
 
 /// `mysql.tls`: TLS for connections to MySQL. The files are on this component's host.
@@ -87,6 +89,7 @@ impl Default for MysqlConfig {
             tls: MysqlTlsConfig::default(),
             replication_tls: ReplicationTlsConfig::default(),
             allowed_hosts: Vec::new(),
+            require_group_mark: false,
         }
     }
 }

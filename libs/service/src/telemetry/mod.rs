@@ -24,8 +24,9 @@ use tracing_subscriber::{EnvFilter, Layer};
 use crate::config::{LogConfig, LogFormat};
 
 /// Silences client libraries' own logging of failed requests. Callers log the outcome, and an expected rejection or a
-/// transient outage is not an error. The configured filter takes precedence.
-const QUIET_CLIENTS_FILTER: &str = "kube_client::client::builder=off";
+/// transient outage is not an error. rustls would also warn at every login of a client that sends an IP address as the
+/// server name, as PHP does. The configured filter takes precedence.
+const QUIET_CLIENTS_FILTER: &str = "kube_client::client::builder=off,rustls::msgs::handshake=error";
 
 /// Log targets of earlier releases, and their current names. Filters that use the old names still work.
 const RENAMED_LOG_TARGETS: [(&str, &str); 12] = [
@@ -120,8 +121,11 @@ fn translate_renamed_targets(filter: &str) -> String {
 
 /// Logs a panic as a normal line, so that it does not break the JSON stream, and exits immediately. Every component
 /// must survive being killed anyway, whereas the state after a panic is unknown and a process that silently lost a task
-/// would look healthy. Nothing unwinds, so tests behave like release builds, which cannot unwind.
+/// would look healthy. A panic that a server caused in its client library becomes that connection's error instead.
 fn exit_on_panic(info: &std::panic::PanicHookInfo<'_>) {
+    if bloodraven_ports::is_panic_contained() {
+        return;
+    }
     let location = info.location().map(ToString::to_string).unwrap_or_default();
     let message = info.payload_as_str().unwrap_or("no message");
     let thread = std::thread::current();

@@ -210,6 +210,7 @@ impl WorldBuilder {
                 },
                 clone_timeout: ConfigDuration::seconds(3600),
                 connection_drain_timeout: ConfigDuration::seconds(30),
+                credentials: None,
             },
             status: GroupStatus {
                 active_site: Some(SiteName::new(SOURCE)),

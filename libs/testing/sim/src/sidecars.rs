@@ -6,7 +6,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bloodraven_controllers::sidecar::IncomingRequest;
-use bloodraven_ports::{SidecarError, Sidecars};
+use bloodraven_ports::{GroupAccess, SidecarError, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::lease::{Consented, Promise, SidecarAnswer, SidecarRequest, SidecarStatus};
 use bloodraven_types::{GroupKey, LeaseDuration, LeaseEpoch, SiteName};
@@ -103,9 +103,11 @@ impl SimSidecars {
             if !certified || !state.network.can_reach(&here, &there) {
                 return None;
             }
-            let (sender, answered) = oneshot::channel();
+            let (answer, answered) = oneshot::channel();
+            let mut sites = state.sidecar_queues.keys();
+            let from = sites.find(|site| Node::Process(sidecar_of(site)) == here).cloned();
             let queue = state.sidecar_queues.get_mut(site)?;
-            queue.requests.push_back((request, sender));
+            queue.requests.push_back(IncomingRequest { from, request, answer });
             queue.waker.take().into_iter().for_each(Waker::wake);
             answered
         };
@@ -159,7 +161,7 @@ impl Sidecars for SimSidecars {
 
     async fn request_consent(
         &self,
-        _: &GroupKey,
+        _: &GroupAccess,
         site: &SiteSpec,
         epoch: LeaseEpoch,
     ) -> Result<Consented, SidecarError> {
@@ -176,7 +178,7 @@ impl Sidecars for SimSidecars {
         Ok(consented)
     }
 
-    async fn status(&self, _: &GroupKey, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
+    async fn status(&self, _: &GroupAccess, site: &SiteSpec) -> Result<SidecarStatus, SidecarError> {
         let answer = self.request(&site.name, SidecarRequest::Status).await?;
         let SidecarAnswer::Status(status) = &answer else {
             return Err(refused(site, &answer));

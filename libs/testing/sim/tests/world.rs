@@ -20,7 +20,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 
 async fn session(world: &World, site: &str) -> SimSession {
     let group = world.group();
-    let address = ServerAddress::administrative(group.site(&SiteName::new(site)).unwrap());
+    let address = ServerAddress::administrative(&group, group.site(&SiteName::new(site)).unwrap());
     world.database().open(&address).await.unwrap()
 }
 

@@ -95,7 +95,9 @@ impl Stack {
         let lab = options.lab.clone();
         let lab = lab
             .with_manifests(checkout.join("k8s/crds"))
-            .with_manifests(checkout.join("k8s/rbac"));
+            .with_manifests(checkout.join("k8s/rbac"))
+            .with_manifests(checkout.join("k8s/optional/cache-password.yaml"))
+            .with_manifests(checkout.join("k8s/optional/group-credentials.yaml"));
         let lab = Box::pin(Lab::up(lab)).await?;
         lab.create_pods(&options.namespace, &options.group).await?;
         let cache_proxy = sessions::prepare(&lab, &options).await?;

@@ -100,6 +100,10 @@ pub enum Feature {
     DnsUpdates,
     /// Taints on the nodes of read-only sites.
     NodeTaints,
+    /// A cache with a password. The permission is needed only on the Secret that holds it.
+    CachePassword,
+    /// `spec.credentials`. The permission is needed only on the Secrets that it names.
+    OwnCredentials,
 }
 
 impl Feature {
@@ -107,7 +111,7 @@ impl Feature {
     pub const fn is_granted_separately(self) -> bool {
         match self {
             Self::ExternalDns => false,
-            Self::DnsUpdates | Self::NodeTaints => true,
+            Self::DnsUpdates | Self::NodeTaints | Self::CachePassword | Self::OwnCredentials => true,
         }
     }
 }

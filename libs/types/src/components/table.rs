@@ -46,19 +46,19 @@ pub const CONTROLLERS: [Component; 8] = [
         name: "fencer",
         purpose: "Fences, drains and unfences the source.",
         credentials: &[Mysql, Replication],
-        permissions: &[READ_RECORD, TRANSFER_WRITE_LEASE],
+        permissions: &[READ_RECORD, READ_CREDENTIALS, TRANSFER_WRITE_LEASE],
     },
     Component {
         name: "lag-watcher",
         purpose: "Waits for the target to catch up.",
         credentials: &[Mysql, Replication],
-        permissions: &[READ_RECORD],
+        permissions: &[READ_RECORD, READ_CREDENTIALS],
     },
     Component {
         name: "promoter",
         purpose: "Promotes the target.",
         credentials: &[Mysql, Replication],
-        permissions: &[READ_RECORD, TRANSFER_WRITE_LEASE],
+        permissions: &[READ_RECORD, READ_CREDENTIALS, TRANSFER_WRITE_LEASE],
     },
     Component {
         name: "dragonfly-promoter",
@@ -69,11 +69,8 @@ pub const CONTROLLERS: [Component; 8] = [
             grant(STATUS, &["update"], "Records the intent to promote a cache.").optional(),
             grant(STATUS, &["patch"], "Maintains status.dragonfly.").optional(),
             grant(PODS, &["get", "list", "patch"], "Maintains the cache pods' labels.").optional(),
-            grant(
-                SECRETS,
-                &["get"],
-                "Reads the Secrets in spec.dragonfly.auth. If this rule is too broad, bind a Role in each namespace instead.",
-            ),
+            grant(SECRETS, &["get"], "Reads the caches' password.").for_feature(Feature::CachePassword),
+            READ_CREDENTIALS,
             EMIT_EVENTS.optional(),
         ],
     },
@@ -87,6 +84,7 @@ pub const CONTROLLERS: [Component; 8] = [
             grant(STATUS, &["update"], "Takes a group's claim to repair it.").required(),
             grant(STATUS, &["patch"], "Records the observed state of the sites.").required(),
             EMIT_EVENTS.optional(),
+            READ_CREDENTIALS,
             grant(LEASES, WRITE_LEASE_VERBS, "Transfers and revokes the write lease."),
             grant(
                 LEASES,
@@ -121,11 +119,7 @@ pub const SIDECAR: Component = Component {
     credentials: &[],
     permissions: &[
         grant(GROUPS, &["get"], "Reads its group."),
-        grant(
-            LEASES,
-            WRITE_LEASE_VERBS,
-            "Renews its group's write lease. Bind this role only in the groups' namespaces.",
-        ),
+        grant(LEASES, WRITE_LEASE_VERBS, "Renews its group's write lease."),
     ],
 };
 
@@ -146,6 +140,9 @@ pub const LEADER_ELECTION: Permission = grant(
 
 const WATCH_GROUPS: Permission = grant(GROUPS, &["get", "list", "watch"], "Watches groups.").required();
 const READ_RECORD: Permission = grant(GROUPS, &["get"], "Reads the run record before acting.").required();
+const READ_CREDENTIALS: Permission = grant(SECRETS, &["get"], "Reads a group's own credentials.")
+    .for_feature(Feature::OwnCredentials)
+    .required();
 const EMIT_EVENTS: Permission = grant(EVENTS, &["create", "patch"], "Emits Events.");
 const TRANSFER_WRITE_LEASE: Permission = grant(
     LEASES,

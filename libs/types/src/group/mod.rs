@@ -14,9 +14,9 @@ use crate::ids::{Epoch, GroupKey, ObjectUid, ResourceVersion, SiteName};
 use crate::record::PlannedFailover;
 
 pub use spec::{
-    DnsSpec, DnsUpdateSpec, DragonflyAuthSpec, DragonflyPlannedFailoverSpec, DragonflySpec, FENCE_GRACE, GroupSpec,
-    MAX_LAG_AT_FENCE, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec, SidecarSpec, SiteCacheSpec, SiteSpec,
-    SplitBrainPolicySpec, WriteLeaseSpec,
+    CredentialsSpec, DnsSpec, DnsUpdateSpec, DragonflyAuthSpec, DragonflyPlannedFailoverSpec, DragonflySpec,
+    FENCE_GRACE, GroupSpec, MAX_LAG_AT_FENCE, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec, SidecarSpec,
+    SiteCacheSpec, SiteSpec, SplitBrainPolicySpec, WriteLeaseSpec,
 };
 pub use status::{
     CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION, FailoverRecord, GroupStatus,

@@ -44,6 +44,30 @@ pub struct GroupSpec {
     pub clone_timeout: ConfigDuration,
     /// The timeout for killing the application sessions that remain on a former primary.
     pub connection_drain_timeout: ConfigDuration,
+    /// The group's own accounts and CAs.
+    pub credentials: Option<CredentialsSpec>,
+}
+
+/// `spec.credentials`: Secrets in the group's namespace. Each must have the label
+/// `bloodraven.shipstream.io/credentials-for`, with the group's name as its value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CredentialsSpec {
+    /// The Secret with the keys `password` and `replication-password`. The keys `username` and `replication-username`
+    /// default to `bloodraven` and `replication`.
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
+    pub accounts_secret: String,
+    /// The Secret whose key `ca.crt` has the CA of the MySQL servers' certificates. With it, the controllers always
+    /// verify the servers. Default: the controllers' `mysql.tls`.
+    #[serde(default, rename = "mysqlCASecret", skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
+    pub mysql_ca_secret: Option<String>,
+    /// The Secret with the sidecars' CA (`ca.crt`) and a certificate that it issued for `controller.bloodraven`
+    /// (`tls.crt` and `tls.key`). Default: the controllers' `sidecars` settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"))]
+    pub sidecars_secret: Option<String>,
 }
 
 /// A site: one MySQL server with its sidecar and an optional cache.

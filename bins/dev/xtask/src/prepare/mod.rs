@@ -93,10 +93,6 @@ fn start_tasks(
             // The generator runs for less than a second, and shares no artifacts that this setting would invalidate.
             command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
         }
-        if needed.build == Build::Demonstration {
-            // The demo must unwind on panic to stop its servers.
-            command.env("CARGO_PROFILE_RELEASE_PANIC", "unwind");
-        }
         if needed.build.is_static() {
             link_statically(&mut command);
         }
@@ -111,8 +107,7 @@ fn link_statically(cargo: &mut std::process::Command) {
     let mut flags = Vec::new();
     // macOS has no static C library.
     if Platform::HOST.is_linux() {
-        // These binaries never unwind, so unwind tables would only serve backtraces, which are useless without symbols.
-        flags.extend(["-Ctarget-feature=+crt-static", "-Cforce-unwind-tables=no"].map(str::to_owned));
+        flags.push("-Ctarget-feature=+crt-static".to_owned());
     }
     let library = std::process::Command::new("getconf").arg("GNU_LIBC_VERSION").output();
     if library.is_ok_and(|library| supports_packed_relocations(&String::from_utf8_lossy(&library.stdout))) {

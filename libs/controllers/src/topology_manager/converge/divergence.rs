@@ -42,7 +42,7 @@ pub(super) async fn inject_empty_transactions<D: Database, S: GroupStore, C: Clo
     replica: &SiteName,
     errant: &GtidSet,
 ) -> Result<(), DatabaseError> {
-    let address = ServerAddress::administrative(primary);
+    let address = ServerAddress::administrative(group, primary);
     let mut session = ctx.sessions.take_verified(&address).await?;
     let semi_sync = session.read_semi_sync().await?.source.filter(|source| source.enabled);
     let seen = session.observe().await?;

@@ -39,9 +39,9 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     primary: &SiteSpec,
     session: &mut D::Session,
+    replica: &ServerObservation,
     harmless: &GtidSet,
 ) -> Result<Option<ConvergenceResult>, DatabaseError> {
-    let replica = session.observe().await?;
     if replica.is_writable() {
         let writable = ConvergenceResult {
             state: ConvergenceState::Blocked,
@@ -53,16 +53,16 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
     }
     let site = &session.address().site;
     let executed = parse_gtid_set(site, &replica.gtid_executed)?;
-    let all = if is_replicating_from(&replica, primary) {
+    let all = if is_replicating_from(replica, primary) {
         executed.clone()
     } else {
-        executed.union(&parse_gtid_set(site, &retrieved_gtid_set(&replica))?)
+        executed.union(&parse_gtid_set(site, &retrieved_gtid_set(replica))?)
     };
     let PrimaryGtids {
         session: mut source,
         uuid: primary_uuid,
         reference,
-    } = read_primary_gtids(ctx, primary, &all).await?;
+    } = read_primary_gtids(ctx, &session.address().of_peer(primary), &all).await?;
     // The primary would use a GTID of its own a second time, and the replica would skip that transaction.
     let all = all.subtract(&harmless.subtract(&reference).without(primary_uuid.as_uuid()));
     let channel = replica.channels.first();
@@ -80,7 +80,7 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
                 purged_gap_result(
                     primary,
                     &lost,
-                    missing_purged_transactions(&all, &purged).is_none() && is_applying(&replica),
+                    missing_purged_transactions(&all, &purged).is_none() && is_applying(replica),
                 )
             })
         }
@@ -197,22 +197,19 @@ struct PrimaryGtids<S> {
 /// divergent (report B10).
 async fn read_primary_gtids<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    primary: &SiteSpec,
+    primary: &ServerAddress,
     replica: &GtidSet,
 ) -> Result<PrimaryGtids<D::Session>, DatabaseError> {
-    let mut session = ctx
-        .sessions
-        .take_verified(&ServerAddress::administrative(primary))
-        .await?;
+    let mut session = ctx.sessions.take_verified(primary).await?;
     let (uuid, executed) = session.read_gtid_executed().await?;
-    let mut reference = parse_gtid_set(&primary.name, &executed)?;
+    let mut reference = parse_gtid_set(&primary.site, &executed)?;
     let ahead = replica.subtract(&reference);
     if !ahead.is_empty() && ahead.without(uuid.as_uuid()).is_empty() {
         session
             .wait_for_executed(&ahead.to_string(), COMMIT_VISIBILITY_TIMEOUT)
             .await?;
         let (_, executed) = session.read_gtid_executed().await?;
-        reference = parse_gtid_set(&primary.name, &executed)?;
+        reference = parse_gtid_set(&primary.site, &executed)?;
         // A commit that waits for acknowledgements is visible only on the replicas that have it, for as long as it
         // waits.
         if session

@@ -39,7 +39,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
         }
         let replicas = managed_replicas(group, &lost.name).filter_map(|name| group.site(name));
         let stops = replicas.map(|site| async move {
-            let Ok(before) = probe_site(ctx, site).await else {
+            let Ok(before) = probe_site(ctx, group, site).await else {
                 return;
             };
             if before.channels.iter().any(|channel| channel.io_running) {

@@ -104,7 +104,8 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             .sites
             .iter()
             .filter(|site| site.role == SiteRole::PrimaryCandidate);
-        let consents = candidates.map(|site| self.sidecars.request_consent(&group.key, site, LeaseEpoch::default()));
+        let access = group.into();
+        let consents = candidates.map(|site| self.sidecars.request_consent(&access, site, LeaseEpoch::default()));
         let epoch = futures::future::join_all(consents)
             .await
             .into_iter()
@@ -158,7 +159,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
     /// claim.
     async fn find_never_leased_primary(&self, group: &Group) -> Option<SiteName> {
         let sites = group.spec.sites.iter().filter(|site| site.role != SiteRole::ReadOnly);
-        let looks = sites.map(|site| probe::probe_for_detector(self.ctx, site, PROBE_TIMEOUT));
+        let looks = sites.map(|site| probe::probe_for_detector(self.ctx, group, site, PROBE_TIMEOUT));
         let answers = futures::future::join_all(looks).await;
         let is_fenced = |look: &ProbeOutcome| matches!(look, ProbeOutcome::Responded(answer) if answer.is_fenced());
         let known = self
@@ -182,7 +183,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             .into_iter()
             .filter_map(|name| group.site(name))
             .map(|site| async {
-                match probe::probe_for_detector(self.ctx, site, PROBE_TIMEOUT).await {
+                match probe::probe_for_detector(self.ctx, group, site, PROBE_TIMEOUT).await {
                     ProbeOutcome::Responded(answer) if answer.serves_writes() => Some(site.name.clone()),
                     ProbeOutcome::Responded(_)
                     | ProbeOutcome::TooManyConnections(_)

@@ -89,7 +89,12 @@ fn status_after(changes: [fn(&mut Server); 2], news: Option<SiteChange>) -> Vec<
         let spec = first.site(&site.into()).unwrap();
         for _ in 0..2 {
             let look = world
-                .run(probe::probe_for_detector(&ctx, spec, Duration::from_secs(1)))
+                .run(probe::probe_for_detector(
+                    &ctx,
+                    &world.group(),
+                    spec,
+                    Duration::from_secs(1),
+                ))
                 .unwrap();
             topology.apply_probe(&spec.name, &look, 0);
         }
@@ -145,7 +150,12 @@ fn a_former_primary_proves_no_loss() {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
             let look = world
-                .run(probe::probe_for_detector(&ctx, site, Duration::from_secs(1)))
+                .run(probe::probe_for_detector(
+                    &ctx,
+                    &world.group(),
+                    site,
+                    Duration::from_secs(1),
+                ))
                 .unwrap();
             topology.apply_probe(&site.name, &look, 0);
         }
@@ -225,7 +235,7 @@ fn ongoing_conditions_are_reported() {
         let ctx = topology.ctx.clone();
         for _ in 0..2 {
             let look = world
-                .run(probe::probe_for_detector(&ctx, site, Duration::from_secs(1)))
+                .run(probe::probe_for_detector(&ctx, &group, site, Duration::from_secs(1)))
                 .unwrap();
             topology.apply_probe(&site.name, &look, 0);
         }
@@ -292,7 +302,12 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
         let look = match site.name.as_str() {
             SOURCE => ProbeOutcome::Unresponsive("refused".to_owned()),
             _ => world
-                .run(probe::probe_for_detector(&topology.ctx, site, Duration::from_secs(1)))
+                .run(probe::probe_for_detector(
+                    &topology.ctx,
+                    &group,
+                    site,
+                    Duration::from_secs(1),
+                ))
                 .unwrap(),
         };
         for _ in 0..group.spec.failure_threshold {

@@ -109,7 +109,7 @@ async fn fence_under_claim<D: Database, S: GroupStore, C: Clock>(
         ))
     })?;
     let server = session.observe().await?.server_uuid;
-    match probe::probe_site(ctx, keep).await {
+    match probe::probe_site(ctx, &group, keep).await {
         Ok(answer) if answer.server_uuid == server => return Err(duplicate_uuid_error(site, &keep.name, server)),
         Ok(answer) if answer.serves_writes() => {}
         Ok(_) => return Err(Blocked::Other(format!("\"{}\" no longer accepts writes", keep.name))),

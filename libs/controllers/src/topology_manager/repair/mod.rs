@@ -71,7 +71,7 @@ struct HeldClaim<'a> {
 
 /// The administrative address of a site.
 fn address(group: &Group, site: &SiteName) -> Result<ServerAddress, Blocked> {
-    let found = group.site(site).map(ServerAddress::administrative);
+    let found = group.site(site).map(|site| ServerAddress::administrative(group, site));
     found.ok_or_else(|| Blocked::Other(format!("site \"{site}\" is not in spec.sites")))
 }
 

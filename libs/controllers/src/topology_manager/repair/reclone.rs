@@ -79,7 +79,7 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
         }
         ReclonePhase::Preparing => return attempt(ctx, &group, owner, &reclone).await,
         ReclonePhase::Rejoining => return complete_when_replicating(ctx, &group, owner, reclone, overdue).await,
-        ReclonePhase::Cloning => rule::progress(&reclone, &probe::probe_site(ctx, site).await),
+        ReclonePhase::Cloning => rule::progress(&reclone, &probe::probe_site(ctx, &group, site).await),
         ReclonePhase::Succeeded | ReclonePhase::Failed => return Ok(RecloneProgress::Idle),
     };
     match progress {
@@ -135,7 +135,7 @@ async fn survey_sites<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<Survey, SurveyError> {
     let mut answers = probe::probe_sites(ctx, group, &[]).await;
     if let Some(primary) = group.status.active_site.as_ref().and_then(|active| group.site(active)) {
-        answers.insert(primary.name.clone(), probe::probe_site(ctx, primary).await);
+        answers.insert(primary.name.clone(), probe::probe_site(ctx, group, primary).await);
     }
     rule::survey(group, site, &answers)
 }

@@ -12,6 +12,7 @@
 mod epochs;
 mod guard;
 mod messages;
+mod promise_requests;
 mod selftest;
 mod settings;
 
@@ -147,8 +148,13 @@ impl Sidecar {
     }
 
     /// Handles a request. The response must not be sent before [`Sidecar::promise_record`] is on disk, except for a status
-    /// request.
-    pub fn handle_request(&mut self, now: MonotonicTime, request: &SidecarRequest) -> SidecarAnswer {
+    /// request. `from` is the authenticated site, if a sidecar sent the request.
+    pub fn handle_request(
+        &mut self,
+        now: MonotonicTime,
+        from: Option<&SiteName>,
+        request: &SidecarRequest,
+    ) -> SidecarAnswer {
         let forgotten = match (request, self.longest_lease_duration()) {
             (SidecarRequest::Status, _) => Duration::ZERO,
             (SidecarRequest::Promise { .. } | SidecarRequest::Consent { .. }, Some(longest)) => {
@@ -168,25 +174,16 @@ impl Sidecar {
             SidecarRequest::Status => SidecarAnswer::Status(self.status(now)),
             SidecarRequest::Consent { epoch } => SidecarAnswer::Consented(self.promises.consent(now, *epoch)),
             SidecarRequest::Promise { epoch, duration } => {
-                if let Some(what) = self.promise_refusal() {
-                    return SidecarAnswer::Refused(format!("this sidecar's server {what}"));
+                let allowed = promise_requests::check_duration(*duration, self.longest_lease_duration())
+                    .and_then(|()| promise_requests::check_sender(self.holder.as_ref(), from, *epoch));
+                if let Err(refusal) = allowed {
+                    return SidecarAnswer::Refused(refusal.to_string());
                 }
                 match self.promises.promise(now, *epoch, *duration) {
                     Ok(promise) => SidecarAnswer::Promise(promise),
                     Err(refused) => SidecarAnswer::Refused(refused.to_string()),
                 }
             }
-        }
-    }
-
-    /// The reason to refuse a promise to another primary. An API server that was restored from a backup may have
-    /// granted the lease to this server while the other one continued on promises. Without further promises, the other
-    /// server stops within one lease duration.
-    fn promise_refusal(&self) -> Option<&'static str> {
-        match self.holder.as_ref()?.server_state() {
-            ServerState::Fencing(_) => Some("is being fenced"),
-            ServerState::Writable { .. } => Some("is itself writable"),
-            ServerState::Unknown | ServerState::ReadOnly { .. } | ServerState::Exited { .. } => None,
         }
     }
 
@@ -229,6 +226,9 @@ impl Sidecar {
 
     fn tick(&mut self, now: MonotonicTime, work: &mut Vec<Work>) {
         self.forward_to_holder(now, Input::Tick, work);
+        if self.promises.forget_expired(now) {
+            work.push(Work::PersistPromises(self.promises.record()));
+        }
         if !self.in_flight.look {
             self.in_flight.look = true;
             work.push(Work::Probe);

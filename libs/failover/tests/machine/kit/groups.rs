@@ -107,6 +107,7 @@ pub(crate) fn orders() -> Group {
             semi_sync: bloodraven_types::group::SemiSyncSpec::default(),
             clone_timeout: ConfigDuration::seconds(3600),
             connection_drain_timeout: ConfigDuration::seconds(30),
+            credentials: None,
         },
         status: GroupStatus {
             active_site: Some(site(IAD)),

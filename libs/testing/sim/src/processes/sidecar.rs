@@ -187,8 +187,7 @@ impl StateStore for SimDisk {
             record.consented = LeaseEpoch::default();
         }
         let left = state.disks.entry(self.site.clone()).or_default();
-        left.promises.consented = left.promises.consented.max(record.consented);
-        left.promises.longest = left.promises.longest.max(record.longest);
+        left.promises = left.promises.merge(record);
         state.record_consent(&self.site, consented);
         Ok(())
     }

@@ -18,6 +18,7 @@ mod plugin;
 mod prepare;
 mod proxy;
 mod replicas;
+mod shared_cluster;
 mod sizes;
 mod support;
 mod tls;

@@ -1,15 +1,19 @@
 //! `kubectl bloodraven prepare` turns new servers into a group that passes `doctor`.
 
+use std::path::Path;
 use std::time::Duration;
 
 use bloodraven_stack::lab::Account;
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::Outcome;
 use mysql_async::prelude::Queryable as _;
+use serde_json::json;
 
+use crate::shared_cluster::{apply_accounts, apply_group_secret};
 use crate::support::{
     TestResult, as_root, catch_up, eventually, mysqld, outcome_and_reason, plugin, run_failover, wait_for_event,
 };
+use crate::tls::make_certificates;
 
 /// Timeout for the controllers to satisfy every check of `doctor`.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,6 +29,39 @@ async fn create_secret(stack: &Stack, name: &str, user: &str, account: &Account)
     Ok(())
 }
 
+/// Starts unprepared servers, for a group with its own credentials and controllers without an insecure setting.
+async fn provision_hardened_stack(keys: &Path) -> TestResult<Stack> {
+    let own = json!({ "accountsSecret": "orders-accounts", "mysqlCASecret": "orders-mysql-ca" });
+    let mut options = StackOptions::for_test("prepare")
+        .with_sidecars()
+        .with_spec("credentials", own);
+    options.lab.unprepared = true;
+    for component in Component::ALL {
+        for (key, value) in [
+            ("mysql.tls.mode", "required"),
+            ("mysql.allowed-hosts", r#"["127.0.0.1"]"#),
+            ("mysql.require-group-mark", "true"),
+            ("policy.allowed-dns-names", r#"["*.example.com"]"#),
+        ] {
+            options = options.with_setting(component, key, value);
+        }
+    }
+    options = options.with_setting(Component::Sidecar, "sidecar.tls.mode", "required");
+    let file = |name: &str| keys.join(name).display().to_string();
+    options.lab.mysqld_config = vec![
+        format!("ssl_cert={}", file("cert.pem")),
+        format!("ssl_key={}", file("key.pem")),
+    ];
+    let stack = Stack::provision(options).await?;
+    let credentials = stack.lab().credentials();
+    create_secret(&stack, "administrator", "root", &credentials.bloodraven).await?;
+    create_secret(&stack, "sidecar", &credentials.fence.user, &credentials.fence).await?;
+    apply_accounts(&stack, &credentials.bloodraven.password).await?;
+    let ca = std::fs::read_to_string(file("ca.pem"))?;
+    apply_group_secret(&stack, "orders-mysql-ca", &json!({ "ca.crt": ca })).await?;
+    Ok(stack)
+}
+
 /// `prepare` turns three servers with the official image's configuration, one of them replicating by file position,
 /// into a group that passes `doctor` and survives a planned and an emergency failover.
 ///
@@ -33,30 +70,9 @@ async fn create_secret(stack: &Stack, name: &str, user: &str, account: &Account)
 /// spec: X-SET-01
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_of_the_official_image_become_a_group() -> TestResult {
-    let mut options = StackOptions::for_test("prepare").with_sidecars();
-    options.lab.unprepared = true;
-    for component in Component::ALL {
-        options = options.with_setting(component, "mysql.tls.mode", "required");
-    }
-    options = options.with_setting(Component::Sidecar, "sidecar.tls.mode", "required");
-    let stack = Stack::provision(options).await?;
+    let keys = make_certificates()?;
+    let stack = provision_hardened_stack(keys.path()).await?;
     let credentials = stack.lab().credentials().clone();
-    create_secret(&stack, "administrator", "root", &credentials.bloodraven).await?;
-    create_secret(
-        &stack,
-        "controllers",
-        &credentials.bloodraven.user,
-        &credentials.bloodraven,
-    )
-    .await?;
-    create_secret(
-        &stack,
-        "replication",
-        &credentials.replication.user,
-        &credentials.replication,
-    )
-    .await?;
-    create_secret(&stack, "sidecar", &credentials.fence.user, &credentials.fence).await?;
     let source = stack.lab().site("iad")?;
     let follow = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = 'root', SOURCE_PASSWORD = '{}', SOURCE_SSL = 1",
@@ -65,14 +81,7 @@ async fn servers_of_the_official_image_become_a_group() -> TestResult {
     as_root(&stack, "pdx", &["SET GLOBAL server_id = 2", &follow, "START REPLICA"]).await?;
 
     let login = ["--secret", "administrator"];
-    let accounts = [
-        "--account",
-        "controllers=controllers",
-        "--account",
-        "replication=default/replication",
-        "--account",
-        "sidecar=sidecar",
-    ];
+    let accounts = ["--account", "sidecar=default/sidecar"];
     let prepare = [&["prepare", "orders", "--watch", "1s", "--yes"][..], &login, &accounts].concat();
     let (code, planned) = plugin(&stack, &[&prepare[..], &["--dry-run"]].concat()).await?;
     assert_eq!(code, Some(0), "{planned}");

@@ -20,7 +20,7 @@ const MYSQL_CONTROLLERS: [Component; 4] = [
 ];
 
 /// Creates a CA and a certificate for the servers' address that also works as a client certificate.
-fn make_certificates() -> TestResult<TempDir> {
+pub(crate) fn make_certificates() -> TestResult<TempDir> {
     let dir = tempfile::tempdir()?;
     let openssl = |arguments: &str| -> TestResult {
         let done = Command::new("openssl")

@@ -71,7 +71,7 @@ impl Ca {
 }
 
 impl Responder for Sidecar {
-    async fn handle(&self, request: Request) -> Answer {
+    async fn handle(&self, _: Option<bloodraven_types::SiteName>, request: Request) -> Answer {
         if self.group.is_isolated(self.site) {
             return std::future::pending().await;
         }

@@ -162,6 +162,7 @@ impl Session {
             ("version", text(VERSION)),
             ("token", number(self.id)),
             ("locked", text("1")),
+            ("group_mark", text(self.group.key.to_string())),
         ];
         let aliases = statement
             .split(" AS ")

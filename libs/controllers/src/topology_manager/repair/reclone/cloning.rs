@@ -132,7 +132,10 @@ async fn choose_donor<D: Database, S: GroupStore, C: Clock>(
     for name in &survey.donors {
         let Some(site) = group.site(name) else { continue };
         let has_all = async {
-            let mut session = ctx.sessions.take_verified(&ServerAddress::administrative(site)).await?;
+            let mut session = ctx
+                .sessions
+                .take_verified(&ServerAddress::administrative(group, site))
+                .await?;
             let has_all = session.wait_for_executed(&wanted, DONOR_CATCH_UP_TIMEOUT).await?;
             ctx.sessions.put(session);
             Ok::<bool, DatabaseError>(has_all)

@@ -22,7 +22,9 @@ pub(super) async fn complete_as_primary<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<RecloneProgress, Blocked> {
     let has_copy = match reclone.phase {
         ReclonePhase::Rejoining => true,
-        ReclonePhase::Cloning => rule::progress(&reclone, &probe::probe_site(ctx, site).await) == Progress::Cloned,
+        ReclonePhase::Cloning => {
+            rule::progress(&reclone, &probe::probe_site(ctx, group, site).await) == Progress::Cloned
+        }
         ReclonePhase::Preparing | ReclonePhase::Succeeded | ReclonePhase::Failed => false,
     };
     let (phase, message) = if has_copy {
@@ -113,7 +115,11 @@ async fn cancel_clone<D: Database, S: GroupStore, C: Clock>(
     let Some(site) = group.site(&reclone.site) else {
         return Ok(());
     };
-    let Ok(mut session) = ctx.sessions.take_verified(&ServerAddress::administrative(site)).await else {
+    let Ok(mut session) = ctx
+        .sessions
+        .take_verified(&ServerAddress::administrative(group, site))
+        .await
+    else {
         return Ok(());
     };
     let Ok(seen) = session.observe().await else {

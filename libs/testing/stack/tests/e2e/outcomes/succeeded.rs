@@ -132,7 +132,7 @@ async fn wait_for_replicas(stack: &Stack, primary: &str, replicas: [&str; 2]) ->
 /// Checks that a run succeeds while the publisher may not write DNSEndpoints, and that the record is repaired later.
 async fn without_dns(stack: &Stack) -> TestResult {
     let rules = stack
-        .kubectl(["get", "clusterrole", "bloodraven-publisher", "--output", "json"])
+        .kubectl(["get", "role", "bloodraven-publisher", "--output", "json"])
         .await?;
     let role: Value = serde_json::from_slice(&rules.stdout)?;
     let rules = role.get("rules").and_then(Value::as_array).cloned().unwrap_or_default();
@@ -185,7 +185,7 @@ async fn set_rules(stack: &Stack, rules: &Value) -> TestResult {
     stack
         .kubectl([
             "patch",
-            "clusterrole",
+            "role",
             "bloodraven-publisher",
             "--type",
             "merge",

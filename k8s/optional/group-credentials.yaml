@@ -1,0 +1,26 @@
+# For a group with spec.credentials: lets the controllers that connect to its servers read only those Secrets. Apply it
+# in the group's namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: bloodraven-orders-credentials
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [orders-accounts, orders-controllers, orders-mysql-ca]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: bloodraven-orders-credentials
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: bloodraven-orders-credentials
+subjects:
+  - {kind: ServiceAccount, name: bloodraven-dragonfly-promoter, namespace: bloodraven-system}
+  - {kind: ServiceAccount, name: bloodraven-fencer, namespace: bloodraven-system}
+  - {kind: ServiceAccount, name: bloodraven-lag-watcher, namespace: bloodraven-system}
+  - {kind: ServiceAccount, name: bloodraven-promoter, namespace: bloodraven-system}
+  - {kind: ServiceAccount, name: bloodraven-topology-manager, namespace: bloodraven-system}
