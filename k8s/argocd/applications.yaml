@@ -2,12 +2,16 @@
 # come from existing Secrets and certificates from cert-manager. It skips Leases with a warning, which is harmless: the
 # controllers create their own.
 #
-#   new() { openssl rand -hex 20; }
-#   kubectl -n shop create secret generic mysql-controllers --from-literal=password="$(new)" --from-literal=replication-password="$(new)"
-#   kubectl -n shop create secret generic mysql-servers --from-literal=root-password="$(new)" --from-literal=fence-password="$(new)" \
-#     --from-literal=app-password="$(new)"
-#   kubectl -n shop create secret generic nats-users --from-literal=routes-password="$(new)" $(for user in admission dragonfly-promoter fencer \
-#     lag-watcher promoter publisher status-writer topology-manager kubectl-bloodraven; do echo "--from-literal=$user=$(new)"; done)
+#   create() { # NAME KEY...
+#     for key in "${@:2}"; do echo "$key=$(openssl rand -hex 16)"; done | kubectl -n shop create secret generic "$1" --from-env-file=/dev/stdin
+#   }
+#   create mysql-controllers password replication-password
+#   create nats-users routes-password admission dragonfly-promoter fencer lag-watcher promoter publisher status-writer topology-manager kubectl-bloodraven
+#   create mysql-servers root-password fence-password app-password
+#   create orders-accounts password replication-password
+#   kubectl -n shop label secret orders-accounts bloodraven.shipstream.io/credentials-for=orders
+#
+# These values are for a new installation. For an existing one, see k8s/docs/security.md#hardening-an-installation.
 apiVersion: argoproj.io/v1alpha1
 kind: Application
 metadata:
@@ -23,8 +27,8 @@ spec:
     helm:
       valuesObject:
         image: {repository: registry.example.com/bloodraven}
-        mysql: {existingSecret: mysql-controllers}
-        nats: {existingSecret: nats-users}
+        mysql: {existingSecret: mysql-controllers, requireGroupMark: true}
+        nats: {existingSecret: nats-users, tls: true}
         certificates: {certManager: true}
 ---
 apiVersion: argoproj.io/v1alpha1
@@ -42,7 +46,8 @@ spec:
     helm:
       valuesObject:
         sidecar: {image: {repository: registry.example.com/bloodraven}}
-        controllers: {mysqlSecret: mysql-controllers}
+        isolation: {accounts: true, certificates: true}
+        controllers: {mysqlSecret: orders-accounts}
         accounts: {existingSecret: mysql-servers}
         certificates: {certManager: true}
   # The controllers record the last promoted site in these annotations. A sync that reset them to the initial primary

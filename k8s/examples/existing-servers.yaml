@@ -1,10 +1,14 @@
-# A group of existing MySQL servers, its disruption budget and its sidecars' permissions. See
+# A group of existing MySQL servers, its disruption budget, and the permissions of its sidecars and controllers. See
 # k8s/docs/existing-servers.md.
 apiVersion: shipstream.io/v1alpha1
 kind: MysqlFailoverGroup
 metadata:
   name: orders
 spec:
+  credentials:
+    accountsSecret: orders-accounts
+    # `prepare` creates this Secret.
+    sidecarsSecret: orders-controllers
   sites:
     # Each host must be fully qualified and reach exactly one server, ready or not, on port 3306 and its sidecar on port
     # 8443.
@@ -58,3 +62,29 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: bloodraven-sidecar
+---
+# The controllers read the Secrets in spec.credentials.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: bloodraven-orders-credentials
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [orders-accounts, orders-controllers, orders-mysql-ca]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: bloodraven-orders-credentials
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: bloodraven-orders-credentials
+subjects:
+  - {kind: ServiceAccount, name: bloodraven-dragonfly-promoter, namespace: shop}
+  - {kind: ServiceAccount, name: bloodraven-fencer, namespace: shop}
+  - {kind: ServiceAccount, name: bloodraven-lag-watcher, namespace: shop}
+  - {kind: ServiceAccount, name: bloodraven-promoter, namespace: shop}
+  - {kind: ServiceAccount, name: bloodraven-topology-manager, namespace: shop}

@@ -16,8 +16,8 @@ omitUserIds: false
 
 # Namespace of the groups to manage. Default: the release namespace.
 groupsNamespace: ""
-# Manage groups in all namespaces, using ClusterRoles instead of Roles. Anyone who can edit a group can then send the controllers'
-# MySQL account to any host: see k8s/docs/security.md.
+# Manage groups in all namespaces, using ClusterRoles instead of Roles. The controllers can then patch any pod and
+# change any Lease in the cluster: see k8s/docs/security.md.
 allNamespaces: false
 
 crds:
@@ -64,8 +64,21 @@ settings: {}
 #         memory: 512Mi
 programs: {}
 
-# MySQL accounts used on the servers of all groups.
+# What a group may make the controllers publish. An empty list allows everything. In an entry, {namespace} and {group}
+# stand for those of the group.
+policy:
+  # Values of spec.dns.hostname, such as "*.{namespace}.example.com".
+  allowedDnsNames: []
+  # Labels, as key or key=value, of which each podSelector must have one.
+  allowedPodLabels: []
+  # The same for each taintNodeSelector, such as "example.com/team={namespace}".
+  allowedNodeLabels: []
+
 mysql:
+  # Refuse servers without a group mark, which `prepare` and the mysql-group chart write: true, false or auto. auto is
+  # true for a new release without existingSecret. Mark the existing servers before you enable it.
+  requireGroupMark: auto
+  # The accounts for groups without spec.credentials.
   user: bloodraven
   replicationUser: replication
   # Secret with the keys `password` and `replication-password`. Default: the chart creates <release>-mysql with random
@@ -132,12 +145,16 @@ bus:
   # dragonfly-promoter, fencer, lag-watcher, promoter, publisher, status-writer and topology-manager. Default: connect
   # without authentication.
   existingSecret: ""
-  # Secret with the key `ca.crt`, for tls:// servers whose CA is not in the image's trust store.
+  # Secret with the key `ca.crt`, for servers whose CA is not in the image's trust store. With it, TLS is required.
   caSecret: ""
 
 # A three-server NATS cluster installed with this release.
 nats:
   enabled: true
+  # TLS for clients and between the servers: true, false or auto. auto keeps the setting of running servers, and is true
+  # for a new release without existingSecret. After a change, delete all three NATS pods at once. Writes continue
+  # meanwhile, but no failover starts.
+  tls: auto
   # Secret with the per-controller keys listed under bus.existingSecret, plus `kubectl-bloodraven` and `routes-password`
   # (authentication between the servers). Use only letters and digits in the passwords. Default: the chart creates
   # <release>-nats once. Set this with `helm template` or Argo CD, which cannot look up that Secret and would replace it

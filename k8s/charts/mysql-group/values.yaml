@@ -23,13 +23,24 @@ firstPrimary: ""
 # Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync`. See k8s/docs/spec.md.
 spec: {}
 
-# The bloodraven release that manages this namespace. Its Secrets hold the controllers' credentials and the CAs.
+# What the group does not share with the controllers' other groups: true, false or auto. auto keeps the setting of an
+# installed group, and is true for a new one unless accounts.existingSecret or controllers.mysqlSecret is set.
+isolation:
+  # Its own passwords for the controllers' and the replication account, in mysql-<group>-controllers. An installed
+  # group starts with copies of the shared ones; rotate them as k8s/docs/security.md describes.
+  accounts: auto
+  # Its own CA, so that installing it needs no Secret of the bloodraven release. Needs accounts. Cannot be changed later.
+  certificates: auto
+
+# The bloodraven release that manages this namespace.
 controllers:
   release: bloodraven
-  # Default: this release's namespace. For another namespace, copy that release's credentials Secret here and set
-  # mysqlSecret to its name.
+  # Default: this release's namespace.
   namespace: ""
-  # A Secret in this namespace with `password` and `replication-password`. Default: <release>-mysql.
+  # A Secret in this namespace with `password` and `replication-password`. With isolation.accounts, it replaces the
+  # generated one, and needs the label bloodraven.shipstream.io/credentials-for=<group>, and the keys `username` and
+  # `replication-username` if you change the names below. Without, it is that release's Secret or a copy of it; the
+  # default is then <release>-mysql.
   mysqlSecret: ""
   mysqlUser: bloodraven
   replicationUser: replication
@@ -73,6 +84,9 @@ accounts:
   # enabled. Default: the chart creates mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which
   # cannot look up that Secret and would replace it on every render.
   existingSecret: ""
+  # Also reset the controllers' and the replication password from their Secret whenever a server starts. Use it only to
+  # recover from a lost Secret: an outdated one would lock the controllers out.
+  resetPasswords: false
 
 # Database and account for the application, created on first start. The initial password is `app-password` above; make
 # later changes in MySQL.
@@ -102,9 +116,9 @@ imagePullSecrets: []
 omitUserIds: false
 
 certificates:
-  # Issue and renew the certificates with cert-manager, using the Issuers of controllers.release; enable it in that
-  # release too. Otherwise Helm creates them once, valid for ten years, and keeps them. Issuers only sign in their own
-  # namespace, so this is rejected if controllers.namespace is a different one.
+  # Issue and renew the certificates with cert-manager. Otherwise Helm creates them once, valid for ten years, and keeps
+  # them. Without isolation.certificates, this uses the Issuers of controllers.release, which must have it enabled too
+  # and be in the same namespace.
   certManager: false
 
 # An optional cache whose master fails over together with the MySQL primary.
@@ -180,9 +194,14 @@ proxy:
   podAnnotations: {}
 
 networkPolicies:
-  # For default-deny namespaces: allow all clients to reach the server, sidecar, proxy and cache ports, and allow all
-  # egress from those pods. Enable it in the bloodraven chart too.
+  # Allow only the group's servers and the controllers to reach the sidecars and, with isolation.accounts, MySQL's admin
+  # port. All clients may reach the server, proxy and cache ports, and egress is not restricted. Required in
+  # default-deny namespaces; enable it in the bloodraven chart too.
   enabled: false
+  # Additional NetworkPolicyPeers that may reach those two ports.
+  peersFrom: []
+  # NetworkPolicyPeers that may reach the sidecars' and proxies' port 8080. Default: all clients.
+  metricsFrom: []
 
 # Scrape the sidecars' and proxies' metrics with the Prometheus operator. Two of the bloodraven chart's alerts need them.
 serviceMonitor:

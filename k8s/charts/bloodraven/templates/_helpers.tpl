@@ -91,6 +91,40 @@ cannot know the path on other servers.
 {{- include "bloodraven.fullname" . }}-nats
 {{- end -}}
 
+{{/*
+Not empty if servers must have a group mark. By default that applies to a release whose first MySQL Secret this version
+of the chart generated, because no unmarked server can depend on it.
+*/}}
+{{- define "bloodraven.requiresMark" -}}
+{{- if kindIs "bool" .Values.mysql.requireGroupMark -}}
+{{- ternary "true" "" .Values.mysql.requireGroupMark -}}
+{{- else if not .Values.mysql.existingSecret -}}
+{{- $found := lookup "v1" "Secret" .Release.Namespace (include "bloodraven.mysqlSecret" .) -}}
+{{- dig "metadata" "annotations" "bloodraven.shipstream.io/require-group-mark" (ternary "true" "" (empty $found)) $found -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Not empty if the chart's NATS servers use TLS. By default, running servers keep their setting, because a rolling update
+cannot change it. With nats.existingSecret the chart may be rendered without a cluster, and cannot know that it is new.
+*/}}
+{{- define "bloodraven.natsTls" -}}
+{{- if not .Values.nats.enabled -}}
+{{- else if kindIs "bool" .Values.nats.tls -}}
+{{- ternary "true" "" .Values.nats.tls -}}
+{{- else -}}
+{{- $found := lookup "v1" "ConfigMap" .Release.Namespace (include "bloodraven.natsName" .) -}}
+{{- if or (contains "cert_file" (dig "data" "nats.conf" "" $found)) (not (or $found .Values.nats.existingSecret)) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The Secret whose ca.crt the controllers verify the bus with. Empty if there is none. */}}
+{{- define "bloodraven.busCaSecret" -}}
+{{- if include "bloodraven.natsTls" . }}{{ include "bloodraven.natsName" . }}-tls
+{{- else if not .Values.nats.enabled }}{{ .Values.bus.caSecret }}
+{{- end -}}
+{{- end -}}
+
 {{/* The Secret with the bus passwords. Empty if the bus needs no authentication. */}}
 {{- define "bloodraven.busSecret" -}}
 {{- if .Values.nats.enabled -}}

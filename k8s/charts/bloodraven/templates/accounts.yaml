@@ -14,6 +14,7 @@ metadata:
   annotations:
     # The servers still use these passwords after the release is uninstalled.
     helm.sh/resource-policy: keep
+    bloodraven.shipstream.io/require-group-mark: {{ include "bloodraven.requiresMark" . | quote }}
 data:
   {{- range $key := list "password" "replication-password" }}
   {{ $key }}: {{ get $data $key | default (randAlphaNum 32 | b64enc) | quote }}

@@ -1,8 +1,19 @@
-{{- /* Two CAs: one for mutual TLS between sidecars and controllers, one for the MySQL server certificates. */ -}}
+{{- /* The CA of NATS, and the CAs for the sidecars and MySQL servers of groups that have none of their own. */ -}}
 {{- $fullname := include "bloodraven.fullname" . -}}
 {{- $labels := include "bloodraven.labels" . -}}
 {{- $authorities := list -}}
-{{- if not .Values.certificates.existingSecret }}{{ $authorities = append $authorities "sidecar-authority" }}{{ end -}}
+{{- /* The certificate that this chart needs from each CA. */ -}}
+{{- $leaves := dict -}}
+{{- if not .Values.certificates.existingSecret -}}
+{{- $authorities = append $authorities "sidecar-authority" -}}
+{{- $_ := set $leaves "sidecar-authority" (dict "name" "controllers" "hosts" (list "controller.bloodraven") "duration" "2160h") -}}
+{{- end -}}
+{{- if include "bloodraven.natsTls" . -}}
+{{- $authorities = append $authorities "nats-authority" -}}
+{{- /* NATS reads its certificate only at startup. localhost is for a forwarded port. */ -}}
+{{- $service := printf "%s.%s.svc" (include "bloodraven.natsName" .) .Release.Namespace -}}
+{{- $_ := set $leaves "nats-authority" (dict "name" "nats-tls" "hosts" (list $service (printf "*.%s" $service) "localhost") "duration" "87600h") -}}
+{{- end -}}
 {{- if not .Values.mysql.tls.caSecret }}{{ $authorities = append $authorities "mysql-authority" }}{{ end -}}
 {{- if .Values.certificates.certManager }}
 {{- if $authorities }}
@@ -42,7 +53,6 @@ spec:
     name: "{{ $fullname }}-self-signed"
 {{- end }}
 ---
-# Signs the mysql-group chart's certificates.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -52,24 +62,24 @@ spec:
   ca:
     secretName: "{{ $fullname }}-{{ . }}"
 {{- end }}
-{{- if not .Values.certificates.existingSecret }}
+{{- range $authority, $leaf := $leaves }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: "{{ $fullname }}-controllers"
+  name: "{{ $fullname }}-{{ $leaf.name }}"
   labels: {{- $labels | nindent 4 }}
 spec:
-  secretName: "{{ $fullname }}-controllers"
-  dnsNames: [controller.bloodraven]
+  secretName: "{{ $fullname }}-{{ $leaf.name }}"
+  dnsNames: {{ toJson $leaf.hosts }}
   usages: [digital signature, server auth, client auth]
-  duration: 2160h
+  duration: {{ $leaf.duration }}
   privateKey:
     algorithm: ECDSA
     size: 256
     rotationPolicy: Always
   issuerRef:
-    name: "{{ $fullname }}-sidecar-authority"
+    name: "{{ $fullname }}-{{ $authority }}"
 {{- end }}
 {{- else }}
 {{- range $authorities }}
@@ -90,18 +100,18 @@ metadata:
   name: {{ $name | quote }}
   labels: {{- $labels | nindent 4 }}
   annotations:
-    # Existing groups use certificates signed by this CA.
+    # Existing certificates are signed by this CA.
     helm.sh/resource-policy: keep
 data:
   tls.crt: {{ $authority.Cert | b64enc | quote }}
   tls.key: {{ $authority.Key | b64enc | quote }}
-{{- if eq . "sidecar-authority" }}
-{{- $own := printf "%s-controllers" $fullname }}
+{{- with get $leaves . }}
+{{- $own := printf "%s-%s" $fullname .name }}
 {{- $data := dig "data" (dict) (lookup "v1" "Secret" $.Release.Namespace $own) }}
 {{- $isCurrent := eq (get $data "ca.crt" | b64dec) $authority.Cert }}
 {{- if not (and $isCurrent (get $data "tls.crt") (get $data "tls.key")) }}
 {{- $signer := buildCustomCert ($authority.Cert | b64enc) ($authority.Key | b64enc) }}
-{{- $made := genSignedCert "bloodraven" nil (list "controller.bloodraven") 3650 $signer }}
+{{- $made := genSignedCert "bloodraven" nil .hosts 3650 $signer }}
 {{- $data = dict "tls.crt" ($made.Cert | b64enc) "tls.key" ($made.Key | b64enc) }}
 {{- end }}
 ---

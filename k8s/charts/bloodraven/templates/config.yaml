@@ -1,5 +1,7 @@
 {{- include "bloodraven.check" . -}}
 {{- $ := . -}}
+{{- $busCa := include "bloodraven.busCaSecret" . -}}
+{{- $requiresMark := include "bloodraven.requiresMark" . -}}
 # Values are quoted as JSON, because a JSON string is also a valid TOML string.
 apiVersion: v1
 kind: ConfigMap
@@ -15,9 +17,9 @@ data:
     urls = [{{ range $number := until 3 }}{{ if $number }}, {{ end }}{{ printf "nats://%s-%d.%s.%s.svc:4222" $nats $number $nats $.Release.Namespace | toJson }}{{ end }}]
     {{- else }}
     urls = {{ $.Values.bus.urls | toJson }}
-    {{- with $.Values.bus.caSecret }}
-    ca-file = "/etc/bloodraven/bus-ca/ca.crt"
     {{- end }}
+    {{- if $busCa }}
+    ca-file = "/etc/bloodraven/bus-ca/ca.crt"
     {{- end }}
     {{- if include "bloodraven.busSecret" $ }}
     user = {{ include "bloodraven.sharedBusUser" $ | default (printf "bloodraven-%s" $name) | toJson }}
@@ -28,10 +30,21 @@ data:
     [kubernetes]
     namespace = {{ include "bloodraven.groupsNamespace" $ | toJson }}
     {{- end }}
+    {{- $policy := $.Values.policy | default dict }}
+    {{- if compact (values $policy) }}
+
+    [policy]
+    {{- range $key, $entries := $policy }}
+    {{ kebabcase $key }} = {{ toJson $entries }}
+    {{- end }}
+    {{- end }}
 
     [mysql]
     allowed-hosts = {{ include "bloodraven.allowedHosts" $ }}
     {{- if $uses.mysql }}
+    {{- if $requiresMark }}
+    require-group-mark = true
+    {{- end }}
     user = {{ $.Values.mysql.user | toJson }}
     password-file = "/etc/bloodraven/mysql/password"
     {{- if $uses.replication }}

@@ -1,6 +1,8 @@
 {{- $ := . -}}
 {{- $fullname := include "bloodraven.fullname" . -}}
 {{- $selector := include "bloodraven.selector" . -}}
+{{- $busCa := include "bloodraven.busCaSecret" . -}}
+{{- $checksum := include (print $.Template.BasePath "/config.yaml") $ | sha256sum -}}
 {{- range $name, $uses := include "bloodraven.programs" . | fromYaml }}
 {{- $own := index $.Values.programs $name | default dict }}
 ---
@@ -32,7 +34,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        checksum/config: {{ include (print $.Template.BasePath "/config.yaml") $ | sha256sum | quote }}
+        checksum/config: {{ $checksum | quote }}
         {{- with $.Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -89,7 +91,7 @@ spec:
               mountPath: /etc/bloodraven/bus
               readOnly: true
             {{- end }}
-            {{- if $.Values.bus.caSecret }}
+            {{- if $busCa }}
             - name: bus-ca
               mountPath: /etc/bloodraven/bus-ca
               readOnly: true
@@ -130,7 +132,7 @@ spec:
               - key: {{ empty (include "bloodraven.sharedBusUser" $) | ternary $name "password" | quote }}
                 path: password
         {{- end }}
-        {{- with $.Values.bus.caSecret }}
+        {{- with $busCa }}
         - name: bus-ca
           secret:
             secretName: {{ . | quote }}

@@ -9,6 +9,7 @@
 {{- range $users }}
 {{- $_ := set $variables (printf "%s_PASSWORD" (ternary . (printf "bloodraven-%s" .) (hasSuffix "bloodraven" .) | replace "-" "_" | upper)) . }}
 {{- end }}
+{{- $tls := include "bloodraven.natsTls" . }}
 {{- $passwords := "" }}
 {{- include "bloodraven.checkStorage" . }}
 {{- if not .Values.nats.existingSecret }}
@@ -43,7 +44,13 @@ data:
     http: 0.0.0.0:8222
     # Every message is on disk before it is acknowledged.
     jetstream { store_dir: "/data", max_mem: 64MB, max_file: 900MB, sync_interval: always }
+    {{- if $tls }}
+    tls { cert_file: "/etc/nats-tls/tls.crt", key_file: "/etc/nats-tls/tls.key" }
+    {{- end }}
     cluster {
+      {{- if $tls }}
+      tls { cert_file: "/etc/nats-tls/tls.crt", key_file: "/etc/nats-tls/tls.key", ca_file: "/etc/nats-tls/ca.crt" }
+      {{- end }}
       name: "{{ $name }}"
       listen: 0.0.0.0:6222
       no_advertise: true
@@ -157,7 +164,14 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/nats-config, readOnly: true}
             - {name: data, mountPath: /data}
+            {{- if $tls }}
+            - {name: tls, mountPath: /etc/nats-tls, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if $tls }}
+        - name: tls
+          secret: {secretName: "{{ $name }}-tls", defaultMode: 0440}
+        {{- end }}
         - name: config
           configMap:
             name: {{ $name | quote }}

@@ -1,4 +1,4 @@
-{{- /* The permissions come from the ClusterRole in each controller's file in k8s/rbac. */ -}}
+{{- /* The permissions come from the Role in each controller's file in k8s/rbac. */ -}}
 {{- $ := . -}}
 {{- $fullname := include "bloodraven.fullname" . -}}
 {{- $labels := include "bloodraven.labels" . -}}
@@ -9,14 +9,7 @@
 {{- $rules := list }}
 {{- range splitList "\n---\n" (include "bloodraven.file" (dict "root" $ "path" (printf "files/rbac/%s.yaml" $name))) }}
 {{- $object := fromYaml . }}
-{{- if eq $object.kind "ClusterRole" }}
-{{- range $object.rules }}
-{{- /* Secrets are read by name only. */}}
-{{- if not (has "secrets" .resources) }}
-{{- $rules = append $rules . }}
-{{- end }}
-{{- end }}
-{{- end }}
+{{- $rules = concat $rules ($object.rules | default list) }}
 {{- end }}
 {{- with index $secrets $name }}
 {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets") "resourceNames" . "verbs" (list "get")) }}

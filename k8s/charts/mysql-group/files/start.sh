@@ -1,12 +1,13 @@
 #!/bin/sh
-# Runs before each start of mysqld: writes its init file, and initializes the data directory of a new server.
+# Writes mysqld's init file. Without arguments, as the init container, it also initializes the data directory of a new
+# server. With arguments it then executes them, so that a restarted container does not apply outdated passwords.
 #
-# The init file resets the passwords of the controller and sidecar accounts, so a changed Secret takes effect at the
-# next start. Each site runs it with binary logging off, so it creates no errant transactions.
+# Each site runs the init file with binary logging off, so it creates no errant transactions.
 set -eu
 data=/var/lib/mysql
 first=/run/start/first.sql
 zones=/run/start/time-zones.sql
+new=/run/start/new-server
 umask 077
 
 # Prints a line verbatim. In some shells, echo interprets backslashes.
@@ -29,12 +30,14 @@ quoted() {
     printf "'%s'" "$text"
 }
 
-# account USER HOST PASSWORD-FILE
+# account USER HOST PASSWORD-FILE [RESET]: creates an account. Unless RESET is empty, an existing one gets the password.
 account() {
     name="$(quoted "$1")@'$2'"
     password=$(quoted "$(cat "$3")")
     say "CREATE USER IF NOT EXISTS $name IDENTIFIED BY $password;"
-    say "ALTER USER $name IDENTIFIED BY $password;"
+    if [ -n "${4:-}" ]; then
+        say "ALTER USER $name IDENTIFIED BY $password;"
+    fi
 }
 
 # Prints statements that load the time zone tables from the image, or only UTC if the image has no time zones.
@@ -86,18 +89,22 @@ done
     say "ALTER USER 'root'@'localhost' IDENTIFIED BY $(quoted "$(cat /etc/mysql-accounts/root-password)");"
     # A forwarded port, which the kubectl plugin uses, connects from this address. With skip_name_resolve it does not
     # match localhost.
-    account root 127.0.0.1 /etc/mysql-accounts/root-password
+    account root 127.0.0.1 /etc/mysql-accounts/root-password reset
     say "GRANT ALL ON *.* TO 'root'@'127.0.0.1' WITH GRANT OPTION;"
-    account "$CONTROLLER_USER" % /etc/mysql-controllers/password
+    # This password and the replication password are rotated in MySQL first, so their Secret may be outdated.
+    account "$CONTROLLER_USER" % /etc/mysql-controllers/password "${RESET_PASSWORDS:-}"
     controller="$(quoted "$CONTROLLER_USER")@'%'"
+    if [ -n "${GROUP_MARK:-}" ]; then
+        say "ALTER USER $controller ATTRIBUTE '{\"bloodraven_group\": \"$GROUP_MARK\"}';"
+    fi
     say "GRANT REPLICATION SLAVE, REPLICATION CLIENT, PROCESS, RELOAD, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, SET_ANY_DEFINER, CLONE_ADMIN ON *.* TO $controller;"
     say "GRANT SELECT ON performance_schema.* TO $controller;"
-    account "$REPLICATION_USER" % /etc/mysql-controllers/replication-password
+    account "$REPLICATION_USER" % /etc/mysql-controllers/replication-password "${RESET_PASSWORDS:-}"
     say "GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO $(quoted "$REPLICATION_USER")@'%';"
-    account fence localhost /etc/mysql-accounts/fence-password
+    account fence localhost /etc/mysql-accounts/fence-password reset
     say "GRANT SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SERVICE_CONNECTION_ADMIN ON *.* TO 'fence'@'localhost';"
     if [ -n "${PROXY_USER:-}" ]; then
-        account "$PROXY_USER" % /etc/mysql-accounts/proxy-password
+        account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset
         say "GRANT PROCESS ON *.* TO $(quoted "$PROXY_USER")@'%';"
         say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
     fi
@@ -107,8 +114,9 @@ done
 } > "$first"
 
 # Create the application's database and account only on a new server, which has no binary log yet. After that, the
-# application manages them.
-if [ ! -e "$data/binlog.index" ] && [ -n "${APP_DATABASE:-}" ]; then
+# application manages them. mysqld may exit between creating its binary log and running the init file.
+[ -e "$data/binlog.index" ] || : > "$new"
+if [ -e "$new" ] && [ -n "${APP_DATABASE:-}" ]; then
     {
         say "CREATE DATABASE IF NOT EXISTS \`$APP_DATABASE\`;"
         if [ -n "${APP_USER:-}" ]; then
@@ -119,8 +127,9 @@ if [ ! -e "$data/binlog.index" ] && [ -n "${APP_DATABASE:-}" ]; then
 fi
 
 # mysqld runs the init file before it accepts connections, and stays read-only for all other sessions.
-print_time_zone_sql > "$zones"
+[ $# -gt 0 ] && [ -e "$zones" ] || print_time_zone_sql > "$zones"
 cat "$zones" >> "$first"
+[ $# -eq 0 ] || exec "$@"
 
 if [ -d "$data/mysql" ] && [ ! -e "$data/.unfinished" ]; then
     exit 0

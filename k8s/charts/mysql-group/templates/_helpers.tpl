@@ -54,8 +54,47 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- ternary $release (printf "%s-bloodraven" $release) (contains "bloodraven" $release) | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 
+{{/*
+Resolves the value `isolation` to YAML with its two booleans, `isNew` and `hadAccounts`. An installed group keeps its
+settings. So does one that is reinstalled on its retained data, which the accounts' Secret records. With existing Secrets
+the chart may be rendered without a cluster, and cannot know that the group is new.
+*/}}
+{{- define "mysql-group.isolation" -}}
+{{- $group := lookup "shipstream.io/v1alpha1" "MysqlFailoverGroup" .Release.Namespace (include "mysql-group.group" .) -}}
+{{- $retained := lookup "v1" "Secret" .Release.Namespace (printf "%s-accounts" (include "mysql-group.fullname" .)) -}}
+{{- $isNew := not (or $group $retained) -}}
+{{- $before := dig "metadata" "annotations" "bloodraven.shipstream.io/isolation" "{}" ($group | default $retained) | fromJson -}}
+{{- $default := and $isNew (not (or (.Values.accounts).existingSecret .Values.controllers.mysqlSecret)) -}}
+{{- $wanted := .Values.isolation | default dict -}}
+{{- $accounts := kindIs "bool" $wanted.accounts | ternary $wanted.accounts (or $before.accounts $default) -}}
+{{- $certificates := kindIs "bool" $wanted.certificates | ternary $wanted.certificates (or $before.certificates (and $default $accounts)) -}}
+{{- if and $certificates (not $accounts) -}}
+{{- fail "isolation.certificates needs isolation.accounts=true, because the shared passwords must not be sent to servers that a group certifies itself" -}}
+{{- end -}}
+{{- if and $group (ne $certificates (not (empty $before.certificates))) -}}
+{{- fail "isolation.certificates cannot be changed while the group is installed, because its servers and their clients trust the current CA; set it to auto" -}}
+{{- end -}}
+{{- dict "accounts" $accounts "certificates" $certificates "isNew" $isNew "hadAccounts" $before.accounts | toYaml -}}
+{{- end -}}
+
+{{/* The Secret with the passwords of the controllers' and the replication account. */}}
 {{- define "mysql-group.mysqlSecret" -}}
-{{- .Values.controllers.mysqlSecret | default (printf "%s-mysql" (include "mysql-group.controllers" .)) -}}
+{{- if .Values.controllers.mysqlSecret }}{{ .Values.controllers.mysqlSecret }}
+{{- else if (include "mysql-group.isolation" . | fromYaml).accounts }}{{ include "mysql-group.fullname" . }}-controllers
+{{- else }}{{ include "mysql-group.controllers" . }}-mysql
+{{- end -}}
+{{- end -}}
+
+{{/* The group's spec.credentials. */}}
+{{- define "mysql-group.credentials" -}}
+{{- $isolation := include "mysql-group.isolation" . | fromYaml -}}
+{{- if $isolation.accounts }}
+accountsSecret: {{ include "mysql-group.mysqlSecret" . | quote }}
+{{- end }}
+{{- if $isolation.certificates }}
+mysqlCASecret: {{ include "mysql-group.fullname" . }}-controllers-tls
+sidecarsSecret: {{ include "mysql-group.fullname" . }}-controllers-tls
+{{- end }}
 {{- end -}}
 
 {{- define "mysql-group.accountsSecret" -}}
@@ -145,7 +184,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- end -}}
 {{- $space := .Values.controllers.namespace | default .Release.Namespace -}}
 {{- $issuer := printf "%s-sidecar-authority" (include "mysql-group.controllers" .) -}}
-{{- if and .Values.certificates.certManager (ne $space .Release.Namespace) (not (lookup "cert-manager.io/v1" "Issuer" .Release.Namespace $issuer)) -}}
+{{- if and .Values.certificates.certManager (not (include "mysql-group.isolation" . | fromYaml).certificates) (ne $space .Release.Namespace) (not (lookup "cert-manager.io/v1" "Issuer" .Release.Namespace $issuer)) -}}
 {{- fail (printf "certificates.certManager: the issuers of release %s are in the namespace %s (controllers.namespace), and can only sign there. Set certificates.certManager=false here so that Helm signs with the same CAs, or install the bloodraven chart in %s" .Values.controllers.release $space .Release.Namespace) -}}
 {{- end -}}
 {{- range $place, $settings := dict "sidecar" .Values.sidecar.settings "proxy" (.Values.proxy).settings -}}
@@ -161,6 +200,9 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
 {{- fail (printf "%s: the label %s is reserved, because Services and controllers select pods by it; use another key" $place $key) -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+{{- if hasKey .Values.spec "credentials" -}}
+{{- fail "spec.credentials: the chart sets this field; use the value `isolation` instead" -}}
 {{- end -}}
 {{- if hasKey .Values.spec "sites" -}}
 {{- fail "spec.sites: list the sites in the top-level value `sites` instead" -}}
@@ -204,7 +246,7 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
     - {name: data, mountPath: /var/lib/bloodraven, subPath: sidecar}
     - {name: run, mountPath: /run/mysqld, subPath: mysqld}
     - {name: start, mountPath: /etc/bloodraven/config, readOnly: true}
-    - {name: accounts, mountPath: /etc/mysql-accounts, readOnly: true}
+    - {name: sidecar-account, mountPath: /etc/mysql-accounts, readOnly: true}
     - {name: sidecar-certificate, mountPath: /etc/bloodraven/sidecar, readOnly: true}
     - {name: api-access, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
 {{- end -}}

@@ -1,14 +1,78 @@
-{{- /* Two certificates per site: one for the sidecar, from a dedicated CA, and one for the MySQL server. The proxies share one. */ -}}
+{{- /*
+Two certificates per site: one for the sidecar and one for the MySQL server. The proxies share one. Either the group's own
+CA signs them all, and one for the controllers, or the two CAs of the controllers' release do.
+*/ -}}
 {{- $group := include "mysql-group.group" . -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- $labels := include "mysql-group.labels" . -}}
 {{- $release := include "mysql-group.controllers" . -}}
 {{- $space := .Values.controllers.namespace | default .Release.Namespace -}}
 {{- $isConnected := .Capabilities.APIVersions.Has "shipstream.io/v1alpha1/MysqlFailoverGroup" -}}
+{{- $isOwn := (include "mysql-group.isolation" . | fromYaml).certificates -}}
+{{- $ownName := printf "%s-authority" $fullname -}}
+{{- $own := dict -}}
+{{- if $isOwn }}
+{{- $found := lookup "v1" "Secret" .Release.Namespace $ownName }}
+{{- /* Keep a CA that Helm created, because the running servers trust it. */}}
+{{- if and .Values.certificates.certManager (or (not $found) (dig "metadata" "annotations" "cert-manager.io/certificate-name" "" $found)) }}
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: "{{ $fullname }}-self-signed"
+  labels: {{- $labels | nindent 4 }}
+spec:
+  selfSigned: {}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $ownName | quote }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  secretName: {{ $ownName | quote }}
+  commonName: {{ $ownName | quote }}
+  isCA: true
+  duration: 87600h
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
+  issuerRef:
+    name: "{{ $fullname }}-self-signed"
+{{- else }}
+{{- if $found }}
+{{- $own = dict "Cert" (get $found.data "tls.crt" | b64dec) "Key" (get $found.data "tls.key" | b64dec) }}
+{{- else }}
+{{- $own = genCA $ownName 3650 }}
+{{- end }}
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/tls
+metadata:
+  name: {{ $ownName | quote }}
+  labels: {{- $labels | nindent 4 }}
+  {{- if not .Values.mysql.storage.deleteWithRelease }}
+  annotations:
+    # Applications may trust this CA.
+    helm.sh/resource-policy: keep
+  {{- end }}
+data:
+  tls.crt: {{ $own.Cert | b64enc | quote }}
+  tls.key: {{ $own.Key | b64enc | quote }}
+{{- end }}
+{{- if .Values.certificates.certManager }}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ $ownName | quote }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  ca:
+    secretName: {{ $ownName | quote }}
+{{- end }}
+{{- end }}
 {{- range $kind := list "sidecar" "mysql" }}
-{{- $authorityName := printf "%s-%s-authority" $release $kind }}
-{{- $authority := dict }}
-{{- if not $.Values.certificates.certManager }}
+{{- $authorityName := ternary $ownName (printf "%s-%s-authority" $release $kind) $isOwn }}
+{{- $authority := $own }}
+{{- if not (or $isOwn $.Values.certificates.certManager) }}
 {{- $data := dig "data" (dict) (lookup "v1" "Secret" $space $authorityName) }}
 {{- if get $data "tls.key" }}
 {{- $authority = dict "Cert" (get $data "tls.crt" | b64dec) "Key" (get $data "tls.key" | b64dec) }}
@@ -24,10 +88,16 @@
 {{- if and (eq $kind "mysql") ($.Values.proxy).enabled }}
 {{- $owners = append $owners (dict "name" "proxy" "services" (list "proxy")) }}
 {{- end }}
+{{- if and (eq $kind "sidecar") $isOwn }}
+{{- $owners = append $owners (dict "name" "controllers" "isControllers" true) }}
+{{- end }}
 {{- range $site := $owners }}
 {{- $name := printf "%s-%s-%s" $fullname $site.name $kind }}
 {{- $hosts := list (printf "%s.%s.%s.sidecar.bloodraven" $site.name $group $.Release.Namespace) }}
-{{- if eq $kind "mysql" }}
+{{- if $site.isControllers }}
+{{- $name = printf "%s-controllers-tls" $fullname }}
+{{- $hosts = list "controller.bloodraven" }}
+{{- else if eq $kind "mysql" }}
 {{- $hosts = list }}
 {{- range $service := $site.services | default (list $site.name "primary" "replicas") }}
 {{- range $end := list "" (printf ".%s" $.Release.Namespace) (printf ".%s.svc" $.Release.Namespace) (printf ".%s.svc.cluster.local" $.Release.Namespace) }}
@@ -44,6 +114,10 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 spec:
   secretName: {{ $name | quote }}
+  {{- if $site.isControllers }}
+  secretTemplate:
+    labels: {bloodraven.shipstream.io/credentials-for: {{ $group | quote }}}
+  {{- end }}
   dnsNames: {{- toYaml $hosts | nindent 4 }}
   usages: [digital signature, server auth, client auth]
   {{- if eq $kind "mysql" }}
@@ -71,6 +145,9 @@ type: kubernetes.io/tls
 metadata:
   name: {{ $name | quote }}
   labels: {{- $labels | nindent 4 }}
+    {{- if $site.isControllers }}
+    bloodraven.shipstream.io/credentials-for: {{ $group | quote }}
+    {{- end }}
 data:
   ca.crt: {{ $authority.Cert | b64enc | quote }}
   tls.crt: {{ get $data "tls.crt" | quote }}

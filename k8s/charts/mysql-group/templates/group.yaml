@@ -22,6 +22,10 @@
 {{- $sites = append $sites $site -}}
 {{- end -}}
 {{- $spec := dict "sites" $sites -}}
+{{- with include "mysql-group.credentials" . | fromYaml -}}
+{{- $_ := set $spec "credentials" . -}}
+{{- $_ := set $record "bloodraven.shipstream.io/isolation" (pick (include "mysql-group.isolation" $ | fromYaml) "accounts" "certificates" | toJson) -}}
+{{- end -}}
 {{- if .Values.cache.enabled -}}
 {{- $_ := set $spec "dragonfly" (dict "enabled" true "auth" (dict "secretName" (include "mysql-group.cacheSecret" .))) -}}
 {{- end -}}

@@ -15,9 +15,26 @@ spec:
       {{- include "mysql-group.selector" . | nindent 6 }}
   policyTypes: [Ingress, Egress]
   ingress:
-    # MySQL, its admin port, the sidecar and its metrics. Ports are numeric because some network plugins cannot resolve
-    # the named ports of an init container.
-    - ports: [{port: 3306}, {port: 33062}, {port: 8443}, {port: 8080}]
+    # Ports are numeric because some network plugins cannot resolve the named ports of an init container.
+    - ports: [{port: 3306}{{ if not (include "mysql-group.isolation" . | fromYaml).accounts }}, {port: 33062}{{ end }}]
+    - ports: [{port: 8443}, {port: 33062}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "mysql-group.selector" . | nindent 14 }}
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ .Values.controllers.namespace | default .Release.Namespace | quote }}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/part-of: bloodraven-controllers
+        {{- with .Values.networkPolicies.peersFrom }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    - ports: [{port: 8080}]
+      {{- with .Values.networkPolicies.metricsFrom }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
   egress: [{}]
 {{- if .Values.cache.enabled }}
 ---

@@ -117,6 +117,8 @@ apiVersion: v1
 kind: Service
 metadata: {{- $metadata | nindent 2 }}
 spec:
+  # A proxy can only let a nested connection finish if it also has the outer one.
+  sessionAffinity: ClientIP
   selector: {{- toYaml $selector | nindent 4 }}
   ports:
     - {name: mysql, port: 3306, targetPort: mysql}
@@ -139,7 +141,11 @@ spec:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   policyTypes: [Ingress, Egress]
   ingress:
-    - ports: [{port: 3306}, {port: 8080}]
+    - ports: [{port: 3306}]
+    - ports: [{port: 8080}]
+      {{- with .Values.networkPolicies.metricsFrom }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
   egress: [{}]
 {{- end }}
 {{- if .Values.serviceMonitor.enabled }}

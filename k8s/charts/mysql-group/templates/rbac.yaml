@@ -15,7 +15,7 @@ metadata:
 rules:
 {{- range splitList "\n---\n" (include "mysql-group.file" (dict "root" . "path" "files/sidecar-rights.yaml")) }}
 {{- $object := fromYaml . }}
-{{- if eq $object.kind "ClusterRole" }}
+{{- if eq $object.kind "Role" }}
 {{- range $rule := $object.rules }}
 {{- /* A sidecar needs only one group and one Lease. RBAC cannot restrict `create` by resource name. */}}
 {{- $name := ternary (printf "%s-writer" $fullname) (include "mysql-group.group" $) (has "leases" $rule.resources) }}
@@ -40,6 +40,36 @@ subjects:
   - kind: ServiceAccount
     name: {{ $fullname | quote }}
     namespace: {{ .Release.Namespace | quote }}
+{{- with include "mysql-group.credentials" . | fromYaml }}
+---
+# The controllers that connect to the servers read the Secrets in spec.credentials.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: "{{ $fullname }}-controllers"
+  labels: {{- $labels | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ values . | uniq | sortAlpha | toJson }}
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: "{{ $fullname }}-controllers"
+  labels: {{- $labels | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: "{{ $fullname }}-controllers"
+subjects:
+  {{- range list "dragonfly-promoter" "fencer" "lag-watcher" "promoter" "topology-manager" }}
+  - kind: ServiceAccount
+    name: "{{ include "mysql-group.controllers" $ }}-{{ . }}"
+    namespace: {{ $.Values.controllers.namespace | default $.Release.Namespace | quote }}
+  {{- end }}
+{{- end }}
 {{- if .Values.cache.enabled }}
 ---
 # The dragonfly promoter reads the caches' password.

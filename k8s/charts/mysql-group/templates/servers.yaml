@@ -3,6 +3,7 @@
 {{- $labels := include "mysql-group.labels" . -}}
 {{- $image := include "mysql-group.image" (dict "image" .Values.mysql.image) -}}
 {{- $isNative := semverCompare ">=1.29.0-0" .Capabilities.KubeVersion.Version -}}
+{{- $mysqlSecret := include "mysql-group.mysqlSecret" . -}}
 {{- $ids := dict -}}
 {{- range $site := .Values.sites }}
 {{- $id := include "mysql-group.serverId" (dict "root" $ "site" $site.name) }}
@@ -65,7 +66,12 @@ spec:
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
           command: [/bin/sh, /etc/mysql-start/start.sh]
-          env:
+          env: &environment
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: GROUP_MARK, value: "{{ $.Release.Namespace }}/{{ include "mysql-group.group" $ }}"}
+            {{- if ($.Values.accounts).resetPasswords }}
+            - {name: RESET_PASSWORDS, value: "true"}
+            {{- end }}
             - {name: CONTROLLER_USER, value: {{ $.Values.controllers.mysqlUser | quote }}}
             - {name: REPLICATION_USER, value: {{ $.Values.controllers.replicationUser | quote }}}
             - {name: APP_DATABASE, value: {{ $.Values.application.database | quote }}}
@@ -99,7 +105,7 @@ spec:
         - name: mysql
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
-          command: [mysqld]
+          command: [/bin/sh, /etc/mysql-start/start.sh, mysqld]
           args:
             - --defaults-file=/etc/mysql-start/my.cnf
             - --init-file=/run/start/first.sql
@@ -107,11 +113,7 @@ spec:
             - "--report-host={{ $fullname }}-{{ $site.name }}.{{ $.Release.Namespace }}.svc"
             - --admin-address=$(POD_IP)
             - --admin-port=33062
-          env:
-            - name: POD_IP
-              valueFrom:
-                fieldRef:
-                  fieldPath: status.podIP
+          env: *environment
           ports:
             - {name: mysql, containerPort: 3306}
             - {name: admin, containerPort: 33062}
@@ -143,9 +145,15 @@ spec:
           configMap: {name: "{{ $fullname }}"}
         - name: accounts
           secret: {secretName: {{ include "mysql-group.accountsSecret" $ | quote }}, defaultMode: 0440}
+        - name: sidecar-account
+          secret:
+            secretName: {{ include "mysql-group.accountsSecret" $ | quote }}
+            defaultMode: 0440
+            items:
+              - {key: fence-password, path: fence-password}
         - name: controllers
           secret:
-            secretName: {{ include "mysql-group.mysqlSecret" $ | quote }}
+            secretName: {{ $mysqlSecret | quote }}
             defaultMode: 0440
         - name: mysql-certificate
           secret: {secretName: "{{ $fullname }}-{{ $site.name }}-mysql", defaultMode: 0440}

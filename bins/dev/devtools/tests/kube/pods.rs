@@ -141,3 +141,53 @@ fn user_ids_can_be_omitted() {
         assert!(pod["spec"]["securityContext"]["runAsUser"].as_u64() > Some(0), "{pod}");
     }
 }
+
+/// A new group's pods mount only Secrets of its own release, and a sidecar mounts only its own password.
+#[test]
+fn pods_mount_only_their_own_secrets() {
+    for pod in render_pods("mysql-group", &[]) {
+        let mounts = pod["spec"]["initContainers"][1]["volumeMounts"].as_array().unwrap();
+        let mut passwords = Vec::new();
+        for volume in pod["spec"]["volumes"].as_array().unwrap() {
+            let Some(secret) = volume["secret"]["secretName"].as_str() else {
+                continue;
+            };
+            assert!(secret.starts_with("mysql-orders-"), "{secret}");
+            if mounts.iter().any(|mount| mount["name"] == volume["name"]) && !secret.ends_with("-sidecar") {
+                passwords.push(&volume["secret"]["items"]);
+            }
+        }
+        assert_eq!(
+            passwords,
+            [&json!([{ "key": "fence-password", "path": "fence-password" }])]
+        );
+    }
+}
+
+/// The network policy opens only the client and metrics ports to everyone.
+#[test]
+fn only_peers_reach_the_sidecars() {
+    let objects = render_objects("mysql-group", &["networkPolicies.enabled=true"]);
+    let policy = objects.iter().find(|object| object["kind"] == "NetworkPolicy").unwrap();
+    let rules = policy["spec"]["ingress"].as_array().unwrap();
+    let public = rules.iter().filter(|rule| rule["from"].is_null());
+    let ports: Vec<_> = public
+        .flat_map(|rule| rule["ports"].as_array().unwrap())
+        .map(|port| &port["port"])
+        .collect();
+    assert_eq!(ports, [3306, 8080]);
+}
+
+/// A new group renders on a cluster where it cannot read the controllers' CA, which a group that shares the CA needs.
+#[test]
+fn a_new_group_needs_no_key_of_the_controllers() {
+    let connected = [
+        "template",
+        "orders",
+        "--api-versions=shipstream.io/v1alpha1/MysqlFailoverGroup",
+    ];
+    let own = helm(&connected, ["mysql-group", "shop"], &[]);
+    assert!(own.status.success(), "{}", text(&own.stderr));
+    let shared = helm(&connected, ["mysql-group", "shop"], &["isolation.certificates=false"]);
+    assert!(text(&shared.stderr).contains("bloodraven-sidecar-authority"));
+}

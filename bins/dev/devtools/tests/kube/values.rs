@@ -67,7 +67,7 @@ const INVALID_VALUES: [(&str, &str, &str); 21] = [
     ("mysql-group", "mysql.storage.size=much", "storage"),
     (
         "mysql-group",
-        "certificates.certManager=true,controllers.namespace=elsewhere",
+        "certificates.certManager=true,controllers.namespace=elsewhere,isolation.certificates=false",
         "controllers.namespace",
     ),
 ];

@@ -57,6 +57,39 @@ spec:
                 x-kubernetes-validations:
                 - message: must be a duration from 1s to 10m
                   rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
+              credentials:
+                description: |-
+                  The Secrets with the group's own accounts and CAs, each with the label
+                  `bloodraven.shipstream.io/credentials-for=<group>`. If unset, the controllers use the accounts that all their
+                  groups share.
+                properties:
+                  accountsSecret:
+                    description: |-
+                      The Secret with the keys `password` and `replication-password`. The keys `username` and `replication-username`
+                      default to `bloodraven` and `replication`.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  mysqlCASecret:
+                    description: |-
+                      The Secret whose key `ca.crt` has the CA of the MySQL servers' certificates. With it, the controllers always
+                      verify the servers. Default: the controllers' `mysql.tls`.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  sidecarsSecret:
+                    description: |-
+                      The Secret with the sidecars' CA (`ca.crt`) and a certificate that it issued for `controller.bloodraven`
+                      (`tls.crt` and `tls.key`). Default: the controllers' `sidecars` settings.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - accountsSecret
+                type: object
               dns:
                 description: The DNS record that points to the primary.
                 properties:
@@ -1734,6 +1767,13 @@ spec:
                       The annotation value that this result is for, exactly as it was read. A value
                       that is too long is truncated.
                     type: string
+                  securityWarnings:
+                    description: |-
+                      The settings that make the group or its controllers unsafe in a shared cluster, each with its fix. They do not
+                      affect a failover.
+                    items:
+                      type: string
+                    type: array
                   sourceSite:
                     description: The current primary, if exactly one site is writable.
                     type: string
