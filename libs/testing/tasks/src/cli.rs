@@ -167,6 +167,12 @@ pub struct ClusterTest {
     /// The Bloodraven image in the local Docker daemon or, with `--kubeconfig`, the image that the nodes pull.
     #[arg(long, value_name = "IMAGE", default_value = "bloodraven:dev")]
     pub image: String,
+    /// Test the upgrade from the release in this checkout instead, with unchanged values and under load.
+    #[arg(long, value_name = "DIRECTORY", requires = "old_image")]
+    pub upgrade_from: Option<PathBuf>,
+    /// That release's image.
+    #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
+    pub old_image: Option<String>,
 }
 
 /// The options of `cargo xtask test`.

@@ -35,6 +35,14 @@ impl Client {
         })
     }
 
+    /// Returns a client that installs the charts of another checkout.
+    pub(super) fn with_charts_of(&self, checkout: &Path) -> Self {
+        Self {
+            charts: checkout.join("k8s/charts"),
+            ..self.clone()
+        }
+    }
+
     /// Runs kubectl in the test namespace and returns its standard output.
     ///
     /// # Errors
@@ -84,7 +92,14 @@ impl Client {
             .arg(self.charts.join(chart));
         command.arg("--create-namespace");
         for value in values {
-            command.args(["--set-string", value]);
+            command.args([
+                if value.ends_with("=true") {
+                    "--set"
+                } else {
+                    "--set-string"
+                },
+                value,
+            ]);
         }
         capture_stdout(&mut command).map(drop)
     }

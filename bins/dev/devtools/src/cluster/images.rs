@@ -26,6 +26,8 @@ const COMMANDS: [&str; 4] = ["cat", "rm", "sh", "sleep"];
 pub(super) struct Images {
     /// The image with all Bloodraven binaries.
     pub(super) bloodraven: Option<String>,
+    /// The image of the release from which the test upgrades.
+    pub(super) older_bloodraven: Option<String>,
     pub(super) mysql: Option<String>,
     /// MySQL 8.4.
     pub(super) older_mysql: Option<String>,
@@ -68,6 +70,7 @@ impl Images {
         let [bloodraven, nats, _] = images.map(str::to_owned);
         Ok(Self {
             bloodraven: Some(bloodraven),
+            older_bloodraven: None,
             mysql: Some(mysql.to_owned()),
             older_mysql: Some(OLDER_MYSQL_STAND_IN.to_owned()),
             nats: Some(nats),
@@ -79,7 +82,13 @@ impl Images {
     /// # Errors
     /// When docker or the node fails.
     pub(super) fn load(&self, node: &Node) -> anyhow::Result<()> {
-        let images = [&self.bloodraven, &self.mysql, &self.older_mysql, &self.nats];
+        let images = [
+            &self.bloodraven,
+            &self.older_bloodraven,
+            &self.mysql,
+            &self.older_mysql,
+            &self.nats,
+        ];
         let mut save = Command::new("docker")
             .args(["image", "save"])
             .args(images.into_iter().flatten())

@@ -222,6 +222,7 @@ impl Group<'_> {
     }
 }
 
-fn pod(site: &str) -> String {
+/// The name of a site's pod.
+pub(super) fn pod(site: &str) -> String {
     format!("mysql-{GROUP}-{site}-0")
 }

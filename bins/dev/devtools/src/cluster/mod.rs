@@ -4,6 +4,7 @@ mod client;
 mod images;
 mod maintenance;
 mod node;
+mod secrets;
 mod test;
 mod writer;
 
@@ -19,7 +20,7 @@ use node::Node;
 pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<()> {
     match task {
         cli::Cluster::Up { name, image } => {
-            let (node, _) = up(workspace, name, image)?;
+            let (node, _) = up(workspace, name, image, None)?;
             print_usage_hints(&node, name);
             Ok(())
         }
@@ -34,9 +35,12 @@ pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<
     }
 }
 
-fn up(workspace: &Workspace, name: &str, image: &str) -> anyhow::Result<(Node, Images)> {
+fn up(workspace: &Workspace, name: &str, image: &str, old_image: Option<String>) -> anyhow::Result<(Node, Images)> {
     let _heartbeat = Heartbeat::begin("starting the node");
-    let images = Images::from_local_build(workspace, image)?;
+    let images = Images {
+        older_bloodraven: old_image,
+        ..Images::from_local_build(workspace, image)?
+    };
     let node = Node::up(name)?;
     if let Err(error) = images.load(&node) {
         node.down()?;
@@ -57,13 +61,22 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
         }
         let images = Images {
             bloodraven: Some(options.image.clone()),
+            older_bloodraven: options.old_image.clone(),
             older_mysql: Some(images::OLDER_MYSQL.to_owned()),
             ..Images::default()
         };
-        return test::run(&Client::new(workspace, kubeconfig)?, &images);
+        return test::run(
+            &Client::new(workspace, kubeconfig)?,
+            &images,
+            options.upgrade_from.as_deref(),
+        );
     }
-    let (node, images) = up(workspace, &options.name, &options.image)?;
-    let outcome = test::run(&Client::new(workspace, &node.kubeconfig())?, &images);
+    let (node, images) = up(workspace, &options.name, &options.image, options.old_image.clone())?;
+    let outcome = test::run(
+        &Client::new(workspace, &node.kubeconfig())?,
+        &images,
+        options.upgrade_from.as_deref(),
+    );
     if options.keep {
         print_usage_hints(&node, &options.name);
         return outcome;

@@ -1,5 +1,6 @@
 //! Tests the lifecycle of both charts as an administrator uses them, from installation to removal.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -8,6 +9,7 @@ use bloodraven_tasks::heartbeat::Heartbeat;
 use super::client::Client;
 use super::images::{self, Images};
 use super::maintenance::{GROUP, Group};
+use super::secrets;
 use super::writer::Writer;
 
 const CONTROLLERS: &str = "bloodraven";
@@ -25,8 +27,9 @@ const EXPECTED_LEFTOVERS: [&str; 3] = [
     "lease.coordination.k8s.io/mysql-orders-writer",
 ];
 
-/// Runs the test, and prints the elapsed time after each step.
-pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
+/// Runs the test, and prints the elapsed time after each step. With the checkout of an earlier release, it tests the
+/// upgrade from that release.
+pub(super) fn run(client: &Client, images: &Images, earlier: Option<&Path>) -> anyhow::Result<()> {
     let _heartbeat = Heartbeat::begin("testing the charts");
     let exists = |kind, name| {
         anyhow::Ok(
@@ -46,47 +49,25 @@ pub(super) fn run(client: &Client, images: &Images) -> anyhow::Result<()> {
         client,
         images,
         had_definition: exists("crd", CRD_NAME)?,
+        started: Instant::now(),
     };
-    let started = Instant::now();
-    let step = |what: &str, outcome: anyhow::Result<String>| {
-        let detail = outcome?;
-        println!("{:>6.1} s  {what}{detail}", started.elapsed().as_secs_f64());
-        anyhow::Ok(())
+    let writer = match earlier {
+        Some(checkout) => steps.test_upgrade(checkout)?,
+        None => steps.test_maintenance()?,
     };
-    step("the controllers' chart is installed", steps.install_controllers(&[]))?;
-    step(
-        "the group is Ready on MySQL 8.4",
-        steps.install_group(images.older_mysql.as_ref(), &[]),
-    )?;
-    let writer = Writer::start(client, GROUP)?;
-    writer.query("SET time_zone = 'UTC'")?;
-    step("an application writes through the primary's Service", Ok(String::new()))?;
     let group = Group(client);
-    let measured_step = |what: &str, action: &dyn Fn() -> anyhow::Result<()>| {
-        let outage = writer
-            .measure_outage(action)
-            .with_context(|| format!("testing that {what}"))?;
-        step(
-            what,
-            Ok(format!("; the longest write outage was {:.2} s", outage.as_secs_f64())),
-        )
-    };
-    measured_step("a planned failover moved the primary", &|| group.fail_over("pdx"))?;
-    // The next two steps are within the cooldown of the one before.
-    measured_step("the primary's pod was evicted", &|| group.evict_primary())?;
-    measured_step("the primary's pod was deleted", &|| group.delete_primary())?;
-    step("both releases are upgraded", steps.upgrade())?;
-    measured_step("a rollout that was killed at each step completed", &|| group.roll_out())?;
-    step("the primary runs MySQL", check_version(&writer))?;
-    step("doctor finds no problem", group.inspect_as_root())?;
-    step("the group uses SemiSync", steps.enable_semi_sync())?;
-    measured_step("a killed primary was replaced", &|| group.kill_primary())?;
-    step(
+    steps.measure(&writer, "a rotated password survived a restart", || {
+        secrets::rotate_password(client)
+    })?;
+    steps.report("the group uses SemiSync", steps.enable_semi_sync())?;
+    steps.measure(&writer, "a killed primary was replaced", || group.kill_primary())?;
+    steps.report(
         "every acknowledged write is present",
         writer.verify().map(|count| format!(": {count}")),
     )?;
-    step("a user who deletes the group is warned", steps.check_delete_warning())?;
-    step("everything is uninstalled", steps.uninstall())
+    steps.report("no log has a secret", secrets::check_logs(client))?;
+    steps.report("a user who deletes the group is warned", steps.check_delete_warning())?;
+    steps.report("everything is uninstalled", steps.uninstall())
 }
 
 fn check_version(writer: &Writer<'_>) -> anyhow::Result<String> {
@@ -102,9 +83,88 @@ struct Steps<'a> {
     images: &'a Images,
     /// Whether the CRD existed before the test.
     had_definition: bool,
+    started: Instant,
 }
 
-impl Steps<'_> {
+impl<'a> Steps<'a> {
+    fn report(&self, what: &str, outcome: anyhow::Result<String>) -> anyhow::Result<()> {
+        let detail = outcome.with_context(|| format!("testing that {what}"))?;
+        println!("{:>6.1} s  {what}{detail}", self.started.elapsed().as_secs_f64());
+        Ok(())
+    }
+
+    fn measure(
+        &self,
+        writer: &Writer<'_>,
+        what: &str,
+        action: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let outage = writer.measure_outage(action);
+        self.report(
+            what,
+            outage.map(|outage| format!("; the longest write outage was {:.2} s", outage.as_secs_f64())),
+        )
+    }
+
+    /// Installs this release, moves the primary in each way, and upgrades MySQL.
+    fn test_maintenance(&self) -> anyhow::Result<Writer<'a>> {
+        self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
+        self.report(
+            "the group is Ready on MySQL 8.4",
+            self.install_group(self.images.older_mysql.as_ref(), &[]),
+        )?;
+        let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
+        self.report(
+            "an application writes through the primary's Service",
+            writer.query("SET time_zone = 'UTC'"),
+        )?;
+        self.measure(&writer, "a planned failover moved the primary", || {
+            group.fail_over("pdx")
+        })?;
+        // The next two steps are within the cooldown of the one before.
+        self.measure(&writer, "the primary's pod was evicted", || group.evict_primary())?;
+        self.measure(&writer, "the primary's pod was deleted", || group.delete_primary())?;
+        self.report("both releases are upgraded", self.upgrade())?;
+        self.measure(&writer, "a rollout that was killed at each step completed", || {
+            group.roll_out()
+        })?;
+        self.report("the primary runs MySQL", check_version(&writer))?;
+        self.report("doctor finds no problem", group.inspect_as_root())?;
+        Ok(writer)
+    }
+
+    /// Installs an earlier release, upgrades it with the same values, and then follows the advice of `doctor`.
+    fn test_upgrade(&self, checkout: &Path) -> anyhow::Result<Writer<'a>> {
+        let mysql = self.images.mysql.as_ref();
+        let install = |steps: &Steps<'_>| {
+            steps.install_controllers(&[])?;
+            steps.install_group(mysql, &[NO_COOLDOWN])
+        };
+        let earlier = Steps {
+            client: &self.client.with_charts_of(checkout),
+            images: &Images {
+                bloodraven: self.images.older_bloodraven.clone(),
+                ..self.images.clone()
+            },
+            ..*self
+        };
+        self.report("the earlier release is installed", install(&earlier))?;
+        let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
+        self.measure(&writer, "both releases are upgraded", || install(self).map(drop))?;
+        self.measure(&writer, "a rollout that was killed at each step completed", || {
+            group.roll_out()
+        })?;
+        self.measure(&writer, "the installation is hardened", || {
+            self.install_controllers(&["nats.tls=true", "mysql.requireGroupMark=true"])?;
+            self.client
+                .kubectl(&["delete", "pod", "--selector=app.kubernetes.io/component=nats"])?;
+            self.install_group(mysql, &[NO_COOLDOWN, "isolation.accounts=true"])?;
+            group.roll_out()
+        })?;
+        self.report("doctor finds no problem", group.inspect_as_root())?;
+        Ok(writer)
+    }
+
     fn install_controllers(&self, more: &[&str]) -> anyhow::Result<String> {
         let mut values = images::helm_values("image", self.images.bloodraven.as_ref());
         values.extend(images::helm_values("nats.image", self.images.nats.as_ref()));
