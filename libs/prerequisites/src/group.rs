@@ -152,8 +152,8 @@ fn check_site(group: &Group, status: &SiteStatus, now: Timestamp) -> Vec<Finding
     };
     match status.state {
         SiteState::Unreachable => found.push(without_answer(format!(
-            "check that the server is running (kubectl get pods) and accepts the controllers' account (kubectl \
-             bloodraven prepare {name})"
+            "unless the message names another cause, check that the server is running (kubectl get pods) and accepts \
+             the controllers' account (kubectl bloodraven prepare {name})"
         ))),
         SiteState::Saturated => found.push(without_answer(
             "find the clients with SHOW PROCESSLIST, or raise the limit with SET PERSIST max_connections = …"

@@ -247,13 +247,25 @@ fn describe_write_outage(group: &Group) -> Report {
             None => format!("{} is unreachable", site.name),
         })
         .collect();
+    if unreachable.len() == group.status.sites.len() {
+        return Report::block(
+            "the controllers cannot reach any site, so nothing fails over; the primary may still accept writes",
+            "the servers or the network are down, or the group's hosts or credentials are wrong",
+            Some(&unreachable.join("; ")),
+            "correct the cause that the sites' messages name",
+        )
+        .with_blank_line();
+    }
     let detail = ready
+        .into_iter()
         .filter(|detail| !detail.is_empty())
-        .unwrap_or_else(|| unreachable.join("; "));
+        .chain(unreachable)
+        .collect::<Vec<_>>()
+        .join("; ");
     let detail = Some(detail.as_str()).filter(|detail| !detail.is_empty());
     Report::block(
         "no site accepts writes",
-        "the primary is lost or was fenced",
+        "the primary is lost or was fenced, unless only the controllers cannot reach it",
         detail,
         next,
     )
