@@ -69,6 +69,11 @@ impl Database for MysqlDatabase {
                 site: address.site.clone(),
                 detail: error.to_string(),
             })?;
+        // The login would succeed with a password that is too long for a replication channel.
+        if let Some(detail) = connector.options.unusable_replication_credentials() {
+            let site = address.site.clone();
+            return Err(DatabaseError::Unsupported { site, detail });
+        }
         let attempt = LoginAttempt::new(
             &connector.options.replication_user,
             &connector.replica_tls(),

@@ -106,8 +106,11 @@ impl MysqlOptions {
         use secrecy::ExposeSecret as _;
 
         (self.replication_password.current().expose_secret().len() > MAX_SOURCE_PASSWORD_LENGTH).then(|| {
-format!("the replication password is longer than the {MAX_SOURCE_PASSWORD_LENGTH} bytes that CHANGE REPLICATION SOURCE TO accepts (error 3056)")
-})
+            format!(
+                "the replication password is longer than the {MAX_SOURCE_PASSWORD_LENGTH} bytes that CHANGE \
+                 REPLICATION SOURCE TO accepts (error 3056)"
+            )
+        })
     }
 
     /// Creates options with the defaults: a 2 s connect timeout, a 5 s statement timeout, and all hosts allowed.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use bloodraven_ports::DatabaseError;
+use bloodraven_ports::{DatabaseError, SecretAge};
 use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
 use mysql_async::Row;
 
@@ -53,8 +53,9 @@ impl MysqlSession {
             .with_display_text("SELECT the replication settings");
         let mut settings = self.read(statement, self.statement_timeout(), parse_settings).await?;
         settings.binlog_filters = self.read_binlog_filters().await?;
-        if self.connector.options.unusable_replication_credentials().is_some() {
-            // The Secret may have been corrected since this session was opened.
+        // The Secret may have changed since this session was opened. Only a problem justifies waiting for the API server.
+        let cached = self.connector.with_group_credentials(SecretAge::Any).await;
+        if cached.is_ok_and(|cached| cached.options.unusable_replication_credentials().is_some()) {
             settings.unusable_credentials = self.current_options().await.unusable_replication_credentials();
         }
         if settings.purged.is_empty() && settings.channels.is_empty() {

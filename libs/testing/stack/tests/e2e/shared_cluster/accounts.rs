@@ -58,6 +58,11 @@ async fn a_group_reaches_only_its_own_servers() -> TestResult {
         apply(&stack, &other).await?;
         wait_for_refusal(&stack, "other", refusal).await?;
         assert_eq!(writable_sites(&stack).await?, ["iad"]);
+        let (_, explanation) = plugin(&stack, &["explain", "other"]).await?;
+        assert!(
+            explanation.contains("cannot reach any site") && explanation.contains(refusal),
+            "{explanation}"
+        );
     }
     stack.kubectl(["delete", "mfg", "other"]).await?;
 
@@ -74,8 +79,29 @@ async fn a_group_reaches_only_its_own_servers() -> TestResult {
     })
     .await?;
     assert_eq!(stack.wait_until_settled().await?, "pdx");
+    an_overlong_replication_password_blocks_failovers(&stack).await?;
     stack.down().await?;
     Ok(())
+}
+
+/// MySQL accepts such a password at a login, but not for a replication channel.
+async fn an_overlong_replication_password_blocks_failovers(stack: &Stack) -> TestResult {
+    let (user, password) = (&stack.lab().credentials().replication.user, "x".repeat(40));
+    let rotate = format!("ALTER USER '{user}'@'%' IDENTIFIED BY '{password}' RETAIN CURRENT PASSWORD");
+    as_root(stack, "pdx", &[&rotate]).await?;
+    let patch = json!({ "stringData": { "replication-password": password } }).to_string();
+    stack
+        .kubectl(["patch", "secret", "orders-accounts", "--patch", &patch])
+        .await?;
+    eventually("a dry run that names the limit", RUN_TIMEOUT, async || {
+        let (code, output) = plugin(stack, &["promote", "orders", "iad", "--dry-run"]).await?;
+        if code == Some(1) && output.contains("error 3056") {
+            Ok(Some(()))
+        } else {
+            Err(output.into())
+        }
+    })
+    .await
 }
 
 /// Waits until the status of all three sites gives this cause.
