@@ -61,6 +61,11 @@ impl Client {
         Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
+    /// Returns the command that runs kubectl in the test namespace.
+    pub(super) fn kubectl_command(&self) -> Command {
+        self.command(&self.kubectl)
+    }
+
     /// Returns the command that runs the kubectl plugin in the test namespace.
     pub(super) fn plugin(&self, arguments: &[&str]) -> Command {
         let mut command = self.command(&self.plugin);

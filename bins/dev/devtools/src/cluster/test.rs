@@ -1,12 +1,13 @@
 //! Tests the lifecycle of both charts as an administrator uses them, from installation to removal.
 
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_tasks::heartbeat::Heartbeat;
 
-use super::client::Client;
+use super::client::{Client, capture_stdout};
 use super::images::{self, Images};
 use super::maintenance::{GROUP, Group};
 use super::secrets;
@@ -16,6 +17,8 @@ const CONTROLLERS: &str = "bloodraven";
 const CRD_NAME: &str = "mysqlfailovergroups.shipstream.io";
 /// The value that lets a rollout fail over right after an earlier failover.
 const NO_COOLDOWN: &str = "spec.failoverCooldown=0s";
+/// The value that adds the proxies. The rollout after it creates their account.
+const WITH_PROXY: &str = "proxy.enabled=true";
 /// How long to wait for deleted objects to disappear.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The kinds that the charts keep on purpose, as their notes say, so that the data can be reused.
@@ -56,6 +59,10 @@ pub(super) fn run(client: &Client, images: &Images, earlier: Option<&Path>) -> a
         None => steps.test_maintenance()?,
     };
     let group = Group(client);
+    steps.report(
+        "a session survived a failover behind the proxy",
+        check_proxy(&writer, group),
+    )?;
     steps.measure(&writer, "a rotated password survived a restart", || {
         secrets::rotate_password(client)
     })?;
@@ -68,6 +75,29 @@ pub(super) fn run(client: &Client, images: &Images, earlier: Option<&Path>) -> a
     steps.report("no log has a secret", secrets::check_logs(client))?;
     steps.report("a user who deletes the group is warned", steps.check_delete_warning())?;
     steps.report("everything is uninstalled", steps.uninstall())
+}
+
+fn check_proxy(writer: &Writer<'_>, group: Group<'_>) -> anyhow::Result<String> {
+    let proxy = format!("mysql-{GROUP}-proxy");
+    group
+        .0
+        .kubectl(&["rollout", "status", "deployment", &proxy, "--timeout=3m"])?;
+    let mut session = writer.open_session(&proxy)?;
+    let mut input = session.stdin.take().context("writing to the client")?;
+    let mut rows = BufReader::new(session.stdout.take().context("reading from the client")?).lines();
+    let mut select = |sql: &str| {
+        writeln!(input, "{sql};")?;
+        anyhow::Ok(rows.next().context("the session has ended")??)
+    };
+    select("SET @first = @@server_id; SELECT 1")?;
+    capture_stdout(&mut group.0.plugin(&["promote", GROUP, "--wait"]))?;
+    let has_moved = select("SELECT @first <> @@server_id")?;
+    drop(input);
+    session.wait()?;
+    if has_moved != "1" {
+        bail!("the session did not move to the new primary with its variable: {has_moved}");
+    }
+    group.wait_until_ready().map(|()| String::new())
 }
 
 fn check_version(writer: &Writer<'_>) -> anyhow::Result<String> {
@@ -158,7 +188,7 @@ impl<'a> Steps<'a> {
             self.install_controllers(&["nats.tls=true", "mysql.requireGroupMark=true"])?;
             self.client
                 .kubectl(&["delete", "pod", "--selector=app.kubernetes.io/component=nats"])?;
-            self.install_group(mysql, &[NO_COOLDOWN, "isolation.accounts=true"])?;
+            self.install_group(mysql, &[NO_COOLDOWN, WITH_PROXY, "isolation.accounts=true"])?;
             group.roll_out()
         })?;
         self.report("doctor finds no problem", group.inspect_as_root())?;
@@ -191,12 +221,15 @@ impl<'a> Steps<'a> {
     /// Upgrades the controllers, and changes the servers' image, which restarts no server.
     fn upgrade(&self) -> anyhow::Result<String> {
         self.install_controllers(&["settings.leader\\.lease-duration=6s"])?;
-        self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN])
+        self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN, WITH_PROXY])
     }
 
     /// An emergency failover loses no acknowledged write only under `SemiSync`.
     fn enable_semi_sync(&self) -> anyhow::Result<String> {
-        self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN, "spec.durability=SemiSync"])?;
+        self.install_group(
+            self.images.mysql.as_ref(),
+            &[NO_COOLDOWN, WITH_PROXY, "spec.durability=SemiSync"],
+        )?;
         Group(self.client).wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
         Ok(String::new())
     }

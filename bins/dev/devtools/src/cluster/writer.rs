@@ -1,5 +1,6 @@
 //! A test application in a pod that writes through the primary's Service, and the verification of its writes.
 
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -105,6 +106,19 @@ impl<'a> Writer<'a> {
         let script = r#"mysql --no-defaults --ssl-mode=REQUIRED --host="$HOST" --user=app --password="$PASSWORD" app \
             --skip-column-names --execute="$0""#;
         self.client.kubectl(&["exec", POD, "--", "/bin/sh", "-c", script, sql])
+    }
+
+    /// Starts a client that executes its standard input in one session, and never reconnects.
+    pub(super) fn open_session(&self, host: &str) -> anyhow::Result<Child> {
+        let script = r#"MYSQL_PWD=$PASSWORD mysql --no-defaults --ssl-mode=REQUIRED --host="$0" --user=app app \
+            --skip-column-names --skip-reconnect --unbuffered"#;
+        let mut command = self.client.kubectl_command();
+        command.args(["exec", "--stdin", POD, "--", "/bin/sh", "-c", script, host]);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .context("starting kubectl exec")
     }
 
     /// Checks that every acknowledged write is on the primary, and deletes the writer.
