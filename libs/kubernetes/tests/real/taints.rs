@@ -161,6 +161,9 @@ async fn the_taint_moves_with_the_primary(cluster: &Cluster) {
 /// The next publisher finds and removes a deleted group's taint, unless a group of the same name in another namespace
 /// still needs it.
 async fn the_taint_of_a_deleted_group_is_removed(cluster: &Cluster) {
+    // The publisher lists the pods in each group's namespace.
+    let cluster_wide = include_str!("../../../../k8s/cluster-wide-rbac.yaml");
+    cluster.kubectl(&["apply"], Some(cluster_wide)).unwrap();
     let (group, taints) = set_up_nodes_and_group(cluster).await;
     let mut twin = group.clone();
     twin.key = GroupKey::new("other", "orders");
