@@ -49,6 +49,8 @@ struct Results {
     at_rest: Cost,
     primaries_lost: MassFailover,
     unreachable: Cost,
+    /// Groups that started their first emergency failover because they missed the primary before the other sites.
+    started_while_unreachable: usize,
     /// The most resident memory that each controller has had.
     peak_memory_mib: BTreeMap<&'static str, u64>,
     /// Terms of leadership that expired.
@@ -126,6 +128,10 @@ async fn measure(workspace: &Workspace, options: &Fleet) -> anyhow::Result<Resul
     let at_rest = measure_state("at rest").await?;
 
     let mut primaries_lost = lose_primaries(&stack, &objects, &groups).await?;
+    // Count now, because the next step takes every group's primary away.
+    let started = objects.count_emergency_failovers().await?;
+    primaries_lost.false_failovers = started - primaries_lost.groups;
+    eprintln!("{}", serde_json::to_string(&primaries_lost)?);
 
     for group in &groups {
         (0..SITES.len()).for_each(|site| group.isolate(site));
@@ -140,7 +146,7 @@ async fn measure(workspace: &Workspace, options: &Fleet) -> anyhow::Result<Resul
     wait_for_all(&objects, &groups, "are unreachable", is_unreachable).await?;
     let unreachable = measure_state("without a reachable site").await?;
 
-    primaries_lost.false_failovers = objects.count_emergency_failovers().await? - primaries_lost.groups;
+    let started_while_unreachable = objects.count_emergency_failovers().await? - started;
     let unknown = groups.iter().find_map(|group| group.lock().unknown_statement.clone());
     ensure!(unknown.is_none(), "the simulated servers cannot execute {unknown:?}");
     let logs = Component::ALL.into_iter().flat_map(|program| stack.logs(program));
@@ -149,6 +155,7 @@ async fn measure(workspace: &Workspace, options: &Fleet) -> anyhow::Result<Resul
         at_rest,
         primaries_lost,
         unreachable,
+        started_while_unreachable,
         peak_memory_mib: usage::memory_mib(&stack, "VmHWM")?,
         lost_leaderships: logs.filter(|line| line.to_string().contains("lost leadership")).count(),
     };
