@@ -152,7 +152,9 @@ pub enum DatabaseError {
         detail: String,
     },
     /// The role lock is held by a session that could not be killed.
-    #[error("the role lock on {site} is held by session {holder}")]
+    #[error(
+        "the role lock on {site} is held by session {holder}, which the controllers could not kill; run KILL {holder} there"
+    )]
     RoleLockHeld {
         /// The site.
         site: SiteName,
@@ -241,6 +243,9 @@ pub trait DatabaseSession: Send + 'static {
     fn acquire_role_lock_and_observe(
         &mut self,
     ) -> impl Future<Output = Result<(RoleLockAcquired, ServerObservation), DatabaseError>> + Send;
+
+    /// Whether any session holds the role lock.
+    fn is_role_lock_held(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
     /// Releases the role lock. Sends nothing if the session has already released it.
     fn release_role_lock(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;

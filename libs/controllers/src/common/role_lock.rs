@@ -3,6 +3,8 @@
 //! Once this session holds the lock, the previous holder can no longer act on the server. The claim as read at that
 //! point therefore stays valid for as long as the session lasts.
 
+use std::time::Duration;
+
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{
     Clock, Database, DatabaseError, DatabaseSession, GroupStore, RoleLockAcquired, ServerAddress, ServerObservation,
@@ -11,6 +13,11 @@ use bloodraven_types::{Fact, Group, RunRef, SiteName, Timestamp};
 
 use crate::common::lease::GrantError;
 use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, Refused, StepContext};
+
+/// How long routine work waits for the role lock's holder. The promoter needs about two seconds to attach a distant
+/// replica.
+const HOLDER_GRACE_PERIOD: Duration = Duration::from_secs(3);
+const HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A pinned session that holds the role lock, and the group as read under that lock.
 pub struct LockedSession<D: Database> {
@@ -172,6 +179,20 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         }
         attempt
     }
+}
+
+/// Gives the holder of the role lock time to finish, before routine work takes the lock and thereby kills that session.
+/// The promoter attaches replicas after its run has released the claim. Under `SemiSync`, interrupting it would prolong
+/// the write outage.
+pub(crate) async fn wait_for_holder(
+    session: &mut impl DatabaseSession,
+    clock: &impl Clock,
+) -> Result<(), DatabaseError> {
+    let end = clock.monotonic() + HOLDER_GRACE_PERIOD;
+    while session.is_role_lock_held().await? && clock.monotonic() < end {
+        clock.sleep(HOLDER_POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 fn address_of(group: &Group, site: &SiteName) -> Result<ServerAddress, StepError> {

@@ -1,5 +1,6 @@
 //! Replica convergence: makes every replica replicate directly from the primary without losing a transaction.
 
+mod after_promotion;
 mod divergence;
 mod judge;
 
@@ -8,23 +9,24 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::channel_tls;
 use bloodraven_failover::checks::gtids::has_applied_all;
+use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::{reclone, rejoin};
+use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::history;
-use bloodraven_failover::{durability, fitness};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
 };
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, GroupKey, RunRef, SiteName};
+use bloodraven_types::{Group, GroupKey, SiteName};
 
+pub use self::after_promotion::repoint_replicas;
 pub use self::judge::ConvergenceResult;
-use self::judge::compare_with_primary;
+use self::judge::{compare_with_primary, points_to};
 use crate::common::partial_transaction::{self, ChannelChange};
 use crate::common::step_context::StepContext;
-use crate::common::{prepared, role};
+use crate::common::{prepared, role, role_lock};
 
 /// The maximum backoff between restarts of a receiver that stopped without an error. It is short because commits may be
 /// waiting for the receiver's acknowledgements.
@@ -47,7 +49,7 @@ pub async fn converge<D: Database, S: GroupStore, C: Clock>(
     replica: &SiteSpec,
 ) -> Option<ConvergenceResult> {
     let is_free = |group: &Group| claim::holder(group) == Claim::Free && is_current_primary(group, &primary.name);
-    match try_converge(ctx, known, primary, replica, &is_free).await {
+    match try_converge(ctx, known, primary, replica, &is_free, Urgency::Routine).await {
         Ok(converged) => converged,
         Err(error) => {
             let reason = if error.is_unresponsive() {
@@ -75,39 +77,17 @@ fn is_current_primary(group: &Group, site: &SiteName) -> bool {
     group.status.active_site.as_ref() == Some(site) && !moved_since
 }
 
-/// Repoints replicas to the primary that this run has just promoted, without waiting for the next pass.
-///
-/// After an emergency failover, every site is repointed. A site still connected to the lost primary would, once the
-/// link recovers, receive transactions that no other site has, and could no longer replicate from any other. After a
-/// planned failover the old primary is fenced and sends nothing new, but with `spec.durability: SemiSync` the new
-/// primary's clients wait until an acknowledging replica connects. Failures are left to the next pass.
-pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, about: &RunRef) {
-    let Ok(group) = ctx.store.get(&about.group).await else {
-        return;
-    };
-    let Some(site) = durability::promotion_target(&group, about).and_then(|name| group.site(name)) else {
-        return;
-    };
-    let may_follow = |group: &Group| durability::promotion_target(group, about) == Some(&site.name);
-    let emergency = group.status.emergency.as_deref();
-    let is_emergency = emergency.is_some_and(|run| run.run_id == about.run_id);
-    let others = group.spec.sites.iter().filter(|other| other.name != site.name);
-    let others = others.filter(|other| is_emergency || durability::is_acker(&group.spec, other));
-    let others = others.filter(|other| reclone::replication_obstacle(&group, &other.name).is_none());
-    let brought = others.map(|replica| async {
-        match try_converge(ctx, &group, site, replica, &may_follow).await {
-            Ok(_) => {}
-            Err(error) => {
-                tracing::debug!(site = %replica.name, %error, "could not repoint a replica to the new primary yet")
-            }
-        }
-    });
-    futures::future::join_all(brought).await;
-}
-
 /// The number of transactions in a set, as reported in the status.
 pub fn count_transactions(set: &GtidSet) -> u64 {
     u64::try_from(set.count()).unwrap_or(u64::MAX)
+}
+
+/// Whether a pass waits for the holder of the replica's role lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Urgency {
+    Routine,
+    /// Clients may be waiting for the replica's acknowledgements.
+    AfterPromotion,
 }
 
 /// The result of checking a replica, before its role lock is taken.
@@ -119,7 +99,10 @@ enum ReplicaCheck {
 }
 
 /// A replica that must be repointed.
+#[derive(Default)]
 struct Repoint {
+    /// The result of [`count_running_threads`] at the check.
+    running_threads: usize,
     /// Why replication is stopped, if the replica already points to the primary.
     stopped: Option<ConvergenceResult>,
     /// The replica's divergence from the primary, if it does not require a reclone.
@@ -132,6 +115,7 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
     primary: &SiteSpec,
     replica: &SiteSpec,
     may_act: &(impl Fn(&Group) -> bool + Sync),
+    urgency: Urgency,
 ) -> Result<Option<ConvergenceResult>, DatabaseError> {
     let key = &known.key;
     let mut session = ctx
@@ -147,6 +131,9 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
         }
         ReplicaCheck::Repoint(work) => work,
     };
+    if urgency == Urgency::Routine {
+        role_lock::wait_for_holder(&mut session, &ctx.clock).await?;
+    }
     // Taking the lock kills the session that holds it. That session must not belong to a run whose claim this process
     // has not seen yet.
     if read_group_if_allowed(ctx, key, may_act).await.is_none() {
@@ -157,6 +144,12 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
     let Some(group) = read_group_if_allowed(ctx, key, may_act).await else {
         return Ok(None);
     };
+    // Since the check, another controller has attached the replica or its receiver has connected. Repointing it now
+    // would repeat a handshake that commits may be waiting for.
+    if count_running_threads(&observed, primary) > work.running_threads {
+        ctx.release_role_lock(session).await;
+        return Ok(Some(starting()));
+    }
     if let Some(detail) = reason_to_skip(&group, &mut session).await? {
         ctx.release_role_lock(session).await;
         return Ok(Some(ConvergenceResult {
@@ -231,8 +224,10 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
         // A receiver may have connected or failed during the comparison.
         observed = session.observe().await?;
     }
+    let running_threads = count_running_threads(&observed, primary);
     let Some(stopped) = stop_reason(&observed, primary) else {
         return Ok(ReplicaCheck::Repoint(Repoint {
+            running_threads,
             stopped: None,
             harmless,
         }));
@@ -257,6 +252,7 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     };
     Ok(if begins {
         ReplicaCheck::Repoint(Repoint {
+            running_threads,
             stopped: Some(stopped),
             harmless,
         })
@@ -275,7 +271,6 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
     mut observed: ServerObservation,
     work: Repoint,
 ) -> Result<ConvergenceResult, DatabaseError> {
-    let site = session.address().site.clone();
     let channels = observed.channels.clone();
     let was_primary = channels.is_empty();
     if !was_primary && session.blocked_applier().await?.is_some() {
@@ -310,6 +305,20 @@ async fn repoint<D: Database, S: GroupStore, C: Clock>(
         ctx.sessions.put(session);
         return Ok(done);
     }
+    attach(ctx, group, primary, session, &channels, work).await
+}
+
+/// Points a replica at the primary and starts it. The session holds the role lock, the replica's `channels` are
+/// stopped, and the primary has all of its transactions.
+async fn attach<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    primary: &SiteSpec,
+    mut session: D::Session,
+    channels: &[Channel],
+    work: Repoint,
+) -> Result<ConvergenceResult, DatabaseError> {
+    let (site, was_primary) = (session.address().site.clone(), channels.is_empty());
     tracing::info!(group = %group.key, %site, primary = %primary.name, "replication source convergence started");
     if work.stopped.is_none() {
         // Count this as a restart. Over a slow link a receiver needs many seconds to connect, and would otherwise be
@@ -362,6 +371,14 @@ async fn repoint_receiver<D: Database, S: GroupStore, C: Clock>(
     Ok(converged)
 }
 
+/// How many of the receiver and the applier run on a channel that points to the primary.
+fn count_running_threads(replica: &ServerObservation, primary: &SiteSpec) -> usize {
+    let channel = replica.channels.first().filter(|channel| points_to(channel, primary));
+    channel.map_or(0, |channel| {
+        usize::from(channel.io_running) + usize::from(channel.sql_running)
+    })
+}
+
 fn starting() -> ConvergenceResult {
     ConvergenceResult {
         state: ConvergenceState::Pending,
@@ -376,7 +393,6 @@ fn starting() -> ConvergenceResult {
 /// the error and resets a receiver that is connecting.
 fn stop_reason(replica: &ServerObservation, primary: &SiteSpec) -> Option<ConvergenceResult> {
     let channel = replica.channels.first()?;
-    let follows = channel.source_host == primary.host && channel.source_port == primary.port;
     let (reason, detail) = match channel.sql_error.as_ref().or(channel.io_error.as_ref()) {
         Some(error) => (
             ConvergenceReason::MutationFailed,
@@ -388,7 +404,7 @@ fn stop_reason(replica: &ServerObservation, primary: &SiteSpec) -> Option<Conver
         ),
         None => return None,
     };
-    follows.then_some(ConvergenceResult {
+    points_to(channel, primary).then_some(ConvergenceResult {
         state: ConvergenceState::Pending,
         reason,
         divergent: None,

@@ -23,8 +23,8 @@ use bloodraven_types::group::{SemiSyncInForce, SemiSyncStatus, SiteSpec};
 use bloodraven_types::inspection::CommitWait;
 use bloodraven_types::{Group, GroupKey, ServerUuid, SiteName, SiteState};
 
-use crate::common::probe;
 use crate::common::step_context::StepContext;
+use crate::common::{probe, role_lock};
 
 /// How many times a status write is attempted when it conflicts with another writer.
 const MAX_WRITE_ATTEMPTS: usize = 4;
@@ -191,6 +191,12 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             return Ok(unasked);
         }
         self.take_role_lock(session).await?;
+        // The promoter may have attached the replica meanwhile, and commits would wait for a restart.
+        let current = session.read_semi_sync().await?.replica;
+        if current.is_some_and(|replica| replica.enabled && replica.active) {
+            session.release_role_lock().await?;
+            return Ok(None);
+        }
         session.set_semi_sync_replica(true).await?;
         restart_receiver(session).await?;
         session.release_role_lock().await?;
@@ -434,6 +440,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     /// Takes the role lock and verifies under it that the claim is still free. The claim is also checked first, because
     /// taking the lock kills the session that holds it.
     async fn take_role_lock(&self, session: &mut D::Session) -> Result<(), SemiSyncError> {
+        role_lock::wait_for_holder(session, &self.ctx.clock).await?;
         self.read_unclaimed_group().await?;
         session.acquire_role_lock().await?;
         self.read_unclaimed_group().await.map(drop)

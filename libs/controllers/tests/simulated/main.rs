@@ -12,6 +12,7 @@
 )]
 
 mod absences;
+mod after_promotion;
 mod annotations;
 mod cache;
 mod catch_up;

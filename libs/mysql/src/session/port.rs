@@ -24,7 +24,7 @@ use crate::guard::{self, RESTART_EVENT_SCHEDULER};
 use crate::proxies;
 use crate::rows::{self, OBSERVATION_QUERY, ResultSets, RowParseError, column, only_row, parse_column};
 use crate::semi_sync;
-use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, Statement, quoted};
+use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, ROLE_LOCK, Statement, quoted};
 
 const GTID_EXECUTED_QUERY: &str = "SELECT @@server_uuid AS server_uuid, @@GLOBAL.gtid_executed AS gtid_executed";
 
@@ -99,6 +99,14 @@ impl DatabaseSession for MysqlSession {
 
     async fn acquire_role_lock_and_observe(&mut self) -> Result<(RoleLockAcquired, ServerObservation), DatabaseError> {
         self.lock_and_observe().await
+    }
+
+    async fn is_role_lock_held(&mut self) -> Result<bool, DatabaseError> {
+        let statement = Statement::read_only(format!("SELECT IS_USED_LOCK('{ROLE_LOCK}') IS NOT NULL AS is_held"));
+        self.read(statement, self.statement_timeout(), |answer| {
+            column(only_row(answer, 0)?, "is_held")
+        })
+        .await
     }
 
     async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {

@@ -93,7 +93,9 @@ async fn the_role_lock_is_released() {
     let mut second = session(&lab, SOURCE).await;
     first.acquire_role_lock().await.unwrap();
     first.acquire_role_lock().await.unwrap();
+    assert!(second.is_role_lock_held().await.unwrap());
     first.release_role_lock().await.unwrap();
+    assert!(!second.is_role_lock_held().await.unwrap());
     assert_eq!(second.acquire_role_lock().await.unwrap().killed_holder, None);
     let id = second.connection_id();
     drop(second);

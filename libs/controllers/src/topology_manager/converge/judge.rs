@@ -67,10 +67,7 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
     let all = all.subtract(&harmless.subtract(&reference).without(primary_uuid.as_uuid()));
     let channel = replica.channels.first();
     let follows = channel.is_some_and(|channel| {
-        channel.source_uuid == Some(primary_uuid)
-            || (channel.source_uuid.is_none()
-                && channel.source_host == primary.host
-                && channel.source_port == primary.port)
+        channel.source_uuid == Some(primary_uuid) || (channel.source_uuid.is_none() && points_to(channel, primary))
     });
     let running = replica.channels.len() == 1 && channel.is_some_and(Channel::is_running);
     let judged = match decide_convergence(&all, &reference, follows, running) {
@@ -148,7 +145,11 @@ fn is_replicating_from(replica: &ServerObservation, primary: &SiteSpec) -> bool 
     let [channel] = replica.channels.as_slice() else {
         return false;
     };
-    channel.is_running() && channel.source_host == primary.host && channel.source_port == primary.port
+    channel.is_running() && points_to(channel, primary)
+}
+
+pub(super) fn points_to(channel: &Channel, primary: &SiteSpec) -> bool {
+    channel.source_host == primary.host && channel.source_port == primary.port
 }
 
 /// Whether the applier is running on every channel.

@@ -87,6 +87,10 @@ impl DatabaseSession for SimSession {
         Ok((self.acquire_role_lock().await?, self.in_batch().observe().await?))
     }
 
+    async fn is_role_lock_held(&mut self) -> Result<bool, DatabaseError> {
+        self.inspect(|server, _| server.role_lock_holder.is_some()).await
+    }
+
     async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
         if self.may_hold_role_lock {
             self.execute(Statement::ReleaseRoleLock).await?;

@@ -111,6 +111,8 @@ impl Session {
                 ("holder", number(self.id)),
                 ("has_proxies", text("0")),
             ])
+        } else if statement.ends_with("AS is_held") {
+            row([("is_held", text("0"))])
         } else if statement.ends_with("AS has_proxies") {
             row([("has_proxies", text("0"))])
         } else if statement.ends_with("AS has_tables") {
