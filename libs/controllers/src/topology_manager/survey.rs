@@ -11,7 +11,7 @@ use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, ServerObservation, Sidecars};
-use bloodraven_types::emergency::{Consent, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
+use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
@@ -47,19 +47,30 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
     let run = group.status.emergency.as_deref();
-    // The regular probes have just spent the wait for the lease on the same question.
     let is_unreachable =
         |site| fitness::status_of(&group, site).is_some_and(|site| site.state == SiteState::Unreachable);
     let source = run
         .and_then(|run| run.source_site.as_ref())
         .filter(|source| given.command.stopped || (!given.command.paced && is_unreachable(source)));
+    // The wait for the lease to expire probed the old primary until a moment ago. If it has returned since, the gate
+    // finds it, and the next survey includes it.
+    let has_waited = run.is_some_and(|run| {
+        let proof = run.lease.as_ref().and_then(|lease| lease.proof.as_ref());
+        run.candidates.is_empty() && matches!(proof, Some(StopProof::LeaseEnded { .. }))
+    });
+    let skipped = source.filter(|source| has_waited && is_unreachable(source));
     let looks = group.spec.sites.iter().map(|site| async {
         let probe_timeout = if source == Some(&site.name) {
             OPTIONAL_PROBE_TIMEOUT
         } else {
             PROBE_TIMEOUT
         };
-        let look = probe::probe_for_detector(ctx, &group, site, probe_timeout);
+        let look = async {
+            if skipped == Some(&site.name) {
+                return ProbeOutcome::Unresponsive(format!("{} did not respond while its lease expired", site.name));
+            }
+            probe::probe_for_detector(ctx, &group, site, probe_timeout).await
+        };
         let (look, consent) = probe_and_consent(look, request_consent(sidecars, &group, site, given)).await;
         let delay = match &look {
             ProbeOutcome::Responded(observation) => {

@@ -28,6 +28,7 @@ mod fence;
 mod fleet;
 mod gate;
 mod grant;
+mod isolated_primary;
 mod leading;
 mod pace;
 mod promote;
