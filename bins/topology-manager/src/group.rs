@@ -72,7 +72,8 @@ async fn serve_probe_requests(
     let key = group.borrow().key.clone();
     let look = |site: SiteName| {
         let (ctx, group) = (ctx.clone(), group.borrow().clone());
-        async move { probe::probe_site_state(&ctx, &group, &site).await }
+        // Boxed, because the queue of requests reserves the memory of one probe even while it is empty.
+        Box::pin(async move { probe::probe_site_state(&ctx, &group, &site).await })
     };
     let mut gone = group.clone();
     let replaced = async { while gone.changed().await.is_ok() {} };

@@ -27,7 +27,8 @@ const HEADER_BYTES: usize = 256;
 /// Messages in arrival order. Dropping the backlog ends the subscription.
 #[derive(Debug)]
 pub(crate) struct Backlog {
-    messages: mpsc::UnboundedReceiver<(Message, OwnedSemaphorePermit)>,
+    /// Boxed, because a channel allocates 32 slots at a time.
+    messages: mpsc::UnboundedReceiver<(Box<Message>, OwnedSemaphorePermit)>,
     /// How many were dropped since the last warning.
     dropped: Arc<AtomicUsize>,
     warned: Option<Instant>,
@@ -52,7 +53,7 @@ impl Backlog {
                 if let Ok(permit) = Arc::clone(room).try_acquire_many_owned(memory_size(&message)) {
                     // The payload is a slice of the client's read buffer and would keep the whole buffer alive.
                     message.payload = message.payload.to_vec().into();
-                    let _ = sender.send((message, permit));
+                    let _ = sender.send((Box::new(message), permit));
                 } else {
                     count.fetch_add(1, Ordering::Relaxed);
                 }
@@ -76,7 +77,7 @@ impl Backlog {
                 warn!(count, "dropped messages: the backlog of unread messages is full");
             }
         }
-        Some(message)
+        Some(*message)
     }
 }
 

@@ -28,6 +28,8 @@ const GOLDEN_STEP: u32 = 0x9E37_79B9;
 #[derive(Clone, Debug)]
 pub struct Pace {
     background: Arc<Semaphore>,
+    /// Shared only by the tasks of one group.
+    site_check: Arc<Semaphore>,
     group_count: Arc<AtomicUsize>,
     /// The group's place within any period, in units of 2^-32.
     phase: u32,
@@ -39,7 +41,9 @@ pub struct BackgroundSlot<'a>(Option<SemaphorePermit<'a>>);
 impl BackgroundSlot<'_> {
     /// Runs `work`, and frees the slot when it completes or has used its time slice.
     pub async fn run<F: Future + Unpin>(self, clock: &impl Clock, mut work: F) -> F::Output {
-        if let Some(output) = timeout(clock, BACKGROUND_TIME_SLICE, &mut work).await {
+        if self.0.is_some()
+            && let Some(output) = timeout(clock, BACKGROUND_TIME_SLICE, &mut work).await
+        {
             return output;
         }
         drop(self.0);
@@ -51,6 +55,7 @@ impl Default for Pace {
     fn default() -> Self {
         Self {
             background: Arc::new(Semaphore::new(BACKGROUND_CONCURRENCY)),
+            site_check: Arc::new(Semaphore::new(1)),
             group_count: Arc::default(),
             phase: 0,
         }
@@ -63,6 +68,7 @@ impl Pace {
     pub fn successor(&self) -> Self {
         Self {
             phase: self.phase.wrapping_add(GOLDEN_STEP),
+            site_check: Arc::new(Semaphore::new(1)),
             ..self.clone()
         }
     }
@@ -70,6 +76,20 @@ impl Pace {
     /// Waits behind the background work that other groups have queued. No write outage may depend on this.
     pub async fn background_slot(&self) -> BackgroundSlot<'_> {
         BackgroundSlot(self.background.acquire().await.ok())
+    }
+
+    /// In a large fleet, waits for the group's other checks of its sites. Concurrent checks would need three sessions on
+    /// each server, and sessions are most of the memory that a group costs.
+    pub async fn site_check_slot(&self) -> BackgroundSlot<'_> {
+        if !self.is_large_fleet() {
+            return BackgroundSlot(None);
+        }
+        BackgroundSlot(self.site_check.acquire().await.ok())
+    }
+
+    /// Whether the process manages so many groups that routine intervals are stretched.
+    pub fn is_large_fleet(&self) -> bool {
+        self.factor() > 1
     }
 
     /// Whether background work would have to wait now.

@@ -13,9 +13,16 @@ const MAX_IDLE_PER_SERVER: usize = 3;
 /// Idle sessions by server. A session leaves the pool while in use, and is returned only if it is healthy.
 pub struct SessionPool<D: Database> {
     database: D,
-    idle: Arc<Mutex<BTreeMap<ServerAddress, Vec<D::Session>>>>,
+    idle: Arc<Mutex<BTreeMap<ServerAddress, IdleSessions<D::Session>>>>,
     /// The addresses at which each group's sessions were last warmed. Groups have sites of the same names.
     warmed: Arc<Mutex<BTreeMap<GroupKey, Vec<ServerAddress>>>>,
+}
+
+/// One server's idle sessions. The most recently used one is last, and is taken first.
+struct IdleSessions<S> {
+    sessions: Vec<S>,
+    /// How many of them have not been taken since the last call of [`SessionPool::close_unused`].
+    unused: usize,
 }
 
 impl<D: Database> Clone for SessionPool<D> {
@@ -135,18 +142,33 @@ impl<D: Database> SessionPool<D> {
     /// Returns a healthy session to the pool.
     pub fn put(&self, session: D::Session) {
         let mut idle = self.lock();
-        let kept = idle.entry(session.address().clone()).or_default();
-        if kept.len() < MAX_IDLE_PER_SERVER {
-            kept.push(session);
+        let kept = idle.entry(session.address().clone()).or_insert_with(|| IdleSessions {
+            sessions: Vec::with_capacity(1),
+            unused: 0,
+        });
+        if kept.sessions.len() < MAX_IDLE_PER_SERVER {
+            kept.sessions.push(session);
+        }
+    }
+
+    /// Closes the sessions to a server that have been idle since the previous call.
+    pub fn close_unused(&self, address: &ServerAddress) {
+        if let Some(kept) = self.lock().get_mut(address) {
+            kept.sessions.drain(..kept.unused);
+            kept.unused = kept.sessions.len();
         }
     }
 
     /// An idle session, which may have been dropped since its last use.
     pub(crate) fn pop_idle(&self, address: &ServerAddress) -> Option<D::Session> {
-        self.lock().get_mut(address).and_then(Vec::pop)
+        let mut idle = self.lock();
+        let kept = idle.get_mut(address)?;
+        let session = kept.sessions.pop();
+        kept.unused = kept.unused.min(kept.sessions.len());
+        session
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ServerAddress, Vec<D::Session>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ServerAddress, IdleSessions<D::Session>>> {
         // Nothing panics under this lock; if something did, the idle sessions would still be valid.
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }

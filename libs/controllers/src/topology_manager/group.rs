@@ -276,10 +276,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 news.try_recv().into_iter().for_each(|update| self.apply_update(update));
             }
             let group = self.group.borrow().clone();
-            let sight = self
-                .losses
-                .evaluate_primary(&group, &self.detectors, &self.fitness)
-                .await;
+            let sight = Box::pin(self.losses.evaluate_primary(&group, &self.detectors, &self.fitness)).await;
             let has_changed = self.primary_sight.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::converge::{self, ConvergenceResult};
 use super::routine::{ChangeCounter, ProbeSignal, Routine};
 use super::semi_sync::{self, SemiSyncError};
-use crate::common::pace::Pace;
+use crate::common::pace::{BackgroundSlot, Pace};
 use crate::common::{inspection, probe};
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::{self, Inspection};
@@ -16,7 +16,7 @@ use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::status::roles;
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::{Clock, Database, GroupStore, ServerAddress};
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
 use bloodraven_types::{Group, Phase, SiteName, Timestamp};
@@ -31,6 +31,10 @@ use crate::common::step_context::StepContext;
 /// quickly as one that refuses connections.
 const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a large fleet closes the sessions that it has not needed. Longer than the interval of a site's routine
+/// checks, so that they do not have to log in again.
+const SESSION_CLEANUP_INTERVAL: Duration = Duration::from_secs(45);
 
 /// An update about one site, sent to the group's task.
 pub(crate) struct SiteUpdate {
@@ -86,6 +90,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         let clock = self.ctx.clock.clone();
         let mut due = clock.monotonic() + self.pace.offset(interval);
         let (mut changes, mut probed_at) = (ChangeCounter::default(), Duration::ZERO);
+        let mut cleanup_at = due;
         let mut recorded = recorded_primary(&self.group.borrow());
         let (cancel, releases) = (self.cancel.clone(), self.group.clone());
         loop {
@@ -121,7 +126,12 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                 .poll_interval
                 .get()
                 .clamp(MIN_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
-            let look = probe::probe_for_detector(&self.ctx, &known, &self.site, deadline).await;
+            if began >= cleanup_at && self.pace.is_large_fleet() {
+                cleanup_at = began + SESSION_CLEANUP_INTERVAL;
+                let address = ServerAddress::administrative(&known, &self.site);
+                self.ctx.sessions.close_unused(&address);
+            }
+            let look = Box::pin(probe::probe_for_detector(&self.ctx, &known, &self.site, deadline)).await;
             let took = clock.monotonic().saturating_sub(began);
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
@@ -145,8 +155,9 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     /// that hangs delays neither the probes nor the repairs.
     pub(super) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
         let mut routine = Routine::new(self.pace.clone());
-        while let Some((signal, known)) = self.next_check(&mut signals, &mut routine).await {
-            match Box::pin(inspection::inspect(&self.ctx, &known, &self.site)).await {
+        while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
+            let inspection = Box::pin(inspection::inspect(&self.ctx, &known, &self.site));
+            match slot.run(&self.ctx.clock, inspection).await {
                 Ok(found) => {
                     if is_unremarkable(&found) && fitness::recorded_problems(&known, &self.site.name).is_empty() {
                         routine.record_healthy(signal, &known, self.ctx.clock.monotonic());
@@ -167,13 +178,17 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     /// until the probe task stops.
     pub(super) async fn run_convergence(self, mut signals: watch::Receiver<ProbeSignal>, generation: Generation) {
         let mut routine = Routine::new(self.pace.clone());
-        while let Some((signal, known)) = self.next_check(&mut signals, &mut routine).await {
+        while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
             let Some(primary) = unclaimed_primary(&known) else {
                 continue;
             };
             // Boxed, because these futures are large and the task is nearly always idle.
-            let converged = Box::pin(converge_replica(&self.ctx, &known, primary, &self.site, &generation)).await;
-            let kept = Box::pin(reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation)).await;
+            let checks = Box::pin(async {
+                let converged = converge_replica(&self.ctx, &known, primary, &self.site, &generation).await;
+                let kept = reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation).await;
+                (converged, kept)
+            });
+            let (converged, kept) = slot.run(&self.ctx.clock, checks).await;
             let is_converged = converged.as_ref().map_or(primary.name == self.site.name, |converged| {
                 converged.state == ConvergenceState::Converged
             });
@@ -199,17 +214,19 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         }
     }
 
-    /// Waits for a probe after which the site must be checked. `None` if the task must stop.
+    /// Waits for a probe after which the site must be checked, and then for the check's turn. `None` if the task must
+    /// stop.
     async fn next_check(
         &self,
         signals: &mut watch::Receiver<ProbeSignal>,
         routine: &mut Routine,
-    ) -> Option<(ProbeSignal, Arc<Group>)> {
+    ) -> Option<(BackgroundSlot<'_>, ProbeSignal, Arc<Group>)> {
         loop {
             self.cancel.run_until_cancelled(signals.changed()).await?.ok()?;
             let (signal, known) = (*signals.borrow_and_update(), self.group.borrow().clone());
             if routine.is_due(signal, &known, self.ctx.clock.monotonic()) {
-                return Some((signal, known));
+                let slot = self.cancel.run_until_cancelled(self.pace.site_check_slot()).await?;
+                return Some((slot, signal, self.group.borrow().clone()));
             }
         }
     }

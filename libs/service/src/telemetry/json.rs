@@ -57,9 +57,9 @@ impl<W> JsonLayer<W> {
     }
 }
 
-/// The fields of a span, as they were when it was made or last recorded.
-#[derive(Default)]
-struct SpanFields(Map<String, Value>);
+/// The fields of a span, as they were when it was made or last recorded. Not a map, whose smallest node has room for
+/// eleven fields: a process has a span for each of thousands of tasks.
+struct SpanFields(Box<[(String, Value)]>);
 
 impl<S, W> Layer<S> for JsonLayer<W>
 where
@@ -68,16 +68,18 @@ where
 {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let Some(span) = context.span(id) else { return };
-        let mut fields = SpanFields::default();
-        attributes.record(&mut FieldCollector(&mut fields.0));
-        span.extensions_mut().replace(fields);
+        let mut fields = Map::new();
+        attributes.record(&mut FieldCollector(&mut fields));
+        span.extensions_mut().replace(SpanFields(fields.into_iter().collect()));
     }
 
     fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
         let Some(span) = context.span(id) else { return };
         let mut extensions = span.extensions_mut();
-        if let Some(fields) = extensions.get_mut::<SpanFields>() {
-            values.record(&mut FieldCollector(&mut fields.0));
+        if let Some(SpanFields(known)) = extensions.get_mut() {
+            let mut fields = std::mem::take(known).into_iter().collect();
+            values.record(&mut FieldCollector(&mut fields));
+            *known = fields.into_iter().collect();
         }
     }
 
@@ -89,7 +91,7 @@ where
             .flat_map(|scope| scope.from_root())
         {
             if let Some(of_span) = span.extensions().get::<SpanFields>() {
-                fields.extend(of_span.0.clone());
+                fields.extend(of_span.0.iter().cloned());
             }
         }
         event.record(&mut FieldCollector(&mut fields));
