@@ -46,7 +46,7 @@ async fn serve(context: Context<ProxyConfig>) -> Result<(), BoxError> {
     ));
     let (sender, routes) = watch::channel(Route::Lost);
     // The proxy stays ready during a failover, when it must hold new clients. It follows the group while it drains.
-    let follow = futures::future::join(route::follow(watch_group(client, &key), sender), async {
+    let follow = futures::future::join(route::follow(watch_group(client, &key), sender, &proxy), async {
         proxy.ready().await;
         ready.set_ready();
     });

@@ -3,20 +3,22 @@
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::roles::published_primary;
 use bloodraven_kubernetes::GroupEvent;
-use bloodraven_mysql_proxy::{Primary, Route};
+use bloodraven_mysql_proxy::{Primary, Proxy, Route};
 use bloodraven_ports::ServerAddress;
-use bloodraven_types::Group;
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::{Group, Phase};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::sync::watch;
 
 /// Updates the route. Like a Service, the proxy keeps its last primary while the group is unreadable or names none.
-pub(crate) async fn follow(mut events: BoxStream<'static, GroupEvent>, routes: watch::Sender<Route>) {
+pub(crate) async fn follow(mut events: BoxStream<'static, GroupEvent>, routes: watch::Sender<Route>, proxy: &Proxy) {
     let (mut last_primary, mut exists) = (None, false);
     while let Some(event) = events.next().await {
         match event {
             GroupEvent::Applied(group) => {
                 exists = true;
+                proxy.set_target(target_of(&group));
                 let route = route_of(&group).or(last_primary.clone()).unwrap_or(Route::Lost);
                 if routes.send_replace(route.clone()) == route {
                     continue;
@@ -46,11 +48,7 @@ pub(crate) async fn follow(mut events: BoxStream<'static, GroupEvent>, routes: w
 
 fn route_of(group: &Group) -> Option<Route> {
     if let Some(site) = published_primary(group).and_then(|name| group.site(name)) {
-        let status = group.status.sites.iter().find(|known| known.name == site.name.as_str());
-        return Some(Route::Primary(Primary {
-            address: ServerAddress::client(group, site),
-            uuid: status.and_then(|status| status.server_uuid),
-        }));
+        return Some(Route::Primary(server_of(group, site)));
     }
     if group
         .status
@@ -62,4 +60,19 @@ fn route_of(group: &Group) -> Option<Route> {
     }
     let fence_grace = group.run()?.settings.fence_grace.get();
     matches!(claim::holder(group), Claim::Planned { .. }).then_some(Route::Switching { fence_grace })
+}
+
+/// The target of a planned failover, from the end of its catch-up until the run completes or starts to roll back.
+fn target_of(group: &Group) -> Option<Primary> {
+    let run = claim::live_run(group).filter(|run| run.phase != Phase::RollingBack)?;
+    run.lag_wait.as_ref()?.catch_up_time?;
+    Some(server_of(group, group.site(&run.target_site)?))
+}
+
+fn server_of(group: &Group, site: &SiteSpec) -> Primary {
+    let status = group.status.sites.iter().find(|known| known.name == site.name.as_str());
+    Primary {
+        address: ServerAddress::client(group, site),
+        uuid: status.and_then(|status| status.server_uuid),
+    }
 }

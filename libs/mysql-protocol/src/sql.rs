@@ -48,6 +48,8 @@ pub struct Effects {
     pub sets_trackers: bool,
     /// `SET RESOURCE GROUP`.
     pub sets_resource_group: bool,
+    /// It creates a temporary table with `ENGINE = BLACKHOLE`, of which the server shows no trace.
+    pub creates_blackhole_table: bool,
     /// The last statement is `XA PREPARE`.
     pub prepares_xa: bool,
 }
@@ -65,10 +67,10 @@ pub struct Kill {
 pub fn scan(text: &[u8], backslash_escapes: bool) -> Effects {
     let mut effects = Effects::default();
     let (mut verb, mut before, mut previous) = (Token::NONE, Token::NONE, Token::NONE);
-    let (mut is_first, mut reads) = (true, History::default());
+    let (mut is_first, mut is_temporary, mut reads) = (true, false, History::default());
     for token in Tokens::new(text, backslash_escapes) {
         if token.is(";") {
-            (verb, is_first) = (Token::NONE, false);
+            (verb, is_first, is_temporary) = (Token::NONE, false, false);
             continue;
         }
         if verb.0.is_empty() {
@@ -98,9 +100,11 @@ pub fn scan(text: &[u8], backslash_escapes: bool) -> Effects {
         }
         effects.prepares_xa |= verb.is("XA") && token.is("PREPARE");
         effects.counts_found_rows |= token.is("SQL_CALC_FOUND_ROWS");
-        effects.may_hide_state |= token.is("@")
-            || (previous.is("CREATE") && token.is("TEMPORARY"))
-            || (previous.is("LOCK") && token.is("INSTANCE"));
+        is_temporary |= previous.is("CREATE") && token.is("TEMPORARY");
+        effects.creates_blackhole_table |= is_temporary
+            && (previous.is("ENGINE") || before.is("ENGINE"))
+            && token.is_any(&["BLACKHOLE", "'BLACKHOLE'", "\"BLACKHOLE\"", "`BLACKHOLE`"]);
+        effects.may_hide_state |= token.is("@") || is_temporary || (previous.is("LOCK") && token.is("INSTANCE"));
         // The definition of a stored program reads nothing yet.
         if is_first && !verb.is("CREATE") {
             effects.reads = reads;

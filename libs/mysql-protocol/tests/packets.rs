@@ -102,6 +102,22 @@ fn reads_of_history_are_found() {
     }
 }
 
+/// Only the engine clause of a temporary table counts as a BLACKHOLE table, in each of its notations.
+#[test]
+fn blackhole_tables_are_found() {
+    for (text, expected) in [
+        ("CREATE TEMPORARY TABLE t (n INT) ENGINE=BLACKHOLE", true),
+        ("DO 1; create temporary table t engine 'blackhole' select 1", true),
+        ("CREATE TEMPORARY TABLE blackhole (n INT) ENGINE=InnoDB", false),
+        (
+            "CREATE TEMPORARY TABLE t (n INT); CREATE TABLE u (n INT) ENGINE=BLACKHOLE",
+            false,
+        ),
+    ] {
+        assert_eq!(scan(text.as_bytes(), true).creates_blackhole_table, expected, "{text}");
+    }
+}
+
 /// The targets of `SET` are found in each notation, and user variables and columns are not.
 #[test]
 fn assigned_variables_are_found() {

@@ -64,7 +64,8 @@ pub(crate) async fn run(shared: &Shared) {
 async fn serve(shared: &Shared, primary: &Primary, generation: u64) -> Result<(), Error> {
     let (mut server, mut previous) = register(shared, primary, generation).await?;
     let mut reported: Option<Instant> = None;
-    let mut survey_due = Instant::now();
+    // Registering has just surveyed the server, which is busy with the sessions that return after a failover.
+    let mut survey_due = Instant::now() + REPORT_INTERVAL;
     loop {
         // Started before the suspects are listed, so that it covers every session that has asked for it.
         let mut survey = Survey::empty(generation);

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::client_login::MAX_LOGIN_BYTES;
 use crate::error::TOO_MANY_CONNECTIONS;
-use crate::options::{Options, Route};
+use crate::options::{Options, Primary, Route};
 use crate::session::{self, FIRST_ID};
 use crate::shared::{Drain, Shared, View, lock};
 use crate::tls::TlsError;
@@ -49,6 +49,13 @@ impl Proxy {
     /// Returns once the proxy has registered on a primary for the first time.
     pub async fn ready(&self) {
         let _ = self.shared.greeting.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Sets the server that a planned failover is promoting, so that held sessions can already log in. It must have all of
+    /// the source's transactions: a new password that it does not know yet could lock the account.
+    pub fn set_target(&self, target: Option<Primary>) {
+        let has_changed = |view: &mut View| std::mem::replace(&mut view.target, target) != view.target;
+        self.shared.view.send_if_modified(has_changed);
     }
 
     /// Serves clients until `shutdown` completes, and then drains them.

@@ -28,6 +28,8 @@ const MAX_SAVES: usize = 128;
 pub(crate) struct View {
     /// The primary, or during a planned failover its source.
     pub(crate) primary: Option<Primary>,
+    /// The target of a planned failover, once it has every transaction of the source.
+    pub(crate) target: Option<Primary>,
     /// Increases whenever the existing server connections must no longer be used.
     pub(crate) generation: u64,
     /// Whether sessions must detach at their next boundary.

@@ -36,14 +36,25 @@ const SQL_STATEMENTS_QUERY: &str = "SELECT t.processlist_id, CONCAT('the SQL sta
 const INNODB_TABLES_QUERY: &str = "SELECT s.id, 'a temporary table', i.table_id FROM information_schema.innodb_session_temp_tablespaces s \
      JOIN information_schema.innodb_temp_table_info i ON i.space = s.space WHERE s.purpose = 'USER'";
 
+/// The memory instruments of an open table, for each other engine that has one per session. The log tables are CSV tables too, and are
+/// charged to whichever session writes to them first.
+const TABLE_INSTRUMENTS: &str = "'memory/memory/HP_SHARE', 'memory/myisam/MI_INFO', 'memory/myisammrg/MYRG_INFO', \
+     'memory/archive/record_buffer', IF(FIND_IN_SET('TABLE', @@log_output), '', 'memory/csv/Transparent_file')";
+
 /// No table lists the temporary tables of other engines, but their memory is charged to the session. Reading that
 /// costs 0.2 ms per session, which the subquery saves on a server that has no such table open.
-const OTHER_TABLES_QUERY: &str = "SELECT t.processlist_id, 'a temporary table that is not InnoDB', m.count_alloc FROM performance_schema.threads t \
-     STRAIGHT_JOIN performance_schema.memory_summary_by_thread_by_event_name m ON m.thread_id = t.thread_id \
-     WHERE m.event_name IN ('memory/memory/HP_SHARE', 'memory/myisam/MI_INFO') AND m.current_count_used > 0 \
-     AND (SELECT COUNT(*) FROM performance_schema.memory_summary_global_by_event_name g \
-     WHERE g.event_name IN ('memory/memory/HP_SHARE', 'memory/myisam/MI_INFO') AND g.current_count_used > 0) > 0 \
-     AND t.processlist_id IN";
+fn other_tables_query(sessions: &[u32]) -> String {
+    let ids: Vec<String> = sessions.iter().map(u32::to_string).collect();
+    format!(
+        "SELECT t.processlist_id, 'a temporary table that is not InnoDB', m.count_alloc FROM performance_schema.threads t \
+         STRAIGHT_JOIN performance_schema.memory_summary_by_thread_by_event_name m ON m.thread_id = t.thread_id \
+         WHERE m.event_name IN ({TABLE_INSTRUMENTS}) AND m.current_count_used > 0 \
+         AND (SELECT COUNT(*) FROM performance_schema.memory_summary_global_by_event_name g \
+         WHERE g.event_name IN ({TABLE_INSTRUMENTS}) AND g.current_count_used > 0) > 0 \
+         AND t.processlist_id IN ({})",
+        ids.join(", ")
+    )
+}
 
 /// The hidden state of all sessions of a writable server.
 pub(crate) struct Survey {
@@ -90,8 +101,7 @@ impl Survey {
         let check = format!("SELECT {}, {IS_INSTRUMENTED}", PRIMARY_COLUMNS.join(", "));
         let mut queries = Vec::from([&check, VARIABLES_QUERY, LOCKS_QUERY].map(query));
         if !suspects.is_empty() {
-            let ids: Vec<String> = suspects.iter().map(u32::to_string).collect();
-            let other_tables = format!("{OTHER_TABLES_QUERY} ({})", ids.join(", "));
+            let other_tables = other_tables_query(suspects);
             queries.extend([SQL_STATEMENTS_QUERY, INNODB_TABLES_QUERY, &other_tables].map(query));
         }
         let replies = server.run_all(&queries).await?;

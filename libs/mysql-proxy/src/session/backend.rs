@@ -7,6 +7,7 @@ use std::time::Duration;
 use bloodraven_mysql_protocol::StatusFlags;
 use tokio::time::{Instant, timeout};
 
+use super::early_login::{self, EarlyLogin};
 use super::link::Link;
 use super::state::{Ending, State};
 use super::statements::Statements;
@@ -83,16 +84,22 @@ impl Backend {
         let attempts = async {
             let mut interval = MIN_RETRY_INTERVAL;
             loop {
+                // A client's first login needs the server's OK packet, so only later ones are made early.
+                let (credentials, mut early) = (self.is_established.then_some(&self.credentials), None);
                 let is_released = self.pass.redeem()
                     || tokio::select! {
                         biased;
-                        _ = views.wait_for(|view| view.open_primary().is_some()) => false,
+                        login = early_login::wait_for_primary(&self.shared, credentials) => {
+                            early = login;
+                            false
+                        }
                         pass = self.shared.held.wait_for_pass(self.id, self.host, arrived) => {
                             self.pass = pass;
                             true
                         }
                     };
-                match self.try_attach(is_released).await {
+                views.mark_unchanged();
+                match self.try_attach(is_released, early).await {
                     Err(error) if error.is_transient() => cause = error.to_string(),
                     outcome => return outcome,
                 }
@@ -105,7 +112,7 @@ impl Backend {
     }
 
     /// Makes one attempt to attach.
-    pub(super) async fn try_attach(&mut self, is_released: bool) -> Result<Vec<u8>, Error> {
+    pub(super) async fn try_attach(&mut self, is_released: bool, early: Option<EarlyLogin>) -> Result<Vec<u8>, Error> {
         let shared = Arc::clone(&self.shared);
         let moved = || Error::UnusableServer("a failover is in progress".to_owned());
         let _permit = shared.logins.acquire().await;
@@ -113,23 +120,40 @@ impl Backend {
             .attach(self.id, self.host, &self.credentials.login.user, is_released)
             .ok_or_else(moved)?;
         let (generation, mut views) = (registration.attachment.generation, shared.view.subscribe());
+        let server = match early {
+            Some(early) => early.into_connection_to(&primary).await,
+            None => None,
+        };
+        let is_early = server.is_some();
         let outcome = tokio::select! {
-            outcome = self.connect(&primary, registration) => outcome,
+            outcome = self.connect(&primary, registration, server) => outcome,
             () = superseded(&mut views, generation) => Err(moved()),
         };
         match outcome {
+            // The server may have closed that connection in the meantime, so only a new one decides.
+            Err(error) if is_early => Err(Error::UnusableServer(error.to_string())),
             Err(Error::Refused(error)) if self.is_established => Err(Error::NotRestored(error)),
             outcome => outcome,
         }
     }
 
-    async fn connect(&mut self, primary: &Primary, registration: Registration) -> Result<Vec<u8>, Error> {
+    async fn connect(
+        &mut self,
+        primary: &Primary,
+        registration: Registration,
+        early: Option<Upstream>,
+    ) -> Result<Vec<u8>, Error> {
         let (options, connector) = (&self.shared.options, lock(&self.shared.tls).connector.clone());
-        let (server, ok) = Upstream::connect(options, connector, primary, &self.credentials).await?;
+        let (server, ok) = match early {
+            Some(server) => (server, Vec::new()),
+            None => Upstream::connect(options, connector, primary, &self.credentials).await?,
+        };
         let mut link = Link::new(server, registration);
         if self.is_established {
-            link.restore(&mut self.state, primary).await?;
-            let prepared = self.statements.move_to(&mut link.server, &self.state.settings);
+            let lock_wait_timeout = link.restore(&mut self.state, primary).await?;
+            let prepared = self
+                .statements
+                .move_to(&mut link.server, &self.state.settings, lock_wait_timeout);
             timeout(options.statement_timeout, prepared).await??;
             metric::count_move();
         } else {

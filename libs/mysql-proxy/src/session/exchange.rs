@@ -8,6 +8,7 @@ use bloodraven_mysql_protocol::reply::{Change, ServerError};
 use bloodraven_mysql_protocol::response::{Part, Response, Shape};
 use bloodraven_mysql_protocol::sql::{self, Effects, Kill};
 use bloodraven_mysql_protocol::{CapabilityFlags, StatusFlags};
+use tokio::time::Instant;
 
 use super::link::Link;
 use super::state::{BASELINE_VARIABLES, Ending, State};
@@ -193,6 +194,9 @@ impl Exchange<'_> {
         if effects.sets_last_insert_id {
             state.record_insert_id();
         }
+        if effects.creates_blackhole_table && has_succeeded {
+            state.permanent_pin = Some("a temporary table with ENGINE = BLACKHOLE");
+        }
         if effects.sets_resource_group && has_succeeded {
             state.permanent_pin = Some("SET RESOURCE GROUP");
         }
@@ -231,6 +235,7 @@ impl Exchange<'_> {
                 types: Vec::new(),
                 server_id: Some(server_id),
                 needs_types: false,
+                executed_at: None,
             };
             self.statements.by_id.insert(id, statement);
         }
@@ -290,6 +295,7 @@ impl Exchange<'_> {
         }
         if kind == Kind::Execute {
             statement.supply_types(&mut packet);
+            statement.executed_at = Some(Instant::now());
         }
         if effects.sets_trackers {
             let prepare = statement.packet.clone();

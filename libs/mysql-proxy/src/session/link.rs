@@ -8,7 +8,7 @@ use bloodraven_mysql_protocol::sql::Kill;
 use mysql_common::constants::Command;
 use tokio::time::Instant;
 
-use super::state::{BASELINE_VARIABLES, Captured, ENABLE_TRACKERS, Ending, State};
+use super::state::{BASELINE_VARIABLES, Captured, ENABLE_TRACKERS, Ending, SCHEMA_COLLATION, State};
 use crate::client_login::ID_ATTRIBUTE;
 use crate::error::{Error, MUST_CHANGE_PASSWORD};
 use crate::nested::Activity;
@@ -90,17 +90,21 @@ impl Link {
         Ok(())
     }
 
-    /// Gives a new connection the session's state, in one round trip.
-    pub(super) async fn restore(&mut self, state: &mut State, primary: &Primary) -> Result<(), Error> {
-        let mut commands = vec![query(format!("SELECT {} LIMIT 1", text_columns(PRIMARY_COLUMNS)))];
-        commands.extend(state.restore_commands());
-        commands.push(query(CLEAR_WARNINGS));
-        let mut replies = self.server.pipeline(&commands).await?.into_iter();
-        verify_primary(primary, replies.next().ok_or(Malformed)??.first_row()?)?;
-        replies.try_for_each(|reply| reply.map(drop))?;
+    /// Gives a new connection the session's state, in one round trip. Returns the resulting `lock_wait_timeout`.
+    pub(super) async fn restore(&mut self, state: &mut State, primary: &Primary) -> Result<u64, Error> {
+        let columns = text_columns(PRIMARY_COLUMNS.into_iter().chain(["@@lock_wait_timeout"]));
+        let mut commands = state.restore_commands();
+        commands.extend([query(format!("SELECT {columns} LIMIT 1")), query(CLEAR_WARNINGS)]);
+        let replies = self.server.pipeline(&commands).await?;
+        // If this is not the primary, its errors say nothing about the session.
+        let check = replies.iter().nth_back(1).ok_or(Malformed)?;
+        let row = check.as_ref().map_err(Clone::clone)?.first_row()?;
+        verify_primary(primary, row)?;
+        let lock_wait_timeout = row.number(2)?;
+        replies.into_iter().try_for_each(|reply| reply.map(drop))?;
         state.ending = Ending::Ok;
         self.set_hidden_state(!state.captured.user_variables.is_empty());
-        Ok(())
+        Ok(lock_wait_timeout)
     }
 
     /// Gets the status and the outstanding reports. A ping keeps the warnings.
@@ -150,7 +154,8 @@ impl Link {
         };
         let trackers = "CONCAT(@@session_track_system_variables, @@session_track_transaction_info, @@session_track_schema, \
              @@session_track_state_change)";
-        let fixed = text_columns(["LAST_INSERT_ID()", "CURRENT_ROLE()", trackers]);
+        let collation = format!("@@{SCHEMA_COLLATION}");
+        let fixed = text_columns(["LAST_INSERT_ID()", "CURRENT_ROLE()", trackers, &collation]);
         let text = format!(
             "SELECT {fixed}{} LIMIT 1",
             names.iter().map(variable).collect::<String>()
@@ -167,7 +172,12 @@ impl Link {
         if row.text(2) != "*CHARACTERISTICS11" {
             state.permanent_pin = Some("session trackers that a stored program has changed");
         }
-        let assignments = names.iter().zip((3..).step_by(4)).map(|(name, column)| {
+        // `ALTER DATABASE` and stored programs overwrite an assigned value without a report. Assigning is deprecated, so
+        // the proxy does it only for a session that has.
+        if state.settings.get(SCHEMA_COLLATION).is_some() {
+            state.record_variable(SCHEMA_COLLATION, row.bytes(3).unwrap_or_default());
+        }
+        let assignments = names.iter().zip((4..).step_by(4)).map(|(name, column)| {
             let kind = *reply.types.get(column).ok_or(Malformed)?;
             Ok(format!("{name} = {}", typed_value(kind, row, column)))
         });

@@ -8,6 +8,7 @@
 //! ```
 
 mod backend;
+mod early_login;
 mod exchange;
 mod link;
 mod state;
@@ -42,6 +43,8 @@ const LINGER: Duration = Duration::from_millis(10);
 const EXPECTANT_LINGER: Duration = Duration::from_millis(200);
 /// A session counts as idle after this time. HikariCP validates connections that were idle for half as long.
 const IDLE_TIME: Duration = Duration::from_secs(1);
+/// Idle sessions attach this long after a failover, when the clients that were waiting have resumed.
+const IDLE_LOGIN_DELAY: Duration = Duration::from_millis(500);
 /// The timeout for the remaining frames of a large packet.
 const PACKET_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a client gets to read its final error.
@@ -220,7 +223,10 @@ impl Session<'_> {
                     }
                 }
                 received = self.client.wire.wait_for_frame() => return received.map(|()| true),
-                _ = self.views.changed() => self.has_tried_to_detach = false,
+                _ = self.views.changed() => {
+                    self.has_tried_to_detach = false;
+                    self.next_idle_login = self.next_idle_login.map(|_| Instant::now() + IDLE_LOGIN_DELAY);
+                }
                 Some((chore, _permit)) = due => Box::pin(self.do_chore(chore)).await?,
             }
         }
@@ -233,7 +239,7 @@ impl Session<'_> {
                 self.backend.settle(chore == Chore::Detach).await?;
             }
             Chore::Attach => {
-                if let Err(error) = self.backend.try_attach(false).await {
+                if let Err(error) = self.backend.try_attach(false, None).await {
                     self.next_idle_login = error.is_transient().then(|| Instant::now() + IDLE_TIME);
                 }
             }

@@ -20,6 +20,9 @@ const PARSER_VARIABLES: [&str; 4] = [
     "sql_mode",
 ];
 
+/// Selecting a schema resets this variable to the schema's default. `character_set_database` follows from it.
+pub(super) const SCHEMA_COLLATION: &str = "collation_database";
+
 /// Variables that are recorded from the login on, because drivers cache them and another server's defaults may differ.
 pub(super) const BASELINE_VARIABLES: [&str; 7] = [
     "character_set_client",
@@ -60,7 +63,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    fn get(&self, name: &str) -> Option<&[u8]> {
+    pub(super) fn get(&self, name: &str) -> Option<&[u8]> {
         let found = self.variables.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_slice())
     }
@@ -70,9 +73,11 @@ impl Settings {
         self.schema == other.schema && PARSER_VARIABLES.iter().all(|name| self.get(name) == other.get(name))
     }
 
-    /// The commands that apply only the settings that affect parsing.
+    /// The commands that apply only the settings that affect parsing, and the variable that the schema resets.
     pub(super) fn parser_commands(&self) -> Vec<Vec<u8>> {
-        self.commands(Vec::new(), |name| PARSER_VARIABLES.contains(&name))
+        self.commands(Vec::new(), |name| {
+            PARSER_VARIABLES.contains(&name) || name == SCHEMA_COLLATION
+        })
     }
 
     /// The equivalent `SET NAMES`, if there is one. Only that form also restores the collation in column definitions.
@@ -147,7 +152,9 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn set_schema(&mut self, schema: &[u8]) {
-        Arc::make_mut(&mut self.settings).schema = schema.to_vec();
+        let settings = Arc::make_mut(&mut self.settings);
+        settings.schema = schema.to_vec();
+        settings.variables.retain(|(name, _)| name != SCHEMA_COLLATION);
     }
 
     pub(super) fn is_in_transaction(&self) -> bool {
@@ -227,16 +234,15 @@ impl State {
         match name {
             // `SET NAMES` does not report its collation, which implies the character set.
             "character_set_connection" => self.unreported.push("collation_connection".to_owned()),
+            "character_set_database" => self.unreported.push(SCHEMA_COLLATION.to_owned()),
             "last_insert_id" | "identity" => self.record_insert_id(),
             // The server changes these without a report.
             "timestamp" => self.permanent_pin = Some("SET timestamp"),
             "insert_id" => self.permanent_pin = Some("SET insert_id"),
             "rand_seed1" | "rand_seed2" => self.permanent_pin = Some("SET rand_seed"),
             "pseudo_thread_id" => self.permanent_pin = Some("SET pseudo_thread_id"),
-            // These follow from the schema, or belong to the proxy.
-            "character_set_database"
-            | "collation_database"
-            | "session_track_system_variables"
+            // These belong to the proxy.
+            "session_track_system_variables"
             | "session_track_schema"
             | "session_track_state_change"
             | "session_track_transaction_info" => {}

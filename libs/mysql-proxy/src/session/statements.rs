@@ -2,16 +2,24 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bloodraven_mysql_protocol::Malformed;
 use bloodraven_mysql_protocol::execute::{insert_parameter_types, parameter_types};
 use bloodraven_mysql_protocol::reply::ServerError;
 use bloodraven_mysql_protocol::response::Shape;
 use bloodraven_mysql_protocol::sql::Effects;
+use tokio::time::Instant;
 
 use super::state::Settings;
 use crate::error::Error;
-use crate::upstream::Upstream;
+use crate::upstream::{Upstream, query};
+
+/// A move prepares the statements that the session executed this shortly before its last one.
+const RECENT_USE: Duration = Duration::from_secs(1);
+/// The limits on those statements, which keep the batch within the socket buffers.
+const MAX_BATCH_STATEMENTS: usize = 32;
+const MAX_BATCH_STATEMENT_BYTES: usize = 2 << 10;
 
 pub(super) struct Statement {
     /// The `COM_STMT_PREPARE` packet.
@@ -25,6 +33,8 @@ pub(super) struct Statement {
     pub(super) server_id: Option<u32>,
     /// Whether the current server connection has yet to receive `types`.
     pub(super) needs_types: bool,
+    /// When it was last executed on the current server connection.
+    pub(super) executed_at: Option<Instant>,
 }
 
 impl Statement {
@@ -118,14 +128,59 @@ impl Statements {
 
     /// Switches to a new connection. Statements that read diagnostics are prepared at once, because preparing them at
     /// their next use would clear what they read.
-    pub(super) async fn move_to(&mut self, server: &mut Upstream, current: &Settings) -> Result<(), Error> {
+    pub(super) async fn move_to(
+        &mut self,
+        server: &mut Upstream,
+        current: &Settings,
+        lock_wait_timeout: u64,
+    ) -> Result<(), Error> {
         for statement in self.by_id.values_mut() {
             (statement.server_id, statement.needs_types) = (None, true);
+        }
+        self.prepare_recent(server, current, lock_wait_timeout).await?;
+        for statement in self.by_id.values_mut() {
             if statement.effects.reads.has_diagnostics() {
                 // The client gets the error when it uses the statement.
                 let _ = statement.ensure_prepared(server, current).await?;
             }
         }
+        Ok(())
+    }
+
+    /// Prepares the recently executed statements in one round trip. One at a time, they would double the round trips of
+    /// the client's first transaction. The times are cleared, so an attempt that times out on a lock is not repeated.
+    async fn prepare_recent(
+        &mut self,
+        server: &mut Upstream,
+        current: &Settings,
+        lock_wait_timeout: u64,
+    ) -> Result<(), Error> {
+        let Some(last) = self.by_id.values().filter_map(|statement| statement.executed_at).max() else {
+            return Ok(());
+        };
+        // The client may not need these statements again, so it must not wait for DDL on their tables.
+        server.wire.queue_command(&query("SET SESSION lock_wait_timeout = 1"));
+        let mut batch = Vec::new();
+        for statement in self.by_id.values_mut() {
+            let is_recent = statement.executed_at.take().is_some_and(|at| last - at <= RECENT_USE);
+            let fits = batch.len() < MAX_BATCH_STATEMENTS && statement.packet.len() <= MAX_BATCH_STATEMENT_BYTES;
+            if is_recent && fits && statement.settings.parses_like(current) {
+                server.wire.queue_command(&statement.packet);
+                batch.push(statement);
+            }
+        }
+        // This also clears the error of a statement that could not be prepared.
+        server
+            .wire
+            .queue_command(&query(format!("SET SESSION lock_wait_timeout = {lock_wait_timeout}")));
+        server.wire.flush().await?;
+        server.read_reply(Shape::Results).await??;
+        for statement in batch {
+            // A statement that fails here is prepared again at its next use, and the client gets that error.
+            let reply = server.read_reply(Shape::Prepared).await?;
+            statement.server_id = reply.ok().and_then(|reply| reply.statement_id);
+        }
+        server.read_reply(Shape::Results).await??;
         Ok(())
     }
 }

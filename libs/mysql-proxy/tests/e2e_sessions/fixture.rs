@@ -27,6 +27,7 @@ pub(crate) struct Fixture {
 
 /// A proxy. Dropping it starts its shutdown.
 pub(crate) struct Running {
+    pub(crate) handle: Proxy,
     pub(crate) address: SocketAddr,
     pub(crate) stop: oneshot::Sender<()>,
     pub(crate) task: JoinHandle<()>,
@@ -122,6 +123,7 @@ impl Fixture {
                 .ok_or_else(|| "no proxy".to_owned())
         })
         .await;
+        self.proxy.handle.set_target(None);
     }
 
     /// Waits until the replica has everything.
@@ -147,10 +149,16 @@ impl Fixture {
 
     /// A planned failover.
     pub(crate) async fn switch(&mut self) {
+        self.fence().await;
+        self.promote().await;
+    }
+
+    /// The steps of a planned failover before the promotion.
+    pub(crate) async fn fence(&self) {
         self.hold().await;
         self.as_root("SET GLOBAL super_read_only = ON").await;
         self.sync().await;
-        self.promote().await;
+        self.proxy.handle.set_target(Some(server_at(&self.lab, self.sites[1])));
     }
 
     /// Waits until a proxy that is holding names a session for `what`.
@@ -203,12 +211,12 @@ pub(crate) fn proxy_options(lab: &Lab) -> Options {
 async fn start_proxy(lab: &Lab, route: &watch::Sender<Route>, change: impl FnOnce(&mut Options)) -> Running {
     let mut options = proxy_options(lab);
     change(&mut options);
-    let (proxy, running) = spawn_proxy(options, route).await;
-    tokio::time::timeout(TIMEOUT, proxy.ready()).await.unwrap();
+    let running = spawn_proxy(options, route).await;
+    tokio::time::timeout(TIMEOUT, running.handle.ready()).await.unwrap();
     running
 }
 
-pub(crate) async fn spawn_proxy(options: Options, route: &watch::Sender<Route>) -> (Proxy, Running) {
+pub(crate) async fn spawn_proxy(options: Options, route: &watch::Sender<Route>) -> Running {
     let (proxy, listener) = (
         Proxy::new(options).unwrap(),
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
@@ -216,7 +224,12 @@ pub(crate) async fn spawn_proxy(options: Options, route: &watch::Sender<Route>) 
     let (address, (stop, stopped)) = (listener.local_addr().unwrap(), oneshot::channel());
     let shutdown = Box::pin(async { stopped.await.unwrap_or_default() });
     let task = tokio::spawn(proxy.clone().serve(listener, route.subscribe(), shutdown));
-    (proxy, Running { address, stop, task })
+    Running {
+        handle: proxy,
+        address,
+        stop,
+        task,
+    }
 }
 
 fn address(lab: &Lab, site: &str) -> ServerAddress {
@@ -230,11 +243,14 @@ fn address(lab: &Lab, site: &str) -> ServerAddress {
 }
 
 pub(crate) fn route_to(lab: &Lab, site: &str) -> Route {
-    let uuid = lab.site(site).unwrap().server_uuid.parse().unwrap();
-    Route::Primary(Primary {
+    Route::Primary(server_at(lab, site))
+}
+
+fn server_at(lab: &Lab, site: &str) -> Primary {
+    Primary {
         address: address(lab, site),
-        uuid: Some(uuid),
-    })
+        uuid: Some(lab.site(site).unwrap().server_uuid.parse().unwrap()),
+    }
 }
 
 pub(crate) fn unverified_tls() -> SslOpts {

@@ -7,6 +7,7 @@
     reason = "helpers of tests may panic as tests may"
 )]
 
+mod early_logins;
 mod fixture;
 mod logins;
 mod losses;

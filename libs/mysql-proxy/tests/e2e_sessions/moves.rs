@@ -4,8 +4,8 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 
 use crate::fixture::{Fixture, SWITCHING, assert_error, run, value};
-use crate::nested;
 use crate::raw::Raw;
+use crate::{early_logins, nested};
 
 /// Statements that create state, and a query whose types and values must not change in a failover.
 const MOVABLE: &[(&str, &str)] = &[
@@ -70,6 +70,22 @@ const MOVABLE: &[(&str, &str)] = &[
         "SELECT DATABASE(), @@collation_database",
     ),
     (
+        "SET collation_database = latin1_bin",
+        "SELECT @@collation_database, @@character_set_database",
+    ),
+    (
+        "SET collation_database = latin1_bin; USE `öther`",
+        "SELECT @@collation_database, @@character_set_database",
+    ),
+    (
+        "USE `öther`; SET collation_database = latin1_bin; CALL app.sets(@c)",
+        "SELECT DATABASE(), @@collation_database",
+    ),
+    (
+        "USE altered; SET collation_database = latin1_bin; ALTER DATABASE COLLATE utf8mb4_bin",
+        "SELECT @@collation_database",
+    ),
+    (
         "INSERT INTO t (n) VALUES (1); INSERT INTO t VALUES (900, 1)",
         "SELECT LAST_INSERT_ID()",
     ),
@@ -100,6 +116,21 @@ const PINNING: &[(&str, &str, &str)] = &[
         "temporary table",
         "DROP TABLE a",
     ),
+    (
+        "CREATE TEMPORARY TABLE a (n INT NOT NULL) ENGINE = CSV",
+        "temporary table",
+        "DROP TABLE a",
+    ),
+    (
+        "SET default_tmp_storage_engine = ARCHIVE; CREATE TEMPORARY TABLE a (n INT)",
+        "temporary table",
+        "DROP TABLE a",
+    ),
+    (
+        "CREATE TEMPORARY TABLE a (n INT) ENGINE = MERGE",
+        "temporary table",
+        "DROP TABLE a",
+    ),
     ("CALL creates()", "temporary table", "DROP TABLE a"),
     ("DO GET_LOCK('job', 0)", "GET_LOCK('job')", "DO RELEASE_LOCK('job')"),
     ("DO locks_inside()", "GET_LOCK('inside')", "DO RELEASE_ALL_LOCKS()"),
@@ -115,6 +146,7 @@ async fn state_survives_or_pins_its_session() {
     fixture
         .as_root(
             "CREATE DATABASE `öther`; CREATE TABLE `öther`.t (n INT); GRANT ALL ON `öther`.* TO app; \
+             CREATE DATABASE altered; GRANT ALL ON altered.* TO app; \
              CREATE DATABASE private; CREATE ROLE reader; GRANT SELECT ON private.* TO reader; GRANT reader TO app; USE app; \
              CREATE PROCEDURE sets(OUT n INT) BEGIN SET n = 4, @inner = 6, div_precision_increment = 9, sql_mode = 'ANSI';SELECT 1;END; \
              CREATE PROCEDURE creates() CREATE TEMPORARY TABLE a (n INT); \
@@ -129,6 +161,11 @@ async fn state_survives_or_pins_its_session() {
     prepared_statements_keep_their_meaning(&mut fixture).await;
     lost_diagnostics_are_an_error(&mut fixture).await;
     a_reset_session_is_tracked_again(&mut fixture).await;
+    preparing_again_keeps_the_collation(&mut fixture).await;
+    recent_statements_are_prepared_by_the_move(&mut fixture).await;
+    early_logins::the_session_continues_on_its_early_login(&mut fixture).await;
+    early_logins::a_killed_login_is_replaced(&mut fixture).await;
+    early_logins::a_rollback_closes_the_login(&fixture).await;
     nested::busy_threads_reach_a_boundary(&mut fixture).await;
     nested::a_lock_holder_can_log_in_again(&mut fixture).await;
     nested::releases_end_before_the_fence(&fixture).await;
@@ -250,6 +287,40 @@ async fn prepared_statements_keep_their_meaning(fixture: &mut Fixture) {
     assert_eq!(client.exec_first(&row_count, ()).await.unwrap(), Some(2));
 }
 
+/// Preparing a statement in its original SQL mode selects the schema again, which must not reset an assigned collation.
+async fn preparing_again_keeps_the_collation(fixture: &mut Fixture) {
+    let mut client = fixture.client("").await;
+    let statement = client.prep("SELECT @@collation_database").await.unwrap();
+    run(&mut client, "SET sql_mode = ANSI, collation_database = latin1_bin").await;
+    fixture.switch().await;
+    let collation: Option<String> = client.exec_first(&statement, ()).await.unwrap();
+    assert_eq!(collation.as_deref(), Some("latin1_bin"));
+}
+
+/// A move prepares the statements that were in use, leaves the others for later, and hides one that has become invalid.
+async fn recent_statements_are_prepared_by_the_move(fixture: &mut Fixture) {
+    let mut client = fixture
+        .client("CREATE TABLE dropped (n INT); SET lock_wait_timeout = 77")
+        .await;
+    let (used, invalid) = (
+        client.prep("SELECT ? + 1").await.unwrap(),
+        client.prep("TABLE dropped").await.unwrap(),
+    );
+    let unused = client.prep("SELECT 7").await.unwrap();
+    client.exec_drop(&invalid, ()).await.unwrap();
+    client.exec_drop(&used, (1,)).await.unwrap();
+    run(&mut client, "DROP TABLE dropped").await;
+    fixture.switch().await;
+    assert_eq!(client.query::<Row, _>("SHOW WARNINGS").await.unwrap(), []);
+    let count = "SHOW SESSION STATUS LIKE 'Com_stmt_prepare'";
+    assert_eq!(value::<(String, u8)>(&mut client, count).await.1, 2);
+    assert_eq!(client.exec_first(&used, (4,)).await.unwrap(), Some(5));
+    assert_eq!(client.exec_first(&unused, ()).await.unwrap(), Some(7));
+    assert_eq!(value::<(String, u8)>(&mut client, count).await.1, 3);
+    assert_eq!(value::<u8>(&mut client, "SELECT @@lock_wait_timeout").await, 77);
+    assert_error(client.exec_drop(&invalid, ()).await, 1146, "app.dropped");
+}
+
 /// Diagnostics that a move has destroyed give an error instead of a wrong value, and the session continues.
 async fn lost_diagnostics_are_an_error(fixture: &mut Fixture) {
     let mut client = fixture.client("SELECT SQL_CALC_FOUND_ROWS 1 / 0 FROM t LIMIT 1").await;
@@ -267,10 +338,15 @@ async fn lost_diagnostics_are_an_error(fixture: &mut Fixture) {
 async fn a_reset_session_is_tracked_again(fixture: &mut Fixture) {
     let mut client = fixture.client("SET timestamp = 1000, unique_checks = 0, @a = 1").await;
     let id = value(&mut client, "SELECT CONNECTION_ID()").await;
+    let mut blackhole = fixture
+        .client("CREATE TEMPORARY TABLE a (n INT) engine blackhole")
+        .await;
+    let blackhole_id = value(&mut blackhole, "SELECT CONNECTION_ID()").await;
     fixture.route.send_replace(SWITCHING);
     fixture.wait_until_named(id, "SET timestamp").await;
+    fixture.wait_until_named(blackhole_id, "BLACKHOLE").await;
     fixture.release().await;
-    assert!(client.reset().await.unwrap());
+    assert!(client.reset().await.unwrap() && blackhole.reset().await.unwrap());
     run(&mut client, "SET foreign_key_checks = 0").await;
     fixture.switch().await;
     let state: (u8, u8, Option<u8>) = value(&mut client, "SELECT @@unique_checks, @@foreign_key_checks, @a").await;
