@@ -19,8 +19,8 @@ use crate::tls::{Tls, TlsError};
 const MAX_LOGINS: usize = 64;
 /// How many of them may be for idle sessions, which must not delay the sessions with a waiting command.
 const MAX_IDLE_LOGINS: usize = 2;
-/// Limits the sessions that save their state at once. Thousands of runnable threads would starve the server's other
-/// clients, including the sidecar.
+/// Limits the sessions that save or restore their state at once. Thousands of runnable threads would starve the
+/// server's other clients, including the sidecar.
 const MAX_SAVES: usize = 128;
 
 /// What the sessions must do now.

@@ -115,7 +115,9 @@ impl Backend {
     pub(super) async fn try_attach(&mut self, is_released: bool, early: Option<EarlyLogin>) -> Result<Vec<u8>, Error> {
         let shared = Arc::clone(&self.shared);
         let moved = || Error::UnusableServer("a failover is in progress".to_owned());
-        let _permit = shared.logins.acquire().await;
+        // A session that has logged in must not queue behind those that have yet to.
+        let limit = if early.is_some() { &shared.saves } else { &shared.logins };
+        let _permit = limit.acquire().await;
         let (primary, registration) = shared
             .attach(self.id, self.host, &self.credentials.login.user, is_released)
             .ok_or_else(moved)?;

@@ -158,7 +158,7 @@ impl Statements {
         let Some(last) = self.by_id.values().filter_map(|statement| statement.executed_at).max() else {
             return Ok(());
         };
-        // The client may not need these statements again, so it must not wait for DDL on their tables.
+        // The client may not need these statements again, so it waits as briefly as possible for DDL on their tables.
         server.wire.queue_command(&query("SET SESSION lock_wait_timeout = 1"));
         let mut batch = Vec::new();
         for statement in self.by_id.values_mut() {
