@@ -101,7 +101,7 @@ enum ReplicaCheck {
 /// A replica that must be repointed.
 #[derive(Default)]
 struct Repoint {
-    /// The result of [`count_running_threads`] at the check.
+    /// The result of [`count_running_threads`] for the observation that was compared with the primary.
     running_threads: usize,
     /// Why replication is stopped, if the replica already points to the primary.
     stopped: Option<ConvergenceResult>,
@@ -220,11 +220,11 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
             ..done
         }));
     }
+    let running_threads = count_running_threads(&observed, primary);
     if !observed.channels.is_empty() {
         // A receiver may have connected or failed during the comparison.
         observed = session.observe().await?;
     }
-    let running_threads = count_running_threads(&observed, primary);
     let Some(stopped) = stop_reason(&observed, primary) else {
         return Ok(ReplicaCheck::Repoint(Repoint {
             running_threads,

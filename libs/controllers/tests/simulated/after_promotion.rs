@@ -88,17 +88,19 @@ fn convergence_waits_briefly_for_the_role_lock() {
     }
 }
 
-/// A replica that another controller attached after the check is not stopped again.
+/// A replica that another controller attaches during the comparison with the primary, or after it, is not stopped again.
 #[test]
 fn a_replica_that_was_attached_meanwhile_keeps_its_connection() {
-    let world = world_with_chained_replica();
-    world.at(before(PEER, Kind::AcquireRoleLock), |state| {
-        let attached = vec![Replica::running(address(SOURCE), LAG)];
-        state.change(PEER, |server| server.channels = attached);
-    });
-    let (group, ctx) = (world.group(), world.step_context());
-    let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
-    world.run(converge(&ctx, &group, site(SOURCE), site(PEER))).unwrap();
-    assert_eq!(world.journal().count_applied(PEER, Kind::AcquireRoleLock), 1);
-    assert_eq!(world.journal().role_changes(PEER), []);
+    for point in [before(SOURCE, Kind::Executed), before(PEER, Kind::AcquireRoleLock)] {
+        let world = world_with_chained_replica();
+        world.at(point, |state| {
+            let attached = vec![Replica::running(address(SOURCE), LAG)];
+            state.change(PEER, |server| server.channels = attached);
+        });
+        let (group, ctx) = (world.group(), world.step_context());
+        let site = |name: &str| group.site(&SiteName::new(name)).unwrap();
+        world.run(converge(&ctx, &group, site(SOURCE), site(PEER))).unwrap();
+        assert_eq!(world.journal().count_applied(PEER, Kind::AcquireRoleLock), 1);
+        assert_eq!(world.journal().role_changes(PEER), []);
+    }
 }
