@@ -64,6 +64,8 @@ pub(super) async fn the_history_decides_a_split_brain(stack: &Stack) -> TestResu
     let run = run_failover(stack, "pdx").await?;
     assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
     wait_until_active(stack, "pdx").await?;
+    // Otherwise the former primary's first attachment may follow the reset, and it would never stop replicating.
+    stack.wait_until_settled().await?;
 
     make_writable_manually(stack, &[]).await?;
     wait_for_event(stack, "SplitBrainDetected", "keeping \"pdx\"").await?;
