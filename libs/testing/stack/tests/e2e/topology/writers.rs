@@ -55,6 +55,15 @@ async fn wait_until_fenced(stack: &Stack, times: usize) -> TestResult {
     .await
 }
 
+/// How many times the topology manager has emitted `RecoveryComplete` for the former primary.
+fn count_recoveries(stack: &Stack) -> usize {
+    let recoveries = stack.logs(Component::TopologyManager).into_iter().filter(|line| {
+        let field = |name: &str| line.fields.get(name).and_then(|value| value.as_str());
+        field("event") == Some("RecoveryComplete") && field("site") == Some("iad")
+    });
+    recoveries.count()
+}
+
 /// When the former primary is made writable after a failover, the most recently promoted site wins, and the other is
 /// fenced and replicates again without data loss. If it accepted a write meanwhile, the errant transaction is reported
 /// exactly and kept.
@@ -66,6 +75,7 @@ pub(super) async fn the_history_decides_a_split_brain(stack: &Stack) -> TestResu
     wait_until_active(stack, "pdx").await?;
     // Otherwise the former primary's first attachment may follow the reset, and it would never stop replicating.
     stack.wait_until_settled().await?;
+    let earlier_recoveries = count_recoveries(stack);
 
     make_writable_manually(stack, &[]).await?;
     wait_for_event(stack, "SplitBrainDetected", "keeping \"pdx\"").await?;
@@ -91,6 +101,11 @@ pub(super) async fn the_history_decides_a_split_brain(stack: &Stack) -> TestResu
         "RecoveryComplete",
         "site \"iad\" is replicating from primary \"pdx\" again",
     )
+    .await?;
+    // The rejoin after the failover has the same Event.
+    eventually("another recovery", WAIT_TIMEOUT, async || {
+        Ok((count_recoveries(stack) > earlier_recoveries).then_some(()))
+    })
     .await?;
     assert_eq!(writable_sites(stack).await?, ["pdx"]);
     wait_until_active(stack, "pdx").await?;
