@@ -24,6 +24,9 @@ impl fmt::Display for Report {
         self.write_survivors(formatter)?;
         self.write_samples(formatter, "GONE", &self.gone_samples)?;
         self.write_samples(formatter, "STOLEN", &self.stolen_samples)?;
+        if let Some(order) = &self.order {
+            writeln!(formatter, "{order}")?;
+        }
         if self.clean {
             return write!(formatter, "verdict: clean");
         }

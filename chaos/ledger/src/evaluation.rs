@@ -106,6 +106,7 @@ pub fn evaluate(mut history: History, survivors: &[SurvivingTable]) -> Result<Re
         gone_samples: samples(&surviving, classified(), WriteOutcome::Gone),
         stolen_samples: samples(&surviving, classified(), WriteOutcome::Stolen),
         survivors: survivors.iter().map(|survivor| compare(&surviving, survivor)).collect(),
+        order: None,
         gaps,
         names: history.servers,
     };

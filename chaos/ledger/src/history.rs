@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::MonotonicTime;
+use crate::ordered::Transaction;
 
 /// A server's `@@server_uuid`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -115,6 +116,8 @@ pub struct History {
     pub unconfirmed: Vec<UnconfirmedWrite>,
     /// The failed connection attempts.
     pub connect_failures: Vec<ConnectFailure>,
+    /// The transactions in which order matters.
+    pub transactions: Vec<Transaction>,
 }
 
 impl History {
@@ -142,6 +145,7 @@ impl History {
                 ..write.clone()
             }));
         self.activities.extend(other.activities);
+        self.transactions.extend(other.transactions);
         self.servers.extend(other.servers);
         self.connect_failures.extend(other.connect_failures);
         self

@@ -22,6 +22,11 @@
 //!
 //! See [`overlap`] and [`outage`] for the definitions of overlap and write outage.
 //!
+//! # Order
+//!
+//! With [`Options::transaction_rate`], a run also executes the contended transactions of [`ordered`]. The report then verifies
+//! that they have one order, and that survivors with equal GTID sets have equal [`contents`].
+//!
 //! # Use
 //!
 //! ```no_run
@@ -51,12 +56,15 @@
 
 mod classify;
 mod clock;
+pub mod contents;
 mod display;
 mod error;
 mod evaluation;
 mod history;
 mod load;
 mod options;
+mod order_report;
+pub mod ordered;
 pub mod outage;
 pub mod overlap;
 mod report;
@@ -74,6 +82,7 @@ pub use history::{
 };
 pub use load::load;
 pub use options::{Endpoint, Options, TableName};
+pub use order_report::OrderReport;
 pub use report::{
     DamagedWrite, ErrorCount, Period, Presence, Report, ServerReport, SurvivorReport, WriterReport, report,
     report_within,

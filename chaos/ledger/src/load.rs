@@ -30,6 +30,7 @@ pub fn load(path: &Path) -> Result<(History, TableName), LedgerError> {
     let sessions = reader.read_sessions()?;
     reader.read_attempts(&sessions)?;
     reader.read_connect_failures()?;
+    reader.read_transactions()?;
     Ok((reader.history, table))
 }
 
@@ -72,6 +73,23 @@ impl Reader {
             field,
             value,
         }
+    }
+
+    fn read_transactions(&mut self) -> Result<(), LedgerError> {
+        // Stores of earlier releases lack the table.
+        if self
+            .rows("SELECT 1 FROM sqlite_schema WHERE name = 'ordered_transaction'", |_| {
+                Ok(())
+            })?
+            .is_empty()
+        {
+            return Ok(());
+        }
+        for json in self.rows("SELECT json FROM ordered_transaction", |row| row.get::<_, String>(0))? {
+            let transaction = serde_json::from_str(&json).map_err(|_| self.invalid_value_error("json", json))?;
+            self.history.transactions.push(transaction);
+        }
+        Ok(())
     }
 
     fn read_runs(&mut self) -> Result<TableName, LedgerError> {

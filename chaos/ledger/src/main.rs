@@ -76,6 +76,9 @@ struct WriteArguments {
     /// Timeout for a write.
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     statement_timeout: Duration,
+    /// Also run this many contended transactions per second, whose order `report` verifies.
+    #[arg(long, value_name = "PER_SECOND", default_value_t = 0)]
+    transaction_rate: u32,
     /// Stop after this duration. By default, run until SIGINT or SIGTERM.
     #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
     duration: Option<Duration>,
@@ -85,7 +88,7 @@ struct WriteArguments {
     /// SQLite file in which to record the writes. An existing file is appended to.
     #[arg(long)]
     store: PathBuf,
-    /// Create the database and the table first.
+    /// Create the database and the tables first.
     #[arg(long)]
     prepare: bool,
     /// Timeout for each step of --prepare.
@@ -195,6 +198,7 @@ async fn write(arguments: WriteArguments) -> anyhow::Result<bool> {
         slot: arguments.slot,
         connect_timeout: arguments.connect_timeout,
         statement_timeout: arguments.statement_timeout,
+        transaction_rate: arguments.transaction_rate,
         ..Options::new(endpoints, arguments.credentials.user, password)
     };
     if arguments.prepare {

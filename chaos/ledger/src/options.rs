@@ -7,6 +7,7 @@ use std::time::Duration;
 use secrecy::SecretString;
 
 use crate::LedgerError;
+use crate::ordered::Tables;
 
 /// The options of one run.
 #[derive(Debug, Clone)]
@@ -35,6 +36,8 @@ pub struct Options {
     pub connect_timeout: Duration,
     /// The timeout for a write. On expiry the connection is dropped and the write's outcome is unknown.
     pub statement_timeout: Duration,
+    /// How many transactions of [`crate::ordered`] to run per second, besides the writers' inserts. Zero runs none.
+    pub transaction_rate: u32,
 }
 
 /// A server's address.
@@ -49,8 +52,8 @@ pub struct Endpoint {
 /// A table's full name, made of letters, digits, `_`, `-` and `$` only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableName {
-    database: String,
-    table: String,
+    pub(crate) database: String,
+    pub(crate) table: String,
 }
 
 impl Options {
@@ -68,6 +71,7 @@ impl Options {
             slot: Duration::from_millis(10),
             connect_timeout: Duration::from_secs(1),
             statement_timeout: Duration::from_secs(1),
+            transaction_rate: 0,
         }
     }
 
@@ -77,6 +81,16 @@ impl Options {
     /// [`LedgerError::Option`] if the database or table name is invalid.
     pub fn table_name(&self) -> Result<TableName, LedgerError> {
         TableName::new(&self.database, &self.table)
+    }
+
+    /// The tables of the transactions, if there are any to run.
+    ///
+    /// # Errors
+    /// [`LedgerError::Option`] if the database or table name is invalid.
+    pub fn transaction_tables(&self) -> Result<Option<Tables>, LedgerError> {
+        (self.transaction_rate > 0)
+            .then(|| Tables::new(&self.database, &self.table))
+            .transpose()
     }
 
     /// The endpoints, parsed.
@@ -101,6 +115,13 @@ impl Options {
                 option: "writers",
                 value: self.writers.to_string(),
                 expected: "must be between 1 and 1000",
+            });
+        }
+        if self.transaction_rate > 10_000 {
+            return Err(LedgerError::Option {
+                option: "transaction_rate",
+                value: self.transaction_rate.to_string(),
+                expected: "must be at most 10000",
             });
         }
         let durations = [

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::outage::{Outage, longest_between};
 use crate::overlap::Overlap;
 use crate::table::{DEFAULT_TIMEOUT, read_within};
-use crate::{LedgerError, MonotonicTime, ServerUuid, Survivor, WriteKey, WriterNumber, evaluate, load};
+use crate::{LedgerError, MonotonicTime, OrderReport, ServerUuid, Survivor, WriteKey, WriterNumber, evaluate, load};
 
 /// The outcome of all recorded writes. Times are in UTC; durations are in milliseconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -60,6 +60,9 @@ pub struct Report {
     pub stolen_samples: Vec<DamagedWrite>,
     /// The survivors. The first is the reference for the surviving history.
     pub survivors: Vec<SurvivorReport>,
+    /// The transactions in which order matters, if any were run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<OrderReport>,
     /// Every gap between acknowledgements, for [`Report::outage_between`].
     #[serde(skip)]
     pub(crate) gaps: Vec<Outage>,
@@ -184,6 +187,18 @@ pub struct SurvivorReport {
 }
 
 impl Report {
+    /// Includes the transactions in the report and in its verdict.
+    #[must_use]
+    pub fn with_order(mut self, order: OrderReport) -> Self {
+        let lost = order.lost_count();
+        self.reasons
+            .extend((lost > 0).then(|| format!("{lost} acknowledged transactions are lost")));
+        self.reasons.extend(order.violations());
+        self.clean = self.reasons.is_empty();
+        self.order = Some(order);
+        self
+    }
+
     /// The verdict (`SB-06`).
     #[must_use]
     pub const fn is_clean(&self) -> bool {
@@ -233,5 +248,9 @@ pub async fn report_within(
         history = history.merge(other?.0);
     }
     let tables = read_within(survivors, &table, timeout).await?;
-    evaluate(history, &tables)
+    if history.transactions.is_empty() {
+        return evaluate(history, &tables);
+    }
+    let order = OrderReport::read(&history.transactions, survivors, &table, timeout).await?;
+    Ok(evaluate(history, &tables)?.with_order(order))
 }

@@ -12,10 +12,19 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::{NoContext, Uuid};
 
 use crate::clock::Timeline;
+use crate::ordered::{Clients, Connections, LargeTransactions, RunningClients, Tables, Workload};
 use crate::store::{Record, Recorder, RunHeader};
 use crate::table::connection_options;
 use crate::writer::{Shared, Target, Writer};
 use crate::{LedgerError, MonotonicTime, Options, WriterNumber};
+
+/// The minimum timeout of a transaction. The server keeps the session of an abandoned transaction while it waits for a lock or an
+/// acknowledgement, so a short timeout would fill `max_connections`.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping run waits for the transactions in progress.
+const TRANSACTION_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The transactions per second of one client.
+const CLIENT_RATE: u32 = 10;
 
 /// The ledger.
 #[derive(Debug)]
@@ -30,6 +39,7 @@ pub struct LedgerRun {
     writers: Vec<JoinHandle<()>>,
     records: Sender<Record>,
     recorder: Recorder,
+    transactions: Option<(Workload, [RunningClients; 2])>,
 }
 
 /// The number of writes so far, by outcome.
@@ -53,6 +63,7 @@ impl Ledger {
         options.validate()?;
         let runtime = tokio::runtime::Handle::try_current().map_err(|source| LedgerError::NoRuntime { source })?;
         let shared = Arc::new(build_shared_state(options)?);
+        let tables = options.transaction_tables()?;
         let (recorder, records) = Recorder::start(store.as_ref(), header(options, &shared))?;
         let stop = CancellationToken::new();
         let mut running = LedgerRun {
@@ -62,6 +73,7 @@ impl Ledger {
             writers: Vec::with_capacity(options.writers),
             records: records.clone(),
             recorder,
+            transactions: tables.map(|tables| start_transactions(options, tables, &shared, records.clone())),
         };
         let writers = shared.writers;
         let step = options.tick.checked_div(writers).unwrap_or(Duration::ZERO);
@@ -134,7 +146,14 @@ impl LedgerRun {
             writers,
             records,
             recorder,
+            transactions,
         } = self;
+        if let Some((workload, clients)) = transactions {
+            let _paused = tokio::time::timeout(TRANSACTION_STOP_TIMEOUT, workload.pause()).await;
+            for clients in clients {
+                clients.stop().await;
+            }
+        }
         drop(stop);
         let mut panicked = false;
         for writer in writers {
@@ -160,6 +179,37 @@ impl LedgerRun {
         tracing::info!(run = shared.run_id, ?counts, "the ledger has stopped");
         Ok(counts)
     }
+}
+
+/// Starts the transactions. A fifth of them use a new connection, and the size of the large ones grows with the rate.
+fn start_transactions(
+    options: &Options,
+    tables: Tables,
+    shared: &Shared,
+    records: Sender<Record>,
+) -> (Workload, [RunningClients; 2]) {
+    // Sending fails only if the store has failed, which `stop` reports.
+    let sink = move |transaction| drop(records.send(Record::Transaction(transaction)));
+    let workload = Workload::with_sink(tables, shared.timeline, Some(Box::new(sink)));
+    let rate = options.transaction_rate;
+    let shares = [
+        (Connections::Pooled, rate - rate / 5),
+        (Connections::PerRequest, rate / 5),
+    ];
+    let clients = shares.map(|(connections, per_second)| {
+        workload.start(&Clients {
+            endpoints: shared.endpoints.iter().map(|target| target.options.clone()).collect(),
+            connections,
+            count: per_second.div_ceil(CLIENT_RATE),
+            per_second,
+            timeout: options.statement_timeout.max(TRANSACTION_TIMEOUT),
+            large: Some(LargeTransactions {
+                every: 200,
+                rows: 20 * u64::from(rate),
+            }),
+        })
+    });
+    (workload, clients)
 }
 
 fn build_shared_state(options: &Options) -> Result<Shared, LedgerError> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior, params};
 
 use crate::clock::Stamp;
-use crate::{LedgerError, SessionNumber, UnconfirmedKind, WriterNumber};
+use crate::{LedgerError, SessionNumber, UnconfirmedKind, WriterNumber, ordered};
 
 /// The format of the file; a store of another format is refused.
 pub(crate) const FORMAT_VERSION: i64 = 1;
@@ -42,6 +42,7 @@ CREATE TABLE IF NOT EXISTS connect_failure (
   run_id TEXT NOT NULL REFERENCES run, writer INTEGER NOT NULL, endpoint TEXT NOT NULL,
   at_ns INTEGER NOT NULL, at_wall_ns INTEGER NOT NULL, code TEXT NOT NULL, message TEXT NOT NULL
 ) STRICT;
+CREATE TABLE IF NOT EXISTS ordered_transaction (run_id TEXT NOT NULL REFERENCES run, json TEXT NOT NULL) STRICT;
 ";
 
 /// A run's metadata, stored as its first record.
@@ -63,6 +64,8 @@ pub(crate) enum Record {
     Session(SessionRecord),
     /// A write has finished, with any outcome.
     Attempt(AttemptRecord),
+    /// A transaction has finished, with any outcome.
+    Transaction(ordered::Transaction),
     /// A connection attempt failed.
     ConnectFailure {
         writer: WriterNumber,
@@ -268,6 +271,13 @@ fn insert(transaction: &Transaction<'_>, run_id: &str, record: &Record) -> Resul
                 message
             ])
             .map(drop),
+        Record::Transaction(finished) => {
+            let json = serde_json::to_string(finished)
+                .map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))?;
+            let mut insert =
+                transaction.prepare_cached("INSERT INTO ordered_transaction (run_id, json) VALUES (?1, ?2)")?;
+            insert.execute(params![run_id, json]).map(drop)
+        }
         Record::Stopped { at } => transaction
             .prepare_cached("UPDATE run SET stopped_ns = ?2 WHERE run_id = ?1")?
             .execute(params![run_id, at.monotonic])

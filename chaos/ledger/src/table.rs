@@ -62,7 +62,7 @@ pub async fn prepare(conn: &mut Conn, table: &TableName) -> Result<(), mysql_asy
     .await
 }
 
-/// Connects to `endpoint` and runs [`prepare`] there, with `timeout` for each step.
+/// Connects to `endpoint` and creates the tables that `options` need, with `timeout` for each step.
 ///
 /// # Errors
 /// [`LedgerError::Server`] when the server refuses, [`LedgerError::Deadline`] when a step takes too long. The table may still be
@@ -77,6 +77,15 @@ pub async fn prepare_within(endpoint: &str, options: &Options, timeout: Duration
         prepare(&mut conn, &table),
     )
     .await?;
+    if let Some(tables) = options.transaction_tables()? {
+        with_timeout(
+            endpoint,
+            "creating the transactions' tables",
+            timeout,
+            tables.prepare(&mut conn),
+        )
+        .await?;
+    }
     with_timeout(endpoint, "closing the connection", timeout, conn.disconnect()).await
 }
 
@@ -90,7 +99,7 @@ pub async fn connect(endpoint: &str, user: &str, password: &SecretString) -> Res
     connect_within(endpoint, user, password, DEFAULT_TIMEOUT).await
 }
 
-async fn connect_within(
+pub(crate) async fn connect_within(
     endpoint: &str,
     user: &str,
     password: &SecretString,
@@ -174,7 +183,7 @@ async fn wait_for(conn: &mut Conn, name: &str, set: &str, timeout: Duration) -> 
     Ok(())
 }
 
-async fn with_timeout<T>(
+pub(crate) async fn with_timeout<T>(
     server: &str,
     action: &'static str,
     timeout: Duration,

@@ -9,6 +9,7 @@ mod on_real_servers {
     use std::time::{Duration, Instant};
 
     use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole};
+    use bloodraven_ledger::ordered::{AnomalyKind, Operation, Snapshot, Tables, Transaction, Workload, check};
     use bloodraven_ledger::{
         Ledger, LedgerRun, Options, Report, Survivor, TableName, WriterNumber, evaluate, load, prepare, read, report,
     };
@@ -428,6 +429,88 @@ mod on_real_servers {
                 "{errors}"
             );
         }
+    }
+
+    /// The binary's transactions verify as clean, and an update that only a replica has is found although the GTID sets are equal.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn transactions_are_verified_and_contents_compared() {
+        let fixture = Fixture::up("ledger-order", &["iad", "pdx"]).await;
+        let mut write = tokio::process::Command::from(command(&fixture));
+        write.args([
+            "write",
+            "--prepare",
+            "--transaction-rate=100",
+            "--tick=200ms",
+            "--password-env=LEDGER_PASSWORD",
+        ]);
+        write.args(["--endpoint", &fixture.endpoint("iad"), "--user", &user(&fixture)]);
+        let mut child = write
+            .arg("--store")
+            .arg(fixture.store())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
+        let recorded = || {
+            load(&fixture.store()).map_or(0, |(history, _)| {
+                history.transactions.iter().filter_map(Transaction::commit).count()
+            })
+        };
+        wait_until("300 transactions", recorded, |count| *count >= 300).await;
+        child.kill().await.unwrap();
+        fixture.move_primary("iad", "pdx").await;
+
+        let report = fixture.report(&["pdx", "iad"]).await;
+        assert!(report.is_clean());
+        assert_eq!(report.order.unwrap().contents.compared.len(), 2);
+        let mut root = fixture.lab.mysql("pdx").await.unwrap();
+        for table in ["tickets", "bulk", "accounts WHERE balance <> 0"] {
+            let row: Option<u8> = root
+                .query_first(format!("SELECT 1 FROM app.ledger_{table} LIMIT 1"))
+                .await
+                .unwrap();
+            assert!(row.is_some(), "no rows in {table}");
+        }
+
+        let unlogged = [
+            "SET GLOBAL super_read_only = OFF",
+            "SET sql_log_bin = 0",
+            "UPDATE app.ledger_accounts SET balance = balance + 1 WHERE id = 3",
+        ];
+        fixture.execute("iad", &unlogged).await;
+        let reasons = fixture.report(&["pdx", "iad"]).await.reasons.concat();
+        assert!(reasons.starts_with("app.ledger_accounts differs"), "{reasons}");
+    }
+
+    /// Commits that a promoted replica never received are a lost tail, and a merged history once replication delivers them late.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn transactions_reveal_a_merged_history() {
+        let fixture = Fixture::up("ledger-merge", &["iad", "pdx"]).await;
+        let (mut iad, mut pdx) = tokio::try_join!(fixture.lab.mysql("iad"), fixture.lab.mysql("pdx")).unwrap();
+        let catch_up = async |replica: &mut Conn, source: &mut Conn| {
+            let executed: Option<String> = source.query_first("SELECT @@GLOBAL.gtid_executed").await.unwrap();
+            let wait = replica.exec_first("SELECT WAIT_FOR_EXECUTED_GTID_SET(?, 60)", (executed,));
+            assert_eq!(wait.await.unwrap(), Some(0));
+        };
+        let tables = Tables::new("app", "ledger").unwrap();
+        tables.prepare(&mut iad).await.unwrap();
+        catch_up(&mut pdx, &mut iad).await;
+        fixture
+            .execute("pdx", &["STOP REPLICA", "SET GLOBAL read_only = OFF"])
+            .await;
+        let workload = Workload::new(tables.clone());
+        for conn in [&mut iad, &mut pdx] {
+            for _ in 0..40 {
+                assert!(workload.execute(conn, Operation::Append, WAIT_TIMEOUT).await);
+            }
+        }
+        let verdict = check(&workload.history(), &Snapshot::read(&mut pdx, &tables).await.unwrap());
+        assert_eq!((verdict.lost.len(), verdict.anomalies.len()), (40, 0), "{verdict}");
+        workload.forget(&verdict.lost);
+
+        fixture.execute("pdx", &["START REPLICA"]).await;
+        catch_up(&mut pdx, &mut iad).await;
+        let verdict = check(&workload.history(), &Snapshot::read(&mut pdx, &tables).await.unwrap());
+        assert_eq!(verdict.anomalies[0].kind, AnomalyKind::Merged, "{verdict}");
     }
 
     fn count_recorded(store: &Path) -> usize {
