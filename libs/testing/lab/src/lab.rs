@@ -457,7 +457,7 @@ fn check_parts(options: &LabOptions) -> Result<(), LabError> {
 }
 
 /// Runs `work` on the blocking thread pool.
-async fn run_blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, LabError> + Send + 'static,
 ) -> Result<T, LabError> {
     match tokio::task::spawn_blocking(work).await {

@@ -51,6 +51,7 @@ mod proxy;
 mod servers;
 mod state;
 mod status;
+mod volume;
 mod wall_clock;
 
 pub use access::MysqlAccount;

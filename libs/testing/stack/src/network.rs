@@ -84,18 +84,28 @@ impl Network {
 
     /// Cuts only the connections by which other servers replicate from a site.
     pub fn cut_replicas_of(&self, source: &str) -> LinkHandle {
+        self.disturb_replicas_of(source, LinkFault::Cut)
+    }
+
+    /// Applies a fault only to the connections by which other servers replicate or clone from a site.
+    pub fn disturb_replicas_of(&self, source: &str, fault: LinkFault) -> LinkHandle {
         self.relays.apply(self.sites.values().map(|replica| LinkRule {
             relays: vec![client_relay(source)],
-            ..rule_from_caller(replica.mysqld_config.clone(), LinkFault::Cut)
+            ..rule_from_caller(replica.mysqld_config.clone(), fault)
         }))
     }
 
     /// Delays each direction of the connection by which a site replicates.
     pub fn delay_replica(&self, site: &str, delay: Duration) -> LinkHandle {
-        let rule = self
-            .mysqld(site)
-            .map(|caller| rule_from_caller(caller, LinkFault::Delay(delay)));
-        self.relays.apply(rule)
+        self.disturb_replica(site, LinkFault::Delay(delay))
+    }
+
+    /// Applies a fault to the connections by which a site replicates or clones, from whichever source.
+    pub fn disturb_replica(&self, site: &str, fault: LinkFault) -> LinkHandle {
+        self.relays.apply(self.mysqld(site).map(|caller| LinkRule {
+            relays: self.sites.keys().map(|source| client_relay(source)).collect(),
+            ..rule_from_caller(caller, fault)
+        }))
     }
 
     /// Delays each direction of every connection to a site.

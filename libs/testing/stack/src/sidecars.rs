@@ -44,6 +44,28 @@ impl Stack {
         Ok(())
     }
 
+    /// Restarts a site on a new volume, as after the deletion of its pod and its PersistentVolumeClaim. The server has its
+    /// accounts and its old `server_id` but no data, and the sidecar has lost its state. Returns the new `server_uuid`.
+    ///
+    /// # Errors
+    /// If the files cannot be replaced, or a process fails to start.
+    pub async fn replace_volume(&self, site: &str) -> Result<String, StackError> {
+        let is_running = self.sidecar_slots().get(site).map(|slot| slot.process.is_some());
+        let has_sidecar = is_running.is_some();
+        if is_running == Some(true) {
+            self.kill_sidecar(site).await?;
+        }
+        let server_uuid = self.lab.replace_data_dir(site, has_sidecar).await?;
+        let state = self.sidecar_state_dir(site);
+        if state.exists() {
+            std::fs::remove_dir_all(&state).map_err(|source| StackError::io("remove", &state, source))?;
+        }
+        if has_sidecar {
+            self.start_sidecar(site)?;
+        }
+        Ok(server_uuid)
+    }
+
     /// Freezes a site's sidecar (`SIGSTOP`).
     ///
     /// # Errors
@@ -134,6 +156,10 @@ impl Stack {
         Ok(())
     }
 
+    fn sidecar_state_dir(&self, site: &str) -> PathBuf {
+        self.dir.join(format!("sidecar-{site}"))
+    }
+
     fn sidecar_name(&self, site: &str) -> String {
         sidecar_certificate(&self.key, &site.into())
     }
@@ -179,7 +205,7 @@ impl Stack {
                     path(&own.key),
                     path(&own.ca_file)
                 ),
-                format!("state-dir = {}\n", path(&self.dir.join(format!("sidecar-{site}")))),
+                format!("state-dir = {}\n", path(&self.sidecar_state_dir(site))),
             ]
             .concat();
             let file = self.dir.join(lines::configuration_name(site));

@@ -23,6 +23,10 @@ use crate::error::LabError;
 const READ_BUFFER_BYTES: usize = 64 * 1024;
 /// How many reads may be in flight in one direction before the sender has to wait.
 const IN_FLIGHT_READS: usize = 256;
+/// Under a bandwidth limit, data arrives in pieces of this size, so that the receiver sees steady progress.
+const PACED_BYTES: usize = 8 * 1024;
+/// How much unused bandwidth a connection may make up for. Without it, every late timer would lower the rate.
+const BURST_DURATION: Duration = Duration::from_millis(50);
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 type Rules = BTreeMap<u64, LinkRule>;
@@ -35,6 +39,10 @@ pub enum LinkFault {
     Cut,
     /// Everything arrives this much later. The delays of several rules add up.
     Delay(Duration),
+    /// Each connection carries at most this many bits a second. The lowest limit of several rules applies.
+    Bandwidth(u32),
+    /// Existing connections are closed, and new ones are reset.
+    Reset,
 }
 
 /// A fault and the connections that it applies to, both existing and new ones.
@@ -142,6 +150,10 @@ impl Link {
     async fn serve(self, client: TcpStream, server: SocketAddr) {
         // A caller must not learn through a cut link that the server is down.
         self.wait_until_open().await;
+        if self.faults().await.contains(&LinkFault::Reset) {
+            let _ = client.set_zero_linger();
+            return;
+        }
         let Ok(server) = TcpStream::connect(server).await else {
             let _ = client.set_zero_linger();
             return;
@@ -150,10 +162,14 @@ impl Link {
         let _ = server.set_nodelay(true);
         let (from_client, to_client) = client.into_split();
         let (from_server, to_server) = server.into_split();
-        tokio::join!(
+        let both = futures::future::join(
             self.forward(from_client, to_server),
-            self.forward(from_server, to_client)
+            self.forward(from_server, to_client),
         );
+        tokio::select! {
+            _ = both => {}
+            () = self.wait_until_reset() => {}
+        }
     }
 
     /// Forwards one direction, including end of stream.
@@ -161,13 +177,23 @@ impl Link {
         let (sender, mut in_flight) = mpsc::channel(IN_FLIGHT_READS);
         let read = async move {
             let mut buffer = vec![0; READ_BUFFER_BYTES];
-            loop {
-                let count = from.read(&mut buffer).await.unwrap_or(0);
-                let bytes = buffer.get(..count).unwrap_or_default().to_vec();
-                if sender.send((Instant::now(), bytes)).await.is_err() || count == 0 {
-                    return;
+            let mut busy_until = Instant::now();
+            while let Ok(count @ 1..) = from.read(&mut buffer).await {
+                // Pacing the reads makes the sender wait, as it does on a slow network.
+                let limit = self.bandwidth().await;
+                let size = limit.map_or(count, |_| PACED_BYTES);
+                for piece in buffer.get(..count).unwrap_or_default().chunks(size) {
+                    if let Some(limit) = limit {
+                        let transmission = Duration::from_secs(piece.len() as u64 * 8) / limit.max(1);
+                        busy_until = busy_until.max(Instant::now() - BURST_DURATION) + transmission;
+                        tokio::time::sleep_until(busy_until).await;
+                    }
+                    if sender.send((Instant::now(), piece.to_vec())).await.is_err() {
+                        return;
+                    }
                 }
             }
+            let _ = sender.send((Instant::now(), Vec::new())).await;
         };
         let write = async move {
             while let Some((sent, bytes)) = in_flight.recv().await {
@@ -206,10 +232,46 @@ impl Link {
                 match rule.fault {
                     LinkFault::Cut => return None,
                     LinkFault::Delay(delay) => total += delay,
+                    LinkFault::Bandwidth(_) | LinkFault::Reset => {}
                 }
             }
         }
         Some(total)
+    }
+
+    async fn wait_until_reset(&self) {
+        let mut rules = self.rules.clone();
+        loop {
+            // Identifying the caller is expensive, so other rules must not make every idle connection do it.
+            let has_reset = rules
+                .borrow_and_update()
+                .values()
+                .any(|rule| rule.fault == LinkFault::Reset);
+            if (has_reset && self.faults().await.contains(&LinkFault::Reset)) || rules.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The connection's limit in bits a second.
+    async fn bandwidth(&self) -> Option<u32> {
+        let limit = |fault| match fault {
+            LinkFault::Bandwidth(limit) => Some(limit),
+            LinkFault::Cut | LinkFault::Delay(_) | LinkFault::Reset => None,
+        };
+        self.faults().await.into_iter().filter_map(limit).min()
+    }
+
+    /// The faults that apply to the connection now.
+    async fn faults(&self) -> Vec<LinkFault> {
+        let rules: Vec<LinkRule> = self.rules.borrow().values().cloned().collect();
+        let mut faults = Vec::new();
+        for rule in &rules {
+            if self.matches(rule).await {
+                faults.push(rule.fault);
+            }
+        }
+        faults
     }
 
     async fn matches(&self, rule: &LinkRule) -> bool {
@@ -275,6 +337,31 @@ mod tests {
         round_trip(&mut b).await;
         drop(cut);
         assert_eq!(a.read_u8().await.unwrap(), 1);
+    }
+
+    /// Under a bandwidth limit all data arrives, and no sooner than the limit allows.
+    #[tokio::test]
+    async fn a_bandwidth_limit_paces_the_data() {
+        let network = FaultNetwork::default();
+        let mut client = echo_through(&network, "a").await;
+        let _limit = network.apply(rule(None, LinkFault::Bandwidth(1_000_000)));
+        let sent: Vec<u8> = (0..=250).cycle().take(50_000).collect();
+        let (started, mut received) = (Instant::now(), vec![0; sent.len()]);
+        client.write_all(&sent).await.unwrap();
+        client.read_exact(&mut received).await.unwrap();
+        assert!(started.elapsed() + BURST_DURATION >= Duration::from_millis(400));
+        assert_eq!(received, sent);
+    }
+
+    /// A reset closes an idle connection of its relay, and no other.
+    #[tokio::test]
+    async fn a_reset_closes_connections() {
+        let network = FaultNetwork::default();
+        let (mut a, mut b) = (echo_through(&network, "a").await, echo_through(&network, "b").await);
+        let _reset = network.apply(rule(None, LinkFault::Reset));
+        let reply = tokio::time::timeout(Duration::from_secs(30), a.read_u8()).await;
+        assert!(reply.unwrap().is_err());
+        round_trip(&mut b).await;
     }
 
     /// A delay applies to each direction.

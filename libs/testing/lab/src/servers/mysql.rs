@@ -179,7 +179,7 @@ loose_replica_parallel_type=DATABASE
 ";
 
 /// A random version 4 UUID in text form.
-fn random_uuid() -> Result<String, LabError> {
+pub(crate) fn random_uuid() -> Result<String, LabError> {
     let hex = files::random_hex(16)?;
     let part = |range| hex.get(range).unwrap_or_default();
     Ok(format!(

@@ -209,6 +209,13 @@ impl LocalServer<'_> {
     }
 }
 
+/// An init file that creates the accounts, the schemas and, if `guarded`, the guard. Like the chart's, it needs MySQL 8.2.
+pub(crate) fn init_file(credentials: &Credentials, guarded: bool) -> String {
+    let accounts = account_statements(credentials, "SET_ANY_DEFINER").join(";\n");
+    let guard = if guarded { GUARD_SQL } else { "" };
+    format!("SET SESSION sql_log_bin = 0;\n{accounts};\n{guard}")
+}
+
 /// The statements that create all accounts and schemas. `definer` is the privilege to set any definer.
 fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
     let accounts = [
