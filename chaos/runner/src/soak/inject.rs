@@ -3,17 +3,25 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use bloodraven_stack::lab::{HttpFault, HttpRule, LinkHandle, MysqlAccount, ProcessName, ProcessState, RuleHandle};
+use bloodraven_ledger::ordered::{Clients, Operation, RunningClients};
+use bloodraven_stack::lab::{
+    HttpFault, HttpRule, LinkFault, LinkHandle, MysqlAccount, ProcessName, ProcessState, RuleHandle,
+};
 use bloodraven_stack::{Component, PasswordFile};
 use kube::api::{DeleteParams, ObjectMeta, PostParams};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use tokio::task::JoinSet;
 
 use super::step::{Action, Role};
-use super::testbed::{Testbed, with_timeout};
-use super::workload::TABLES;
+use super::testbed::{MAX_CONNECTIONS, Testbed, with_timeout};
+use super::workload::{MY_ISAM_ROWS, MY_ISAM_TABLE, TABLES, client_options};
 
 const IDLE_SESSIONS: usize = 100;
+const LOW_MAX_CONNECTIONS: u32 = 80;
+const CONNECTIONS_PER_SECOND: u32 = 30;
+const LARGE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(120);
+const MEMORY_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The controllers restart a stopped replication thread, possibly before the statement for which it was stopped.
 const RECONFIGURE_ATTEMPTS: usize = 3;
 
@@ -23,7 +31,11 @@ pub(super) enum Undo {
     Links(LinkHandle),
     ApiRule(RuleHandle),
     Sessions(Vec<Conn>),
+    Tasks(JoinSet<()>),
+    RelieveConnections(RunningClients),
     Sql(Vec<String>),
+    RemoveFilter(&'static str),
+    RestoreDisk,
     /// Stops this thread and runs this statement on every replica: a failover may have carried the setting to another site.
     ReconfigureReplicas(&'static str, &'static str),
     StartThreads,
@@ -44,7 +56,7 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
     Ok(match action {
         Action::Filter(filter) => {
             reconfigure(bed, site, "SQL_THREAD", &format!("CHANGE REPLICATION FILTER {filter}")).await?;
-            Undo::Nothing
+            Undo::RemoveFilter(filter)
         }
         Action::SourceDelay => {
             reconfigure(
@@ -124,7 +136,7 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
             Undo::Sessions(sessions)
         }
         Action::PauseSite => {
-            run_plugin(bed, "pause", site).await?;
+            run_plugin(bed, "pause", &[site]).await?;
             Undo::ResumeSite
         }
         Action::ReapplyGroup => reapply_group(bed).await?,
@@ -133,6 +145,31 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
             with_timeout(stack.kubectl(["delete", "lease", &lease, "--wait=false"])).await?;
             Undo::Nothing
         }
+        Action::SwapRoles => bed.set_recovery_site(site).await.map(|()| Undo::Nothing)?,
+        Action::Reclone => run_plugin(bed, "reclone", &[site, "--cold"])
+            .await
+            .map(|()| Undo::Nothing)?,
+        Action::MyIsamTable => create_my_isam_table(bed, site).await?,
+        Action::MemoryTable => create_memory_table(bed, site).await?,
+        Action::ConnectionPressure => {
+            set_max_connections(bed, LOW_MAX_CONNECTIONS).await?;
+            let service = client_options(stack, stack.service());
+            let clients = Clients::per_request(service, LOW_MAX_CONNECTIONS * 2, CONNECTIONS_PER_SECOND);
+            Undo::RelieveConnections(bed.workload.ordered.start(&clients))
+        }
+        Action::LargeTransaction(rows) => {
+            let mut conn = with_timeout(Conn::new(client_options(stack, stack.service()))).await?;
+            let workload = bed.workload.ordered.clone();
+            Undo::Tasks(JoinSet::from_iter([async move {
+                workload
+                    .execute(&mut conn, Operation::Large(rows), LARGE_TRANSACTION_TIMEOUT)
+                    .await;
+            }]))
+        }
+        Action::ReplaceVolume => stack.replace_volume(site).await.map(|_| Undo::Nothing)?,
+        Action::SlowDisk(ms) => set_sync_delay(bed, site, ms).await.map(|()| Undo::RestoreDisk)?,
+        Action::ResetReplicas => Undo::Links(network.disturb_replicas_of(site, LinkFault::Reset)),
+        Action::Bandwidth(mbit) => Undo::Links(network.disturb_replica(site, LinkFault::Bandwidth(mbit * 1_000_000))),
         Action::KillServer => lab.kill(&ProcessName::mysql(site)).await.map(|()| Undo::StartServer)?,
         Action::FreezeServer => lab.pause(&ProcessName::mysql(site)).await.map(|()| Undo::ThawServer)?,
         Action::KillSidecar => stack.kill_sidecar(site).await.map(|()| Undo::StartSidecar)?,
@@ -151,7 +188,7 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
                     .rule(rule.method("PUT").method("PATCH").method("POST")),
             )
         }
-        Action::PlannedFailover => run_plugin(bed, "promote", site).await.map(|()| Undo::Nothing)?,
+        Action::PlannedFailover => run_plugin(bed, "promote", &[site]).await.map(|()| Undo::Nothing)?,
     })
 }
 
@@ -164,6 +201,18 @@ impl Undo {
             Self::Links(handle) => drop(handle),
             Self::ApiRule(handle) => handle.remove(),
             Self::Sessions(sessions) => drop(sessions),
+            Self::Tasks(tasks) => drop(tasks),
+            Self::RelieveConnections(clients) => {
+                drop(clients);
+                set_max_connections(bed, MAX_CONNECTIONS).await?;
+            }
+            Self::RemoveFilter(filter) => {
+                let kind = filter.split('=').next().unwrap_or_default();
+                reconfigure(bed, site, "SQL_THREAD", &format!("CHANGE REPLICATION FILTER {kind}=()")).await?;
+            }
+            // The setting does not survive a restart.
+            Self::RestoreDisk if lab.process_state(&server)? == ProcessState::Stopped => {}
+            Self::RestoreDisk => set_sync_delay(bed, site, 0).await?,
             Self::Sql(statements) => bed.execute(site, &statements).await?,
             Self::ReconfigureReplicas(thread, statement) => {
                 for site in bed.sites() {
@@ -180,7 +229,7 @@ impl Undo {
             Self::RestorePassword => {
                 stack.replace_password(PasswordFile::Replication, &lab.credentials().replication.password)?;
             }
-            Self::ResumeSite => run_plugin(bed, "resume", site).await?,
+            Self::ResumeSite => run_plugin(bed, "resume", &[site]).await?,
             Self::StartServer => lab.start(&server).await?,
             // A sidecar kills a server that it cannot fence.
             Self::ThawServer if lab.process_state(&server)? == ProcessState::Stopped => lab.start(&server).await?,
@@ -194,10 +243,63 @@ impl Undo {
     }
 }
 
-async fn run_plugin(bed: &Testbed, verb: &str, site: &str) -> anyhow::Result<()> {
-    let output = bed.plugin(&[verb, bed.group_name(), site]).await?;
+async fn run_plugin(bed: &Testbed, verb: &str, arguments: &[&str]) -> anyhow::Result<()> {
+    let output = bed.plugin(&[&[verb, bed.group_name()], arguments].concat()).await?;
     ensure!(output.succeeded, "{}", output.text.lines().next().unwrap_or_default());
     Ok(())
+}
+
+async fn set_sync_delay(bed: &Testbed, site: &str, ms: u64) -> anyhow::Result<()> {
+    bed.execute(
+        site,
+        &[format!("SET GLOBAL binlog_group_commit_sync_delay = {}", ms * 1000)],
+    )
+    .await
+}
+
+async fn set_max_connections(bed: &Testbed, limit: u32) -> anyhow::Result<()> {
+    for site in bed.sites() {
+        bed.execute(&site, &[format!("SET GLOBAL max_connections = {limit}")])
+            .await?;
+    }
+    Ok(())
+}
+
+/// Every site has the rows and has closed the table when this returns, so no crash can excuse their loss.
+async fn create_my_isam_table(bed: &Testbed, primary: &str) -> anyhow::Result<Undo> {
+    let rows: Vec<String> = (0..MY_ISAM_ROWS).map(|id| format!("({id})")).collect();
+    let statements = [
+        format!("CREATE TABLE {MY_ISAM_TABLE} (id INT PRIMARY KEY) ENGINE = MyISAM"),
+        format!("INSERT INTO {MY_ISAM_TABLE} VALUES {}", rows.join(",")),
+        format!("FLUSH TABLES {MY_ISAM_TABLE}"),
+    ];
+    bed.execute(primary, &statements).await?;
+    for site in bed.sites() {
+        ensure!(bed.catch_up(&site, primary).await?, "{site} does not catch up");
+    }
+    Ok(Undo::Nothing)
+}
+
+/// The first read of a MEMORY table after a restart writes a `TRUNCATE` to the binary log, even on a read-only server.
+async fn create_memory_table(bed: &Testbed, primary: &str) -> anyhow::Result<Undo> {
+    bed.execute(
+        primary,
+        &["CREATE TABLE app.visitors (id INT PRIMARY KEY) ENGINE = MEMORY"],
+    )
+    .await?;
+    let readers = bed.stack.lab().sites().iter().map(|node| {
+        let options = client_options(&bed.stack, node.address());
+        async move {
+            loop {
+                if let Ok(mut conn) = Conn::new(options.clone()).await {
+                    // The server may be killed or fenced at any time.
+                    let _ = conn.query_drop("SELECT id FROM app.visitors").await;
+                }
+                tokio::time::sleep(MEMORY_READ_INTERVAL).await;
+            }
+        }
+    });
+    Ok(Undo::Tasks(readers.collect()))
 }
 
 async fn has_default_channel(bed: &Testbed, site: &str) -> anyhow::Result<bool> {

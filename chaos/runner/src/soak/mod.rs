@@ -1,10 +1,10 @@
-//! `cargo xtask chaos soak`: seeded random episodes on real servers on loopback, checked by four oracles.
+//! `cargo xtask chaos soak`: seeded random episodes on real servers on loopback, checked by oracles.
 //!
 //! ```text
 //! seed, episode number ─► plan ─► episode: steps on a testbed while clients write ─► oracles ─► report
 //! ```
 //!
-//! To add a step, give it a variant in `step`, an implementation in `inject`, and a place in `plan`. The oracles need no change.
+//! To add a step, give it a variant and its properties in `step`, an implementation in `inject`, and a place in `plan`.
 
 mod advice;
 mod episode;
@@ -15,6 +15,7 @@ mod random;
 mod report;
 mod status;
 mod step;
+mod survey;
 mod testbed;
 mod workload;
 
@@ -31,6 +32,8 @@ use testbed::{Product, Testbed};
 
 /// A group may miss its time limits for starting on a busy machine.
 const START_ATTEMPTS: usize = 3;
+/// Every check reads the whole history, so a group is replaced once it has this many transactions.
+const MAX_HISTORY: u64 = 20_000;
 
 /// Runs the soak test; an error if an oracle was violated.
 pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
@@ -88,7 +91,9 @@ async fn run_episodes(product: &Product, options: &Soak, report: &mut Report) ->
 
 /// A healthy group with the plan's durability: the previous one if possible.
 async fn prepare(product: &Product, plan: &Plan, previous: Option<Testbed>) -> anyhow::Result<Testbed> {
-    if let Some(bed) = previous.filter(|_| !plan.needs_new_group()) {
+    if let Some(bed) =
+        previous.filter(|bed| !plan.needs_new_group() && bed.workload.ordered.acknowledged() < MAX_HISTORY)
+    {
         match bed.set_durability(plan.durability).await {
             Ok(()) => return Ok(bed),
             Err(error) => println!("the previous group is not healthy: {}", first_line(&error)),

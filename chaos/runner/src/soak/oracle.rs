@@ -1,4 +1,4 @@
-//! The four oracles. They check the clients' records and the status, independently of the steps that ran.
+//! The oracles, and the checks of the clients' records and the status. `survey` has the checks that compare sites.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -15,8 +15,16 @@ pub(super) enum Oracle {
     OneWriter,
     /// Acknowledged rows exist, or their loss was permitted and reported.
     RowsSurvive,
-    /// Writes resume in time, or the status says how to restore them.
+    /// A site's tables are the result of one order of transactions, and equal GTID sets mean equal tables.
+    OneHistory,
+    /// Writes resume in time, unless a second fault prevents that and the status reports it.
     WriterReturns,
+    /// Once every site and link is back, writes resume without a command if a candidate could accept them safely.
+    NoAdministrator,
+    /// While the primary is sound, heavy work and passing faults of replicas cost no data and no reclone.
+    NoHarm,
+    /// No suggested command loses acknowledged writes that another choice would keep.
+    SafeAdvice,
     /// `Ready=True` implies that a commit succeeds.
     ReadyMeansWritable,
 }
@@ -67,16 +75,6 @@ pub(super) fn check_one_writer(commits: &[Commit]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Which acknowledged rows the product was allowed to lose.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PermittedLoss {
-    Nothing,
-    /// The old primary's last commits, after an emergency failover with `Async`.
-    Tail,
-    /// The administrator has run a command with `--accept-loss`.
-    Anything,
-}
-
 /// The commits whose row is absent from `stored`, or has other content there. `stored` maps a table and an id to the payload.
 pub(super) fn lost_commits(commits: &[Commit], stored: &HashMap<(&'static str, u64), String>) -> Vec<Commit> {
     let is_stored = |row: &Row| stored.get(&(row.table(), row.id)) == Some(&row.payload());
@@ -87,23 +85,8 @@ pub(super) fn lost_commits(commits: &[Commit], stored: &HashMap<(&'static str, u
         .collect()
 }
 
-/// Checks that the loss of these commits was permitted. The caller checks that it was reported.
-pub(super) fn check_loss_permitted(
-    commits: &[Commit],
-    lost: &[Commit],
-    permitted: PermittedLoss,
-) -> Result<(), Violation> {
-    let problem = match permitted {
-        PermittedLoss::Nothing if !lost.is_empty() => "no loss was permitted",
-        PermittedLoss::Tail if has_gap(commits, lost) => {
-            "later rows of the same session exist, so replication lag does not explain it"
-        }
-        PermittedLoss::Nothing | PermittedLoss::Tail | PermittedLoss::Anything => return Ok(()),
-    };
-    Err(Oracle::RowsSurvive.violation(format!("{}; {problem}", describe_loss(lost))))
-}
-
-fn has_gap(commits: &[Commit], lost: &[Commit]) -> bool {
+/// Whether a lost row is followed by a stored one of the same session, which replication lag does not explain.
+pub(super) fn has_gap(commits: &[Commit], lost: &[Commit]) -> bool {
     let lost: BTreeSet<u64> = lost.iter().map(|commit| commit.row.id).collect();
     let mut sessions_with_loss = BTreeSet::new();
     commits.iter().any(|commit| {
@@ -113,18 +96,6 @@ fn has_gap(commits: &[Commit], lost: &[Commit]) -> bool {
         }
         !is_lost && sessions_with_loss.contains(&commit.session)
     })
-}
-
-pub(super) fn describe_loss(lost: &[Commit]) -> String {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for commit in lost {
-        *counts.entry(commit.row.table()).or_default() += 1;
-    }
-    let tables: Vec<String> = counts
-        .iter()
-        .map(|(table, count)| format!("{count} in {table}"))
-        .collect();
-    format!("{} acknowledged rows are missing ({})", lost.len(), tables.join(", "))
 }
 
 /// The availability of writes through the Service at one point in time.
@@ -212,21 +183,12 @@ mod tests {
         assert_eq!(lost_commits(&commits, &stored), commits[1..]);
     }
 
-    /// The loss of a session's last rows needs permission.
+    /// A row that is missing between two others is a gap, and the last rows of a session are not.
     #[test]
-    fn a_lost_tail_needs_permission() {
+    fn a_lost_tail_is_no_gap() {
         let commits = session_of_three();
-        assert!(check_loss_permitted(&commits, &[], PermittedLoss::Nothing).is_ok());
-        assert!(check_loss_permitted(&commits, &commits[1..], PermittedLoss::Nothing).is_err());
-        assert!(check_loss_permitted(&commits, &commits[1..], PermittedLoss::Tail).is_ok());
-    }
-
-    /// Asynchronous replication does not excuse a row that is missing between two others.
-    #[test]
-    fn a_gap_needs_explicit_consent() {
-        let commits = session_of_three();
-        assert!(check_loss_permitted(&commits, &commits[1..2], PermittedLoss::Tail).is_err());
-        assert!(check_loss_permitted(&commits, &commits[1..2], PermittedLoss::Anything).is_ok());
+        assert!(has_gap(&commits, &commits[1..2]));
+        assert!(!has_gap(&commits, &commits[1..]));
     }
 
     fn at_60(last_commit: u64, last_disturbance: u64, ready_since: Option<u64>) -> Availability {

@@ -58,6 +58,16 @@ impl Snapshot {
         })
     }
 
+    /// Whether the status warns against copying the site's data.
+    pub(super) fn is_unfit_donor(&self, name: &str) -> bool {
+        let sites = self.list("/status/sites").filter(|site| site["name"] == name);
+        let problems = sites.filter_map(|site| site["problems"].as_array()).flatten();
+        problems
+            .filter_map(|problem| problem["unfitFor"].as_array())
+            .flatten()
+            .any(|job| job == "Donor")
+    }
+
     /// The status's messages for administrators, one on each line.
     pub(super) fn messages(&self) -> String {
         let conditions = self.list("/status/conditions").map(|condition| &condition["message"]);
@@ -80,7 +90,7 @@ impl Snapshot {
             .join("\n")
     }
 
-    fn is_ready(&self) -> bool {
+    pub(super) fn is_ready(&self) -> bool {
         self.list("/status/conditions")
             .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
     }

@@ -42,6 +42,16 @@ pub(super) enum Action {
     PauseSite,
     ReapplyGroup,
     DeleteLease,
+    /// The other candidate and the DR site exchange their roles in the spec.
+    SwapRoles,
+    Reclone,
+
+    MyIsamTable,
+    MemoryTable,
+    /// Clients that connect for each request, and fill `max_connections` within seconds if commits wait.
+    ConnectionPressure,
+    /// The number of rows, of about 100 bytes each.
+    LargeTransaction(u64),
 
     KillServer,
     FreezeServer,
@@ -50,7 +60,13 @@ pub(super) enum Action {
     KillController(Component),
     FreezeController(Component),
     Isolate,
+    ReplaceVolume,
+    /// Milliseconds for each sync of the binary log. On a replica this slows the applier, but not the receiver.
+    SlowDisk(u64),
     CutReplicas,
+    ResetReplicas,
+    /// Mbit/s on the link by which the site replicates.
+    Bandwidth(u32),
     /// Milliseconds in each direction.
     ReplicaLatency(u64),
     /// Milliseconds in each direction.
@@ -66,6 +82,8 @@ pub(super) enum Action {
 pub(super) struct Step {
     pub(super) action: Action,
     pub(super) role: Role,
+    /// The time between the previous step and this one.
+    pub(super) delay: Duration,
     /// The step is undone after this time. `None` means at the end of its round or episode.
     pub(super) duration: Option<Duration>,
 }
@@ -75,6 +93,7 @@ impl Action {
         Step {
             action: self,
             role,
+            delay: Duration::ZERO,
             duration: None,
         }
     }
@@ -89,6 +108,9 @@ impl Action {
                 | Self::ResetBinaryLogs
                 | Self::RotatePassword(_)
                 | Self::LockReplicationAccount
+                | Self::SwapRoles
+                | Self::MyIsamTable
+                | Self::MemoryTable
         )
     }
 
@@ -97,13 +119,20 @@ impl Action {
         matches!(self, Self::KillServer | Self::Isolate | Self::PauseSite)
     }
 
-    /// Whether the status cannot be updated while the action is in effect.
-    pub(super) const fn stops_controller(self) -> bool {
-        matches!(self, Self::KillController(_) | Self::FreezeController(_))
+    /// Whether the site's server or sidecar is unavailable while the action is in effect.
+    pub(super) const fn takes_site_away(self) -> bool {
+        self.disables_site() || matches!(self, Self::FreezeServer | Self::KillSidecar | Self::FreezeSidecar)
     }
 
-    /// Keywords by which the status can name this action, if only an administrator can restore writes by undoing it. No other
-    /// action is an acceptable reason for a write outage.
+    /// Whether `Ready` may stay `True` without commits: the status cannot be updated, or a commit is slow but not stuck.
+    pub(super) const fn suspends_ready_check(self) -> bool {
+        matches!(
+            self,
+            Self::KillController(_) | Self::FreezeController(_) | Self::Bandwidth(_)
+        )
+    }
+
+    /// Keywords by which the status can name this action, if only an administrator can restore writes by undoing it.
     pub(super) const fn cause_keywords(self) -> &'static [&'static str] {
         if matches!(self, Self::Filter(_)) {
             &["filter", "replicate_"]
@@ -125,6 +154,46 @@ impl Step {
         self
     }
 
+    pub(super) const fn after(mut self, seconds: u64) -> Self {
+        self.delay = Duration::from_secs(seconds);
+        self
+    }
+
+    /// Whether the step is only work for the primary, or a fault of a replica or a replication link that destroys nothing.
+    pub(super) fn is_harmless(self) -> bool {
+        let is_site_fault = self.action.takes_site_away() || matches!(self.action, Action::SlowDisk(_));
+        (is_site_fault && self.role != Role::Primary)
+            || matches!(
+                self.action,
+                Action::Ddl
+                    | Action::MyIsamTable
+                    | Action::MemoryTable
+                    | Action::ConnectionPressure
+                    | Action::LargeTransaction(_)
+                    | Action::IdleSessions
+                    | Action::StopThread(_)
+                    | Action::CutReplicas
+                    | Action::ResetReplicas
+                    | Action::Bandwidth(_)
+                    | Action::ReplicaLatency(_)
+            )
+    }
+
+    /// Whether the step destroys something that a safe failover needs, even after it has been undone: a relay log, a site's
+    /// data, or the record of the last writer.
+    pub(super) fn destroys_evidence(self) -> bool {
+        let is_timed = self.duration.is_some();
+        (is_timed && self.role != Role::Primary && matches!(self.action, Action::KillServer | Action::Filter(_)))
+            || matches!(
+                self.action,
+                Action::ReplaceVolume
+                    | Action::ResetBinaryLogs
+                    | Action::PurgeBinaryLogs
+                    | Action::ReapplyGroup
+                    | Action::DeleteLease
+            )
+    }
+
     /// The minimum time to observe the group after the step, because writes can continue for a while before the step takes effect.
     pub(super) fn min_observation(self) -> Duration {
         let outlasts_lease = matches!(
@@ -136,7 +205,10 @@ impl Step {
         } else if self.action == Action::ResetBinaryLogs {
             // Long enough for the primary to pass the transaction number that it had before.
             12
-        } else if matches!(self.action, Action::CutReplicas | Action::LockReplicationAccount) {
+        } else if matches!(
+            self.action,
+            Action::LockReplicationAccount | Action::ReplaceVolume | Action::Reclone | Action::SwapRoles
+        ) {
             4
         } else {
             1
@@ -173,6 +245,16 @@ impl fmt::Display for Step {
             Action::PauseSite => format!("pause {site} with kubectl bloodraven"),
             Action::ReapplyGroup => "delete the group object and apply it again".to_owned(),
             Action::DeleteLease => "delete the write Lease".to_owned(),
+            Action::SwapRoles => "swap the roles of the other candidate and the DR site".to_owned(),
+            Action::Reclone => format!("request a reclone of {site}"),
+            Action::MyIsamTable => "create and fill a MyISAM table".to_owned(),
+            Action::MemoryTable => "create a MEMORY table and keep reading it on every site".to_owned(),
+            Action::ConnectionPressure => "lower max_connections and open 30 connections a second".to_owned(),
+            Action::LargeTransaction(rows) => format!("commit {rows} rows in one transaction"),
+            Action::ReplaceVolume => format!("restart {site} on an empty volume"),
+            Action::SlowDisk(ms) => format!("add {ms} ms to each commit of {site}"),
+            Action::ResetReplicas => format!("reset the replication connections of {site}"),
+            Action::Bandwidth(mbit) => format!("limit the replication link of {site} to {mbit} Mbit/s"),
             Action::KillServer => format!("kill mysqld of {site}"),
             Action::FreezeServer => format!("freeze mysqld of {site}"),
             Action::KillSidecar => format!("kill the sidecar of {site}"),
@@ -186,6 +268,9 @@ impl fmt::Display for Step {
             Action::ApiLatency(ms) => format!("delay the controllers' writes to the API server by {ms} ms"),
             Action::PlannedFailover => format!("request a planned failover to {site}"),
         };
+        if !self.delay.is_zero() {
+            write!(formatter, "{} s later, ", self.delay.as_secs())?;
+        }
         match self.duration {
             Some(duration) => write!(formatter, "{text} for {} s", duration.as_secs()),
             None => formatter.write_str(&text),

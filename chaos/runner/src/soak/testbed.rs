@@ -1,25 +1,32 @@
 //! A running group with its clients, and access to it. Every call has a time limit, because the servers may be frozen or blocked.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
-use bloodraven_stack::lab::SiteRole;
+use bloodraven_ledger::ordered::Tables;
+use bloodraven_stack::lab::{ProcessName, ProcessState, SiteRole};
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::Durability;
 use kube::ResourceExt;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
+use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
 use super::status::GroupWatch;
 use super::step::Role;
-use super::workload::{self, TABLES, Workload};
+use super::workload::{self, Workload};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(25);
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Room for the idle sessions, and for commits that hang after their clients have given up.
+pub(super) const MAX_CONNECTIONS: u32 = 400;
 
 /// Where the product under test is.
 pub(super) struct Product {
@@ -33,6 +40,8 @@ pub(super) struct Testbed {
     pub(super) group: GroupWatch,
     pub(super) stack: Stack,
     client: kube::Client,
+    /// The one site that is not a `PrimaryCandidate`.
+    recovery_site: Mutex<String>,
     /// Bound and not listening, so that it refuses connections and no other process can get the port.
     closed_port: TcpSocket,
 }
@@ -63,20 +72,31 @@ impl Testbed {
         options.binary_dir = Some(product.binary_dir.clone());
         options.checkout = Some(product.checkout.clone());
         options.lab.single_nats = true;
-        // Room for the idle sessions, and for commits that hang after their clients have given up.
-        options.lab.mysqld_config.push("max_connections=400".to_owned());
+        options
+            .lab
+            .mysqld_config
+            .push(format!("max_connections={MAX_CONNECTIONS}"));
         let stack = Box::pin(Stack::up(options)).await?;
         let primary = stack.wait_until_settled().await?;
         execute(&stack, &primary, &workload::schema(&stack.lab().credentials().app.user)).await?;
+        let tables = Tables::new("app", "ledger")?;
+        with_timeout(tables.prepare(&mut connect(&stack, &primary).await?)).await?;
 
+        let recovery_site = stack
+            .lab()
+            .sites()
+            .iter()
+            .find(|node| node.role == SiteRole::DisasterRecovery);
+        let recovery_site = Mutex::new(recovery_site.context("the lab has no DR site")?.site.clone());
         let client = stack.lab().kube_client("admin").await?;
         let closed_port = TcpSocket::new_v4()?;
         closed_port.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
         Ok(Self {
-            workload: Workload::start(&stack),
+            workload: Workload::start(&stack, tables),
             group: GroupWatch::start(groups(&client, &stack)),
             stack,
             client,
+            recovery_site,
             closed_port,
         })
     }
@@ -102,15 +122,42 @@ impl Testbed {
         let nodes = self.stack.lab().sites();
         let primary = self.workload.last_service_commit().map(|commit| commit.site);
         let primary = primary.as_deref().or(nodes.first().map(|node| node.site.as_str()));
+        let recovery_site = self.recovery_site.lock().unwrap_or_else(PoisonError::into_inner);
         let node = nodes.iter().find(|node| match role {
             Role::Primary => Some(node.site.as_str()) == primary,
-            Role::Candidate => Some(node.site.as_str()) != primary && node.role == SiteRole::PrimaryCandidate,
-            Role::DisasterRecovery => node.role == SiteRole::DisasterRecovery,
+            Role::Candidate => Some(node.site.as_str()) != primary && node.site != *recovery_site,
+            Role::DisasterRecovery => node.site == *recovery_site,
         });
         Ok(node
             .with_context(|| format!("no site has the role {role:?}"))?
             .site
             .clone())
+    }
+
+    /// Makes this site the DR site, and all others candidates.
+    pub(super) async fn set_recovery_site(&self, name: &str) -> anyhow::Result<()> {
+        let sites = self
+            .group
+            .latest()
+            .json()
+            .pointer("/spec/sites")
+            .and_then(Value::as_array)
+            .cloned();
+        let mut sites = sites.context("the group has no sites")?;
+        for site in sites.iter_mut().filter_map(Value::as_object_mut) {
+            let is_chosen = site.get("name").is_some_and(|own| own == name);
+            site.insert(
+                "role".to_owned(),
+                json!(if is_chosen {
+                    "DisasterRecovery"
+                } else {
+                    "PrimaryCandidate"
+                }),
+            );
+        }
+        self.patch_spec(json!({ "sites": sites })).await?;
+        name.clone_into(&mut self.recovery_site.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok(())
     }
 
     /// Changes `spec.durability`, and waits until it is in effect and the group is healthy.
@@ -121,7 +168,11 @@ impl Testbed {
     }
 
     pub(super) async fn patch_durability(&self, durability: Durability) -> anyhow::Result<()> {
-        let patch = Patch::Merge(json!({ "spec": { "durability": durability } }));
+        self.patch_spec(json!({ "durability": durability })).await
+    }
+
+    async fn patch_spec(&self, spec: Value) -> anyhow::Result<()> {
+        let patch = Patch::Merge(json!({ "spec": spec }));
         with_timeout(self.groups().patch(self.group_name(), &PatchParams::default(), &patch)).await?;
         Ok(())
     }
@@ -132,20 +183,28 @@ impl Testbed {
     }
 
     pub(super) async fn query<T: FromRow + Send + 'static>(&self, site: &str, query: &str) -> anyhow::Result<Vec<T>> {
-        let mut root = with_timeout(self.stack.lab().mysql(site)).await?;
+        let mut root = self.connect(site).await?;
         with_timeout(root.query(query))
             .await
             .with_context(|| format!("{query} on {site}"))
     }
 
-    /// The payload of every row of the workload at a site, by table and id.
-    pub(super) async fn stored_rows(&self, site: &str) -> anyhow::Result<HashMap<(&'static str, u64), String>> {
-        let mut stored = HashMap::new();
-        for table in TABLES {
-            let rows: Vec<(u64, String)> = self.query(site, &format!("SELECT id, payload FROM {table}")).await?;
-            stored.extend(rows.into_iter().map(|(id, payload)| ((table, id), payload)));
-        }
-        Ok(stored)
+    /// Opens a root session.
+    pub(super) async fn connect(&self, site: &str) -> anyhow::Result<Conn> {
+        connect(&self.stack, site).await
+    }
+
+    /// Waits until a site has the transactions that `source` has now. Returns whether it does.
+    pub(super) async fn catch_up(&self, site: &str, source: &str) -> anyhow::Result<bool> {
+        let executed = self
+            .query::<String>(source, "SELECT @@GLOBAL.gtid_executed")
+            .await?
+            .concat();
+        let wait = format!(
+            "SELECT WAIT_FOR_EXECUTED_GTID_SET('{executed}', {})",
+            CATCH_UP_TIMEOUT.as_secs()
+        );
+        Ok(self.query::<u8>(site, &wait).await? == [0])
     }
 
     pub(super) async fn plugin(&self, arguments: &[impl AsRef<str>]) -> anyhow::Result<PluginOutput> {
@@ -201,8 +260,24 @@ pub(super) async fn with_timeout<T, E: Into<anyhow::Error>>(
         .map_err(Into::into)
 }
 
+/// Retries while the server runs: it may be starting, or an application's login may occupy the connection that is reserved for root.
+async fn connect(stack: &Stack, site: &str) -> anyhow::Result<Conn> {
+    let attempts = async {
+        loop {
+            let result = stack.lab().mysql(site).await;
+            if result.is_ok() || stack.lab().process_state(&ProcessName::mysql(site))? == ProcessState::Stopped {
+                return result;
+            }
+            tokio::time::sleep(CONNECT_RETRY_INTERVAL).await;
+        }
+    };
+    with_timeout(attempts)
+        .await
+        .with_context(|| format!("connecting to {site}"))
+}
+
 async fn execute(stack: &Stack, site: &str, statements: &[impl AsRef<str>]) -> anyhow::Result<()> {
-    let mut root = with_timeout(stack.lab().mysql(site)).await?;
+    let mut root = connect(stack, site).await?;
     for statement in statements.iter().map(AsRef::as_ref) {
         // The rest of a statement may contain a password.
         let start = || statement.split(' ').take(3).collect::<Vec<_>>().join(" ");

@@ -1,20 +1,31 @@
-//! The application: one client that writes through the Service, one behind the proxy, and one for each site that writes there
-//! directly. The direct clients would find a second writer, whichever site the Service selects.
+//! The application. The ledger's clients run transactions in which order matters. Other clients insert rows, which never wait
+//! for a row lock and so show where and when writes succeed: one through the Service, one behind the proxy, and one directly at
+//! each site. The direct clients would find a second writer, whichever site the Service selects.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use bloodraven_ledger::ordered::{self, Clients, RunningClients, Tables};
 use bloodraven_stack::Stack;
 use bloodraven_stack::lab::MysqlAccount;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder};
+use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Rows go to these tables in turn. They are in several schemas, so that a filter can skip some of them.
 pub(super) const TABLES: [&str; 4] = ["app.orders", "app.audit_log", "billing.invoices", "crm.contacts"];
+pub(super) const SCHEMAS: [&str; 3] = ["app", "billing", "crm"];
+pub(super) const MY_ISAM_TABLE: &str = "app.archive";
+pub(super) const MY_ISAM_ROWS: usize = 100;
 
+const POOLED_CLIENTS: u32 = 16;
+const POOLED_PER_SECOND: u32 = 80;
+const PER_REQUEST_CLIENTS: u32 = 4;
+const PER_REQUEST_PER_SECOND: u32 = 5;
 const SERVICE_WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const DIRECT_WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// Two direct clients are refused all the time, and each attempt costs a new connection.
@@ -57,8 +68,11 @@ pub(super) struct Commit {
 
 /// The running clients. They stop when this is dropped.
 pub(super) struct Workload {
+    pub(super) ordered: ordered::Workload,
+    pub(super) tables: Tables,
     shared: Arc<Shared>,
     _clients: JoinSet<()>,
+    _ordered_clients: [RunningClients; 2],
 }
 
 struct Shared {
@@ -67,6 +81,8 @@ struct Shared {
     next_row: AtomicU64,
     next_session: AtomicU64,
     record: Mutex<Record>,
+    /// Each insert holds a read lock.
+    gate: RwLock<()>,
 }
 
 #[derive(Default)]
@@ -89,8 +105,18 @@ pub(super) fn schema(user: &str) -> Vec<String> {
     TABLES.into_iter().flat_map(for_table).collect()
 }
 
+/// The options with which the application connects to an address.
+pub(super) fn client_options(stack: &Stack, address: SocketAddr) -> Opts {
+    let options = OptsBuilder::from_opts(stack.lab().mysql_opts_at(address, MysqlAccount::App));
+    // With these two given, connecting takes one query less.
+    options
+        .max_allowed_packet(Some(1 << 24))
+        .wait_timeout(Some(28_800))
+        .into()
+}
+
 impl Workload {
-    pub(super) fn start(stack: &Stack) -> Self {
+    pub(super) fn start(stack: &Stack, tables: Tables) -> Self {
         let nodes = stack.lab().sites();
         let shared = Arc::new(Shared {
             sites: nodes
@@ -100,27 +126,43 @@ impl Workload {
             next_row: AtomicU64::new(1),
             next_session: AtomicU64::new(1),
             record: Mutex::default(),
+            gate: RwLock::default(),
         });
         let direct = nodes.iter().map(|node| (node.address(), Via::Direct));
         let proxied = stack.proxy_addresses().into_iter().map(|address| (address, Via::Proxy));
         let mut clients = JoinSet::new();
         for (address, via) in direct.chain(proxied).chain([(stack.service(), Via::Service)]) {
-            let options = OptsBuilder::from_opts(stack.lab().mysql_opts_at(address, MysqlAccount::App));
             let client = Client {
-                // With these two given, connecting takes one query less.
-                options: options
-                    .max_allowed_packet(Some(1 << 24))
-                    .wait_timeout(Some(28_800))
-                    .into(),
+                options: client_options(stack, address),
                 via,
                 shared: Arc::clone(&shared),
             };
             clients.spawn(client.run());
         }
+        let (ordered, service) = (
+            ordered::Workload::new(tables.clone()),
+            client_options(stack, stack.service()),
+        );
+        let ordered_clients = [
+            ordered.start(&Clients::pooled(service.clone(), POOLED_CLIENTS, POOLED_PER_SECOND)),
+            ordered.start(&Clients::per_request(
+                service,
+                PER_REQUEST_CLIENTS,
+                PER_REQUEST_PER_SECOND,
+            )),
+        ];
         Self {
+            ordered,
+            tables,
             shared,
             _clients: clients,
+            _ordered_clients: ordered_clients,
         }
+    }
+
+    /// Waits for the writes in progress, and holds back new ones until the result is dropped.
+    pub(super) async fn pause(&self) -> (ordered::Paused, RwLockWriteGuard<'_, ()>) {
+        tokio::join!(self.ordered.pause(), self.shared.gate.write())
     }
 
     /// All commits so far. Those of one session are in order.
@@ -188,6 +230,7 @@ impl Client {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            let _running = self.shared.gate.read().await;
             let row = Row {
                 id: self.shared.next_row.fetch_add(1, Ordering::Relaxed),
             };

@@ -4,62 +4,20 @@ use std::time::{Duration, Instant};
 
 use bloodraven_types::enums::Durability;
 
-use super::faults::{ActiveStep, Scope};
 use super::{Abort, Episode};
 use crate::soak::advice::{self, Names};
-use crate::soak::oracle::Oracle;
 use crate::soak::step::{Action, Role};
 
 /// How many suggested commands are tried in one write outage.
 const MAX_COMMANDS: usize = 4;
 /// Each search for advice starts kubectl and the plugin.
-const ADVICE_INTERVAL: Duration = Duration::from_secs(4);
+pub(super) const ADVICE_INTERVAL: Duration = Duration::from_secs(4);
 /// The time for a clone of a small database and the restart after it.
 const RECLONE_ALLOWANCE: Duration = Duration::from_secs(45);
 
 type Command = Vec<String>;
 
 impl Episode<'_> {
-    /// Ends a write outage that has lasted longer than guaranteed. The product has to name a command that restores writes, or a
-    /// cause that only an administrator can remove.
-    pub(super) async fn restore_writes(&mut self) -> Result<(), Abort> {
-        self.log(format!("no commit for {:?}; reading the status", self.outage_limit()));
-        let messages = self.bed.group.latest().messages();
-        let mut tried = Vec::new();
-        if self.follow_advice(&mut tried).await? || self.give_up_semi_sync().await? {
-            return Ok(());
-        }
-        let diagnosis = self.diagnosis().await?;
-        if let Some(cause) = self
-            .active
-            .iter()
-            .find(|active| self.is_named_cause(active, &diagnosis))
-        {
-            self.log(format!(
-                "the status names a cause that needs an administrator: {}",
-                cause.step
-            ));
-            self.undo(Scope::Round).await;
-            self.undo(Scope::Episode).await;
-            self.has_undone_conditions = true;
-            if self.wait_for_commit(self.outage_limit()).await? || self.follow_advice(&mut Vec::new()).await? {
-                return Ok(());
-            }
-            let messages = self.bed.group.latest().messages().replace('\n', " | ");
-            let evidence = format!("no site accepts writes although all faults were removed; status: {messages}");
-            return Err(Oracle::WriterReturns.violation(evidence).into());
-        }
-        let tried: Vec<String> = tried.iter().map(|command| command.join(" ")).collect();
-        let advice = if tried.is_empty() {
-            "no command is suggested".to_owned()
-        } else {
-            format!("the suggested commands did not help ({})", tried.join("; "))
-        };
-        let (limit, messages) = (self.outage_limit(), messages.replace('\n', " | "));
-        let evidence = format!("no site accepted writes for {limit:?}, and {advice}; status: {messages}");
-        Err(Oracle::WriterReturns.violation(evidence).into())
-    }
-
     /// Waits until all sites that no step keeps out of service replicate, and runs the commands that the product names for that.
     /// Returns whether they do.
     pub(super) async fn repair(&mut self) -> Result<bool, Abort> {
@@ -74,7 +32,8 @@ impl Episode<'_> {
                     return Ok(true);
                 }
             } else if state.now >= next_advice && !self.bed.group.latest().is_busy() {
-                let mut commands = self.commands_in(&self.diagnosis().await?)?;
+                let diagnosis = self.diagnosis().await?;
+                let mut commands = self.checked_advice(&diagnosis).await?;
                 // A failover is not a repair, and a paused site would stay out of service in later episodes.
                 commands
                     .retain(|command| !done.contains(command) && !has_verb(command, &["choose", "promote", "pause"]));
@@ -87,8 +46,7 @@ impl Episode<'_> {
                 next_advice = Instant::now() + ADVICE_INTERVAL;
             }
         }
-        let messages = self.bed.group.latest().messages().replace('\n', " | ");
-        self.log(format!("the group is not healthy: {messages}"));
+        self.log(format!("the group is not healthy: {}", self.status_line()));
         // An outage that began during the repair must be checked too.
         self.observe(Duration::ZERO).await?;
         Ok(false)
@@ -104,11 +62,12 @@ impl Episode<'_> {
     }
 
     /// Runs the suggested commands one after another until a commit succeeds. Returns whether one did.
-    async fn follow_advice(&mut self, tried: &mut Vec<Command>) -> anyhow::Result<bool> {
+    pub(super) async fn follow_advice(&mut self, tried: &mut Vec<Command>) -> anyhow::Result<bool> {
         // A command that refuses may name another one, as `choose` names `choose --accept-loss`.
         let mut refusal = String::new();
         while tried.len() < MAX_COMMANDS {
-            let commands = self.commands_in(&format!("{refusal}\n{}", self.diagnosis().await?))?;
+            let text = format!("{refusal}\n{}", self.diagnosis().await?);
+            let commands = self.checked_advice(&text).await?;
             let Some(command) = commands.into_iter().find(|command| !tried.contains(command)) else {
                 break;
             };
@@ -123,7 +82,7 @@ impl Episode<'_> {
     }
 
     /// Sets `Async` if the product suggests that. It weakens the guarantees, so it comes last. Returns whether a commit succeeded.
-    async fn give_up_semi_sync(&mut self) -> anyhow::Result<bool> {
+    pub(super) async fn give_up_semi_sync(&mut self) -> anyhow::Result<bool> {
         if !self.is_semi_sync() || !advice::suggests_async(&self.diagnosis().await?) {
             return Ok(false);
         }
@@ -146,7 +105,7 @@ impl Episode<'_> {
         Ok(Ok(()))
     }
 
-    async fn wait_for_commit(&mut self, limit: Duration) -> anyhow::Result<bool> {
+    pub(super) async fn wait_for_commit(&mut self, limit: Duration) -> anyhow::Result<bool> {
         let started = Instant::now();
         while started.elapsed() < limit {
             if self.poll().await?.last_commit > started {
@@ -167,40 +126,33 @@ impl Episode<'_> {
     }
 
     /// The status's messages, and the output of `explain`.
-    async fn diagnosis(&self) -> anyhow::Result<String> {
+    pub(super) async fn diagnosis(&self) -> anyhow::Result<String> {
         let explanation = self.bed.plugin(&["explain", self.bed.group_name()]).await?;
         Ok(format!("{}\n{}", self.bed.group.latest().messages(), explanation.text))
     }
 
-    fn commands_in(&self, text: &str) -> anyhow::Result<Vec<Command>> {
+    /// The commands in `text`, after checking that none of them would lose writes needlessly.
+    pub(super) async fn checked_advice(&mut self, text: &str) -> anyhow::Result<Vec<Command>> {
+        if self.commands_in(text, None)?.is_empty() {
+            return Ok(Vec::new());
+        }
+        let survey = self.survey().await;
+        let commands = self.commands_in(text, survey.best_candidate().map(|site| site.name.as_str()))?;
+        for command in &commands {
+            self.record(survey.check_advice(command));
+        }
+        Ok(commands)
+    }
+
+    /// `preferred` is the site to use where a command leaves the choice to the administrator.
+    pub(super) fn commands_in(&self, text: &str, preferred: Option<&str>) -> anyhow::Result<Vec<Command>> {
         let candidate = self.bed.site(Role::Candidate)?;
-        let preferred = if self.is_out_of_service(&candidate) {
-            self.bed.site(Role::Primary)?
-        } else {
-            candidate
-        };
         let names = Names {
             group: self.bed.group_name(),
             sites: &self.bed.sites(),
-            preferred_site: &preferred,
+            preferred_site: preferred.unwrap_or(&candidate),
         };
         Ok(advice::commands(text, &names))
-    }
-
-    /// Whether a step can make writes impossible until it is undone, and the diagnosis names it. The loss of the primary alone
-    /// never is such a cause, and the loss of the DR site only if it is needed to acknowledge commits.
-    fn is_named_cause(&self, active: &ActiveStep, diagnosis: &str) -> bool {
-        let is_needed = match active.step.role {
-            Role::Primary => false,
-            Role::Candidate => true,
-            Role::DisasterRecovery => self.is_semi_sync(),
-        };
-        let (action, lowercase) = (active.step.action, diagnosis.to_lowercase());
-        (is_needed && action.disables_site() && advice::mentions_site(diagnosis, &active.site))
-            || action
-                .cause_keywords()
-                .iter()
-                .any(|keyword| lowercase.contains(keyword))
     }
 
     fn is_out_of_service(&self, site: &str) -> bool {
@@ -209,7 +161,7 @@ impl Episode<'_> {
             .any(|active| active.site == site && active.step.action.disables_site())
     }
 
-    fn is_healthy(&self) -> anyhow::Result<bool> {
+    pub(super) fn is_healthy(&self) -> anyhow::Result<bool> {
         let (group, primary) = (self.bed.group.latest(), self.bed.site(Role::Primary)?);
         let is_delayed = |site: &str| {
             let mut active = self.active.iter();
@@ -224,6 +176,6 @@ impl Episode<'_> {
     }
 }
 
-fn has_verb(command: &[String], verbs: &[&str]) -> bool {
+pub(super) fn has_verb(command: &[String], verbs: &[&str]) -> bool {
     command.first().is_some_and(|verb| verbs.contains(&verb.as_str()))
 }

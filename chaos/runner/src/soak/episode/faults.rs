@@ -34,6 +34,8 @@ impl Episode<'_> {
         // Roles are resolved first, so that all steps mean the same sites even if the first one causes a failover.
         let sites = steps.iter().map(|step| self.bed.site(step.role));
         for (&step, site) in steps.iter().zip(sites.collect::<anyhow::Result<Vec<_>>>()?) {
+            self.wait(step.delay).await?;
+            self.is_primary_sound &= step.is_harmless();
             match Box::pin(inject::apply(self.bed, step.action, &site)).await {
                 Ok(undo) => {
                     self.log(format!("[{site}] {step}"));
@@ -46,7 +48,7 @@ impl Episode<'_> {
                         undo,
                     });
                 }
-                Err(error) => self.log(format!("[{site}] could not {step}: {error:#}")),
+                Err(error) => self.log(format!("[{site}] skipped: {step}: {error:#}")),
             }
             self.last_disturbance = Instant::now();
         }
@@ -68,7 +70,7 @@ impl Episode<'_> {
     }
 
     /// Undoes the latest step first, so that a server runs again before its settings are restored.
-    async fn undo_where(&mut self, is_selected: impl Fn(&ActiveStep) -> bool) {
+    pub(super) async fn undo_where(&mut self, is_selected: impl Fn(&ActiveStep) -> bool) {
         let selected: Vec<ActiveStep> = self.active.extract_if(.., |active| is_selected(active)).collect();
         for ActiveStep { step, site, undo, .. } in selected.into_iter().rev() {
             if matches!(undo, Undo::Nothing) {
@@ -79,6 +81,7 @@ impl Episode<'_> {
                 Err(error) => {
                     self.log(format!("[{site}] not undone: {step}: {error:#}"));
                     self.outcome.is_group_reusable = false;
+                    self.has_lasting_cause |= !step.action.cause_keywords().is_empty();
                 }
             }
             self.last_disturbance = Instant::now();
@@ -91,7 +94,7 @@ impl Episode<'_> {
         if let Err(StackError::Exited { program, status, .. }) = stack.check_running() {
             self.log(format!("restarting {program}, which exited with {status}"));
             stack.restart(program).await?;
-            self.last_controller_outage = Instant::now();
+            self.last_ready_excuse = Instant::now();
         }
         for site in self.bed.sites() {
             let server = ProcessName::mysql(&site);

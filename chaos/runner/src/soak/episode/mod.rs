@@ -1,11 +1,14 @@
 //! Runs one plan on a group, and applies the oracles.
 //!
 //! ```text
-//! conditions ─► for each round: steps ─► writes resume ─► rows ─► undo ─► rows ─► repair ─► undo conditions ─► repair ─► replicas' rows
+//! conditions ─► for each round: steps ─► writes resume ─► rows ─► undo ─► rows ─► harm ─► repair, unless stacked
+//!            ─► undo conditions ─► repair ─► replicas' rows and contents
 //! ```
 
 mod administrator;
 mod faults;
+mod harm;
+mod outage;
 mod rows;
 
 use std::collections::BTreeMap;
@@ -71,15 +74,19 @@ struct Episode<'a> {
     extra_time: Duration,
     active: Vec<ActiveStep>,
     last_disturbance: Instant,
-    /// When a controller was last seen to be out of service.
-    last_controller_outage: Instant,
+    /// When `Ready` last had a reason to be outdated, such as a controller that was out of service.
+    last_ready_excuse: Instant,
     /// Servers that have exited without being killed by the test, and since when.
     exited_servers: BTreeMap<String, Instant>,
     has_accepted_loss: bool,
     /// The current durability: that of the plan, until the administrator follows the advice to change it.
     durability: Durability,
-    /// Whether the conditions had to be undone to restore writes. The remaining rounds are skipped then.
-    has_undone_conditions: bool,
+    /// Whether all steps so far were harmless, and the primary has always responded.
+    is_primary_sound: bool,
+    /// Whether earlier damage may force a failover in this round to wait for a site.
+    may_wait: bool,
+    /// Whether a cause of outages remains that the test cannot undo.
+    has_lasting_cause: bool,
     outcome: Outcome,
 }
 
@@ -92,11 +99,13 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome 
         extra_time: slack + plan.api_latency() * API_WRITES_PER_FAILOVER,
         active: Vec::new(),
         last_disturbance: started,
-        last_controller_outage: started,
+        last_ready_excuse: started,
         exited_servers: BTreeMap::new(),
         has_accepted_loss: false,
         durability: plan.durability,
-        has_undone_conditions: false,
+        is_primary_sound: true,
+        may_wait: false,
+        has_lasting_cause: plan.resets_binary_logs(),
         outcome: Outcome {
             started,
             violations: Vec::new(),
@@ -121,17 +130,25 @@ impl Episode<'_> {
     async fn run_plan(&mut self) -> Result<(), Abort> {
         let plan = self.plan;
         self.observe(Duration::ZERO).await?;
+        let destroys_evidence = |steps: &[Step]| steps.iter().any(|step| step.destroys_evidence());
+        self.may_wait = destroys_evidence(&plan.conditions);
         self.run_steps(&plan.conditions, Scope::Episode).await?;
         for (index, round) in plan.rounds.iter().enumerate() {
-            // A further fault in a group that has not recovered could leave no site to fail over to.
-            if self.has_undone_conditions || (index > 0 && !self.repair().await?) {
-                self.log("skipping the remaining rounds");
+            if self.has_accepted_loss || !self.outcome.violations.is_empty() {
                 break;
             }
+            let is_unrepaired = index > 0 && (plan.is_stacked || !self.repair().await?);
+            self.may_wait = is_unrepaired || destroys_evidence(&plan.conditions) || destroys_evidence(round);
             self.run_steps(round, Scope::Round).await?;
+            self.check_no_reclone_needed().await?;
+        }
+        if self.has_accepted_loss || !self.outcome.violations.is_empty() {
+            // The data may be damaged, which every later check would report again.
+            self.outcome.is_group_reusable = false;
+            return Ok(());
         }
         if plan.leaves_group_changed() {
-            return Ok(());
+            return self.check_replicas().await;
         }
         self.undo(Scope::Episode).await;
         if self.repair().await? {
@@ -161,7 +178,7 @@ impl Episode<'_> {
 
     /// Executes steps, waits for a writer, and checks the rows. The steps of a round are then undone, and both checks are repeated.
     async fn run_steps(&mut self, steps: &[Step], scope: Scope) -> Result<(), Abort> {
-        let baseline = self.baseline().await?;
+        let baseline = self.baseline(steps).await?;
         self.apply(steps, scope).await?;
         let minimum = steps.iter().map(|step| step.min_observation()).max();
         self.observe(minimum.unwrap_or_default()).await?;
@@ -180,7 +197,9 @@ impl Episode<'_> {
         let (mut stable_since, mut waiting_since) = (None, None);
         loop {
             let state = self.poll().await?;
-            if state.is_writer_overdue(self.outage_limit()) {
+            // The slack only protects against false alarms, so an outage that is permitted need not last that long.
+            let is_permitted = state.is_writer_overdue(PROMISED_OUTAGE) && self.is_waiting_for_site();
+            if !self.has_timed_steps() && (is_permitted || state.is_writer_overdue(self.outage_limit())) {
                 Box::pin(self.restore_writes()).await?;
                 continue;
             }
@@ -205,13 +224,16 @@ impl Episode<'_> {
 
     /// One iteration of every wait loop: ends timed steps, restarts processes that have exited, and checks the `Ready` condition.
     async fn poll(&mut self) -> anyhow::Result<Availability> {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let had_controller_outage = self.active.iter().any(|active| active.step.action.stops_controller());
+        self.watch_primary(POLL_INTERVAL).await?;
+        let is_ready_excused = self
+            .active
+            .iter()
+            .any(|active| active.step.action.suspends_ready_check());
         Box::pin(self.undo_due_steps()).await;
         Box::pin(self.restart_exited_processes()).await?;
         let now = Instant::now();
-        if had_controller_outage {
-            self.last_controller_outage = now;
+        if is_ready_excused {
+            self.last_ready_excuse = now;
         }
         let last_commit = self.bed.workload.last_service_commit();
         let state = Availability {
@@ -222,10 +244,22 @@ impl Episode<'_> {
                 .bed
                 .group
                 .ready_since()
-                .map(|since| since.max(self.last_controller_outage)),
+                .map(|since| since.max(self.last_ready_excuse)),
         };
         self.record(state.check_ready_means_writable(self.detection_limit()));
         Ok(state)
+    }
+
+    async fn wait(&mut self, duration: Duration) -> anyhow::Result<()> {
+        let started = Instant::now();
+        while started.elapsed() < duration {
+            self.poll().await?;
+        }
+        Ok(())
+    }
+
+    fn status_line(&self) -> String {
+        self.bed.group.latest().messages().replace('\n', " | ")
     }
 
     fn outage_limit(&self) -> Duration {

@@ -1,27 +1,31 @@
-//! Collects the evidence for the oracle on acknowledged rows.
+//! Collects the evidence for the oracles on acknowledged writes and their order.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::{Abort, Episode};
-use crate::soak::oracle::{self, Oracle, PermittedLoss};
-use crate::soak::step::Role;
-use crate::soak::workload::Commit;
+use bloodraven_ledger::contents::{self, Contents};
 
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(25);
+use super::{Abort, Episode};
+use crate::soak::oracle::{self, Oracle};
+use crate::soak::step::{Action, Role, Step};
+use crate::soak::survey::{PermittedLoss, SiteData};
+use crate::soak::testbed::with_timeout;
+use crate::soak::workload::{MY_ISAM_ROWS, MY_ISAM_TABLE, SCHEMAS};
 
 /// The state before some steps, so that an earlier failover or Event cannot excuse a later loss.
 pub(super) struct Baseline {
     primary: String,
+    /// Whether the steps leave the primary its data, from which the product can learn of a loss.
+    keeps_volume: bool,
     emergency_id: Option<String>,
     loss_reports: BTreeSet<String>,
 }
 
 impl Episode<'_> {
-    pub(super) async fn baseline(&mut self) -> anyhow::Result<Baseline> {
-        self.has_accepted_loss = false;
+    pub(super) async fn baseline(&self, steps: &[Step]) -> anyhow::Result<Baseline> {
         Ok(Baseline {
             primary: self.bed.site(Role::Primary)?,
+            keeps_volume: !steps.contains(&Action::ReplaceVolume.at(Role::Primary)),
             emergency_id: self.bed.group.latest().emergency_id().map(str::to_owned),
             loss_reports: self.bed.loss_reports().await?,
         })
@@ -29,9 +33,9 @@ impl Episode<'_> {
 
     /// While the old primary is away, a loss has to be reported only if the status has shown transactions that are now missing.
     pub(super) async fn check_rows_before_return(&mut self, baseline: &Baseline) -> Result<(), Abort> {
-        let lost = self.permitted_loss(baseline).await?;
+        let primary = self.check_primary(baseline).await?;
         let published = self.bed.group.published_gtids(&baseline.primary);
-        let Some(published) = published.filter(|_| !lost.is_empty()) else {
+        let Some(published) = published.filter(|_| primary.lost() > 0) else {
             return Ok(());
         };
         let missing = format!("SELECT GTID_SUBTRACT('{published}', @@GLOBAL.gtid_executed)");
@@ -43,65 +47,74 @@ impl Episode<'_> {
         if missing.is_empty() || self.wait_for_loss_report(baseline, self.detection_limit()).await? {
             return Ok(());
         }
-        let loss = oracle::describe_loss(&lost);
+        let loss = primary.describe_loss();
         let evidence = format!("{loss}; no DataLossDetected Event, although the status had shown {missing}");
         Err(Oracle::RowsSurvive.violation(evidence).into())
     }
 
-    /// Once the old primary is back, every loss has to be reported.
+    /// Once the old primary is back with its data, every loss has to be reported.
     pub(super) async fn check_rows(&mut self, baseline: &Baseline) -> Result<(), Abort> {
-        let lost = self.permitted_loss(baseline).await?;
-        if lost.is_empty() {
+        let primary = self.check_primary(baseline).await?;
+        if primary.lost() == 0 {
             return Ok(());
         }
-        let loss = oracle::describe_loss(&lost);
-        if !self.wait_for_loss_report(baseline, self.outage_limit()).await? {
+        let loss = primary.describe_loss();
+        if baseline.keeps_volume && !self.wait_for_loss_report(baseline, self.outage_limit()).await? {
             let evidence = format!("{loss}; no DataLossDetected Event, although the old primary is back");
             return Err(Oracle::RowsSurvive.violation(evidence).into());
         }
-        self.log(format!("{loss}, which was permitted and reported"));
+        self.log(format!("{loss}, which was permitted"));
         // The lost commits are the evidence for a second writer, so that is checked before they are dropped.
         self.record(oracle::check_one_writer(&self.bed.workload.commits()));
-        self.bed.workload.forget(&lost);
+        self.bed.workload.forget(&primary.lost_rows);
+        self.bed.workload.ordered.forget(&primary.verdict.lost);
         Ok(())
     }
 
-    /// In a healthy group, every site that has the primary's GTIDs has to have its rows.
+    /// Every replica that the status presents as sound has to have the primary's tables once it has the primary's GTIDs.
     pub(super) async fn check_replicas(&mut self) -> Result<(), Abort> {
-        let commits = self.bed.workload.commits();
-        let primary = self.bed.site(Role::Primary)?;
-        let executed = self
-            .bed
-            .query::<String>(&primary, "SELECT @@GLOBAL.gtid_executed")
-            .await?
-            .concat();
-        let wait = format!(
-            "SELECT WAIT_FOR_EXECUTED_GTID_SET('{executed}', {})",
-            CATCH_UP_TIMEOUT.as_secs()
-        );
-        for site in self.bed.sites() {
-            if self.bed.query::<u8>(&site, &wait).await? != [0] {
+        let bed = self.bed;
+        let _paused = bed.workload.pause().await;
+        let (primary, group) = (bed.site(Role::Primary)?, bed.group.latest());
+        let mut sites = Vec::new();
+        for site in bed.sites() {
+            let is_held_back = self.active.iter().any(|active| {
+                let action = active.step.action;
+                active.site == site
+                    && (action.disables_site() || matches!(action, Action::SourceDelay | Action::DumpLocks))
+            });
+            if site != primary && (is_held_back || !group.is_replicating(&site) || group.is_unfit_donor(&site)) {
+                continue;
+            }
+            if !bed.catch_up(&site, &primary).await? {
                 self.log(format!("[{site}] does not catch up with {primary}"));
                 self.outcome.repair_failed = true;
                 continue;
             }
-            let lost = oracle::lost_commits(&commits, &self.bed.stored_rows(&site).await?);
-            if !lost.is_empty() {
-                let evidence = format!(
-                    "{} on {site}, which has all GTIDs of the primary",
-                    oracle::describe_loss(&lost)
-                );
-                return Err(Oracle::RowsSurvive.violation(evidence).into());
-            }
+            Box::pin(SiteData::read(bed, &site))
+                .await?
+                .check(PermittedLoss::Nothing)?;
+            sites.push(with_timeout(Contents::read(&mut bed.connect(&site).await?, &site, &SCHEMAS)).await?);
         }
-        self.log(format!("all sites have all {} acknowledged rows", commits.len()));
+        let comparison = contents::compare(&sites);
+        if !comparison.differences.is_empty() {
+            return Err(Oracle::OneHistory.violation(comparison.differences.join("; ")).into());
+        }
+        let count = bed.workload.ordered.acknowledged();
+        self.log(format!(
+            "one history of {count} transactions; sites with equal tables: {:?}",
+            comparison.compared
+        ));
         Ok(())
     }
 
-    /// The commits that the primary lacks; a violation unless their loss was permitted.
-    async fn permitted_loss(&self, baseline: &Baseline) -> Result<Vec<Commit>, Abort> {
-        let commits = self.bed.workload.commits();
-        let lost = oracle::lost_commits(&commits, &self.bed.stored_rows(&self.bed.site(Role::Primary)?).await?);
+    pub(super) async fn read_primary(&self) -> anyhow::Result<SiteData> {
+        Box::pin(SiteData::read(self.bed, &self.bed.site(Role::Primary)?)).await
+    }
+
+    /// Reads the primary; a violation unless it has one history, and the loss of everything that it lacks was permitted.
+    async fn check_primary(&self, baseline: &Baseline) -> Result<SiteData, Abort> {
+        let primary = self.read_primary().await?;
         let group = self.bed.group.latest();
         let had_emergency = group
             .emergency_id()
@@ -113,8 +126,31 @@ impl Episode<'_> {
         } else {
             PermittedLoss::Nothing
         };
-        oracle::check_loss_permitted(&commits, &lost, permitted)?;
-        Ok(lost)
+        primary.check(permitted)?;
+        if self.is_primary_sound && primary.lost() > 0 {
+            let evidence = format!("{}, although {} was sound", primary.describe_loss(), baseline.primary);
+            return Err(Oracle::NoHarm.violation(evidence).into());
+        }
+        if !self.has_accepted_loss
+            && self
+                .active
+                .iter()
+                .any(|active| active.step.action == Action::MyIsamTable)
+        {
+            let rows = self
+                .bed
+                .query::<u64>(&primary.name, &format!("SELECT id FROM {MY_ISAM_TABLE}"))
+                .await?
+                .len();
+            if rows != MY_ISAM_ROWS {
+                let evidence = format!(
+                    "{} has {rows} of the {MY_ISAM_ROWS} rows of a MyISAM table",
+                    primary.name
+                );
+                return Err(Oracle::RowsSurvive.violation(evidence).into());
+            }
+        }
+        Ok(primary)
     }
 
     async fn wait_for_loss_report(&mut self, baseline: &Baseline, limit: Duration) -> anyhow::Result<bool> {

@@ -1,5 +1,7 @@
 //! Turns a seed and an episode number into steps.
 
+mod stacked;
+
 use std::fmt;
 use std::mem::discriminant;
 use std::time::Duration;
@@ -24,17 +26,30 @@ pub(super) struct Plan {
     pub(super) durability: Durability,
     /// In effect for the whole episode.
     pub(super) conditions: Vec<Step>,
-    /// Each round provokes a failover. Its steps are undone before the next round.
+    /// The steps of a round are undone before the next round.
     pub(super) rounds: Vec<Vec<Step>>,
+    /// Whether each round starts as soon as writes have resumed, before anything was repaired.
+    pub(super) is_stacked: bool,
 }
 
 impl Plan {
     pub(super) fn generate(seed: u64, episode: u32) -> Self {
         let random = &mut Random::new(seed, episode);
+        match random.below(10) {
+            0..=2 => stacked::crashes(random),
+            3 | 4 => stacked::troubled_replicas(random),
+            5 | 6 => stacked::maintenance(random),
+            _ => Self::unusual_settings(random),
+        }
+    }
+
+    /// Failovers of a group with unusual settings, which is repaired after each of them.
+    fn unusual_settings(random: &mut Random) -> Self {
         let mut plan = Self {
             durability: random.pick([Durability::Async, Durability::SemiSync]),
             conditions: Vec::new(),
             rounds: Vec::new(),
+            is_stacked: false,
         };
         let count = random.pick([1, 2, 2, 3]);
         while plan.conditions.len() < count {
@@ -51,7 +66,7 @@ impl Plan {
         for _ in 0..random.pick([1, 1, 2]) {
             let mut steps = Vec::new();
             if random.chance(35) {
-                steps.push(complication(random, plan.needs_new_group()));
+                steps.push(complication(random, plan.resets_binary_logs()));
             }
             steps.extend(trigger(random));
             plan.rounds.push(steps);
@@ -62,8 +77,13 @@ impl Plan {
         plan
     }
 
-    /// A reset of the binary log is hardest to detect in a group that has had only one primary and few transactions.
+    /// A reset of the binary log is hardest to detect in a group that has had only one primary and few transactions. An empty
+    /// site has to apply the whole history, and needs binary logs that no clone or purge has shortened.
     pub(super) fn needs_new_group(&self) -> bool {
+        self.resets_binary_logs() || self.steps().any(|step| step.action == Action::ReplaceVolume)
+    }
+
+    pub(super) fn resets_binary_logs(&self) -> bool {
         self.steps().any(|step| step.action == Action::ResetBinaryLogs)
     }
 
@@ -169,7 +189,7 @@ fn trigger(random: &mut Random) -> Vec<Step> {
         12 => vec![primary(Action::Isolate)],
         13 => vec![primary(Action::KillSidecar), primary(Action::Isolate)],
         14 => vec![primary(random.pick([Action::KillSidecar, Action::FreezeSidecar]))],
-        _ => vec![primary(Action::CutReplicas)],
+        _ => vec![primary(Action::CutReplicas).with_duration(20)],
     }
 }
 
@@ -185,6 +205,9 @@ fn final_trigger(random: &mut Random) -> Vec<Step> {
 impl fmt::Display for Plan {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "  durability: {}", self.durability)?;
+        if self.is_stacked {
+            formatter.write_str(", no repairs between rounds")?;
+        }
         for step in &self.conditions {
             write!(formatter, "\n  first: {step}")?;
         }
@@ -209,11 +232,39 @@ mod tests {
         assert_ne!(Plan::generate(7, 1), Plan::generate(7, 2));
     }
 
+    /// The primary loses its volume only while both replicas are intact, so no plan destroys the last copy of a write.
+    #[test]
+    fn the_last_copy_is_not_destroyed() {
+        for plan in (0..2000).map(|episode| Plan::generate(1, episode)) {
+            let mut later = plan.rounds.iter().flatten().skip(1);
+            assert!(
+                later.all(|step| (step.action, step.role) != (Action::ReplaceVolume, Primary)),
+                "{plan}"
+            );
+        }
+    }
+
+    /// At least one plan in five kills a second primary before anything was repaired.
+    #[test]
+    fn stacked_crashes_are_frequent() {
+        let is_crash = |step: &&Step| (step.action, step.role) == (Action::KillServer, Primary);
+        let plans = (0..2000).map(|episode| Plan::generate(1, episode));
+        assert!(
+            plans
+                .filter(|plan| plan.is_stacked && plan.steps().filter(is_crash).count() > 1)
+                .count()
+                >= 400
+        );
+    }
+
     /// No plan restarts a replica that has a filter, which would remove the only evidence of skipped rows.
     #[test]
     fn a_filtered_replica_is_not_restarted() {
         for plan in (0..2000).map(|episode| Plan::generate(1, episode)) {
-            for filter in plan.steps().filter(|step| matches!(step.action, Action::Filter(_))) {
+            for filter in plan
+                .steps()
+                .filter(|step| matches!(step.action, Action::Filter(_)) && step.duration.is_none())
+            {
                 assert!(
                     plan.steps().all(|step| *step != Action::KillServer.at(filter.role)),
                     "{plan}"
