@@ -1927,6 +1927,11 @@ spec:
                   donor:
                     description: The site that the data is cloned from. Absent until a donor is chosen.
                     type: string
+                  incomplete:
+                    description: >-
+                      Whether the clone finished without the rows of some tables, which the message
+                      names.
+                    type: boolean
                   leastTransactionCount:
                     description: |-
                       The number of transactions that the donor had when the latest attempt started. A site with fewer has an
@@ -2023,6 +2028,14 @@ spec:
                       format: int64
                       minimum: 0
                       type: integer
+                    fullCopy:
+                      description: |-
+                        The evidence that a server has the data that no GTID set shows, such as rows that predate GTIDs. Later values are
+                        stronger.
+                      enum:
+                      - Replicated
+                      - Original
+                      type: string
                     gtidExecuted:
                       description: The server's `gtid_executed`.
                       type: string

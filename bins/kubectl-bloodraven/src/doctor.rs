@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_prerequisites::{
     BREAK_ON_RESTART, Finding, LookupError, Objects, PodTolerations, Pods, Severity, Survey, check_clock_skew,
-    check_server_certificates, find_needs, judge_group, worst_severity,
+    check_server_certificates, find_needs, judge_group, without_repeated_problems, worst_severity,
 };
 use bloodraven_types::annotation::PlannedFailoverRequest;
 use bloodraven_types::enums::SiteRole;
@@ -42,7 +42,10 @@ pub(crate) async fn run(server: &Server, options: &Doctor) -> anyhow::Result<u8>
     let group = server.group(&options.group).await?;
     let mut found = check_servers(server, &group, options).await?;
     let objects = read_related_objects(server, &group).await;
-    found.extend(judge_group(&group, &objects, clock::now()));
+    found.extend(without_repeated_problems(
+        judge_group(&group, &objects, clock::now()),
+        &found,
+    ));
     found.extend(check_restarts(server, &group).await);
     let found = sort_by_severity(found);
     match options.output {

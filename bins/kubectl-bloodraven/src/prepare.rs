@@ -81,6 +81,11 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
         return Ok(report_remaining(&found));
     }
     if options.dry_run {
+        let manual: Vec<Need> = found.into_iter().filter(|need| need.steps.is_empty()).collect();
+        if !manual.is_empty() {
+            println!("\nfindings that these steps do not fix:");
+            report_remaining(&manual);
+        }
         println!("nothing was changed (--dry-run)");
         return Ok(exit::SUCCESS);
     }

@@ -117,7 +117,7 @@ fn query_error(error: &mysql_async::Error, attempt: &LoginAttempt) -> Administra
     }
 }
 
-fn row_to_text(row: Row) -> BTreeMap<String, Option<String>> {
+pub(crate) fn row_to_text(row: Row) -> BTreeMap<String, Option<String>> {
     let columns = row.columns();
     let values = row.unwrap_raw();
     let names = columns.iter().map(|column| column.name_str().to_ascii_lowercase());

@@ -32,7 +32,7 @@
 //! that privilege. Without `PROCESS`, other accounts' sessions are invisible. The pre-checks of a planned failover
 //! report missing privileges. They use `XA_RECOVER_ADMIN` to list prepared transactions and `EVENT` to list events.
 //! Enabling events on a new primary requires `EVENT` and `SET_ANY_DEFINER` (`SET_USER_ID` before 8.2). A clone requires
-//! `CLONE_ADMIN` and `SESSION_VARIABLES_ADMIN` on the recipient, and `BACKUP_ADMIN` for the replication account on the
+//! `SHOW VIEW` to list tables, `CLONE_ADMIN` and `SESSION_VARIABLES_ADMIN` on the recipient, and `BACKUP_ADMIN` for the replication account on the
 //! donor.
 
 mod administrator;

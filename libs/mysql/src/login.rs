@@ -84,6 +84,9 @@ pub(crate) fn explain(refusal: &ServerError, attempt: &LoginAttempt) -> String {
             );
         }
         1130 => "no account may connect from this host",
+        1184 => {
+            "MySQL skips init_connect for an account with CONNECTION_ADMIN: grant it, or run kubectl bloodraven prepare"
+        }
         1524 | UNKNOWN_PLUGIN => {
             return format!(
                 "{} (either no account {} may connect from this host, or it uses an unsupported authentication plugin: change the plugin to \

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
+use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{
     BlockingSession, GuardObservation, ScheduledEvent, SemiSync, ServerExamination, ServerObservation,
 };
@@ -421,6 +421,9 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Enables an event on this server. It stays disabled on the replicas, like every replicated event.
     fn enable_event(&mut self, event: &ScheduledEvent) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Lists the application tables. This is slow on a server with many tables.
+    fn table_inventory(&mut self) -> impl Future<Output = Result<TableInventory, DatabaseError>> + Send;
 
     /// Prepares the server to receive a clone, for as long as this session lasts. A clone requires
     /// `super_read_only=OFF`, so applications are locked out first and `read_only` stays ON. The server executes

@@ -1,5 +1,6 @@
 //! Checks the group's three accounts: each needs its minimal privileges, and a host from which it actually connects.
 
+use bloodraven_failover::fitness::rules::has_writing_init_connect;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::{SiteName, SiteState};
 
@@ -16,6 +17,9 @@ type Grant = (&'static str, Vec<&'static str>);
 
 /// The privilege needed to alter events that have another definer. `SET_USER_ID` is its name before MySQL 8.2.
 const DEFINER_PRIVILEGES: [&str; 2] = ["SET_ANY_DEFINER", "SET_USER_ID"];
+
+/// Lets the controllers list all tables without reading them. Earlier releases did not grant it.
+const LIST_TABLES_PRIVILEGE: &str = "SHOW VIEW";
 
 impl Role {
     /// The privileges that this role needs on the server.
@@ -36,11 +40,18 @@ impl Role {
                     "SERVICE_CONNECTION_ADMIN",
                     "XA_RECOVER_ADMIN",
                     "CLONE_ADMIN",
+                    LIST_TABLES_PRIVILEGE,
                 ];
                 all.extend(DEFINER_PRIVILEGES.into_iter().find(known));
                 vec![("*", all), ("performance_schema", vec!["SELECT"])]
             }
-            Self::Replication => vec![("*", vec!["REPLICATION SLAVE", "BACKUP_ADMIN"])],
+            Self::Replication => {
+                let mut all = vec!["REPLICATION SLAVE", "BACKUP_ADMIN"];
+                // With this privilege a login skips `init_connect`, whose write would fail on a read-only donor, and
+                // under `SemiSync` would wait for the replica that is logging in.
+                all.extend(has_writing_init_connect(&server.settings).then_some("CONNECTION_ADMIN"));
+                vec![("*", all)]
+            }
             Self::Sidecar => {
                 let mut all = vec!["SYSTEM_VARIABLES_ADMIN", "CONNECTION_ADMIN"];
                 all.extend(has_admin_port.then_some("SERVICE_CONNECTION_ADMIN"));
@@ -287,10 +298,14 @@ fn account_problems(
                 login.role.as_str(),
                 lacks.join(", ")
             );
-            found.push(change(
-                Finding::error(detail),
-                vec![grant_statement(schema, &lacks, &shown)],
-            ));
+            let finding = if lacks == [LIST_TABLES_PRIVILEGE] {
+                Finding::note(format!(
+                    "{detail}, so a reclone may not find every table that it would leave empty"
+                ))
+            } else {
+                Finding::error(detail)
+            };
+            found.push(change(finding, vec![grant_statement(schema, &lacks, &shown)]));
         }
     }
     if login.role == Role::Controllers && !account.is_marked {
@@ -345,7 +360,11 @@ fn client_certificate_finding(
                 .to_owned(),
         ),
         Role::Replication => {
-            let mut channels = view.survey.servers.values().flat_map(|server| &server.channels);
+            let mut channels = view
+                .survey
+                .servers
+                .values()
+                .flat_map(|server| &server.settings.channels);
             let fix = "on each replica without a certificate: STOP REPLICA IO_THREAD; CHANGE REPLICATION SOURCE TO \
                  SOURCE_SSL = 1, SOURCE_SSL_CERT = 'FILE', SOURCE_SSL_KEY = 'FILE'; START REPLICA IO_THREAD";
             let is_shown = channels.clone().next().is_some() && channels.all(|channel| channel.has_certificate);

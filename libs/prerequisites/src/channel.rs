@@ -1,11 +1,12 @@
 //! Checks the replication topology: each replica needs one GTID-based channel to the primary.
 
 use bloodraven_types::SiteName;
+use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 
 use crate::accounts;
-use crate::facts::{Channel, Server};
+use crate::facts::Server;
 use crate::finding::Finding;
 use crate::plan::{Action, Need, Stage, Step};
 use crate::role::Role;
@@ -15,6 +16,7 @@ use crate::variables::run;
 
 /// The maximum heartbeat period. Heartbeats distinguish a lost primary from an idle one.
 const MAX_HEARTBEAT_SECONDS: u64 = 5;
+const TIMING_OPTIONS: &str = "SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, SOURCE_HEARTBEAT_PERIOD = 1";
 
 /// Finds the problems in a site's replication configuration.
 pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
@@ -28,41 +30,26 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
     if site == primary {
         return check_primary(site, server).into_iter().collect();
     }
-    match server.channels.as_slice() {
+    match server.settings.channels.as_slice() {
         [] => vec![check_new_replica(view, site, server, source)],
         [_] if source.has_data && !server.has_data && source.executed.subtract(&server.executed).is_empty() => {
             vec![clone_need(view, site, "the server replicates")]
         }
-        [channel] => check_channel(view, site, channel),
-        several => {
-            let detail = format!(
-                "the server has {} replication channels, but a failover repoints only one",
-                several.len()
-            );
-            let fix = "RESET REPLICA ALL FOR CHANNEL '…' for each channel whose source is not the primary";
-            vec![Need::manual(Finding::error(detail).at_site(site).with_fix(fix))]
-        }
+        [channel] if channel.name.is_empty() && channel.until.is_none() => check_channel(view, site, channel),
+        // A named channel or an UNTIL condition violates a rule, and only an administrator may remove it.
+        _ => Vec::new(),
     }
 }
 
 fn check_primary(site: &SiteName, server: &Server) -> Option<Need> {
-    let channel = server.channels.first()?;
+    let channel = server.settings.channels.first()?;
     let detail = format!("the intended primary replicates from {}", channel.source);
     Some(Need::manual(Finding::error(detail).at_site(site).with_fix(
         "specify its source as the primary, or remove replication on this server (STOP REPLICA; RESET REPLICA ALL)",
     )))
 }
 
-fn check_channel(view: &View<'_>, site: &SiteName, channel: &Channel) -> Vec<Need> {
-    if !channel.name.is_empty() {
-        let on = quoted(&channel.name);
-        let detail = format!("the replication channel is named {on}, but a failover repoints only the default channel");
-        let fix = format!(
-            "STOP REPLICA FOR CHANNEL {on}; RESET REPLICA ALL FOR CHANNEL {on}; then kubectl bloodraven prepare {}",
-            view.survey.group.key.name
-        );
-        return vec![Need::manual(Finding::error(detail).at_site(site).with_fix(fix))];
-    }
+fn check_channel(view: &View<'_>, site: &SiteName, channel: &ChannelSettings) -> Vec<Need> {
     if !channel.errors.is_empty() {
         let detail = format!("replication has stopped: {}", channel.errors.join("; "));
         let fix = format!(
@@ -72,38 +59,41 @@ fn check_channel(view: &View<'_>, site: &SiteName, channel: &Channel) -> Vec<Nee
         );
         return vec![Need::manual(Finding::error(detail).at_site(site).with_fix(fix))];
     }
-    let mut found = Vec::new();
-    if !channel.auto_position || channel.heartbeat_seconds > MAX_HEARTBEAT_SECONDS {
-        let detail = if channel.auto_position {
-            format!(
-                "the replication heartbeat period is {} s, which delays the detection of a lost primary",
-                channel.heartbeat_seconds
-            )
-        } else {
-            "replication uses binary log positions, which are not valid on another primary (SOURCE_AUTO_POSITION=0)"
-                .to_owned()
-        };
-        let change = "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = 86400, \
-                      SOURCE_HEARTBEAT_PERIOD = 1";
-        let statements = ["STOP REPLICA", change, "START REPLICA"];
-        // A failover sets the heartbeat when it re-points the replica, so a slow one does not stop it.
-        let rate = if channel.auto_position {
-            Finding::warning
-        } else {
-            Finding::error
-        };
-        found.push(view.automatic(
-            rate(detail).at_site(site),
-            replication_steps(site, statements.map(Sql::new).to_vec()),
-        ));
-    } else if !channel.runs {
-        let start = vec![Sql::new("START REPLICA")];
-        found.push(view.automatic(
-            Finding::error("replication is not running").at_site(site),
-            replication_steps(site, start),
-        ));
+    // The switch to auto-positioning also sets the heartbeat and starts the threads.
+    if !channel.auto_position {
+        return Vec::new();
     }
-    found
+    if channel.heartbeat_seconds > MAX_HEARTBEAT_SECONDS {
+        let detail = format!(
+            "the replication heartbeat period is {} s, which delays the detection of a lost primary",
+            channel.heartbeat_seconds
+        );
+        // The change deletes the relay log unless the applier runs.
+        let change = format!("CHANGE REPLICATION SOURCE TO {TIMING_OPTIONS}");
+        let statements = [
+            "START REPLICA SQL_THREAD",
+            "STOP REPLICA IO_THREAD",
+            &change,
+            "START REPLICA",
+        ];
+        let steps = replication_steps(site, statements.map(Sql::new).to_vec());
+        // A failover sets the heartbeat when it re-points the replica, so a slow one does not stop it.
+        return vec![view.automatic(Finding::warning(detail).at_site(site), steps)];
+    }
+    if channel.runs {
+        return Vec::new();
+    }
+    let steps = replication_steps(site, vec![Sql::new("START REPLICA")]);
+    vec![view.automatic(Finding::error("replication is not running").at_site(site), steps)]
+}
+
+/// The steps that switch a replica to auto-positioning, unless its replication has another problem to fix first.
+pub(crate) fn auto_position_steps(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Vec<Step>> {
+    view.survey.servers.get(view.primary.as_ref()?)?;
+    let is_managed = matches!(server.settings.channels.as_slice(), [channel] if channel.until.is_none());
+    let is_sound = is_managed && find_needs(view, site, server).is_empty();
+    let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, {TIMING_OPTIONS}");
+    is_sound.then(|| replication_steps(site, ["STOP REPLICA", &change, "START REPLICA"].map(Sql::new).to_vec()))
 }
 
 fn replication_steps(site: &SiteName, statements: Vec<Sql>) -> Vec<Step> {
@@ -186,8 +176,7 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
         quoted(&login.user)
     ));
     let change = change.password(Role::Replication).then(&format!(
-        ", SOURCE_AUTO_POSITION = 1, {}, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1, \
-         SOURCE_RETRY_COUNT = 86400, SOURCE_HEARTBEAT_PERIOD = 1",
+        ", SOURCE_AUTO_POSITION = 1, {}, GET_SOURCE_PUBLIC_KEY = 1, {TIMING_OPTIONS}",
         tls_options(tls, source)
     ));
     view.automatic(

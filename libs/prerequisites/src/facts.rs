@@ -3,20 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_types::inspection::ServerSettings;
+use bloodraven_types::inspection::query::VARIABLES;
+pub use bloodraven_types::inspection::query::{Row, Table};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
 use bloodraven_types::sql::quoted;
-
-/// A row, keyed by lowercase column name. `None` is SQL NULL.
-pub type Row = BTreeMap<String, Option<String>>;
-
-/// The rows of one statement.
-pub type Table = Vec<Row>;
 
 /// The facts of one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Server {
-    /// `SHOW GLOBAL VARIABLES`.
-    pub variables: BTreeMap<String, String>,
+    /// The snapshot that the controllers read too.
+    pub settings: ServerSettings,
     /// The variables that `SET PERSIST` has stored for the next start.
     pub persisted: BTreeMap<String, String>,
     /// The source of each variable's value: `COMPILED`, `DYNAMIC`, `GLOBAL`, ….
@@ -27,8 +24,6 @@ pub struct Server {
     pub accounts: Vec<Account>,
     /// The privileges that the server supports, in uppercase.
     pub privileges: BTreeSet<String>,
-    /// Its replication channels.
-    pub channels: Vec<Channel>,
     /// The `server_uuid` of each connected replica.
     pub replicas: Vec<String>,
     /// `gtid_executed`.
@@ -76,29 +71,6 @@ pub struct Account {
     pub granted: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// One replication channel.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Channel {
-    /// The channel name; empty for the default channel.
-    pub name: String,
-    /// The source, as `host:port`.
-    pub source: String,
-    /// The source's `server_uuid`, once the replica has connected.
-    pub source_uuid: String,
-    /// Whether it uses GTID auto-positioning.
-    pub auto_position: bool,
-    /// Seconds between two heartbeats.
-    pub heartbeat_seconds: u64,
-    /// Whether both threads run.
-    pub runs: bool,
-    /// Whether the applier thread runs, which it does even while the source is unreachable.
-    pub applies: bool,
-    /// The receiver and applier errors, each with its error number.
-    pub errors: Vec<String>,
-    /// Whether it presents a client certificate to the source.
-    pub has_certificate: bool,
-}
-
 /// The guard's event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Guard {
@@ -112,7 +84,7 @@ pub struct Guard {
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
     /// The server returned this number of result sets, which is not one for each query.
-    #[error("expected 13 result sets, got {0}")]
+    #[error("expected 10 result sets, got {0}")]
     ResultSetCount(usize),
     /// The query for the server's state returned no row.
     #[error("the state query returned no row")]
@@ -127,7 +99,7 @@ pub enum FactsError {
     },
 }
 
-/// The queries that collect a server's facts, as one multi-statement text. `users` selects the accounts.
+/// The queries that collect the facts beyond a server's settings, as one multi-statement text. `users` selects the accounts.
 pub fn fact_queries(users: &[&str]) -> String {
     let names = users.iter().map(|user| quoted(user)).collect::<Vec<_>>().join(", ");
     // A grantee is written as `'user'@'host'`.
@@ -137,7 +109,6 @@ pub fn fact_queries(users: &[&str]) -> String {
         .collect();
     let grantees = grantees.join(" OR ");
     [
-        "SHOW GLOBAL VARIABLES".to_owned(),
         "SELECT variable_name AS name, variable_value AS value FROM performance_schema.persisted_variables".to_owned(),
         "SELECT variable_name AS name, variable_source AS value FROM performance_schema.variables_info".to_owned(),
         "SELECT plugin_name AS name FROM information_schema.plugins WHERE plugin_status = 'ACTIVE'".to_owned(),
@@ -152,11 +123,8 @@ pub fn fact_queries(users: &[&str]) -> String {
              UNION ALL SELECT grantee, table_schema, privilege_type FROM information_schema.schema_privileges WHERE {grantees}"
         ),
         "SHOW PRIVILEGES".to_owned(),
-        "SHOW REPLICA STATUS".to_owned(),
-        "SELECT channel_name AS name, FLOOR(heartbeat_interval) AS heartbeat FROM performance_schema.replication_connection_configuration"
-            .to_owned(),
         "SHOW REPLICAS".to_owned(),
-        "SELECT @@GLOBAL.gtid_executed AS executed, @@GLOBAL.gtid_purged AS purged, IS_USED_LOCK('bloodraven.lease') IS NOT NULL AS sidecar, \
+        "SELECT @@GLOBAL.gtid_executed AS executed, IS_USED_LOCK('bloodraven.lease') IS NOT NULL AS sidecar, \
          (SELECT host FROM information_schema.processlist WHERE id = IS_USED_LOCK('bloodraven.lease')) AS sidecar_from, \
          IS_USED_LOCK('bloodraven.guard') IS NOT NULL AS watches, EXISTS (SELECT 1 FROM information_schema.tables \
          WHERE table_type = 'BASE TABLE' AND table_schema NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'bloodraven')) \
@@ -179,17 +147,14 @@ impl Server {
     ///
     /// # Errors
     /// Fails if a result set is missing or cannot be parsed.
-    pub fn read(answers: &[Table]) -> Result<Self, FactsError> {
+    pub fn read(settings: ServerSettings, answers: &[Table]) -> Result<Self, FactsError> {
         let [
-            variables,
             persisted,
             origins,
             plugins,
             users,
             grants,
             privileges,
-            status,
-            connections,
             replicas,
             state,
             guard,
@@ -199,13 +164,11 @@ impl Server {
             return Err(FactsError::ResultSetCount(answers.len()));
         };
         let state = state.first().ok_or(FactsError::MissingState)?;
-        let set = |name: &'static str| {
-            let text = column_text(state, name);
+        let set = |name: &'static str, text: &str| {
             text.parse::<GtidSet>()
                 .map_err(|source| FactsError::InvalidGtidSet { name, source })
         };
         Ok(Self {
-            variables: pairs(variables, "variable_name", "value"),
             persisted: pairs(persisted, "name", "value"),
             origins: pairs(origins, "name", "value"),
             plugins: plugins.iter().map(|row| column_text(row, "name")).collect(),
@@ -214,10 +177,10 @@ impl Server {
                 .iter()
                 .map(|row| column_text(row, "privilege").to_ascii_uppercase())
                 .collect(),
-            channels: status.iter().map(|row| parse_channel(row, connections)).collect(),
             replicas: replicas.iter().map(|row| column_text(row, "replica_uuid")).collect(),
-            executed: set("executed")?,
-            purged: set("purged")?,
+            executed: set("executed", &column_text(state, "executed"))?,
+            purged: set("purged", &settings.purged)?,
+            settings,
             has_sidecar: column_text(state, "sidecar") == "1",
             sidecar_from: Some(without_port(&column_text(state, "sidecar_from"))).filter(|from| !from.is_empty()),
             guard_watches: column_text(state, "watches") == "1",
@@ -237,7 +200,8 @@ impl Server {
 
     /// A variable's value; empty when the server does not have it.
     pub fn variable(&self, name: &str) -> &str {
-        self.variables.get(name).map_or("", String::as_str)
+        debug_assert!(VARIABLES.contains(&name), "{name} is not in the snapshot");
+        self.settings.variables.get(name).map_or("", String::as_str)
     }
 
     /// Whether a boolean variable is on.
@@ -285,55 +249,5 @@ fn parse_account(row: &Row, grants: &[Row]) -> Account {
         granted,
         user,
         host,
-    }
-}
-
-fn parse_channel(row: &Row, connections: &[Row]) -> Channel {
-    let name = column_text(row, "channel_name");
-    let heartbeat = connections.iter().find(|one| column_text(one, "name") == name);
-    let applies = column_text(row, "replica_sql_running") == "Yes";
-    let error = |number: &str, text: &str| {
-        let number = column_text(row, number);
-        (number != "0" && !number.is_empty()).then(|| format!("{number}: {}", column_text(row, text)))
-    };
-    Channel {
-        source: format!(
-            "{}:{}",
-            column_text(row, "source_host"),
-            column_text(row, "source_port")
-        ),
-        source_uuid: column_text(row, "source_uuid"),
-        auto_position: column_text(row, "auto_position") == "1",
-        heartbeat_seconds: heartbeat.map_or(0, |row| column_text(row, "heartbeat").parse().unwrap_or(0)),
-        runs: column_text(row, "replica_io_running") == "Yes" && applies,
-        applies,
-        errors: [
-            error("last_io_errno", "last_io_error"),
-            error("last_sql_errno", "last_sql_error"),
-        ]
-        .into_iter()
-        .flatten()
-        .collect(),
-        // A configured certificate is presented only if the channel uses TLS.
-        has_certificate: column_text(row, "source_ssl_allowed") != "No"
-            && !column_text(row, "source_ssl_cert").is_empty(),
-        name,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A channel presents a certificate only if it names a file and uses TLS.
-    #[test]
-    fn a_channel_certificate_needs_a_file_and_tls() {
-        let of = |file: &str, is_encrypted: &str| {
-            let row = [("source_ssl_cert", file), ("source_ssl_allowed", is_encrypted)];
-            let row = row.map(|(column, value)| (column.to_owned(), Some(value.to_owned())));
-            parse_channel(&row.into(), &[]).has_certificate
-        };
-        let file = "/etc/mysql/replica.pem";
-        assert!(of(file, "Yes") && !of(file, "No") && !of("", "Yes"));
     }
 }

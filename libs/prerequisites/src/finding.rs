@@ -31,6 +31,9 @@ pub struct Finding {
     /// The command, statement or setting that fixes the problem. The released JSON key is `mend`.
     #[serde(rename = "mend", skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
+    /// The code, if the finding is one of `status.sites[].problems`.
+    #[serde(skip)]
+    pub code: Option<String>,
 }
 
 impl Severity {
@@ -58,6 +61,7 @@ impl Finding {
             site: None,
             detail: escape_controls(&detail.into()),
             fix: None,
+            code: None,
         }
     }
 
@@ -85,6 +89,14 @@ impl Finding {
         }
     }
 
+    /// A finding for a site's problem, which begins with the code.
+    pub(crate) fn of_problem(severity: Severity, code: &str, detail: &str) -> Self {
+        Self {
+            code: Some(code.to_owned()),
+            ..Self::new(severity, format!("{code}: {detail}"))
+        }
+    }
+
     /// Adds the suggested fix.
     #[must_use]
     pub fn with_fix(self, fix: impl Into<String>) -> Self {
@@ -93,6 +105,15 @@ impl Finding {
             ..self
         }
     }
+}
+
+/// Removes the problems that `known` already reports for the same site, at least as severely.
+pub fn without_repeated_problems(mut findings: Vec<Finding>, known: &[Finding]) -> Vec<Finding> {
+    findings.retain(|new| {
+        let covers = |old: &Finding| old.code == new.code && old.site == new.site && old.severity <= new.severity;
+        new.code.is_none() || !known.iter().any(covers)
+    });
+    findings
 }
 
 /// The severity of the worst finding.

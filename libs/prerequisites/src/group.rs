@@ -13,7 +13,7 @@ use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 
 use crate::external_dns::{ExternalDns, check_sources};
 use crate::facts::Server;
-use crate::finding::Finding;
+use crate::finding::{Finding, Severity};
 use crate::taints::{PodTolerations, check_tolerations};
 use crate::variables::option_file_fix;
 
@@ -216,12 +216,12 @@ fn check_fitness(group: &Group, objects: &Objects) -> Vec<Finding> {
             .filter(|problem| !named(&site.name, &problem.code))
         {
             let job = if is_primary { SiteJob::Source } else { SiteJob::Target };
-            let rate = match site.role {
-                SiteRole::ReadOnly => Finding::note,
-                SiteRole::PrimaryCandidate if problem.prevents(job) => Finding::error,
-                SiteRole::PrimaryCandidate | SiteRole::DisasterRecovery => Finding::warning,
+            let severity = match site.role {
+                SiteRole::ReadOnly => Severity::Note,
+                SiteRole::PrimaryCandidate if problem.prevents(job) => Severity::Error,
+                SiteRole::PrimaryCandidate | SiteRole::DisasterRecovery => Severity::Warning,
             };
-            found.push(rate(format!("{}: {}", problem.code, problem.message)).at_site(&site.name));
+            found.push(Finding::of_problem(severity, &problem.code, &problem.message).at_site(&site.name));
         }
     }
     found
@@ -367,12 +367,12 @@ fn check_rfc2136_record(group: &Group, objects: &Objects) -> Option<Finding> {
 fn from_dry_run(finding: &preflight::Finding, group: &Group, objects: &Objects) -> Option<Finding> {
     if let (Some(code), Some(site)) = (&finding.code, &finding.site) {
         // The assessment's message includes the fix.
-        let rate = if finding.severity == Weight::Blocks {
-            Finding::error
+        let severity = if finding.severity == Weight::Blocks {
+            Severity::Error
         } else {
-            Finding::warning
+            Severity::Warning
         };
-        return Some(rate(format!("{code}: {}", finding.detail)).at_site(site));
+        return Some(Finding::of_problem(severity, code, &finding.detail).at_site(site));
     }
     let name = &group.key.name;
     let fix = match finding.check {

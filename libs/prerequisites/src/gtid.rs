@@ -67,7 +67,7 @@ pub(crate) fn find_needs(view: &View<'_>) -> Vec<Need> {
 /// Replicas that may still have to apply transactions without a GTID, but whose replication is stopped.
 fn stopped_replicas<'a>(view: &View<'a>) -> Vec<&'a str> {
     let servers = view.survey.servers.iter();
-    let is_stopped = |server: &Server| server.channels.iter().any(|channel| !channel.runs);
+    let is_stopped = |server: &Server| server.settings.channels.iter().any(|channel| !channel.runs);
     servers
         .filter(|(_, server)| mode(server) != GtidMode::On && is_stopped(server))
         .map(|(site, _)| site.as_str())
@@ -164,7 +164,7 @@ fn steps(view: &View<'_>) -> Vec<Step> {
         if mode(server) != GtidMode::On {
             wait(Stage::NoAnonymous, site, Action::AwaitNoAnonymous);
         }
-        for channel in server.channels.iter().filter(|channel| channel.runs) {
+        for channel in server.settings.channels.iter().filter(|channel| channel.runs) {
             let source = servers
                 .iter()
                 .find(|(_, source)| source.variable("server_uuid") == channel.source_uuid);

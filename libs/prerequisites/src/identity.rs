@@ -1,10 +1,12 @@
-//! Checks that each server has a unique `server_uuid` and `server_id`.
+//! Checks that each server has a unique `server_uuid`, and chooses a unique `server_id`.
 
 use std::collections::BTreeSet;
 
+use bloodraven_types::SiteName;
+
+use crate::facts::Server;
 use crate::finding::Finding;
-use crate::plan::{Action, Need, Stage, Step};
-use crate::sql::Sql;
+use crate::plan::Need;
 use crate::survey::View;
 use crate::variables::RESTART_COMMANDS;
 
@@ -12,12 +14,11 @@ use crate::variables::RESTART_COMMANDS;
 pub(crate) fn find_needs(view: &View<'_>) -> Vec<Need> {
     let mut found = Vec::new();
     let mut uuids = BTreeSet::new();
-    // Check the primary first, so that it keeps the `server_id` by which its replicas know it.
+    // Check the primary first, so that it keeps the `server_uuid` by which its replicas know it.
     let mut servers: Vec<_> = view.survey.servers.iter().collect();
     servers.sort_by_key(|(site, _)| !view.is_primary(site));
-    let mut ids: BTreeSet<&str> = BTreeSet::new();
     for (site, server) in &servers {
-        let (uuid, id) = (server.variable("server_uuid"), server.variable("server_id"));
+        let uuid = server.variable("server_uuid");
         if !uuids.insert(uuid) {
             let detail = format!(
                 "another site's server has the same server_uuid, {uuid}; the data directory was copied from that \
@@ -28,25 +29,21 @@ pub(crate) fn find_needs(view: &View<'_>) -> Vec<Need> {
                 "delete auto.cnf and restart mysqld to generate a new one: rm {directory}auto.cnf; {RESTART_COMMANDS}"
             );
             found.push(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)));
-            continue;
         }
-        if id != "0" && ids.insert(id) {
-            continue;
-        }
-        let own = derive_server_id(uuid);
-        let detail = if id == "0" {
-            "server_id is 0, which disables replication".to_owned()
-        } else {
-            format!("another site's server has the same server_id, {id}")
-        };
-        let step = Step {
-            stage: Stage::Settings,
-            site: (*site).clone(),
-            act: Action::Run(vec![Sql::new(format!("SET PERSIST server_id = {own}"))]),
-        };
-        found.push(view.automatic(Finding::error(detail).at_site(site), vec![step]));
     }
     found
+}
+
+/// The new `server_id` of a server whose own is 0 or not unique. Among servers with the same ID one keeps it: the
+/// primary, which its replicas know by that ID, or else the first. A duplicate `server_uuid` must be replaced first.
+pub(crate) fn new_server_id(view: &View<'_>, site: &SiteName, server: &Server) -> Option<u32> {
+    let keeps = |name| {
+        let servers = view.survey.servers.iter();
+        let twins = servers.filter(|(_, other)| other.variable(name) == server.variable(name));
+        twins.map(|(twin, _)| twin).min_by_key(|twin| !view.is_primary(twin)) == Some(site)
+    };
+    let needs_id = server.variable("server_id") == "0" || !keeps("server_id");
+    (needs_id && keeps("server_uuid")).then(|| derive_server_id(server.variable("server_uuid")))
 }
 
 /// Derives a `server_id` that no other server is likely to have used. A replica skips events that carry its own ID,

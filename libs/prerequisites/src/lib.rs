@@ -21,6 +21,7 @@ mod identity;
 mod mark;
 mod plan;
 mod product;
+mod remedies;
 mod role;
 mod server_checks;
 mod sql;
@@ -31,8 +32,8 @@ pub mod wire;
 
 pub use caches::BREAK_ON_RESTART;
 pub use external_dns::ExternalDns;
-pub use facts::{Account, Channel, FactsError, Guard, Row, Server, Table, fact_queries};
-pub use finding::{Finding, Severity, worst_severity};
+pub use facts::{Account, FactsError, Guard, Row, Server, Table, fact_queries};
+pub use finding::{Finding, Severity, without_repeated_problems, worst_severity};
 pub use group::{
     LookupError, Objects, Pods, check_clock_skew, check_group as judge_group, check_server_certificates, expires_soon,
 };

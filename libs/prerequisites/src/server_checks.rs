@@ -2,7 +2,7 @@
 
 use crate::plan::Need;
 use crate::survey::{Survey, View};
-use crate::{accounts, channel, gtid, guard, identity, mark, variables};
+use crate::{accounts, channel, gtid, guard, identity, mark, remedies, variables};
 
 /// Finds every prerequisite that the servers do not meet.
 pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
@@ -17,6 +17,7 @@ pub fn find_needs(survey: &Survey<'_>) -> Vec<Need> {
     let view = View { survey, primary };
     let mut found: Vec<Need> = unknown.into_iter().collect();
     found.extend(identity::find_needs(&view));
+    found.extend(remedies::find_needs(&view));
     for (site, server) in survey.servers {
         found.extend(variables::find_needs(&view, site, server));
         found.extend(accounts::find_needs(&view, site, server));

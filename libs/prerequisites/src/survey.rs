@@ -48,7 +48,7 @@ impl Survey<'_> {
         });
         let roots: Vec<(&SiteName, &Server)> = candidates
             .filter_map(|site| self.servers.get_key_value(&site.name))
-            .filter(|(_, server)| server.channels.is_empty())
+            .filter(|(_, server)| server.settings.channels.is_empty())
             .collect();
         let only = |wanted: &dyn Fn(&SiteName, &Server) -> bool| {
             let mut found = roots.iter().filter(|(site, server)| wanted(site, server));
@@ -137,6 +137,7 @@ impl View<'_> {
             let source = self.survey.servers.get(primary).filter(|source| !source.is_fenced())?;
             let uuid = source.variable("server_uuid");
             let follows = server
+                .settings
                 .channels
                 .iter()
                 .any(|channel| channel.runs && channel.source_uuid == uuid);

@@ -1,178 +1,17 @@
-//! Checks the server variables and plugins that failover depends on.
+//! Checks how a server starts: its administrative port, the clone plugin, and `super_read_only`.
 
 use bloodraven_types::SiteName;
-use bloodraven_types::enums::Durability;
 
 use crate::facts::Server;
-use crate::finding::{Finding, Severity};
+use crate::finding::Finding;
 use crate::plan::{Action, Need, Stage, Step};
 use crate::sql::Sql;
 use crate::survey::{Propagation, View};
 
-/// The maximum `replica_net_timeout`.
-const MAX_NET_TIMEOUT_SECONDS: u32 = 10;
-/// Makes a replica commit in its source's order. The applier must be stopped to change this variable or [`PARALLEL_TYPE`].
-const COMMIT_ORDER: &str = "replica_preserve_commit_order";
-/// Selects how a replica decides which transactions to apply in parallel. MySQL 9.x no longer offers a choice.
-const PARALLEL_TYPE: &str = "replica_parallel_type";
-
-/// How a setting is applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ApplyMode {
-    /// `SET PERSIST`: takes effect immediately and survives restarts.
-    Persist,
-    /// `SET PERSIST_ONLY`: takes effect at the next start.
-    NextStart,
-    /// Only through this line in the server's configuration file.
-    Configuration(&'static str),
-}
-
-struct RequiredSetting {
-    name: &'static str,
-    value: &'static str,
-    severity: Severity,
-    how: ApplyMode,
-    why: &'static str,
-}
-
-const REQUIRED_SETTINGS: [RequiredSetting; 8] = [
-    RequiredSetting {
-        name: "log_bin",
-        value: "ON",
-        severity: Severity::Error,
-        // No value is given, because it would set the base name of the log files.
-        how: ApplyMode::Configuration("log_bin"),
-        why: "no other site can replicate from this server",
-    },
-    RequiredSetting {
-        name: "log_replica_updates",
-        value: "ON",
-        severity: Severity::Error,
-        how: ApplyMode::Configuration("log_replica_updates = ON"),
-        why: "replicated transactions are not written to the binary log, so no site could replicate from this server \
-             after a promotion",
-    },
-    RequiredSetting {
-        name: "binlog_format",
-        value: "ROW",
-        severity: Severity::Error,
-        how: ApplyMode::Persist,
-        why: "statement-based replication may produce different results on other sites",
-    },
-    RequiredSetting {
-        name: "sync_binlog",
-        value: "1",
-        severity: Severity::Warning,
-        how: ApplyMode::Persist,
-        why: "a power failure can lose acknowledged writes",
-    },
-    RequiredSetting {
-        name: "innodb_flush_log_at_trx_commit",
-        value: "1",
-        severity: Severity::Warning,
-        how: ApplyMode::Persist,
-        why: "a power failure can lose acknowledged writes",
-    },
-    RequiredSetting {
-        name: COMMIT_ORDER,
-        value: "ON",
-        severity: Severity::Warning,
-        how: ApplyMode::Persist,
-        why: "a replica can expose states that never existed on its source, and can have gaps after a crash",
-    },
-    RequiredSetting {
-        name: "relay_log_recovery",
-        value: "ON",
-        severity: Severity::Warning,
-        how: ApplyMode::NextStart,
-        why: "after a crash, replication may stop at a corrupt relay log",
-    },
-    RequiredSetting {
-        name: "replica_net_timeout",
-        value: "10",
-        severity: Severity::Warning,
-        how: ApplyMode::Persist,
-        why: "an emergency failover waits until the replica times out on its unresponsive source",
-    },
-];
-
-/// Finds the settings and plugins that differ from the requirements.
+/// Finds the startup options and plugins that differ from the requirements.
 pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
-    let mut found: Vec<Need> = REQUIRED_SETTINGS
-        .iter()
-        .filter(|wanted| !is_satisfied(server, wanted))
-        .map(|wanted| setting_need(view, site, server, wanted))
-        .collect();
-    found.extend(check_event_scheduler(view, site, server));
-    found.extend(check_admin_address(view, site, server));
-    found.extend(check_plugins(view, site, server));
-    found.extend(check_starts_read_only(view, site, server));
-    found
-}
-
-fn is_satisfied(server: &Server, wanted: &RequiredSetting) -> bool {
-    let value = server.variable(wanted.name);
-    if wanted.name == "replica_net_timeout" {
-        return value
-            .parse::<u32>()
-            .is_ok_and(|seconds| seconds <= MAX_NET_TIMEOUT_SECONDS);
-    }
-    if wanted.name == COMMIT_ORDER && is_parallel_by_schema(server) {
-        return false;
-    }
-    value.eq_ignore_ascii_case(wanted.value)
-}
-
-/// Whether the replica parallelizes by schema, the default before MySQL 8.0.27. A multithreaded replica that preserves
-/// commit order cannot start in that mode.
-fn is_parallel_by_schema(server: &Server) -> bool {
-    server.variable(PARALLEL_TYPE) == "DATABASE"
-}
-
-fn setting_need(view: &View<'_>, site: &SiteName, server: &Server, wanted: &RequiredSetting) -> Need {
-    let RequiredSetting { name, value, why, .. } = wanted;
-    let mut current = format!("{name} is {}", server.variable(name));
-    if *name == COMMIT_ORDER && is_parallel_by_schema(server) {
-        current.push_str(&format!(" and {PARALLEL_TYPE} is DATABASE"));
-    }
-    let finding = Finding::new(wanted.severity, format!("{current}: {why}")).at_site(site);
-    match wanted.how {
-        ApplyMode::Configuration(line) => Need::manual(finding.with_fix(option_file_fix(line))),
-        ApplyMode::NextStart if server.persisted.get(*name).is_some_and(|kept| kept == value) => Need::manual(
-            Finding::note(format!("{current} until the server is restarted"))
-                .at_site(site)
-                .with_fix("no action needed; the setting takes effect at the next restart"),
-        ),
-        ApplyMode::NextStart => view.automatic(
-            finding,
-            vec![run(
-                Stage::Boot,
-                site,
-                vec![Sql::new(format!("SET PERSIST_ONLY {name} = {value}"))],
-            )],
-        ),
-        ApplyMode::Persist => {
-            let set = Sql::new(format!("SET PERSIST {name} = {value}"));
-            let statements = if *name == COMMIT_ORDER {
-                commit_order_statements(server, set)
-            } else {
-                vec![set]
-            };
-            view.automatic(finding, vec![run(Stage::Settings, site, statements)])
-        }
-    }
-}
-
-fn commit_order_statements(server: &Server, set: Sql) -> Vec<Sql> {
-    let applies = server.channels.iter().any(|channel| channel.applies);
-    let by_schema = is_parallel_by_schema(server);
-    let statements = [
-        applies.then(|| Sql::new("STOP REPLICA SQL_THREAD")),
-        by_schema.then(|| Sql::new(format!("SET PERSIST {PARALLEL_TYPE} = LOGICAL_CLOCK"))),
-        Some(set),
-        applies.then(|| Sql::new("START REPLICA SQL_THREAD")),
-    ];
-    statements.into_iter().flatten().collect()
+    let checks = [check_admin_address, check_clone_plugin, check_starts_read_only];
+    checks.iter().filter_map(|check| check(view, site, server)).collect()
 }
 
 pub(crate) fn run(stage: Stage, site: &SiteName, statements: Vec<Sql>) -> Step {
@@ -190,28 +29,6 @@ pub(crate) const RESTART_COMMANDS: &str =
 /// The fix for settings that can be changed only in the server's configuration file.
 pub(crate) fn option_file_fix(lines: &str) -> String {
     format!("add {lines} to [mysqld] in the server's configuration file and restart it: {RESTART_COMMANDS}")
-}
-
-/// Checks the event scheduler, which runs the guard. Enabling it also runs the application's events on the primary.
-fn check_event_scheduler(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
-    if !view.has_lease() || server.is_on("event_scheduler") {
-        return None;
-    }
-    if server.variable("event_scheduler") == "DISABLED" {
-        let detail = "event_scheduler is DISABLED: the guard cannot run";
-        return Some(Need::manual(
-            Finding::error(detail)
-                .at_site(site)
-                .with_fix(option_file_fix("event_scheduler = ON")),
-        ));
-    }
-    let others = match server.enabled_events {
-        0 => String::new(),
-        count => format!("; enabling it also starts {count} application events"),
-    };
-    let finding = Finding::error(format!("event_scheduler is OFF: the guard does not run{others}")).at_site(site);
-    let set = vec![Sql::new("SET PERSIST event_scheduler = ON")];
-    Some(view.automatic(finding, vec![run(Stage::Settings, site, set)]))
 }
 
 fn check_admin_address(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
@@ -237,44 +54,19 @@ fn check_admin_address(view: &View<'_>, site: &SiteName, server: &Server) -> Opt
     Some(Need::manual(Finding::error(detail).at_site(site).with_fix(fix)))
 }
 
-/// A plugin's name and library file.
-type Plugin = (&'static str, &'static str);
-
-const CLONE: Plugin = ("clone", "mysql_clone.so");
-/// The semi-synchronous replication plugins, each paired with its equivalent from before MySQL 8.0.26.
-const SEMI_SYNC: [(Plugin, Plugin); 2] = [
-    (
-        ("rpl_semi_sync_source", "semisync_source.so"),
-        ("rpl_semi_sync_master", "semisync_master.so"),
-    ),
-    (
-        ("rpl_semi_sync_replica", "semisync_replica.so"),
-        ("rpl_semi_sync_slave", "semisync_slave.so"),
-    ),
-];
-
-fn check_plugins(view: &View<'_>, site: &SiteName, server: &Server) -> Vec<Need> {
-    let is_loaded = |(name, _): &Plugin| server.plugins.contains(*name);
-    let why = "the site cannot be recloned if it diverges or falls too far behind";
-    let mut missing: Vec<_> = (!is_loaded(&CLONE))
-        .then_some((CLONE, Severity::Warning, why))
-        .into_iter()
-        .collect();
-    if view.survey.group.spec.durability == Durability::SemiSync {
-        // If one old plugin is loaded, install the other old one, so that the server uses one set of variable names.
-        let has_old = SEMI_SYNC.iter().any(|(_, old)| is_loaded(old));
-        let lacks = SEMI_SYNC.iter().filter(|(new, old)| !is_loaded(new) && !is_loaded(old));
-        let wanted = lacks.map(|(new, old)| if has_old { *old } else { *new });
-        missing.extend(wanted.map(|plugin| (plugin, Severity::Error, "spec.durability is SemiSync")));
-    }
-    missing
-        .into_iter()
-        .map(|((name, library), severity, why)| {
-            let finding = Finding::new(severity, format!("the plugin {name} is not loaded: {why}")).at_site(site);
-            let install = Sql::new(format!("INSTALL PLUGIN {name} SONAME '{library}'"));
-            view.needs_table_write(finding, site, Stage::Tables, vec![install], Propagation::Never)
-        })
-        .collect()
+fn check_clone_plugin(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Need> {
+    (!server.plugins.contains("clone")).then(|| {
+        let detail =
+            "the plugin clone is not loaded: the site cannot be recloned if it diverges or falls too far behind";
+        let install = vec![Sql::new("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")];
+        view.needs_table_write(
+            Finding::warning(detail).at_site(site),
+            site,
+            Stage::Tables,
+            install,
+            Propagation::Never,
+        )
+    })
 }
 
 /// Checks that the server starts read-only: a former primary that restarts must not accept writes before the

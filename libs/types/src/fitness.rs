@@ -21,6 +21,17 @@ pub enum SiteJob {
     Donor,
 }
 
+/// The evidence that a server has the data that no GTID set shows, such as rows that predate GTIDs. Later values are
+/// stronger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum FullCopy {
+    /// The server was in the group while the primary had no tables, or is a clone of such a server.
+    Replicated,
+    /// The server is the first primary that the controllers saw, or a direct or indirect clone of it.
+    Original,
+}
+
 /// One problem of a site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

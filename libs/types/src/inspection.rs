@@ -1,11 +1,13 @@
 //! Server state beyond the role and GTID sets: the settings that determine whether a server stores and forwards all
 //! data, and the commits in progress.
 
-use std::collections::BTreeMap;
+pub mod query;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observation::{GuardObservation, SemiSyncSource};
 
-/// The settings that the fitness assessment reads.
+/// The snapshot of a server's settings that the controllers, `prepare` and `doctor` check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerSettings {
@@ -28,6 +30,20 @@ pub struct ServerSettings {
     pub first_events: Vec<String>,
     /// The state of the guard. Absent in a group without a write lease.
     pub guard: Option<GuardObservation>,
+    /// Whether the server was found to have no application tables. Only a primary is checked.
+    pub has_no_tables: bool,
+}
+
+/// The application tables of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableInventory {
+    /// The InnoDB tables, as `schema.table` in the server's file name encoding.
+    pub innodb: BTreeSet<String>,
+    /// The tables whose rows a clone would not copy, as `schema.table (engine)`.
+    pub uncloneable: BTreeSet<String>,
+    /// The tables that a clone left empty, if the server has not restarted since the restart that completed the clone.
+    pub emptied: BTreeSet<String>,
 }
 
 /// The configuration of one replication channel.
@@ -47,6 +63,18 @@ pub struct ChannelSettings {
     /// Options of `CHANGE REPLICATION SOURCE TO` that differ from the default and that the controllers do not set, such
     /// as `REQUIRE_ROW_FORMAT = 1`.
     pub options: Vec<String>,
+    /// The source's `server_uuid`, once the replica has connected.
+    pub source_uuid: String,
+    /// Seconds between two heartbeats.
+    pub heartbeat_seconds: u64,
+    /// Whether both threads run.
+    pub runs: bool,
+    /// Whether the applier thread runs, which it does even while the source is unreachable.
+    pub applies: bool,
+    /// The receiver and applier errors, each with its error number.
+    pub errors: Vec<String>,
+    /// Whether the channel presents a client certificate to the source.
+    pub has_certificate: bool,
 }
 
 /// The commits that are in progress on a server.

@@ -9,6 +9,7 @@ use bloodraven_prerequisites::{
     Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
 };
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::inspection::query;
 use bloodraven_types::{Group, SiteName};
 use secrecy::ExposeSecret as _;
 
@@ -125,8 +126,11 @@ impl Sites {
                 self.unread.push(Finding::error(why).at_site(site).with_fix(fix));
                 continue;
             }
-            let answers = ask(&questions).await?;
-            let facts = Facts::read(&answers).with_context(|| format!("inspecting {site}"))?;
+            let context = || format!("inspecting {site}");
+            let mut settings = query::parse_settings(&ask(&query::settings_query()).await?).with_context(context)?;
+            let binary_log = ask(query::binlog_filters_query(&settings)).await?;
+            settings.binlog_filters = query::parse_binlog_filters(&binary_log).with_context(context)?;
+            let facts = Facts::read(settings, &ask(&questions).await?).with_context(context)?;
             let clock = ask("SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) AS clock").await?;
             let elapsed = i64::try_from(started.elapsed().as_micros()).unwrap_or(i64::MAX);
             if let Some(text_value) = value(&clock, "clock").and_then(|text_value| text_value.parse::<i64>().ok()) {

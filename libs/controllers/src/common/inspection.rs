@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::fitness::Inspection;
 use bloodraven_failover::fitness::settings::Settings;
+use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
@@ -32,6 +32,25 @@ pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
     };
     ctx.sessions.put(session);
     Ok(Inspection { commits, settings })
+}
+
+/// Like [`inspect`]. While a site is not known to be a full copy, it also checks whether the primary has no tables yet.
+pub(crate) async fn inspect_for_status<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    site: &SiteSpec,
+) -> Result<Inspection, DatabaseError> {
+    let mut found = inspect(ctx, group, site).await?;
+    if group.status.active_site.as_ref() == Some(&site.name)
+        && group.status.sites.iter().any(|status| status.full_copy.is_none())
+        && let Some(server) = fitness::status_of(group, &site.name).and_then(|status| status.server_uuid)
+        && let Some(settings) = &mut found.settings
+    {
+        let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
+        settings.has_no_tables = !ctx.table_presence.has_tables(&mut session, server).await?;
+        ctx.sessions.put(session);
+    }
+    Ok(found)
 }
 
 /// Whether a commit waits for storage and no commit completes. One sample cannot show that, because a busy replica's

@@ -36,7 +36,11 @@ impl TablePresence {
 
     /// Whether the server has application tables. A query that is refused for lack of privileges is no evidence against
     /// the server, and one that times out means many tables, so both count as yes.
-    async fn has_tables(&self, session: &mut impl DatabaseSession, server: ServerUuid) -> Result<bool, DatabaseError> {
+    pub(crate) async fn has_tables(
+        &self,
+        session: &mut impl DatabaseSession,
+        server: ServerUuid,
+    ) -> Result<bool, DatabaseError> {
         if self.lock().contains(&server) {
             return Ok(true);
         }

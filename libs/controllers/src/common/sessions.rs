@@ -94,7 +94,7 @@ impl<D: Database> SessionPool<D> {
     }
 
     /// Boxed, because a login's state is large and would otherwise be part of every task that uses a session.
-    async fn open(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
+    pub(crate) async fn open(&self, address: &ServerAddress) -> Result<D::Session, DatabaseError> {
         Box::pin(self.database.open(address)).await
     }
 

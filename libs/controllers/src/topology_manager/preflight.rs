@@ -27,6 +27,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a site may take to report its settings, in several statements. Writes continue meanwhile.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// `ER_NEW_ABORTING_CONNECTION`: the server accepted the password, and then `init_connect` failed.
+pub(super) const INIT_CONNECT_FAILED: u16 = 1184;
+
 /// One measurement of the target's replication progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationProgress {
@@ -212,6 +215,15 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
         check_source_guard(ctx, group, source)
     );
     let ((mut on_source, _, reports), (mut on_target, tls, _)) = (on_source?, on_target?);
+    let login = match login {
+        Err(PreflightError::Database(DatabaseError::Refused {
+            code: INIT_CONNECT_FAILED,
+            ..
+        })) if fitness::planned::is_source_login_equivalent(group, source, target, &settings) => {
+            check_replication_login(ctx, group, source).await
+        }
+        other => other,
+    };
     let (run, grace, now) = (asking.run, asking.grace, ctx.clock.monotonic());
     ctx.admissions.with_state(run, |seen| {
         seen.source_wait.filter_source_blockers(now, grace, &mut on_source);

@@ -156,10 +156,14 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     pub(super) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
         let mut routine = Routine::new(self.pace.clone());
         while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
-            let inspection = Box::pin(inspection::inspect(&self.ctx, &known, &self.site));
+            let inspection = Box::pin(inspection::inspect_for_status(&self.ctx, &known, &self.site));
             match slot.run(&self.ctx.clock, inspection).await {
                 Ok(found) => {
-                    if is_unremarkable(&found) && fitness::recorded_problems(&known, &self.site.name).is_empty() {
+                    if is_unremarkable(&found)
+                        && fitness::recorded_problems(&known, &self.site.name)
+                            .iter()
+                            .all(fitness::is_warning)
+                    {
                         routine.record_healthy(signal, &known, self.ctx.clock.monotonic());
                     }
                     let has_responded = signals.borrow().has_responded;

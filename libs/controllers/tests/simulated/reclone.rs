@@ -9,6 +9,7 @@ use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Fault, Kind, World, WorldBuilder};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;
+use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, Condition, FailoverRecord, HELD_CONDITION};
 use bloodraven_types::{EventReason, Group, Reclone, SiteName};
 
@@ -26,12 +27,9 @@ fn diverged_world_with(setting: WorldBuilder) -> World {
     world.state().edit(|group| {
         let site = group.status.sites.iter_mut().find(|site| site.name == PEER);
         site.unwrap().divergent_gtid = Some(own.clone());
-        // Replicas are donors only after the first failover.
-        group.status.last_failover = Some(bloodraven_types::group::FailoverRecord {
-            time: bloodraven_types::Timestamp::from_unix_seconds(0),
-            target: SOURCE.into(),
-            promotion_gtid_executed: None,
-        });
+        for site in &mut group.status.sites {
+            site.full_copy = Some(FullCopy::Original);
+        }
         let value = format!("{PEER}:gtidPrefix={}", uuid_of(PEER));
         group.annotations.insert(RECLONE_SITE.to_owned(), value);
     });

@@ -6,10 +6,11 @@ use std::time::Duration;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
-use bloodraven_types::{Group, SiteName, Timestamp};
+use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
 
 use super::settings::skips_changes;
 use super::{annotations, code, has_problem, is_persistent};
+use crate::status::roles::published_primary;
 
 /// The remembered problems of one site.
 #[derive(Clone, Debug, Default)]
@@ -62,8 +63,12 @@ impl ProblemHistory {
                     .and_then(|before| before.since)
                     .unwrap_or_else(|| subject.new_problem_time()),
             );
+            // A demotion does not give the other sites the changes that this one kept out of its binary log.
+            if let Some(before) = before.filter(|before| before.prevents(Source)) {
+                problem.unfit_for.clone_from(&before.unfit_for);
+            }
             // A primary applies nothing, so its replication filters have no effect until it is a replica.
-            let has_effect = !is_writable || problem.code == code::BINLOG_FILTER;
+            let has_effect = !(is_writable && subject.is_recorded_primary()) || problem.code == code::BINLOG_FILTER;
             let count_before = before
                 .and_then(|before| before.transaction_count)
                 .unwrap_or(self.inspected_count);
@@ -127,6 +132,14 @@ impl ProblemHistory {
             .retain(|problem| !is_persistent(problem) || problem.unfit_for.is_empty() || problem.prevents(Source));
     }
 
+    /// Remembers an incomplete clone of this server, because the next reclone replaces the record of it.
+    pub(super) fn record_reclone(&mut self, subject: Subject<'_>, server: Option<ServerUuid>) {
+        if let Some(problem) = incomplete_clone_problem(subject.group, subject.site, server) {
+            let since = problem.since;
+            self.remember(subject, problem, since);
+        }
+    }
+
     /// Forgets the problems that a reclone or an administrator has cleared.
     pub(super) fn drop_cleared_problems(&mut self, subject: Subject<'_>) {
         let (recloned, accepted) = (subject.reclone_time(), subject.acceptance_time());
@@ -138,7 +151,10 @@ impl ProblemHistory {
     }
 
     fn remember(&mut self, subject: Subject<'_>, problem: SiteProblem, since: Option<Timestamp>) {
-        let is_known = |known: &SiteProblem| known.code == problem.code && known.unfit_for == problem.unfit_for;
+        let is_known = |known: &SiteProblem| {
+            let is_same = |job| known.prevents(job) == problem.prevents(job);
+            known.code == problem.code && is_same(Source) && is_same(Donor)
+        };
         if !self.problems.iter().any(is_known) {
             let is_current = |since: &Timestamp| subject.acceptance_time().is_none_or(|accepted| *since > accepted);
             self.problems
@@ -148,6 +164,11 @@ impl ProblemHistory {
 }
 
 impl Subject<'_> {
+    /// Whether the status names the site as the primary. A replica that someone made writable is not the primary.
+    pub(super) fn is_recorded_primary(self) -> bool {
+        [self.group.status.active_site.as_ref(), published_primary(self.group)].contains(&Some(self.site))
+    }
+
     /// When the site's latest reclone began, once its data has been replaced.
     fn reclone_time(self) -> Option<Timestamp> {
         let reclone = self
@@ -186,6 +207,24 @@ impl Subject<'_> {
             self.accept_command()
         )
     }
+}
+
+/// The problem of a server that the latest reclone left with empty tables, unless it was accepted or promoted since.
+pub(super) fn incomplete_clone_problem(
+    group: &Group,
+    site: &SiteName,
+    server: Option<ServerUuid>,
+) -> Option<SiteProblem> {
+    let reclone = group.status.reclone.as_deref().filter(|reclone| reclone.incomplete)?;
+    let now = reclone.completion_time?.whole_seconds();
+    let subject = Subject { group, site, now };
+    let is_affected = reclone.site == *site && server.is_none_or(|server| server == reclone.server_uuid);
+    let is_accepted =
+        subject.acceptance_time().is_some_and(|accepted| accepted >= now) || subject.is_recorded_primary();
+    (is_affected && !is_accepted).then(|| {
+        let message = format!("{}; then {}", reclone.message, subject.suggested_fix());
+        SiteProblem::new(code::DATA_MAY_DIFFER, &[Donor], message).first_seen(now)
+    })
 }
 
 fn data_may_differ_problem(subject: Subject<'_>, removed: &SiteProblem) -> SiteProblem {

@@ -1,7 +1,7 @@
 //! Assesses each site's fitness for each job that it can have.
 //!
 //! ```text
-//! settings of a server ──► settings::assess ─┐
+//! settings ─► rules ─────► settings::assess ─┐
 //! probes over time ──────► Tracker ──────────┴─► status.sites[].problems ─► conditions, doctor, acknowledgers, clone donors
 //! settings read just now + the recorded problems ─► merged ─► admission, dry run, the choice of an emergency failover
 //! ```
@@ -11,17 +11,19 @@
 //! back, so such a problem is remembered until the site is recloned or an administrator accepts its data.
 
 pub mod annotations;
+mod full_copy;
 mod memory;
 pub mod planned;
 mod receive_lag;
 mod reuse;
+pub mod rules;
 pub mod settings;
 mod stall;
 mod tracker;
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::{Group, SiteName, SiteRole};
 
 pub use annotations::is_paused;
 pub use stall::Stall;
@@ -37,6 +39,8 @@ pub mod code {
     pub const BINLOG_FILTER: &str = "BinlogFilter";
     /// Replicas cannot rely on the binary log.
     pub const BINLOG_UNUSABLE: &str = "BinlogUnusable";
+    /// A power failure can lose transactions that the server has committed.
+    pub const NOT_CRASH_SAFE: &str = "NotCrashSafe";
     /// A channel that a failover cannot move.
     pub const UNSUPPORTED_CHANNEL: &str = "UnsupportedChannel";
     /// The replication credentials cannot be configured.
@@ -90,7 +94,37 @@ pub fn merge_problems(group: &Group, site: &SiteName, live: Option<&[SiteProblem
     // The annotation takes effect before the status shows it.
     let paused = annotations::pause_problem(group, site);
     let known = live.into_iter().flatten().chain(recorded.filter(still_holds));
-    paused.into_iter().chain(known.cloned()).collect()
+    let mut problems: Vec<SiteProblem> = paused.into_iter().chain(known.cloned()).collect();
+    if !has_problem(&problems, code::DATA_MAY_DIFFER) {
+        let server = status_of(group, site).and_then(|status| status.server_uuid);
+        problems.extend(memory::incomplete_clone_problem(group, site, server));
+    }
+    if let Some(spec) = group.site(site) {
+        apply_role(&mut problems, spec.role);
+    }
+    problems
+}
+
+/// Adds the jobs of the site's current role. A problem may have been recorded under another role, and data that no
+/// site may copy must not be promoted or relied on for acknowledgements either.
+fn apply_role(problems: &mut [SiteProblem], role: SiteRole) {
+    let jobs: &[SiteJob] = match role {
+        SiteRole::PrimaryCandidate => &[SiteJob::Target, SiteJob::Acknowledger],
+        SiteRole::DisasterRecovery => &[SiteJob::Acknowledger],
+        SiteRole::ReadOnly => &[],
+    };
+    for problem in problems {
+        if problem.prevents(SiteJob::Donor) && !problem.prevents(SiteJob::Source) {
+            problem.unfit_for.extend(jobs);
+            problem.unfit_for.sort();
+            problem.unfit_for.dedup();
+        }
+    }
+}
+
+/// Whether the problem may be an administrator's choice, and so is reported without making the group `Degraded`.
+pub fn is_warning(problem: &SiteProblem) -> bool {
+    [code::CHANNEL_OPTIONS_MISSING, code::NOT_CRASH_SAFE].contains(&problem.code.as_str())
 }
 
 /// The recorded problems of a site.

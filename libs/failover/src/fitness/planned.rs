@@ -9,7 +9,8 @@ use bloodraven_types::preflight::Finding;
 use bloodraven_types::requirements::Version;
 use bloodraven_types::{Group, SiteName};
 
-use super::settings::{Settings, assess, options_statement};
+use super::rules::channels::options_statement;
+use super::settings::{Settings, assess};
 use super::{annotations, blocking_problem, code, is_under_maintenance, merge_problems};
 use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::durability;
@@ -65,6 +66,13 @@ pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, set
     found.extend(check_lost_channel_options(source, target, settings));
     found.extend(older_replicas(group, source, target, settings));
     found
+}
+
+/// Whether a replication login on the source shows that `init_connect` will succeed on the target once that is
+/// writable. Under `SemiSync` it does not: the first replica's login would write, and wait for its own acknowledgement.
+pub fn is_source_login_equivalent(group: &Group, source: &SiteName, target: &SiteName, settings: &Settings) -> bool {
+    let script = |site| settings.get(site)?.variables.get("init_connect");
+    durability::wait_count(&group.spec).is_none() && script(target).is_some() && script(source) == script(target)
 }
 
 /// The existing check that is closest to a problem. `Check` cannot grow while the previous release has to read it.

@@ -10,12 +10,13 @@ use bloodraven_types::inspection::{CommitActivity, ServerSettings};
 use bloodraven_types::observation::{Channel, ServerObservation};
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
 
+use super::full_copy::FullCopies;
 use super::memory::{ProblemHistory, Subject};
 use super::receive_lag::PrimaryHistory;
 use super::reuse::{GtidsAheadOfPrimary, LogIdentity};
 use super::settings::{Settings, assess, skips_changes};
 use super::stall::Stall;
-use super::{annotations, code, find_problem, has_problem, is_persistent, status_of};
+use super::{annotations, apply_role, code, find_problem, has_problem, is_persistent, status_of};
 use crate::checks::gtids;
 use crate::repair::reclone;
 
@@ -39,6 +40,7 @@ pub struct Tracker {
     sites: BTreeMap<SiteName, Site>,
     settings: Settings,
     history: PrimaryHistory,
+    full_copies: FullCopies,
     /// The site that was last seen to accept writes.
     primary: Option<SiteName>,
 }
@@ -83,6 +85,7 @@ impl Tracker {
         };
         Self {
             sites: group.spec.sites.iter().map(site).collect(),
+            full_copies: FullCopies::from_status(group),
             primary: group.status.active_site.clone(),
             ..Self::default()
         }
@@ -130,8 +133,13 @@ impl Tracker {
         let became_writable = is_writable && before.as_ref().is_none_or(|before| !before.is_writable);
         let was_marked = find_problem(&site.memory.problems, code::HISTORY_SHRANK)
             .is_some_and(|problem| !problem.unfit_for.is_empty());
-        if became_writable {
+        let is_primary = is_writable && subject.is_recorded_primary();
+        self.full_copies
+            .record_probe(group, name, observation.server_uuid, is_primary);
+        if is_primary {
             site.memory.record_promotion();
+        }
+        if became_writable {
             site.stall = None;
         }
         if has_shrunk && !is_writable {
@@ -198,16 +206,18 @@ impl Tracker {
             .zip(site.log.as_ref())
             .is_some_and(|(now, before)| now.was_reset_since(before));
         site.log = log.filter(|_| has_history);
+        if is_writable && settings.has_no_tables {
+            self.full_copies.record_empty_primary(name);
+        }
         self.settings.insert(name.clone(), settings);
 
         let subject = Subject { group, site: name, now };
-        let count = inspection
-            .commits
-            .gtid_executed
-            .parse()
-            .map_or(0, |executed| reclone::count_transactions(&executed));
-        let live = assess(group, spec, &self.settings, self.primary.as_ref());
-        site.memory.record_inspection(subject, &live, count, is_writable);
+        // A malformed set leaves the remembered settings in effect.
+        if let Ok(executed) = inspection.commits.gtid_executed.parse() {
+            let live = assess(group, spec, &self.settings, self.primary.as_ref());
+            let count = reclone::count_transactions(&executed);
+            site.memory.record_inspection(subject, &live, count, is_writable);
+        }
         if was_reset {
             self.record_primary_history_shrank(subject, |_| true);
         }
@@ -272,7 +282,9 @@ impl Tracker {
                 problems.push(SiteProblem::new(code::RECEIVER_STALLED, &[], message));
             }
         }
+        apply_role(&mut problems, spec.role);
         status.problems = problems;
+        status.full_copy = self.full_copies.get(&spec.name);
     }
 
     fn check_idle_guard(&self, name: &SiteName, site: &Site) -> Option<SiteProblem> {
@@ -351,7 +363,10 @@ impl Tracker {
             .map(|limit| Duration::from_secs(limit.into()));
         let lags: Vec<Option<Duration>> = self.sites.values().map(|site| self.lag(site)).collect();
         for ((name, site), lag) in self.sites.iter_mut().zip(lags) {
-            site.memory.drop_cleared_problems(Subject { group, site: name, now });
+            let subject = Subject { group, site: name, now };
+            site.memory.drop_cleared_problems(subject);
+            site.memory
+                .record_reclone(subject, site.sample.as_ref().map(|sample| sample.server_uuid));
             // A new process keeps the recorded state until it has measured the lag itself.
             let is_stale = limit.is_some_and(|limit| lag.map_or(site.stale_since.is_some(), |lag| lag > limit));
             site.stale_since = is_stale.then(|| site.stale_since.unwrap_or(now));

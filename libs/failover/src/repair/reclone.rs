@@ -20,20 +20,24 @@
 //! distinguish this server from a writable one. Without that session, or with either variable `OFF`, the server is
 //! fenced like any other.
 
+mod donors;
 mod error;
+mod preservation;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase, RecoveryState};
-use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
 use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
 
+pub use self::donors::may_donate;
 use self::error::ConsentError;
 pub use self::error::SurveyError;
+pub use self::preservation::{
+    DataLoss, Inventories, check_clone, check_discarded, check_second_copy, check_tables, needs_second_copy,
+};
 use crate::checks::judge::{ProbeResult, ProbeResults};
-use crate::durability;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
 
@@ -64,7 +68,7 @@ pub struct Survey {
     pub errant: GtidSet,
     /// The primary's transactions.
     pub primary: GtidSet,
-    /// The possible donors: replicas first, the primary last.
+    /// The possible donors, best first.
     pub donors: Vec<SiteName>,
 }
 
@@ -116,7 +120,7 @@ pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) ->
             ));
         }
         Some(active) => {
-            if let Some(cause) = describe_blocked_donor(group, active, site) {
+            if let Some(cause) = donors::describe_blocked_donor(group, active, site) {
                 return RequestDecision::Refuse(cause);
             }
         }
@@ -134,32 +138,6 @@ pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) ->
         return RequestDecision::Refuse(problem.to_string());
     }
     check_ownership(group, owner).unwrap_or(RequestDecision::Begin)
-}
-
-/// A donor waits for its commits in progress, so a clone from a primary whose commits hang never finishes. Under
-/// `SemiSync` the clone itself may be what makes them hang.
-fn describe_blocked_donor(group: &Group, primary: &SiteName, recipient: &SiteName) -> Option<String> {
-    let has_other_donor = group.spec.sites.iter().any(|site| {
-        site.name != *recipient
-            && may_donate(group, &site.name)
-            && fitness::status_of(group, &site.name).is_some_and(|status| status.replicating)
-    });
-    if durability::lacks_ackers_without(group, recipient)
-        && (!has_other_donor || durability::is_acknowledging(group, recipient))
-    {
-        return Some(format!(
-            "too few other sites acknowledge commits, so commits and the clone would wait for each other; repair another site, or until the \
-             clone is done {}",
-            durability::async_advice(group)
-        ));
-    }
-    let stall = fitness::find_problem(&fitness::status_of(group, primary)?.problems, code::COMMITS_BLOCKED)?;
-    (!has_other_donor).then(|| {
-        format!(
-            "\"{primary}\" is the only donor, and a clone would wait for it: {}",
-            stall.message
-        )
-    })
 }
 
 /// Checks that the administrator has seen which data will be discarded. The request must quote a prefix of the
@@ -271,15 +249,6 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         });
     }
     let primary_set = parse_executed(active, primary)?;
-    let donors = group
-        .spec
-        .sites
-        .iter()
-        .filter(|one| one.name != *site && one.name != *active && may_donate(group, &one.name));
-    let donors = donors.filter(|one| {
-        let answer = answers.get(&one.name).and_then(|answer| answer.as_ref().ok());
-        answer.is_some_and(|answer| is_donor(answer, primary.server_uuid, &primary_set))
-    });
     let mut own = executed_or_received(site, recipient)?.subtract(&primary_set);
     if is_replicating_from(recipient, primary.server_uuid)
         || fitness::has_problem(&fitness::recorded_problems(group, site), code::SOURCE_HISTORY_SHRANK)
@@ -291,15 +260,9 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
     Ok(Survey {
         server_uuid: recipient.server_uuid,
         errant: own,
-        donors: donors.map(|one| one.name.clone()).chain([active.clone()]).collect(),
+        donors: donors::rank(group, site, answers, primary.server_uuid, &primary_set),
         primary: primary_set,
     })
-}
-
-/// Whether a replica may be the donor. None may while the group is set up: a replica that started empty has every GTID,
-/// but none of the data that predates GTIDs. The first failover shows that the administrator trusts the replicas.
-fn may_donate(group: &Group, replica: &SiteName) -> bool {
-    group.status.last_failover.is_some() && fitness::is_fit(group, replica, SiteJob::Donor)
 }
 
 fn is_replicating_from(answer: &ServerObservation, source: ServerUuid) -> bool {
@@ -307,20 +270,6 @@ fn is_replicating_from(answer: &ServerObservation, source: ServerUuid) -> bool {
         .channels
         .iter()
         .any(|channel| channel.source_uuid == Some(source) && channel.io_running)
-}
-
-/// Whether a replica can be the donor instead of the primary: it is fenced, replicates from the primary without errors,
-/// and has no errant transactions.
-fn is_donor(answer: &ServerObservation, primary: ServerUuid, primary_set: &GtidSet) -> bool {
-    let [channel] = answer.channels.as_slice() else {
-        return false;
-    };
-    let own = answer.gtid_executed.parse::<GtidSet>();
-    let own = own.map(|executed| executed.subtract(primary_set).without(primary.as_uuid()));
-    answer.is_fenced()
-        && channel.is_running()
-        && channel.source_uuid == Some(primary)
-        && own.is_ok_and(|own| own.is_empty())
 }
 
 fn parse_executed(site: &SiteName, answer: &ServerObservation) -> Result<GtidSet, SurveyError> {
@@ -359,6 +308,7 @@ pub fn new_reclone(request: &RecloneRequest, survey: &Survey, now: Timestamp) ->
         least_transaction_count: 0,
         discarded_gtid: (!own.is_empty() && own.len() <= MAX_GTID_SET_BYTES).then_some(own),
         discarded_transaction_count: count_transactions(&survey.errant),
+        incomplete: false,
         message: "taking the site offline and discarding its data".to_owned(),
     }
 }

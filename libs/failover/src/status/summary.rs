@@ -297,10 +297,7 @@ fn describe_unfit_site(sites: &[ObservedSite<'_>], primary: &SiteName) -> Option
         .collect();
     relevant.sort_by_key(|(spec, _)| spec.name != *primary);
     relevant.into_iter().find_map(|(spec, site)| {
-        let problem = site
-            .problems
-            .iter()
-            .find(|problem| problem.code != code::CHANNEL_OPTIONS_MISSING)?;
+        let problem = site.problems.iter().find(|problem| !fitness::is_warning(problem))?;
         Some(format!("\"{}\" ({}): {}", spec.name, problem.code, problem.message))
     })
 }

@@ -7,9 +7,9 @@ use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
 use bloodraven_failover::repair::reclone::{self, RequestDecision};
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::enums::Durability;
-use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::fitness::{FullCopy, SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
-use bloodraven_types::{Group, RecloneRequest};
+use bloodraven_types::{Group, RecloneRequest, SiteRole};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, servers, site};
 
@@ -154,6 +154,62 @@ fn a_removed_filter_is_remembered_until_the_data_is_accepted() {
     assert_eq!(monitor.problem_codes(PDX), [code::DATA_MAY_DIFFER]);
 }
 
+/// A problem with a site's data that was recorded under another role rules out the promotion as soon as the role
+/// changes.
+#[test]
+fn a_recorded_problem_applies_to_a_new_role() {
+    for (name, is_removed) in [(FRA, true), (FRA, false), (AMS, true), (AMS, false)] {
+        let mut monitor = Monitor::new();
+        monitor.poll(name, 9, settings_with_filter(), None);
+        if is_removed {
+            monitor.poll_healthy(name, 9);
+        }
+        for spec in &mut monitor.group.spec.sites {
+            spec.role = SiteRole::PrimaryCandidate;
+        }
+        let problems = fitness::merge_problems(&monitor.group, &site(name), Some(&[]));
+        assert_eq!(
+            problems[0].unfit_for,
+            [SiteJob::Target, SiteJob::Acknowledger, SiteJob::Donor]
+        );
+    }
+}
+
+/// A replica that someone makes writable keeps its problem, which only a recorded promotion clears.
+#[test]
+fn being_writable_does_not_clear_a_problem() {
+    let mut monitor = Monitor::new();
+    monitor.poll(PDX, 9, settings_with_filter(), None);
+    monitor.poll_healthy(PDX, 9);
+    for primary in [IAD, PDX] {
+        monitor.group.status.active_site = Some(site(primary));
+        let writable = servers::primary(PDX);
+        monitor
+            .tracker
+            .record_probe(&monitor.group, &site(PDX), &writable, at(0), Duration::ZERO);
+        monitor.poll_healthy(FRA, 9);
+        assert_eq!(monitor.problem_codes(PDX).is_empty(), primary == PDX);
+    }
+}
+
+/// Replicas count as full copies only if the primary was seen without tables, and a restart preserves that.
+#[test]
+fn replicas_of_an_empty_primary_are_full_copies() {
+    for has_no_tables in [false, true] {
+        let mut monitor = Monitor::new();
+        let mut settings = ServerSettings::default();
+        settings.has_no_tables = has_no_tables;
+        monitor.poll(IAD, 1, settings, None);
+        monitor.restart();
+        monitor.poll_healthy(PDX, 1);
+        let found = [IAD, PDX].map(|name| groups::status_of(&mut monitor.group, name).full_copy);
+        assert_eq!(
+            found,
+            [Some(FullCopy::Original), has_no_tables.then_some(FullCopy::Replicated)]
+        );
+    }
+}
+
 /// A filter under which no transaction was applied is forgotten once it is removed.
 #[test]
 fn an_unused_filter_is_forgotten() {
@@ -275,7 +331,7 @@ fn a_blocked_primary_cannot_be_a_donor() {
         monitor.seconds = seconds;
         monitor.poll(IAD, 5, ServerSettings::default(), Some(CommitWait::Acknowledgement));
     }
-    monitor.group.status.last_failover = Some(groups::failover_to(IAD));
+    groups::status_of(&mut monitor.group, FRA).full_copy = Some(FullCopy::Replicated);
     let request = RecloneRequest::parse("pdx:confirm=orders").unwrap();
     let mut ask = |has_replica: bool| {
         groups::status_of(&mut monitor.group, AMS).replicating = false;

@@ -5,11 +5,12 @@ use bloodraven_failover::checks::judge::ProbeError;
 use bloodraven_failover::emergency::choose_target;
 use bloodraven_failover::planned::validate;
 use bloodraven_failover::repair::reclone::{
-    Progress, RequestDecision, SurveyError, evaluate_request, has_no_data, new_reclone, progress, replication_obstacle,
-    survey,
+    Progress, RequestDecision, SurveyError, check_discarded, evaluate_request, has_no_data, new_reclone, progress,
+    replication_obstacle, survey,
 };
 use bloodraven_types::emergency::Surveyed;
 use bloodraven_types::enums::{ConvergenceReason, ReclonePhase, Unpromotable};
+use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::ClaimKind;
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::{Group, Reason, Reclone, RecloneRequest, WaitReason};
@@ -90,18 +91,38 @@ fn a_reclone_does_not_interrupt_another_actor() {
     assert_refused(&busy, "fra:confirm=orders", "\"pdx\" is being recloned");
 }
 
-/// Before the first failover, only the primary is a donor: the replicas may lack data that predates GTIDs.
+/// A replica that may lack data which predates GTIDs never donates, even after a failover, and one with weaker evidence
+/// than the primary's comes after it.
 #[test]
-fn a_new_group_clones_from_its_primary() {
-    let survey = survey(&groups::orders(), &site(PDX), &servers::healthy()).unwrap();
-    assert_eq!(survey.donors, [site(IAD)]);
+fn only_full_copies_are_donors() {
+    let mut group = groups::orders();
+    group.status.last_failover = Some(groups::failover_to(IAD));
+    groups::status_of(&mut group, IAD).full_copy = Some(FullCopy::Original);
+    groups::status_of(&mut group, AMS).full_copy = Some(FullCopy::Replicated);
+    let survey = survey(&group, &site(PDX), &servers::healthy()).unwrap();
+    assert_eq!(survey.donors, [site(IAD), site(AMS)]);
+}
+
+/// A later attempt does not discard transactions that became errant after the request.
+#[test]
+fn a_retry_discards_only_confirmed_transactions() {
+    let group = group_with_reclone(ReclonePhase::Cloning);
+    let mut reclone = group.status.reclone.as_deref().unwrap().clone();
+    (reclone.attempts, reclone.discarded_gtid) = (1, Some(gtids(PDX, "7-9")));
+    let mut survey = survey(&group, &site(PDX), &servers::healthy()).unwrap();
+    for (origin, is_confirmed) in [(PDX, true), (FRA, false)] {
+        survey.errant = format!("{},{GIVEN_UP}:1", gtids(origin, "7-9")).parse().unwrap();
+        assert_eq!(check_discarded(&group, &reclone, &survey).is_ok(), is_confirmed);
+    }
 }
 
 /// Replicas are preferred to the primary as donors, except those that have errant transactions or do not replicate.
 #[test]
 fn replicas_are_preferred_as_donors() {
     let mut group = groups::orders();
-    group.status.last_failover = Some(groups::failover_to(IAD));
+    for status in &mut group.status.sites {
+        status.full_copy = Some(FullCopy::Original);
+    }
     let donors = |answers: &bloodraven_failover::checks::judge::ProbeResults| {
         let survey = survey(&group, &site(PDX), answers).unwrap();
         survey.donors.iter().map(ToString::to_string).collect::<Vec<_>>()

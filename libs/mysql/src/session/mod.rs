@@ -13,6 +13,7 @@ mod replication;
 mod role_lock;
 mod semi_sync;
 mod settings;
+mod tables;
 mod waits;
 
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use bloodraven_ports::{
     SessionSnapshot, TableLocks,
 };
 use bloodraven_types::ServerUuid;
-use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
+use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
 use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
@@ -377,6 +377,10 @@ impl DatabaseSession for MysqlSession {
 
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
         self.run(Statement::enable_event(event)).await.map(drop)
+    }
+
+    async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
+        self.read_table_inventory().await
     }
 
     async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {

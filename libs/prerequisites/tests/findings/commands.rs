@@ -3,12 +3,13 @@
 use bloodraven_prerequisites::{Finding, Severity};
 
 /// The prefixes of commands and statements that a user can run after filling in names.
-const COMMAND_PREFIXES: [&str; 11] = [
+const COMMAND_PREFIXES: [&str; 12] = [
     "kubectl ",
     "helm ",
     "systemctl ",
     "timedatectl ",
     "ALTER ",
+    "CHANGE REPLICATION",
     "RESET REPLICA",
     "SELECT ",
     "SET ",

@@ -34,7 +34,10 @@ fn offline_mode_is_cleared_unless_it_is_persisted() {
     for is_persisted in [false, true] {
         let mut world = prepared_world();
         let server = world.server_mut("pdx");
-        server.variables.insert("offline_mode".to_owned(), "ON".to_owned());
+        server
+            .settings
+            .variables
+            .insert("offline_mode".to_owned(), "ON".to_owned());
         if is_persisted {
             server.persisted.insert("offline_mode".to_owned(), "ON".to_owned());
         }

@@ -1,9 +1,10 @@
 //! Tests of the findings and steps for typical server configurations.
 
-use bloodraven_prerequisites::{Account, Action, Channel, Role, Server, Severity, Stage, steps};
+use bloodraven_prerequisites::{Account, Action, Role, Server, Severity, Stage, steps};
+use bloodraven_types::SiteRole;
 use serde_json::json;
 
-use crate::world::{UUIDS, World, details, group, site};
+use crate::world::{Execute as _, UUIDS, World, details, group, site};
 
 /// Three servers from the official image with position-based replication become a group. The first run installs no
 /// guard on the primary, because no sidecar is running. A run with sidecars and controllers installs it, and the next
@@ -83,7 +84,11 @@ fn manual_fixes_have_no_steps() {
             "a copied data directory",
             |world| {
                 let uuid = UUIDS[0].to_owned();
-                world.server_mut("pdx").variables.insert("server_uuid".to_owned(), uuid);
+                world
+                    .server_mut("pdx")
+                    .settings
+                    .variables
+                    .insert("server_uuid".to_owned(), uuid);
             },
             "same server_uuid",
             "auto.cnf",
@@ -94,18 +99,19 @@ fn manual_fixes_have_no_steps() {
                 drop(
                     world
                         .server_mut("pdx")
+                        .settings
                         .variables
                         .insert("log_bin".to_owned(), "OFF".to_owned()),
                 )
             },
-            "log_bin is OFF",
+            "log_bin=OFF",
             "configuration file",
         ),
         (
             "no copy of the data",
             |world| {
                 world.server_mut("iad").has_data = true;
-                world.server_mut("ord").channels.clear();
+                world.server_mut("ord").settings.channels.clear();
             },
             "does not replicate from iad, and has no copy",
             "reclone orders ord --cold",
@@ -120,7 +126,7 @@ fn manual_fixes_have_no_steps() {
             "errant transactions",
             |world| {
                 let server = world.server_mut("ord");
-                server.channels.clear();
+                server.settings.channels.clear();
                 server.executed = format!("{}:1-3", UUIDS[2]).parse().unwrap();
             },
             "has 3 errant transactions",
@@ -129,7 +135,7 @@ fn manual_fixes_have_no_steps() {
         (
             "replication has stopped",
             |world| {
-                let channel = &mut world.server_mut("ord").channels[0];
+                let channel = &mut world.server_mut("ord").settings.channels[0];
                 channel.runs = false;
                 channel.errors = vec!["1050: Table 't' already exists".to_owned()];
             },
@@ -173,19 +179,20 @@ fn each_finding_names_its_command() {
     let cases: [(Change, &str); 10] = [
         (
             |server| {
-                let channel = server.channels[0].clone();
-                server.channels.push(Channel {
-                    name: "other".to_owned(),
-                    ..channel
-                });
+                let mut channel = server.settings.channels[0].clone();
+                channel.name = "second".to_owned();
+                server.settings.channels.push(channel);
             },
-            "2 replication channels",
+            "on the channel \"second\"",
         ),
         (
-            |server| server.channels[0].name = "other".to_owned(),
-            "is named 'other'",
+            |server| server.settings.channels[0].name = "other".to_owned(),
+            "on the channel \"other\"",
         ),
-        (|server| server.channels[0].runs = false, "replication is not running"),
+        (
+            |server| server.settings.channels[0].runs = false,
+            "replication is not running",
+        ),
         (
             |server| set(server, "event_scheduler", "DISABLED"),
             "the guard cannot run",
@@ -193,10 +200,10 @@ fn each_finding_names_its_command() {
         (|server| set(server, "event_scheduler", "OFF"), "the guard does not run"),
         (
             |server| set(server, "log_replica_updates", "OFF"),
-            "log_replica_updates is OFF",
+            "log_replica_updates=OFF",
         ),
         (|server| set(server, "sync_binlog", "0"), "a power failure"),
-        (|server| set(server, "server_id", "0"), "server_id is 0"),
+        (|server| set(server, "server_id", "0"), "server_id=0"),
         (
             |server| server.guard.as_mut().unwrap().enabled = false,
             "the guard is disabled",
@@ -215,9 +222,9 @@ fn each_finding_names_its_command() {
     }
     let mut world = World::with_default_servers();
     world.prepare();
-    let source = world.server_mut("pdx").channels[0].clone();
+    let source = world.server_mut("pdx").settings.channels[0].clone();
     let primary = world.server_mut("iad");
-    primary.channels.push(source);
+    primary.settings.channels.push(source);
     (primary.has_sidecar, primary.guard) = (true, None);
     world.group.status.active_site = Some(site("iad"));
     let output = details(&world.needs());
@@ -225,7 +232,7 @@ fn each_finding_names_its_command() {
 }
 
 fn set(server: &mut Server, name: &str, value: &str) {
-    server.variables.insert(name.to_owned(), value.to_owned());
+    server.settings.variables.insert(name.to_owned(), value.to_owned());
 }
 
 /// Each reason why an existing account fails has its own finding and fix.
@@ -422,12 +429,9 @@ fn old_semi_sync_plugins_are_accepted() {
     let mut world = World::with_default_servers();
     world.group = group(&json!({ "durability": "SemiSync" }));
     for name in ["rpl_semi_sync_master", "rpl_semi_sync_slave"] {
-        world.server_mut("iad").plugins.insert(name.to_owned());
+        world.server_mut("iad").execute(&format!("INSTALL PLUGIN {name}"));
     }
-    world
-        .server_mut("pdx")
-        .plugins
-        .insert("rpl_semi_sync_master".to_owned());
+    world.server_mut("pdx").execute("INSTALL PLUGIN rpl_semi_sync_master");
     let plan = world.prepare();
     let installed: Vec<&str> = plan.lines().filter(|line| line.contains("semi_sync")).collect();
     let expected = [
@@ -437,7 +441,7 @@ fn old_semi_sync_plugins_are_accepted() {
     ];
     assert_eq!(installed, expected);
     let left = details(&world.needs());
-    assert!(!left.contains("semi_sync"), "{left}");
+    assert!(!left.contains("semisync"), "{left}");
 }
 
 /// A replica that parallelizes by schema, the default before 8.0.27, cannot start once it preserves commit order. Both
@@ -450,9 +454,9 @@ fn commit_order_also_changes_the_parallel_type() {
         ("replica_parallel_type", "DATABASE"),
         ("replica_preserve_commit_order", "OFF"),
     ] {
-        replica.variables.insert(name.to_owned(), value.to_owned());
+        replica.settings.variables.insert(name.to_owned(), value.to_owned());
     }
-    let channel = &mut replica.channels[0];
+    let channel = &mut replica.settings.channels[0];
     (channel.runs, channel.applies) = (false, true);
     let plan = world.prepare();
     let wanted = "  STOP REPLICA SQL_THREAD\n  SET PERSIST replica_parallel_type = LOGICAL_CLOCK\n  \
@@ -501,7 +505,7 @@ fn a_replica_with_a_sidecar_is_not_unfenced() {
 fn the_primary_is_not_guessed() {
     let mut world = World::with_default_servers();
     for server in world.servers.values_mut() {
-        server.channels.clear();
+        server.settings.channels.clear();
     }
     let output = details(&world.needs());
     assert!(output.contains("cannot determine the primary"), "{output}");
@@ -511,4 +515,46 @@ fn the_primary_is_not_guessed() {
         output.contains("Some(SiteName(\"iad\")): the server does not replicate from pdx, and has no copy"),
         "{output}"
     );
+}
+
+/// A replication filter is rated by the site's role, and `prepare` never removes it.
+#[test]
+fn a_filter_is_rated_by_the_role() {
+    for (role, severity) in [
+        (SiteRole::PrimaryCandidate, Severity::Error),
+        (SiteRole::DisasterRecovery, Severity::Warning),
+        (SiteRole::ReadOnly, Severity::Note),
+    ] {
+        let mut world = World::with_default_servers();
+        world.group.spec.sites[2].role = role;
+        world.server_mut("ord").settings.replication_filters = vec!["REPLICATE_IGNORE_DB=(audit)".to_owned()];
+        let needs = world.needs();
+        let need = needs.iter().find(|need| need.finding.detail.contains("audit")).unwrap();
+        assert_eq!((need.finding.severity, need.steps.len()), (severity, 0));
+    }
+}
+
+/// `prepare` does not restart an applier that stopped at an `UNTIL` condition, which would undo a point-in-time
+/// recovery.
+#[test]
+fn an_until_condition_is_left_alone() {
+    let mut world = World::with_default_servers();
+    world.prepare();
+    let channel = &mut world.server_mut("ord").settings.channels[0];
+    (channel.runs, channel.until) = (false, Some("SQL_BEFORE_GTIDS".to_owned()));
+    assert_eq!(world.prepare(), "");
+}
+
+/// The replication account gets `CONNECTION_ADMIN` only if `init_connect` writes.
+#[test]
+fn the_replication_account_skips_an_init_connect_that_writes() {
+    for (sql, is_granted) in [
+        ("SET NAMES utf8mb4", false),
+        ("insert into audit.logins values ()", true),
+    ] {
+        let mut world = World::with_default_servers();
+        world.prepare();
+        set(world.server_mut("iad"), "init_connect", sql);
+        assert_eq!(world.prepare().contains("GRANT CONNECTION_ADMIN"), is_granted, "{sql}");
+    }
 }

@@ -19,7 +19,10 @@ fn a_required_certificate_that_clients_present_is_only_a_note() {
             world.is_managed = true;
         }),
         (Role::Replication, |world| {
-            let channels = world.servers.values_mut().flat_map(|server| &mut server.channels);
+            let channels = world
+                .servers
+                .values_mut()
+                .flat_map(|server| &mut server.settings.channels);
             channels.for_each(|channel| channel.has_certificate = true);
         }),
         (Role::Sidecar, |world| world.server_mut("pdx").has_sidecar = true),
@@ -54,7 +57,7 @@ fn a_required_certificate_that_clients_present_is_only_a_note() {
 #[test]
 fn a_new_replica_is_protected_as_requested() {
     let mut world = World::with_default_servers();
-    world.server_mut("ord").channels.clear();
+    world.server_mut("ord").settings.channels.clear();
     let statement = |world: &World| {
         let plan = format!("{:?}", steps(&world.needs()));
         let (_, change) = plan

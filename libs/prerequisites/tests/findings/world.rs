@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_prerequisites::{
-    Account, AccountSpec, Action, Channel, Guard, Need, Role, Server, Survey, find_needs, steps,
-};
+use bloodraven_prerequisites::{Account, AccountSpec, Action, Guard, Need, Role, Server, Survey, find_needs, steps};
+use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName};
 use serde_json::{Value, json};
@@ -66,16 +65,26 @@ pub(crate) fn default_server(index: usize) -> Server {
         ("read_only", "OFF"),
         ("super_read_only", "OFF"),
     ];
+    let mut settings = ServerSettings::default();
+    settings.variables = variables
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
     Server {
-        variables: variables
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into(),
+        settings,
         origins: [("super_read_only".to_owned(), "COMPILED".to_owned())].into(),
         privileges: ["SET_ANY_DEFINER".to_owned()].into(),
         plugins: ["caching_sha2_password".to_owned()].into(),
         certificate_end: Some("Dec 20 16:33:13 2036 GMT".to_owned()),
         ..Server::default()
     }
+}
+
+/// A running channel from `iad` with MySQL's default options.
+fn default_channel() -> ChannelSettings {
+    let mut channel = ChannelSettings::default();
+    (channel.source, channel.source_uuid) = ("db-iad:3306".to_owned(), UUIDS[0].to_owned());
+    (channel.heartbeat_seconds, channel.runs) = (30, true);
+    channel
 }
 
 impl World {
@@ -93,16 +102,13 @@ impl World {
             .collect();
         for replica in ["pdx", "ord"] {
             let server = servers.get_mut(&site(replica)).unwrap();
-            server.channels.push(Channel {
-                source: "db-iad:3306".to_owned(),
-                source_uuid: UUIDS[0].to_owned(),
-                heartbeat_seconds: 30,
-                runs: true,
-                ..Channel::default()
-            });
+            server.settings.channels.push(default_channel());
         }
         for (index, server) in servers.values_mut().enumerate() {
-            server.variables.insert("server_id".to_owned(), (index + 1).to_string());
+            server
+                .settings
+                .variables
+                .insert("server_id".to_owned(), (index + 1).to_string());
         }
         Self {
             group: group(&json!({})),
@@ -178,15 +184,22 @@ impl Execute for Server {
                 self.persisted.insert((*name).to_owned(), (*value).to_owned());
             }
             ["SET", kind @ ("PERSIST" | "GLOBAL"), name, "=", value] => {
-                self.variables.insert((*name).to_owned(), (*value).to_owned());
+                self.settings.variables.insert((*name).to_owned(), (*value).to_owned());
                 if *name == "super_read_only" {
-                    self.variables.insert("read_only".to_owned(), (*value).to_owned());
+                    self.settings
+                        .variables
+                        .insert("read_only".to_owned(), (*value).to_owned());
                 }
                 if *kind == "PERSIST" {
                     self.persisted.insert((*name).to_owned(), (*value).to_owned());
                 }
             }
-            ["INSTALL", "PLUGIN", name, ..] => drop(self.plugins.insert((*name).to_owned())),
+            ["INSTALL", "PLUGIN", name, ..] => {
+                self.plugins.insert((*name).to_owned());
+                self.settings
+                    .variables
+                    .insert(format!("{name}_enabled"), "OFF".to_owned());
+            }
             ["CREATE", "USER", "IF", "NOT", "EXISTS", account, "IDENTIFIED", ..] => {
                 let (user, host) = account.split_once('@').unwrap();
                 self.accounts.push(Account {
@@ -214,16 +227,12 @@ impl Execute for Server {
                 }
             }
             ["CHANGE", "REPLICATION", ..] => {
-                if self.channels.is_empty() {
-                    let source_uuid = UUIDS[0].to_owned();
-                    self.channels.push(Channel {
-                        source_uuid,
-                        ..Channel::default()
-                    });
+                if self.settings.channels.is_empty() {
+                    self.settings.channels.push(default_channel());
                 }
-                self.channels[0].auto_position = true;
-                self.channels[0].heartbeat_seconds = 1;
-                self.channels[0].runs = true;
+                self.settings.channels[0].auto_position = true;
+                self.settings.channels[0].heartbeat_seconds = 1;
+                self.settings.channels[0].runs = true;
             }
             ["CREATE", "DEFINER", ..] => {
                 let file = include_str!("../../../../bins/sidecar/guard.sql");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{ApplicationSession, BlockerKind, BlockingSession, ServerExamination, ServerObservation};
-use bloodraven_types::inspection::ServerSettings;
+use bloodraven_types::inspection::{ServerSettings, TableInventory};
 use bloodraven_types::observation::{EventStatus, GtidMode, ScheduledEvent};
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::{ServerUuid, SiteName};
@@ -90,6 +90,8 @@ pub struct Server {
     pub mysqld: Mysqld,
     /// Whether the server has application tables.
     pub has_tables: bool,
+    /// The tables that a test has defined.
+    pub tables: TableInventory,
     /// If set, the text that the server reports instead of its real `gtid_executed`.
     pub gtid_set_override: Option<String>,
     /// The replication channels.
@@ -147,6 +149,7 @@ impl Server {
             uuid,
             mysqld: Mysqld::new(Variables::default()),
             has_tables: true,
+            tables: TableInventory::default(),
             gtid_set_override: None,
             channels: Vec::new(),
             applications: Vec::new(),
@@ -249,6 +252,7 @@ impl Server {
         self.without_gtid.clone_from(&donor.without_gtid);
         self.commits.clone_from(&donor.commits);
         self.channels.clone_from(&donor.channels);
+        self.tables.clone_from(&donor.tables);
         let own = self.executed.only_from(self.uuid.as_uuid()).count();
         self.next_number = u64::try_from(own).unwrap_or(u64::MAX).saturating_add(1);
         self.restart(at);

@@ -8,7 +8,7 @@ use crate::annotation;
 use crate::cache::DragonflyStatus;
 use crate::emergency::EmergencyFailover;
 use crate::enums::{ConvergenceReason, ConvergenceState, DivergentTail, Reason, RecoveryState, SiteState};
-use crate::fitness::SiteProblem;
+use crate::fitness::{FullCopy, SiteProblem};
 use crate::history::RunSummary;
 use crate::ids::{Epoch, RunId, ServerUuid, SiteName};
 use crate::preflight::DryRun;
@@ -120,6 +120,9 @@ pub struct SiteStatus {
     /// Problems that prevent the site from fulfilling its role, each with a fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<SiteProblem>,
+    /// Why the server is known to have any data that predates GTIDs. A replica without this is never a clone donor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_copy: Option<FullCopy>,
     /// Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
     /// running and its lag within the limit (PF-TOP-05).
     #[serde(default)]

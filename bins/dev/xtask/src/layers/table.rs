@@ -68,11 +68,13 @@ const EVERY_LIBRARY: &[Layer] = &[
 
 const BASE_LAYERS: &[Layer] = &[Layer::Types, Layer::Gtid];
 
-/// Exceptions to the layer rules: an adapter may use the format that it transports, and the lab its installer.
+/// Exceptions to the layer rules: an adapter may use the format that it transports, the lab its installer, and
+/// `prepare` the rules for a server's settings.
 pub(crate) const EXTRA_DEPENDENCIES: &[(&str, &str)] = &[
     ("bloodraven-bus", "bloodraven-messages"),
     ("bloodraven-kubernetes", "bloodraven-crd"),
     ("bloodraven-mysql-proxy", "bloodraven-mysql-protocol"),
+    ("bloodraven-prerequisites", "bloodraven-failover"),
     ("bloodraven-lab", "bloodraven-server-binaries"),
 ];
 

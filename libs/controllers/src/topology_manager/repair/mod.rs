@@ -14,6 +14,7 @@ pub mod schedule;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
+use bloodraven_failover::repair::reclone::DataLoss;
 use bloodraven_failover::repair::{self, reassert::ReassertObstacle};
 use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, StoreError};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
@@ -43,6 +44,9 @@ pub enum Blocked {
     /// The live probes do not allow the repair.
     #[error(transparent)]
     Evidence(#[from] ReassertObstacle),
+    /// A reclone would lose data.
+    #[error(transparent)]
+    DataLoss(#[from] DataLoss),
     /// A server operation failed.
     #[error(transparent)]
     Server(#[from] DatabaseError),

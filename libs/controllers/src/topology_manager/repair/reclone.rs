@@ -1,9 +1,9 @@
 //! Reclones: replacing a site's data with a clone of another site, at an administrator's request.
 //!
 //! ```text
-//! begin:   probe ─► annotation removed ─► claim + Preparing
+//! begin:   probe ─► tables ─► annotation removed ─► claim + Preparing
 //! advance: claim ─► donor ─► role lock ─► probe ─► close ─► Cloning recorded ─► CLONE INSTANCE ─► release
-//!          poll until the server is back with its new data ─► Rejoining ─► convergence ─► Succeeded
+//!          poll until the server is back with its new data ─► tables ─► Rejoining ─► convergence ─► Succeeded
 //! ```
 //!
 //! The claim is held while the old data is discarded, but not during the clone, so an emergency failover or any other
@@ -13,6 +13,7 @@
 mod begin;
 mod cloning;
 mod ending;
+mod evidence;
 
 use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
 use bloodraven_failover::status::roles::published_primary;
@@ -23,7 +24,7 @@ use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
 pub use begin::begin;
 
 use self::cloning::attempt;
-use self::ending::{complete_as_primary, complete_when_replicating, end_reclone, fail_reclone};
+use self::ending::{check_finished_clone, complete_as_primary, complete_when_replicating, end_reclone, fail_reclone};
 use super::Blocked;
 use crate::common::probe;
 use crate::common::step_context::StepContext;
@@ -83,16 +84,7 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
         ReclonePhase::Succeeded | ReclonePhase::Failed => return Ok(RecloneProgress::Idle),
     };
     match progress {
-        Progress::Cloned => {
-            let message = "the clone is complete; configuring the site as a replica of the primary";
-            let next = Reclone {
-                phase: ReclonePhase::Rejoining,
-                message: message.to_owned(),
-                ..reclone
-            };
-            write_reclone_status(ctx, &group, next).await?;
-            Ok(RecloneProgress::Waiting)
-        }
+        Progress::Cloned => check_finished_clone(ctx, &group, reclone, overdue).await,
         Progress::Cloning if overdue => {
             fail_reclone(
                 ctx,

@@ -20,7 +20,7 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(20);
 /// Global privileges of the controllers' account. None of them reads or writes application data.
 const CONTROLLER_PRIVILEGES: &str = "REPLICATION SLAVE, REPLICATION CLIENT, PROCESS, RELOAD, SYSTEM_VARIABLES_ADMIN, \
-     SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, CLONE_ADMIN";
+     SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, CLONE_ADMIN, SHOW VIEW";
 /// Global privileges of the replication account, which inherently reads all data. Cloning needs `BACKUP_ADMIN`.
 const REPLICATION_PRIVILEGES: &str = "REPLICATION SLAVE, BACKUP_ADMIN";
 /// Global privileges of the sidecar's account. It can fence the server, and can read only the data it writes for the

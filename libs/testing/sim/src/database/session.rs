@@ -9,7 +9,7 @@ use bloodraven_ports::{
     ServerObservation, SessionSnapshot, TableLocks,
 };
 use bloodraven_types::ServerUuid;
-use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings};
+use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::ScheduledEvent;
 
 use super::{SimSession, WAIT_POLL_INTERVAL};
@@ -364,6 +364,10 @@ impl DatabaseSession for SimSession {
 
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
         self.execute(Statement::EnableEvent(event.clone())).await
+    }
+
+    async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
+        self.inspect(|server, _| server.tables.clone()).await
     }
 
     async fn prepare_for_clone(&mut self) -> Result<(), DatabaseError> {

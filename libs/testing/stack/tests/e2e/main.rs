@@ -11,6 +11,7 @@ mod emergency;
 mod fleet;
 mod kill;
 mod lease;
+mod one_history;
 mod one_writer;
 mod outcomes;
 mod planned;

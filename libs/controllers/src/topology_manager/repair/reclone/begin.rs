@@ -6,8 +6,9 @@ use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey
 use bloodraven_ports::{Clock, Database, GroupStore, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneConsent;
-use bloodraven_types::{EventReason, Group, GroupKey, Reclone, RecloneRequest};
+use bloodraven_types::{EventReason, Group, GroupKey, Reclone, RecloneRequest, SiteName};
 
+use super::evidence::{await_second_copy, read_inventories};
 use super::survey_sites;
 use crate::common::step_context::StepContext;
 use crate::topology_manager::repair::{Blocked, take_claim};
@@ -61,6 +62,9 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
         }
         Err(error) => return refuse(&error.to_string()).await,
     };
+    if let Err(error) = check_data_is_preserved(ctx, &group, &request.site, &survey).await {
+        return refuse(&error.to_string()).await;
+    }
     let mut group = remove_request(ctx, &group).await?;
     let begun = rule::new_reclone(&request, &survey, ctx.clock.now());
     let message = request_message(&begun);
@@ -81,6 +85,24 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
     Ok(())
 }
 
+/// Runs the checks that every attempt repeats, so that a request that fails them is refused without any change.
+async fn check_data_is_preserved<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    site: &SiteName,
+    survey: &Survey,
+) -> Result<(), Blocked> {
+    let tables = read_inventories(ctx, group, site).await?;
+    if rule::check_tables(group, site, survey, &tables)?.is_empty() {
+        let why = "the primary's commits hang, and no replica has all of its data; retry when the primary can commit";
+        return Err(Blocked::Other(why.to_owned()));
+    }
+    if rule::needs_second_copy(group, site, survey) {
+        await_second_copy(ctx, group, site).await?;
+    }
+    Ok(())
+}
+
 /// Records the reclone in the same write that takes the claim, then releases the claim. `group` is the last version
 /// read.
 async fn record_reclone<D: Database, S: GroupStore, C: Clock>(
@@ -92,6 +114,12 @@ async fn record_reclone<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), Blocked> {
     let mut conflicts = 0;
     loop {
+        // This site may have been promoted in the meantime.
+        if !matches!(rule::evaluate_request(group, request, owner), RequestDecision::Begin) {
+            return Err(Blocked::Other(
+                "the group changed while the request was being recorded".to_owned(),
+            ));
+        }
         let taken = take_claim(ctx, group, owner, &request.site, |mut status| {
             status.reclone = Some(Box::new(begun.clone()));
             status
@@ -106,12 +134,6 @@ async fn record_reclone<D: Database, S: GroupStore, C: Clock>(
             Err(error) => return Err(error),
         }
         *group = ctx.store.get(&group.key).await?;
-        // This site may have been promoted in the meantime.
-        if !matches!(rule::evaluate_request(group, request, owner), RequestDecision::Begin) {
-            return Err(Blocked::Other(
-                "the group changed while the request was being recorded".to_owned(),
-            ));
-        }
     }
 }
 
@@ -139,6 +161,13 @@ async fn remove_request<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
 ) -> Result<Group, Blocked> {
+    // The checks can take longer than the status stays unchanged.
+    let current = ctx.store.get(&group.key).await?;
+    if current.uid != group.uid || current.annotation(RECLONE_SITE) != group.annotation(RECLONE_SITE) {
+        return Err(Blocked::Other(
+            "the request changed while it was being checked".to_owned(),
+        ));
+    }
     let changes = BTreeMap::from([(RECLONE_SITE.to_owned(), None)]);
-    Ok(ctx.store.write_annotations(group, &changes).await?)
+    Ok(ctx.store.write_annotations(&current, &changes).await?)
 }

@@ -3,39 +3,70 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_failover::repair::reclone::{self as rule, Survey};
+use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
 
+use super::ending::end_reclone;
+use super::evidence::{await_second_copy, read_inventories};
 use super::{RecloneProgress, survey_sites, write_reclone_status};
 use crate::common::partial_transaction;
 use crate::common::step_context::StepContext;
+use crate::topology_manager::preflight::INIT_CONNECT_FAILED;
 use crate::topology_manager::repair::{Blocked, HeldClaim, address, take_claim};
 
 /// How long a replica may take to catch up with the primary before it is skipped as a donor.
 const DONOR_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// A clone that cannot start fails within this time.
 const CLONE_START_TIMEOUT: Duration = Duration::from_secs(2);
+/// `ER_ENGINE_CANT_DROP_MISSING_TABLE`. An earlier clone of an ARCHIVE or MERGE table leaves such a table behind.
+const TABLE_FILES_MISSING: u16 = 3605;
 
-/// Starts a clone under the claim.
+/// Starts a clone under the claim. Fails the reclone if the clone would lose data or can never succeed.
 pub(super) async fn attempt<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     owner: &str,
     reclone: &Reclone,
 ) -> Result<RecloneProgress, Blocked> {
-    let taken = take_claim(ctx, group, owner, &reclone.site, |status| status).await?;
-    let copied = clone_under_claim(ctx, &taken, reclone).await;
+    // Listing many tables is slow, and an emergency failover would wait for the claim.
+    let tables = read_inventories(ctx, group, &reclone.site).await?;
+    let current = ctx.store.get(&group.key).await?;
+    if rule::active_reclone(&current) != Some(reclone) {
+        return Ok(RecloneProgress::Waiting);
+    }
+    let taken = take_claim(ctx, &current, owner, &reclone.site, |status| status).await?;
+    let progress = async {
+        let why = match clone_under_claim(ctx, &taken, reclone, &tables).await {
+            Ok(()) => return Ok(RecloneProgress::CloneStarted(reclone.site.clone())),
+            Err(Blocked::DataLoss(loss)) => loss.to_string(),
+            Err(Blocked::Server(
+                error @ DatabaseError::Refused {
+                    code: TABLE_FILES_MISSING,
+                    ..
+                },
+            )) => format!(
+                "the site has a table without files, which no clone can drop: {error}; start the site with an empty data directory, \
+                 and request the reclone again"
+            ),
+            Err(error) => return Err(error),
+        };
+        let group = taken.read_claimed_group(ctx).await?;
+        let latest = rule::active_reclone(&group).unwrap_or(reclone).clone();
+        end_reclone(ctx, &group, latest, ReclonePhase::Failed, why).await
+    };
+    let progress = progress.await;
     taken.release(ctx, |_| {}).await;
-    copied.map(|()| RecloneProgress::CloneStarted(reclone.site.clone()))
+    progress
 }
 
 async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     taken: &HeldClaim<'_>,
     reclone: &Reclone,
+    tables: &Inventories,
 ) -> Result<(), Blocked> {
     let group = taken.read_claimed_group(ctx).await?;
     let address = address(&group, &reclone.site)?;
@@ -44,24 +75,15 @@ async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
         restore_fence(&mut ctx.sessions.take_verified(&address).await?).await;
     }
     let survey = survey_sites(ctx, &group, &reclone.site).await;
-    let survey = survey.map_err(|error| Blocked::Other(error.to_string()))?;
+    let mut survey = survey.map_err(|error| Blocked::Other(error.to_string()))?;
     if survey.server_uuid != reclone.server_uuid {
         return Err(Blocked::Other(format!(
             "the site is now a different server ({})",
             survey.server_uuid
         )));
     }
-    // The administrator agreed to discard a specific set of errant transactions. Until data has been discarded, that
-    // set must not have changed.
-    if reclone.attempts == 0
-        && !rule::has_discarded_data(&survey.errant)
-        && rule::count_transactions(&survey.errant) != reclone.discarded_transaction_count
-    {
-        return Err(Blocked::Other(format!(
-            "the site's errant transactions have changed since the request: {}",
-            survey.errant
-        )));
-    }
+    rule::check_discarded(&group, reclone, &survey)?;
+    survey.donors = rule::check_tables(&group, &reclone.site, &survey, tables)?;
     let (donor, source) = choose_donor(ctx, &group, &survey).await?;
     let mut session = ctx.sessions.take_verified(&address).await?;
     session.acquire_role_lock().await?;
@@ -72,6 +94,12 @@ async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
             "site \"{}\" has been made writable or replaced since it was checked",
             reclone.site
         )));
+    }
+    let is_receiving = seen.channels.iter().any(|channel| channel.io_running);
+    if is_receiving && rule::needs_second_copy(&group, &reclone.site, &survey) {
+        // The site acknowledges commits until its receiver stops. If the reclone fails, convergence restarts it.
+        session.stop_receiver().await?;
+        await_second_copy(ctx, &group, &reclone.site).await?;
     }
     let begun = Reclone {
         phase: ReclonePhase::Cloning,
@@ -98,8 +126,11 @@ async fn start_clone<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), Blocked> {
     session.prepare_for_clone().await?;
     let seen = session.observe().await?;
-    let executed = seen.gtid_executed.parse().unwrap_or_default();
-    if !seen.is_shut_for_clone() || !rule::has_discarded_data(&executed) {
+    let is_marked = seen
+        .gtid_executed
+        .parse()
+        .is_ok_and(|executed| rule::has_discarded_data(&executed));
+    if !seen.is_shut_for_clone() || !is_marked {
         return Err(Blocked::Other(
             "the site is not in the expected state right after it was prepared for the clone".to_owned(),
         ));
@@ -122,7 +153,7 @@ async fn start_clone<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-/// Chooses the donor: the first replica that has caught up with the primary's surveyed GTID set, or else the primary.
+/// Chooses the donor: the first that has caught up with the primary's surveyed GTID set.
 async fn choose_donor<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -132,6 +163,22 @@ async fn choose_donor<D: Database, S: GroupStore, C: Clock>(
     for name in &survey.donors {
         let Some(site) = group.site(name) else { continue };
         let has_all = async {
+            // An `init_connect` that writes fails on a replica. Other login errors may concern only this host.
+            if group.status.active_site.as_ref() != Some(name) {
+                let login = ctx
+                    .sessions
+                    .try_replication_login(&ServerAddress::client(group, site))
+                    .await;
+                if let Err(
+                    error @ DatabaseError::Refused {
+                        code: INIT_CONNECT_FAILED,
+                        ..
+                    },
+                ) = login
+                {
+                    return Err(error);
+                }
+            }
             let mut session = ctx
                 .sessions
                 .take_verified(&ServerAddress::administrative(group, site))

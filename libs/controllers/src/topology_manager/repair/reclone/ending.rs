@@ -8,6 +8,7 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, Reclone, SiteName};
 
 use super::cloning::restore_fence;
+use super::evidence::read_tables;
 use super::{RecloneProgress, write_reclone_status};
 use crate::common::probe;
 use crate::common::step_context::StepContext;
@@ -39,6 +40,39 @@ pub(super) async fn complete_as_primary<D: Database, S: GroupStore, C: Clock>(
         (ReclonePhase::Failed, message)
     };
     end_reclone(ctx, group, reclone, phase, message).await
+}
+
+/// Lets a cloned site rejoin, unless the clone left tables empty. Until then the site counts as having no data.
+pub(super) async fn check_finished_clone<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    reclone: Reclone,
+    overdue: bool,
+) -> Result<RecloneProgress, Blocked> {
+    let problem = match read_tables(ctx, group, &reclone.site).await {
+        Ok(tables) => rule::check_clone(&tables).err().map(|loss| loss.to_string()),
+        Err(error) if overdue => Some(format!("cannot check whether the clone left tables empty: {error}")),
+        Err(error) => return Err(error),
+    };
+    // Listing many tables takes longer than the status stays unchanged.
+    let group = ctx.store.get(&group.key).await?;
+    if rule::active_reclone(&group) != Some(&reclone) {
+        return Ok(RecloneProgress::Waiting);
+    }
+    if let Some(message) = problem {
+        let incomplete = Reclone {
+            incomplete: true,
+            ..reclone
+        };
+        return end_reclone(ctx, &group, incomplete, ReclonePhase::Failed, message).await;
+    }
+    let next = Reclone {
+        phase: ReclonePhase::Rejoining,
+        message: "the clone is complete; configuring the site as a replica of the primary".to_owned(),
+        ..reclone
+    };
+    write_reclone_status(ctx, &group, next).await?;
+    Ok(RecloneProgress::Waiting)
 }
 
 fn donor_name(reclone: &Reclone) -> &str {

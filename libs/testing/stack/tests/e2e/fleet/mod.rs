@@ -4,7 +4,7 @@
 mod acknowledgers;
 mod distance;
 mod fitness;
-mod fixture;
+pub(crate) mod fixture;
 mod handover;
 mod health;
 mod manual_work;

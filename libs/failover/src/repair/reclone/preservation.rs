@@ -1,0 +1,182 @@
+//! The checks that keep a reclone from losing data that the administrator did not agree to discard.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bloodraven_gtid::GtidSet;
+use bloodraven_types::fitness::SiteProblem;
+use bloodraven_types::inspection::TableInventory;
+use bloodraven_types::reclone::GIVEN_UP;
+use bloodraven_types::{Group, Reclone, SiteName};
+
+use super::donors::full_copy;
+use super::{Survey, abbreviate, count_transactions, has_discarded_data};
+use crate::checks::gtids;
+use crate::checks::preflight::format_name_list;
+use crate::checks::probe_results::{ProbeResults, observation_of};
+use crate::{durability, fitness};
+
+const CONVERSION_ADVICE: &str = "convert them on the primary with ALTER TABLE … ENGINE=InnoDB, or drop them";
+
+/// The tables of the sites that listed them.
+pub type Inventories = BTreeMap<SiteName, TableInventory>;
+
+/// The data that a reclone would lose, or has left out.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DataLoss {
+    /// The primary has these tables of other engines.
+    #[error("a clone copies only InnoDB tables, and would leave these empty: {}; {CONVERSION_ADVICE}", format_name_list(.0))]
+    UncloneableTables(Vec<String>),
+    /// The finished clone has these tables of other engines.
+    #[error("a clone copies only InnoDB tables, and has left these empty: {}; {CONVERSION_ADVICE}", format_name_list(.0))]
+    EmptiedTables(Vec<String>),
+    /// The recipient has these tables, which replication may never have delivered to another site.
+    #[error(
+        "the site may have the only copy of tables that predate replication: {}; copy them to the primary or, if they are obsolete, \
+         start the site with an empty data directory",
+        format_name_list(.0)
+    )]
+    OnlyCopyOfTables(Vec<String>),
+    /// The recipient has these errant transactions, which the request did not cover.
+    #[error(
+        "the site's errant transactions have changed since the request, and it may have their only copy: {}; to discard them, \
+         request the reclone again",
+        abbreviate(.0)
+    )]
+    UnconfirmedTransactions(String),
+    /// No other replica has all transactions of the recipient. The text is the command that gives up the second copy.
+    #[error(
+        "the site is the only replica that has every acknowledged transaction; retry when another replica with complete data has \
+         caught up, or {0}"
+    )]
+    OnlySecondCopy(String),
+}
+
+/// Returns the donors from which a clone would have all of the primary's tables with their rows.
+///
+/// # Errors
+/// If every clone would lose the rows of some tables.
+pub fn check_tables(
+    group: &Group,
+    recipient: &SiteName,
+    survey: &Survey,
+    tables: &Inventories,
+) -> Result<Vec<SiteName>, DataLoss> {
+    let Some((primary, wanted)) = group
+        .status
+        .active_site
+        .as_ref()
+        .and_then(|site| tables.get_key_value(site))
+    else {
+        return Ok(Vec::new());
+    };
+    if !wanted.uncloneable.is_empty() {
+        return Err(DataLoss::UncloneableTables(
+            wanted.uncloneable.iter().cloned().collect(),
+        ));
+    }
+    // A recipient that does not replicate may only have missed a DROP TABLE, or have an errant CREATE TABLE. That
+    // explanation is trusted unless nothing shows that the primary is a full copy.
+    let is_current = fitness::status_of(group, recipient).is_some_and(|status| status.replicating)
+        && survey.errant.is_empty()
+        && has_complete_data(group, recipient);
+    let of_primary = full_copy(group, primary);
+    let may_have_more = full_copy(group, recipient) > of_primary && (is_current || of_primary.is_none());
+    let own = tables.get(recipient).filter(|_| may_have_more);
+    let extra: BTreeSet<String> = own.map(|own| &own.innodb - &wanted.innodb).unwrap_or_default();
+    let has_all = |donor: &&SiteName| {
+        tables.get(*donor).is_some_and(|has| {
+            has.uncloneable.is_empty() && has.innodb.is_superset(&wanted.innodb) && has.innodb.is_superset(&extra)
+        })
+    };
+    let donors: Vec<SiteName> = survey.donors.iter().filter(has_all).cloned().collect();
+    if donors.is_empty() && !extra.is_empty() {
+        return Err(DataLoss::OnlyCopyOfTables(extra.into_iter().collect()));
+    }
+    Ok(donors)
+}
+
+/// Checks the tables of a finished clone.
+///
+/// # Errors
+/// If a table of another engine was created during the clone, or was not visible before it.
+pub fn check_clone(tables: &TableInventory) -> Result<(), DataLoss> {
+    match [&tables.uncloneable, &tables.emptied]
+        .into_iter()
+        .find(|names| !names.is_empty())
+    {
+        Some(names) => Err(DataLoss::EmptiedTables(names.iter().cloned().collect())),
+        None => Ok(()),
+    }
+}
+
+/// Checks before every attempt that the request covers the site's errant transactions. A failed attempt may have left
+/// the data intact, and a failover may since have promoted a site that lacks some of it.
+///
+/// # Errors
+/// If the site has other errant transactions than those that the administrator confirmed.
+pub fn check_discarded(group: &Group, reclone: &Reclone, survey: &Survey) -> Result<(), DataLoss> {
+    let mut errant = survey.errant.without(GIVEN_UP.as_uuid());
+    // An attempt stops replication, after which the primary's commits in progress appear errant.
+    let primary = group
+        .status
+        .active_site
+        .as_ref()
+        .and_then(|site| fitness::status_of(group, site)?.server_uuid);
+    if let Some(primary) = primary.filter(|_| has_discarded_data(&survey.errant)) {
+        errant = errant.without(primary.as_uuid());
+    }
+    let is_confirmed = match &reclone.discarded_gtid {
+        Some(confirmed) => confirmed
+            .parse::<GtidSet>()
+            .is_ok_and(|confirmed| confirmed.contains(&errant)),
+        None => count_transactions(&errant) <= reclone.discarded_transaction_count,
+    };
+    if is_confirmed {
+        Ok(())
+    } else {
+        Err(DataLoss::UnconfirmedTransactions(errant.to_string()))
+    }
+}
+
+/// Whether an emergency failover might need transactions that the recipient has acknowledged.
+pub fn needs_second_copy(group: &Group, recipient: &SiteName, survey: &Survey) -> bool {
+    let quorum = group
+        .status
+        .active_site
+        .as_ref()
+        .and_then(|primary| durability::quorum(group, primary));
+    quorum.is_some_and(|quorum| quorum.ackers.contains(recipient))
+        && survey.errant.is_empty()
+        && has_complete_data(group, recipient)
+}
+
+/// Checks that the recipient's transactions, `held`, would survive the loss of the primary during the clone.
+///
+/// # Errors
+/// If no other replica with complete data has received them.
+pub fn check_second_copy(
+    group: &Group,
+    recipient: &SiteName,
+    held: &GtidSet,
+    answers: &ProbeResults,
+) -> Result<(), DataLoss> {
+    let has_copy = |site: &SiteName| {
+        let received = observation_of(answers, site).and_then(gtids::executed_or_received);
+        site != recipient
+            && group.status.active_site.as_ref() != Some(site)
+            && has_complete_data(group, site)
+            && received.is_some_and(|received| received.contains(held))
+    };
+    if held.is_empty() || answers.keys().any(has_copy) {
+        Ok(())
+    } else {
+        Err(DataLoss::OnlySecondCopy(durability::async_advice(group)))
+    }
+}
+
+fn has_complete_data(group: &Group, site: &SiteName) -> bool {
+    let is_about_data =
+        |problem: &SiteProblem| fitness::is_persistent(problem) || fitness::settings::skips_changes(problem);
+    fitness::status_of(group, site).is_none_or(durability::can_replicate)
+        && !fitness::recorded_problems(group, site).iter().any(is_about_data)
+}

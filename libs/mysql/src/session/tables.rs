@@ -1,0 +1,69 @@
+//! Lists a server's tables, and finds those whose rows a clone does not copy.
+
+use std::time::Duration;
+
+use bloodraven_ports::DatabaseError;
+use bloodraven_types::inspection::TableInventory;
+
+use super::MysqlSession;
+use crate::rows::{column, display_column, only_row, rows};
+use crate::statement::Statement;
+
+/// The queries scan the whole data dictionary.
+const INVENTORY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Needs only `PROCESS`. Full-text indexes and running DDL statements have tables whose names differ between servers.
+const INNODB_QUERY: &str = "SELECT DISTINCT REPLACE(SUBSTRING_INDEX(name, '#', 1), '/', '.') AS name FROM information_schema.innodb_tables \
+     WHERE name LIKE '%/%' AND name NOT REGEXP '^(mysql|sys|bloodraven)/|/(#|fts_[0-9a-f]{16}_)'";
+
+/// Needs a privilege on each table. `SHOW VIEW` is one that gives no access to data.
+///
+/// An empty MEMORY table loses nothing. Its rows are not counted on a replica, where opening it can log an errant
+/// `TRUNCATE`.
+const OTHER_ENGINES_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name, ' (', engine, ')') AS name FROM information_schema.tables \
+     WHERE CASE WHEN engine IS NULL OR engine IN ('InnoDB', 'PERFORMANCE_SCHEMA', 'BLACKHOLE', 'FEDERATED') THEN 0 \
+     WHEN table_schema = 'mysql' AND table_name IN ('general_log', 'slow_log') THEN 0 \
+     WHEN engine <> 'MEMORY' THEN 1 WHEN @@GLOBAL.read_only THEN 0 ELSE table_rows > 0 END";
+
+/// For an account without that privilege: the data files that other engines have opened since the server started.
+const OPENED_FILES_QUERY: &str = "SELECT CONCAT(REPLACE(SUBSTRING_INDEX(SUBSTRING_INDEX(file_name, '/', -2), '.', 1), '/', '.'), ' (', \
+     ELT(FIELD(RIGHT(file_name, 3), 'MYD', 'CSV', 'ARZ', 'MRG'), 'MyISAM', 'CSV', 'ARCHIVE', 'MRG_MYISAM'), ')') AS name \
+     FROM performance_schema.file_instances WHERE RIGHT(file_name, 4) IN ('.MYD', '.CSV', '.ARZ', '.MRG') \
+     AND event_name NOT LIKE 'wait/io/file/sql/%' AND file_name NOT REGEXP '/#sql|/mysql/(general|slow)_log[.]' \
+     AND NOT EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'user')";
+
+/// The server logs `Non innodb table: app.t is not cloned and is empty.` when it first starts with the cloned data.
+/// `MY-010116` marks a start, since the table also has the entries of earlier runs.
+const EMPTIED_QUERY: &str = "SELECT SUBSTRING_INDEX(SUBSTRING_INDEX(data, 'table: ', -1), ' is not cloned', 1) AS name \
+     FROM performance_schema.error_log WHERE error_code = 'MY-013461' \
+     AND logged >= ALL (SELECT logged FROM performance_schema.error_log WHERE error_code = 'MY-010116')";
+
+/// Whether the server is a primary on which none of these queries can find anything. A replica need not qualify, since
+/// it cannot receive the privilege while its replication is broken.
+const IS_HIDDEN_QUERY: &str = "SELECT NOT (@@GLOBAL.read_only OR @@GLOBAL.performance_schema AND @@GLOBAL.log_error_verbosity > 1 \
+     OR EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'user')) AS is_hidden";
+
+impl MysqlSession {
+    pub(super) async fn read_table_inventory(&self) -> Result<TableInventory, DatabaseError> {
+        let statement = Statement::read_only(format!(
+            "SET SESSION information_schema_stats_expiry = 0; {INNODB_QUERY}; {OTHER_ENGINES_QUERY}; {OPENED_FILES_QUERY}; {EMPTIED_QUERY}; \
+             {IS_HIDDEN_QUERY}"
+        ))
+        .with_display_text("SELECT the tables and their storage engines");
+        let tables = self.read(statement, INVENTORY_TIMEOUT, |answer| {
+            let names = |index| rows(answer, index).iter().map(|row| display_column(row, "name"));
+            let mut tables = TableInventory::default();
+            tables.innodb = names(1).collect::<Result<_, _>>()?;
+            tables.uncloneable = names(2).chain(names(3)).collect::<Result<_, _>>()?;
+            tables.emptied = names(4).collect::<Result<_, _>>()?;
+            let is_hidden: bool = column(only_row(answer, 5)?, "is_hidden")?;
+            Ok((!is_hidden).then_some(tables))
+        });
+        tables.await?.ok_or_else(|| DatabaseError::Unsupported {
+            site: self.connector.address.site.clone(),
+            detail: "the controllers' account lacks SHOW VIEW, so it cannot find the tables that a clone would leave empty; to grant \
+                     it, run kubectl bloodraven prepare"
+                .to_owned(),
+        })
+    }
+}

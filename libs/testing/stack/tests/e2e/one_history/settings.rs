@@ -1,0 +1,136 @@
+//! Settings that every tool must see, and whose effects outlast a change of role.
+
+use bloodraven_stack::Stack;
+use serde_json::json;
+
+use crate::fleet::fixture::*;
+
+const FILTER: &str = "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ('app.ord%')";
+
+async fn patch_group(stack: &Stack, path: &str, value: &str) -> TestResult {
+    let patch = json!([{ "op": "add", "path": path, "value": value }]).to_string();
+    stack
+        .kubectl([
+            "patch",
+            "mysqlfailovergroup",
+            "orders",
+            "--type",
+            "json",
+            "--patch",
+            &patch,
+        ])
+        .await?;
+    Ok(())
+}
+
+/// Stores the credentials of an administrator in the Secret `administrator`.
+async fn create_administrator(stack: &Stack) -> TestResult {
+    let password = &stack.lab().credentials().bloodraven.password;
+    let create = format!("CREATE USER dba IDENTIFIED BY '{password}'");
+    as_root(stack, IAD, &[&create, "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;
+    catch_up(stack, PDX, IAD).await?;
+    catch_up(stack, ORD, IAD).await?;
+    let password = format!("--from-literal=password={password}");
+    stack
+        .kubectl([
+            "create",
+            "secret",
+            "generic",
+            "administrator",
+            "--from-literal=username=dba",
+            &password,
+        ])
+        .await?;
+    Ok(())
+}
+
+/// A site that skipped rows under another role is not promoted after it becomes a candidate.
+#[tokio::test(flavor = "multi_thread")]
+async fn skipped_rows_are_remembered_across_a_change_of_role() -> TestResult {
+    let stack = start(options("changed-role")).await?;
+    for role in ["DisasterRecovery", "ReadOnly"] {
+        patch_group(&stack, "/spec/sites/2/role", role).await?;
+        reconfigure(&stack, ORD, FILTER).await?;
+        wait_for_problem(&stack, ORD, "ReplicationFilter").await?;
+        insert(&stack, IAD, 20).await?;
+        catch_up(&stack, ORD, IAD).await?;
+        reconfigure(
+            &stack,
+            ORD,
+            "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ()",
+        )
+        .await?;
+        wait_for_problem(&stack, ORD, "DataMayDiffer").await?;
+
+        patch_group(&stack, "/spec/sites/2/role", "PrimaryCandidate").await?;
+        stack.wait_until_settled().await?;
+        assert_refused(&stack, ORD, "DataMayDiffer").await?;
+        run(&stack, "accept-data orders ord").await?;
+        wait_for_no_problem(&stack, ORD).await?;
+    }
+    Ok(())
+}
+
+/// `prepare` sees a filter, the status sees `sync_binlog=0`, `doctor` reports each once, and the group still fails over.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_and_the_plugin_apply_the_same_rules() -> TestResult {
+    let stack = start(options("same-rules")).await?;
+    create_administrator(&stack).await?;
+    reconfigure(&stack, ORD, FILTER).await?;
+    as_root(&stack, PDX, &["SET GLOBAL sync_binlog = 0"]).await?;
+
+    let (_, plan) = plugin(&stack, &["prepare", "orders", "--secret", "administrator", "--dry-run"]).await?;
+    assert!(
+        plan.contains("app.ord%") && plan.contains("SET PERSIST sync_binlog = 1"),
+        "{plan}"
+    );
+    wait_for_problem(&stack, PDX, "NotCrashSafe").await?;
+    let (_, report) = plugin(&stack, &["doctor", "orders", "--secret", "administrator"]).await?;
+    for setting in ["app.ord%", "sync_binlog=0"] {
+        assert_eq!(report.matches(setting).count(), 1, "{report}");
+    }
+    stack.lab().kill(&mysqld(IAD)).await?;
+    wait_for_promotion(&stack, PDX).await.map(drop)
+}
+
+/// An `init_connect` that writes does not block a failover, except under `SemiSync`, where the refusal names a privilege
+/// that resolves it.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
+    let stack = start(options("init-connect")).await?;
+    let user = &stack.lab().credentials().replication.user;
+    let table = "CREATE TABLE app.logins (id INT AUTO_INCREMENT PRIMARY KEY)";
+    as_root(
+        &stack,
+        IAD,
+        &[table, &format!("GRANT INSERT ON app.logins TO '{user}'")],
+    )
+    .await?;
+    for site in [IAD, PDX, ORD] {
+        catch_up(&stack, site, IAD).await?;
+        as_root(
+            &stack,
+            site,
+            &["SET GLOBAL init_connect = 'INSERT INTO app.logins () VALUES ()'"],
+        )
+        .await?;
+    }
+    run(&stack, "promote orders pdx --dry-run").await?;
+    fail_over_to(&stack, PDX).await?;
+    catch_up(&stack, IAD, PDX).await?;
+    stack.wait_until_settled().await?;
+
+    patch_group(&stack, "/spec/durability", "SemiSync").await?;
+    let is_in_force = |group: &bloodraven_types::Group| {
+        group
+            .status
+            .semi_sync
+            .as_ref()
+            .is_some_and(|status| status.in_force.is_some())
+    };
+    stack.wait_until("semi-sync", SCENARIO_TIMEOUT, is_in_force).await?;
+    stack.wait_until_settled().await?;
+    assert_refused(&stack, IAD, "CONNECTION_ADMIN").await?;
+    as_root(&stack, PDX, &[&format!("GRANT CONNECTION_ADMIN ON *.* TO '{user}'")]).await?;
+    fail_over_to(&stack, IAD).await
+}
