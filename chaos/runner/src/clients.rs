@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use bloodraven_ledger::ordered::Tables;
 use bloodraven_ledger::{
-    AcknowledgedWrite, History, Ledger, LedgerRun, MonotonicTime, Options, Report, Survivor, TableName, WriterNumber,
-    evaluate, load, prepare, read,
+    AcknowledgedWrite, DEFAULT_TIMEOUT, History, Ledger, LedgerRun, MonotonicTime, Options, OrderReport, Report,
+    Survivor, TableName, WriterNumber, evaluate, load, prepare, read,
 };
 use mysql_async::prelude::Queryable as _;
 
@@ -24,6 +25,8 @@ pub(crate) const DATABASE: &str = "app";
 pub(crate) const TABLE: &str = "ledger";
 /// The interval between a client's writes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+/// The contended transactions per second through the Service. The rate is low because the outage bounds must hold on two cores.
+pub(crate) const TRANSACTION_RATE: u32 = 5;
 /// The number of acknowledged writes after which the clients count as working.
 const MIN_WRITES: u64 = 10;
 /// The timeout for the clients to reach that number.
@@ -70,6 +73,10 @@ impl Clients {
         prepare(&mut session, &table)
             .await
             .context("creating the clients' table")?;
+        Tables::new(DATABASE, TABLE)?
+            .prepare(&mut session)
+            .await
+            .context("creating the transactions' tables")?;
         // Each evaluation reads the whole table on every site, and rows from earlier scenarios have already been
         // checked.
         let empty = format!("TRUNCATE TABLE {DATABASE}.{TABLE}");
@@ -80,17 +87,18 @@ impl Clients {
             .await
             .context("emptying the clients' table")?;
         let records = ["service.sqlite", "address.sqlite"].map(|name| dir.join(name));
+        let [service, address] = &records;
         let start = |endpoint: String, writers, statement_timeout, record: &Path| {
             let options = Options {
                 writers,
                 tick: WRITE_INTERVAL,
                 slot: WRITE_INTERVAL,
                 statement_timeout,
+                transaction_rate: if record == service { TRANSACTION_RATE } else { 0 },
                 ..Options::new(vec![endpoint], APPLICATION, group.password())
             };
             Ledger::start(&options, record).context("starting clients")
         };
-        let [service, address] = &records;
         let endpoint = group.project.published_address("orders-primary", "3306")?;
         let by_service = start(endpoint, SERVICE_CLIENTS, SHORT_WRITE_TIMEOUT, service)?;
         // A proxied commit that a bad link delays beyond `fenceGrace` would roll back a run that has to succeed.
@@ -201,8 +209,11 @@ impl Clients {
         let (by_address, _) = load(address).context("reading the clients' ledger")?;
         let tables = read(&survivors, &table).await.context("reading the surviving rows")?;
         let history = by_service.clone().merge(by_address);
+        let order = OrderReport::read(&history.transactions, &survivors, &table, DEFAULT_TIMEOUT)
+            .await
+            .context("verifying the transactions")?;
         Ok(VerifiedWrites {
-            report: evaluate(history.clone(), &tables)?,
+            report: evaluate(history.clone(), &tables)?.with_order(order),
             by_service: evaluate(by_service, &tables)?,
             history,
         })

@@ -19,6 +19,7 @@ use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
+use crate::clients::TRANSACTION_RATE;
 use crate::environment::{
     ErrantCounts, checked_output, errant_counts, has_durability, is_ready, reclone_request, tools_image,
 };
@@ -330,7 +331,11 @@ impl Cluster<'_> {
         };
         // By then any failover has completed.
         let restart = format!("--restart-after={}s", (broken * 2 / 3).as_secs().max(1));
-        let by_service = vec!["--prepare".to_owned(), restart];
+        let by_service = vec![
+            "--prepare".to_owned(),
+            restart,
+            format!("--transaction-rate={TRANSACTION_RATE}"),
+        ];
         let mut containers = vec![write(
             SERVICE_CONTAINER,
             format!("mysql-{GROUP}-primary:3306"),

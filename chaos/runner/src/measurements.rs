@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use bloodraven_ledger::outage::Outage;
-use bloodraven_ledger::{MonotonicTime, Report, SurvivorReport};
+use bloodraven_ledger::{MonotonicTime, OrderReport, Report, SurvivorReport};
 
 use crate::clients::{VerifiedWrites, site_of};
 use crate::environment::ErrantCounts;
@@ -21,7 +21,11 @@ pub(crate) struct Measurements {
     pub(crate) service_overlap_s: f64,
     pub(crate) gone: u64,
     pub(crate) stolen: u64,
-    /// The number of gone and stolen writes, by acknowledging site.
+    /// The number of acknowledged transactions that are missing.
+    pub(crate) lost_transactions: u64,
+    /// Merged or reordered histories and differing tables, which no fault excuses.
+    pub(crate) order_violations: Vec<String>,
+    /// The number of lost writes and transactions, by acknowledging site.
     pub(crate) lost: BTreeMap<String, u64>,
     /// Writes that no site has and that got no response. A lost primary may have committed them.
     pub(crate) unanswered: u64,
@@ -46,15 +50,24 @@ impl Measurements {
 
     fn new(report: &Report, by_service: &Report, counts: impl Fn(&&Outage) -> bool) -> Self {
         let during = || by_service.outages.iter().filter(&counts);
-        let lost = report.per_server.iter();
+        let order = report.order.as_ref();
+        let lost = report.per_server.iter().map(|server| {
+            let transactions = order.and_then(|order| order.lost.get(&server.server).copied());
+            (
+                server.name.as_str(),
+                server.gone + server.stolen + transactions.unwrap_or_default(),
+            )
+        });
         Self {
             acknowledged: by_service.acknowledged,
             overlap_s: report.overlap_ms / 1_000.0,
             service_overlap_s: by_service.overlap_ms / 1_000.0,
             gone: report.gone,
             stolen: report.stolen,
-            lost: by_site(lost.map(|server| (server.name.as_str(), server.gone + server.stolen))),
-            unanswered: report.unknown.absent,
+            lost_transactions: order.map_or(0, OrderReport::lost_count),
+            order_violations: order.map(OrderReport::violations).unwrap_or_default(),
+            lost: by_site(lost),
+            unanswered: report.unknown.absent + order.map_or(0, |order| order.unknown_absent),
             outages_s: sorted_seconds(during().map(|outage| outage.ms)),
             ended: during().all(|outage| outage.ended || outage.ms < FINAL_GAP_MS),
             agrees: report.survivors.iter().all(SurvivorReport::matches_first),
@@ -64,7 +77,7 @@ impl Measurements {
     /// Returns a message for each site that reports more errant transactions than the clients can have lost. An
     /// inflated count would excuse any loss.
     pub(crate) fn overstated_divergence(&self, errant_counts: &ErrantCounts) -> Vec<String> {
-        let (lost, unanswered) = (self.gone + self.stolen, self.unanswered);
+        let (lost, unanswered) = (self.gone + self.stolen + self.lost_transactions, self.unanswered);
         let too_many = errant_counts.iter().filter(|(_, errant)| **errant > lost + unanswered);
         too_many
             .map(|(site, errant)| {

@@ -119,7 +119,7 @@ impl Verdict {
     /// Checks the clients' measurements against the bounds. If data loss is allowed, a lost primary may lose only as
     /// many writes as it reports errant transactions.
     pub(crate) fn new(bounds: &Bounds, excused: Option<&ErrantCounts>, seen: &Measurements) -> Self {
-        let mut invariants = Vec::new();
+        let mut invariants = seen.order_violations.clone();
         let mut broken = Vec::new();
         let without_writer_s = seen.outage_s(100);
         invariants.extend(check_duration(
@@ -139,7 +139,7 @@ impl Verdict {
             ));
         }
         let counts = [
-            ("gone", seen.gone, bounds.gone),
+            ("gone", seen.gone + seen.lost_transactions, bounds.gone),
             ("replaced by another", seen.stolen, bounds.stolen),
         ];
         match excused {

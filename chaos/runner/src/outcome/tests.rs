@@ -75,7 +75,19 @@ fn violated_bounds_are_reported() {
     assert_eq!(broken(Some(errant_counts(5)), &lost), "");
     assert!(broken(Some(errant_counts(4)), &lost).contains("5 writes that iad acknowledged are lost"));
     assert!(broken(None, &lost).contains("3 acknowledged writes are gone"));
+    let lost_transaction = Measurements {
+        lost_transactions: 1,
+        ..healthy()
+    };
+    assert!(broken(None, &lost_transaction).contains("1 acknowledged writes are gone"));
     let cases = [
+        (
+            Measurements {
+                order_violations: vec!["two histories were merged".to_owned()],
+                ..healthy()
+            },
+            "merged",
+        ),
         (
             Measurements {
                 overlap_s: 0.1,

@@ -58,7 +58,10 @@ impl Stack {
     pub async fn start_ledger_with(&self, options: &Options) -> Result<RunningLedger, StackError> {
         let site = self.active_site().await?;
         let mut root = self.lab().mysql(&site).await?;
-        let made = prepare(&mut root, &options.table_name()?).await;
+        let mut made = prepare(&mut root, &options.table_name()?).await;
+        if let (Ok(()), Some(tables)) = (&made, options.transaction_tables()?) {
+            made = tables.prepare(&mut root).await;
+        }
         made.map_err(|source| StackError::LedgerServer {
             site,
             source: Box::new(source),

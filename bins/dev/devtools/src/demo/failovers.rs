@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_stack::lab::CacheImplementation;
-use bloodraven_stack::ledger_report::{MonotonicTime, Report};
+use bloodraven_stack::ledger_report::{MonotonicTime, Options, Report};
 use bloodraven_stack::{
     FailoverRequest, PhaseTime, RunningLedger, SessionReport, SessionWriter, Stack, StackOptions, Timeline,
 };
@@ -24,6 +24,8 @@ use super::{emergency, output};
 pub(super) const WRITES_BETWEEN_RUNS: u64 = 400;
 /// The minimum total number of acknowledged writes.
 const MIN_TOTAL_WRITES: u64 = 2_500;
+/// The contended transactions per second, besides the inserts.
+const TRANSACTION_RATE: u32 = 50;
 /// How long to wait for a run, which normally takes one or two seconds.
 pub(super) const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for the next batch of writes.
@@ -59,12 +61,17 @@ pub(crate) async fn run_demo(
 }
 
 async fn run_failovers(stack: &Stack, options: &Demo) -> anyhow::Result<Outcome> {
-    let ledger = stack.start_ledger_with(&stack.ledger_options()).await?;
+    let ledger = Options {
+        transaction_rate: TRANSACTION_RATE,
+        ..stack.ledger_options()
+    };
+    let ledger = stack.start_ledger_with(&ledger).await?;
     wait_for_writes(&ledger, WRITES_BETWEEN_RUNS).await?;
     println!(
         "four writers insert through the primary's Service at {}",
         stack.service()
     );
+    println!("other clients run {TRANSACTION_RATE} contended transactions per second, in which order matters");
 
     let proxied = ProxiedWriters::start(stack).await?;
 
@@ -159,7 +166,7 @@ async fn verify_writes(
         output::print_heading(&format!("{} ─► {}", run.source, run.target));
         output::run(run, &completed.timeline);
     }
-    let outcome = Outcome {
+    let mut outcome = Outcome {
         runs,
         emergency: emergency.map(|emergency| emergency.measure(&report)).transpose()?,
         cache,
@@ -168,6 +175,13 @@ async fn verify_writes(
         reasons: report.reasons.clone(),
     };
     output::print_verdict(&outcome, &report);
+    let compared = report.order.as_ref().map_or(0, |order| order.contents.compared.len());
+    if compared <= replicas.len() {
+        let reason = format!(
+            "the sites' contents were not compared, because a replica has not reached the GTID set of {active}"
+        );
+        outcome.reasons.push(reason);
+    }
     Ok(outcome)
 }
 

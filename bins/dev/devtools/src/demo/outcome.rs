@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use bloodraven_stack::Drill;
-use bloodraven_stack::ledger_report::Report;
+use bloodraven_stack::ledger_report::{OrderReport, Report};
 use serde::Serialize;
 
 /// The results of the demo.
@@ -92,6 +92,9 @@ pub(crate) struct LedgerOutcome {
     pub(crate) stolen: u64,
     /// How long two servers acknowledged writes concurrently, in milliseconds.
     pub(crate) overlap_ms: f64,
+    /// The contended transactions, and the comparison of the sites' contents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) order: Option<OrderReport>,
 }
 
 impl From<&Report> for LedgerOutcome {
@@ -102,6 +105,7 @@ impl From<&Report> for LedgerOutcome {
             gone: report.gone,
             stolen: report.stolen,
             overlap_ms: report.overlap_ms,
+            order: report.order.clone(),
         }
     }
 }
@@ -195,6 +199,7 @@ mod tests {
             gone: 0,
             stolen: 0,
             overlap_ms: 0.0,
+            order: None,
         };
         let cache = CacheOutcome {
             engine: "valkey".to_owned(),
