@@ -740,6 +740,11 @@ spec:
                     items:
                       description: "`status.dragonfly.sites[]`."
                       properties:
+                        behind:
+                          description: >-
+                            Whether this cache was not keeping up with the master when the master last
+                            responded.
+                          type: boolean
                         engine:
                           description: The cache engine. It is detected from the server, never configured.
                           enum:
@@ -750,6 +755,11 @@ spec:
                         linkStatus:
                           description: "The state of the replication link: `up` or `down`."
                           type: string
+                        mayBeAhead:
+                          description: |-
+                            Whether this cache could not be compared with the others when the master failed. It is then not overwritten if it has
+                            clearly more keys than the master.
+                          type: boolean
                         message:
                           description: The problem with this cache, if any.
                           type: string

@@ -381,6 +381,13 @@ pub struct CacheSiteStatus {
     /// Why the cache's data is stale. Absent once it replicates from the master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_reason: Option<StaleReason>,
+    /// Whether this cache was not keeping up with the master when the master last responded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub behind: bool,
+    /// Whether this cache could not be compared with the others when the master failed. It is then not overwritten if it has
+    /// clearly more keys than the master.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_ahead: bool,
     /// The UID of the master's pod. An unresponsive master is replaced once this pod is deleted.
     #[serde(default, rename = "podUID", skip_serializing_if = "Option::is_none")]
     pub pod_uid: Option<String>,
@@ -395,7 +402,7 @@ pub enum StaleReason {
     /// This cache or the master has restarted. It is made a replica unless it has more than twice as many keys as the
     /// master.
     Restarted,
-    /// The cache was promoted outside Bloodraven. An administrator must reattach it.
+    /// The cache was promoted outside Bloodraven, or has data that the master lacks. An administrator must reattach it.
     Detached,
 }
 

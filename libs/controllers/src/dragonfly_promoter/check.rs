@@ -86,7 +86,10 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<
                 (Pairing::Obstructed(obstacle), _) => return Ok(Some(obstacle)),
                 (Pairing::Attachable, Some((source, target))) if !was_attached => {
                     was_attached = true;
-                    attach(ctx, group, target, source).await?;
+                    let master_id = probes
+                        .get(&source.site)
+                        .and_then(|probe| probe.report()?.replication_id.as_ref());
+                    attach(ctx, group, target, source, master_id).await?;
                 }
                 (Pairing::Attachable, Some(_)) if !is_last => {}
                 (Pairing::Attachable, _) => {

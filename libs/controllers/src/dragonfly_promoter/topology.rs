@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, has_master, is_attached};
+use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, is_attached};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, Database, GroupStore};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
@@ -34,7 +34,7 @@ pub struct PassReport {
     pub promoted: Option<(SiteName, CachePromotionResult)>,
     /// A cache that was attached.
     pub attached: Option<SiteName>,
-    /// Whether a master responded in this pass.
+    /// Whether a master that may serve clients responded in this pass.
     pub has_master: bool,
     /// Whether a master has failed in a way that may have lost sessions.
     pub lost_sessions: bool,
@@ -119,7 +119,7 @@ impl CacheReconciler {
         outcome.errors.extend(compared.err().map(|error| error.to_string()));
         let mut topology = self.topology.clone();
         let plan = topology.evaluate(group, &probes, ctx.ctx.clock.now());
-        outcome.has_master = has_master(&plan.status);
+        outcome.has_master = plan.is_serving;
         if plan.labels.is_none() {
             self.labelled = None;
         }
@@ -201,8 +201,16 @@ impl CacheReconciler {
                 else {
                     return;
                 };
-                match attach(ctx, group, &replica, &master).await {
-                    Ok(()) => (outcome.attached, outcome.is_unfinished) = (Some(site), true),
+                match attach(
+                    ctx,
+                    group,
+                    &replica,
+                    &master,
+                    plan.status.master_replication_id.as_ref(),
+                )
+                .await
+                {
+                    Ok(is_attached) => (outcome.attached, outcome.is_unfinished) = (is_attached.then_some(site), true),
                     Err(error) => outcome.errors.push(error.to_string()),
                 }
             }
@@ -265,21 +273,28 @@ fn has_same_plan_inputs(one: &Group, other: &Group) -> bool {
 }
 
 /// Makes a cache a replica of the master, unless it has become one since it was read. The caller holds the gate.
+///
+/// Returns false if the master no longer has `master_id`, on which the decision was based. It may have restarted without its data.
 pub(super) async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
     ctx: &CacheContext<K, L, D, S, C>,
     group: &Group,
     replica: &CacheAddress,
     master: &CacheAddress,
-) -> Result<(), CacheError> {
+    master_id: Option<&String>,
+) -> Result<bool, CacheError> {
     let seen = ctx.cache.observe(replica).await?;
     if is_attached(group, &seen, &master.site) {
-        return Ok(());
+        return Ok(true);
     }
     // Disconnect first, because Dragonfly rejects `CLIENT KILL` while it loads the master's data.
     if seen.is_master()
         && let Err(error) = ctx.cache.disconnect_clients(replica).await
     {
         tracing::warn!(group = %group.key, %error, "cannot disconnect the clients of a former master");
+    }
+    let leading = ctx.cache.observe(master).await?;
+    if !leading.is_master() || leading.replication_id.as_ref() != master_id {
+        return Ok(false);
     }
     ctx.cache.replicate_from(replica, master).await?;
     let message = format!(
@@ -290,5 +305,5 @@ pub(super) async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupS
         .store
         .emit_event(group, EventReason::DragonflyOldSiteReconfigured, &message)
         .await;
-    Ok(())
+    Ok(true)
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::{EventReason, SiteName};
 
-use super::holdings::{self, best_replica, restarted_replica_with_most_keys};
+use super::completeness::{has_current_replica, protect_more_complete};
+use super::holdings::{self, best_successor};
 use super::leader::MasterState;
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheProbe, CachePromotionCause, CacheTopology, is_ready_replica};
 use super::roles::is_replica_of;
@@ -13,8 +14,8 @@ use super::takeover::plan_move_to_primary_site;
 use super::view::View;
 use super::warnings::{self, is_attachable};
 
-/// How long to wait for the master to restart when all other caches have restarted too. The master's snapshot is the
-/// most recent.
+/// How long to wait for the master to restart when all other caches have fallen behind or restarted. The master's
+/// snapshot is the most recent.
 const MASTER_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sets the plan's phase and action.
@@ -32,19 +33,34 @@ pub(super) fn decide_action(topology: &mut CacheTopology, view: &View<'_>, leade
                 plan.status.phase = CachePhase::Promoting;
             } else {
                 plan_attachment(topology, view, site, plan);
+                if view.is_donor(site) {
+                    plan.status.phase = CachePhase::Degraded;
+                    plan.status.message = format!(
+                        "no cache serves clients until a candidate has copied the most complete cache, at \"{site}\", and taken over"
+                    );
+                }
                 warnings::report_not_rejoined(topology, view, site, plan);
             }
         }
         MasterState::Unavailable { site } => handle_unavailable_master(topology, view, site, plan),
         MasterState::RestartedWithDataLoss { site, by } => {
-            plan_promotion(Some(site), by, CachePromotionCause::RestartedWithDataLoss, plan)
+            plan_promotion(view, Some(site), by, CachePromotionCause::RestartedWithDataLoss, plan)
         }
         MasterState::NoMaster { before } => handle_no_master(topology, view, before.as_ref(), plan),
         MasterState::Unknown(why) => (*why).clone_into(&mut plan.status.message),
     }
 }
 
-fn plan_promotion(source: Option<&SiteName>, target: &SiteName, cause: CachePromotionCause, plan: &mut CachePlan) {
+fn plan_promotion(
+    view: &View<'_>,
+    source: Option<&SiteName>,
+    target: &SiteName,
+    cause: CachePromotionCause,
+    plan: &mut CachePlan,
+) {
+    if let Some(source) = source {
+        protect_more_complete(view, source, target, &mut plan.status);
+    }
     plan.status.phase = CachePhase::Promoting;
     plan.status.message = format!("promoting the cache at \"{target}\" because {}", cause.describe());
     plan.action = Some(CacheAction::Promote {
@@ -68,7 +84,7 @@ fn handle_no_master(topology: &mut CacheTopology, view: &View<'_>, before: Optio
         return;
     }
     match holdings::choose_master(view, &replicas) {
-        Some(target) => plan_promotion(before, &target, CachePromotionCause::NoMaster, plan),
+        Some(target) => plan_promotion(view, before, &target, CachePromotionCause::NoMaster, plan),
         None => {
             let message = "no cache is a master, and no promotable cache has the data of all the others; choose one and promote it with REPLICAOF NO ONE";
             message.clone_into(&mut plan.status.message);
@@ -159,15 +175,24 @@ fn handle_unavailable_master(topology: &mut CacheTopology, view: &View<'_>, away
     if polls < spec.failure_threshold {
         return;
     }
-    let replica = best_replica(view, away).filter(|(site, _)| view.is_promotable(site));
-    let restarted = || {
-        restarted_replica_with_most_keys(view, away)
-            .filter(|_| spec.poll_interval.get() * polls >= MASTER_RESTART_TIMEOUT)
+    let has_candidate = view.responding_caches().any(|(site, _)| view.is_promotable(site));
+    let Some((target, _)) = best_successor(view, away).filter(|_| has_candidate) else {
+        plan.status.message = format!("the master at \"{away}\" is down, and no complete replica responds");
+        return;
     };
-    match replica.or_else(restarted) {
-        Some((target, _)) => plan_promotion(Some(away), target, cause, plan),
-        None => plan.status.message = format!("the master at \"{away}\" is down, and no complete replica responds"),
+    if has_current_replica(view, away) || spec.poll_interval.get() * polls >= MASTER_RESTART_TIMEOUT {
+        return plan_promotion(view, Some(away), target, cause, plan);
     }
+    plan.status.message = format!(
+        "the master at \"{away}\" is down, and the cache at \"{target}\" may lack its recent writes; it is promoted unless the master is back within {} s",
+        MASTER_RESTART_TIMEOUT.as_secs()
+    );
+    topology.emit_once(
+        EventReason::DragonflyPromotionDeferred,
+        away,
+        plan.status.message.clone(),
+        plan,
+    );
 }
 
 /// Whether a recorded failover has moved the MySQL primary away from the site. Its lease has then expired, and no

@@ -4,10 +4,14 @@
 //! (X-CCH-01): either they share a replication ID, or the master has at least as many keys.
 
 use bloodraven_types::cache::{CacheObservation, CacheReport, StaleReason};
-use bloodraven_types::{Group, SiteName, SiteRole};
+use bloodraven_types::{Group, SiteName};
 
 use super::plan::{CacheProbe, is_empty};
 use super::view::View;
+
+/// The difference between two key counts that is no evidence of missing data, in percent and at least in keys.
+const KEY_TOLERANCE_PERCENT: u64 = 2;
+const MIN_KEY_TOLERANCE: u64 = 100;
 
 /// Whether `one` has more than twice as many keys as `other`. Two snapshots of the same cache differ by less.
 pub(super) fn has_far_more_keys(one: &CacheObservation, other: &CacheObservation) -> bool {
@@ -16,36 +20,69 @@ pub(super) fn has_far_more_keys(one: &CacheObservation, other: &CacheObservation
         .is_none_or(|(one, other)| one > other.saturating_mul(2))
 }
 
-/// The most up-to-date complete replica of the recorded master at `master`. Promotable sites rank first. Ties go to the
-/// primary's site, then to the first site in the spec.
-pub(super) fn best_replica<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
-    let (current, former) = (
-        &view.recorded_status.master_replication_id,
-        &view.recorded_status.former_replication_id,
-    );
-    let ranked = in_reverse_order(view, master).filter_map(|(site, seen)| {
-        let is_current = current.is_none() || seen.replication_id == *current;
-        // A master may fail before the replicas of its predecessor are attached to it.
-        let is_usable =
-            seen.is_complete_replica() && (is_current || (former.is_some() && seen.replication_id == *former));
-        let is_at_primary = view.group.status.active_site.as_ref() == Some(site);
-        let rank = (view.is_promotable(site), is_current, seen.offset, is_at_primary);
-        is_usable.then_some((rank, site, seen))
-    });
-    ranked
-        .max_by_key(|(rank, ..)| *rank)
-        .map(|(_, site, seen)| (site, seen))
+/// Whether `one` exceeds `other` by more keys than expiry and a moment of replication lag explain.
+pub(super) fn has_clearly_more_keys(one: &CacheObservation, other: &CacheObservation) -> bool {
+    let tolerance = other.keys.unwrap_or_default() / 100 * KEY_TOLERANCE_PERCENT;
+    excess_keys(one, other) > tolerance.max(MIN_KEY_TOLERANCE)
 }
 
-/// Of the promotable replicas of `master` that have restarted as masters, the one with the most keys.
-pub(super) fn restarted_replica_with_most_keys<'a>(
+/// How many more keys `one` is known to have than `other`.
+pub(super) fn excess_keys(one: &CacheObservation, other: &CacheObservation) -> u64 {
+    one.keys
+        .zip(other.keys)
+        .map_or(0, |(one, other)| one.saturating_sub(other))
+}
+
+/// The complete replicas whose offsets can be ranked: those of the recorded master at `master`, and of its predecessor. A master may
+/// fail before the latter are attached to it.
+pub(super) fn comparable_replicas<'a>(
     view: &View<'a>,
     master: &SiteName,
-) -> Option<(&'a SiteName, &'a CacheReport)> {
-    let restarted = in_reverse_order(view, master).filter(|(site, seen)| {
-        seen.is_master() && view.is_promotable(site) && view.stale.get(site) == Some(&StaleReason::Restarted)
-    });
-    restarted.max_by_key(|(_, seen)| seen.keys)
+) -> impl Iterator<Item = (&'a SiteName, &'a CacheReport)> {
+    let former = &view.recorded_status.former_replication_id;
+    in_reverse_order(view, master).filter(move |(_, seen)| {
+        seen.is_complete_replica()
+            && (has_current_id(view, seen) || (former.is_some() && seen.replication_id == *former))
+    })
+}
+
+fn has_current_id(view: &View<'_>, seen: &CacheObservation) -> bool {
+    let current = &view.recorded_status.master_replication_id;
+    current.is_none() || seen.replication_id == *current
+}
+
+/// The most up-to-date complete replica of the recorded master at `master`. Ties go to a promotable site, then to the primary's
+/// site, then to the first site in the spec.
+pub(super) fn best_replica<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
+    comparable_replicas(view, master).max_by_key(|(site, seen)| {
+        let is_at_primary = view.group.status.active_site.as_ref() == Some(site);
+        (
+            has_current_id(view, seen),
+            seen.offset,
+            view.is_promotable(site),
+            is_at_primary,
+        )
+    })
+}
+
+/// The most complete cache other than `master`. A replica that has restarted as a master has no comparable offset, so it wins by
+/// its key count, and not against a replica that kept up while it did not.
+pub(super) fn best_successor<'a>(view: &View<'a>, master: &SiteName) -> Option<(&'a SiteName, &'a CacheReport)> {
+    let replica = best_replica(view, master);
+    let restarted = in_reverse_order(view, master)
+        .filter(|(site, seen)| seen.is_master() && view.stale.get(site) == Some(&StaleReason::Restarted))
+        .filter(|(site, seen)| {
+            replica.is_none_or(
+                |(other, replica)| match (view.was_behind(site), view.was_behind(other)) {
+                    (true, false) => false,
+                    (false, true) => seen.keys >= replica.keys,
+                    (true, true) | (false, false) => has_clearly_more_keys(seen, replica),
+                },
+            )
+        });
+    restarted
+        .max_by_key(|(site, seen)| (seen.keys, !view.was_behind(site), view.is_promotable(site)))
+        .or(replica)
 }
 
 /// The responding caches other than `but`, in reverse spec order, because `max_by_key` returns the last of equal
@@ -116,8 +153,8 @@ fn has_external_master(group: &Group, seen: &CacheObservation, replicas: &[(&Sit
     !below_another
 }
 
-/// Chooses the promotable replica to make the master: the highest offset under the last master's replication ID,
-/// otherwise the most keys. Returns `None` if that choice would lose another cache's data.
+/// Chooses the replica to make the master: the highest offset under the last master's replication ID, otherwise the
+/// promotable one with the most keys. Returns `None` if that choice would lose another cache's data.
 pub(super) fn choose_master(view: &View<'_>, replicas: &[(&SiteName, &CacheObservation)]) -> Option<SiteName> {
     let View {
         group,
@@ -125,27 +162,34 @@ pub(super) fn choose_master(view: &View<'_>, replicas: &[(&SiteName, &CacheObser
         ..
     } = view;
     let history = known.master_replication_id.as_ref();
+    // The last master may have restarted as a replica with all of its data, but under a new ID.
+    let last_master = known.active_site.as_ref().and_then(|site| view.report(site));
+    let last_master = last_master.filter(|seen| seen.replication_id.as_ref() != history);
     let rank = |site: &SiteName, seen: &CacheObservation| {
-        let of_history = history.is_some() && seen.replication_id.as_ref() == history && !is_empty(seen);
+        let of_history = history.is_some()
+            && seen.replication_id.as_ref() == history
+            && !is_empty(seen)
+            && last_master.is_none_or(|master| !has_clearly_more_keys(master, seen));
         // Offsets are comparable only under one replication ID. A cache with an unknown key count is treated as
         // non-empty.
         let offset = seen.offset.filter(|_| of_history);
         let is_at_primary = group.status.active_site.as_ref() == Some(site);
-        (of_history, offset, seen.keys.unwrap_or(1), is_at_primary)
+        (
+            of_history,
+            offset,
+            view.is_promotable(site),
+            seen.keys.unwrap_or(1),
+            is_at_primary,
+        )
     };
-    let promotable = group
-        .spec
-        .sites
-        .iter()
-        .filter(|site| site.role == SiteRole::PrimaryCandidate);
     let mut best = None;
-    for spec in promotable {
+    for spec in &group.spec.sites {
         let found = replicas.iter().find(|(site, _)| **site == spec.name);
         let Some((site, seen)) = found.filter(|(_, seen)| seen.is_complete_replica()) else {
             continue;
         };
         let rank = rank(site, seen);
-        if best.as_ref().is_none_or(|(known, _, _)| rank > *known) {
+        if (rank.0 || view.is_promotable(site)) && best.as_ref().is_none_or(|(known, _, _)| rank > *known) {
             best = Some((rank, *site, *seen));
         }
     }

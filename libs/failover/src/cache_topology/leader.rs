@@ -1,13 +1,19 @@
 //! Determines which cache is the master.
 
 use bloodraven_types::SiteName;
-use bloodraven_types::cache::{CacheEngine, CacheReport};
+use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheReport};
 
+use super::completeness::has_current_replica;
 use super::holdings::{
-    best_replica, has_far_more_keys, masterless_replicas, may_lose_data, restarted_replica_with_most_keys,
+    best_replica, best_successor, excess_keys, has_clearly_more_keys, has_far_more_keys, masterless_replicas,
+    may_lose_data,
 };
 use super::plan::is_empty;
 use super::view::View;
+
+/// How many keys clients may add to a restarted master before a poll detects the restart. A larger lead over its replica means that
+/// the replica has missed writes.
+const MAX_KEYS_SINCE_RESTART: u64 = 1_000;
 
 /// The state of the master.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,6 +155,24 @@ fn is_replaced(view: &View<'_>, site: &SiteName, seen: &CacheReport) -> bool {
     }
 }
 
+/// Whether `other` should replace the restarted master, which may lack some of its keys. That alone proves a loss only if `other` had
+/// kept up: a stale cache also has the keys that were deleted since.
+fn is_more_complete_than_restarted(
+    view: &View<'_>,
+    site: &SiteName,
+    restarted: &CacheReport,
+    other_site: &SiteName,
+    other: &CacheReport,
+) -> bool {
+    if !other.is_master() && (!restarted.is_master() || has_current_replica(view, site)) {
+        return !has_clearly_more_keys(restarted, other) || excess_keys(restarted, other) <= MAX_KEYS_SINCE_RESTART;
+    }
+    let is_larger =
+        |cache: &CacheObservation| has_far_more_keys(cache, restarted) || has_clearly_more_keys(cache, restarted);
+    let has_shrunk = is_empty(restarted) || view.previous_master.as_ref().is_none_or(is_larger);
+    is_larger(other) && (has_shrunk || !view.was_behind(other_site))
+}
+
 /// Finds the master after the recorded one has restarted. It keeps its role unless another cache has data that it
 /// lacks.
 fn find_master_after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> MasterState {
@@ -160,27 +184,20 @@ fn find_master_after_restart(view: &View<'_>, before: &SiteName, seen: &CacheRep
         [(site, other)] => return serving(site, other, true),
         [..] => return MasterState::Unknown(SEVERAL_MASTERS_MESSAGE),
     }
-    let rewound = |by: &SiteName| MasterState::RestartedWithDataLoss {
-        site: before.clone(),
-        by: by.clone(),
-    };
-    if let Some((site, replica)) = best_replica(view, before).filter(|(_, replica)| !is_empty(replica)) {
+    if let Some((site, other)) = best_successor(view, before).filter(|(_, other)| !is_empty(other)) {
         // Offsets do not help here, because they are not comparable across replication IDs.
         let has_data = seen
             .has_replica_keys
-            .unwrap_or_else(|| !may_lose_data(replica, seen, None));
-        return match (seen.is_master() && has_data, view.is_promotable(site)) {
-            (true, _) => serving(before, seen, true),
-            (false, true) => rewound(site),
-            (false, false) => MasterState::Unknown(
-                "the master lost data in a restart, and only a non-promotable site still has that data; choose one cache and make the others its replicas with REPLICAOF",
-            ),
-        };
-    }
-    if let Some((site, _)) =
-        restarted_replica_with_most_keys(view, before).filter(|(_, other)| has_far_more_keys(other, seen))
-    {
-        return rewound(site);
+            .unwrap_or_else(|| !may_lose_data(other, seen, None));
+        if seen.is_master() && !other.is_master() && has_data {
+            return serving(before, seen, true);
+        }
+        if is_more_complete_than_restarted(view, before, seen, site, other) {
+            return MasterState::RestartedWithDataLoss {
+                site: before.clone(),
+                by: site.clone(),
+            };
+        }
     }
     let master = if seen.is_master() {
         Some((before, seen))

@@ -7,8 +7,12 @@
 //! A replica is never promoted while its master may still serve clients (report B65). A restarted master loses its role
 //! if a replica has data that it lacks (report B66). A cache is never attached to a master that lacks its data, unless
 //! that data is known to be stale (X-CCH-01). No action is taken while a run or a hold owns the group (PF-HLD-02).
+//!
+//! The most complete cache is promoted, whatever its site. At a site that is not a candidate it is a donor: it gets no clients, and
+//! a candidate copies it and takes over. The promotion is needed because no engine copies a replica whose master is gone.
 
 mod action;
+mod completeness;
 mod holdings;
 mod leader;
 mod pairing;
@@ -48,11 +52,13 @@ impl CacheTopology {
     /// Builds a plan from one poll of all caches.
     pub fn evaluate(&mut self, group: &Group, probes: &CacheProbes, now: Timestamp) -> CachePlan {
         let mut view = View::new(group, probes, now);
+        view.previous_master.clone_from(&self.previous_master);
         let leader = leader::find_master(&view);
         view.stale = staleness::stale_sites(&view, &leader);
         let mut plan = CachePlan {
             status: updated_status(&view, &leader),
             labels: None,
+            is_serving: matches!(&leader, MasterState::Serving { site, .. } if !view.is_donor(site)),
             action: None,
             disconnect_sites: Vec::new(),
             events: Vec::new(),
@@ -60,7 +66,10 @@ impl CacheTopology {
         };
         let holder = claim::holder(group);
         if !matches!(holder, Claim::Planned { .. }) {
-            warnings::report_restart_data_loss(self, &view, &leader, &mut plan);
+            warnings::report_restart_data_loss(&view, &leader, &mut plan);
+            if let MasterState::Serving { site, .. } = &leader {
+                self.previous_master = view.report(site).map(|seen| seen.observation.clone());
+            }
         }
         if holder != Claim::Free {
             // Anomalies counted before or during another controller's claim must not trigger an action after it.

@@ -78,11 +78,10 @@ fn try_pair(view: &View<'_>, source: &SiteName, target: &SiteName) -> Result<Pai
     if !is_recorded(source, master) {
         return Err(obstacle(Temporary, source, "is not yet confirmed as the master"));
     }
-    let reason = view.stale.get(target).copied();
     if may_attach(
-        replica,
-        reason,
-        master,
+        view,
+        target,
+        source,
         view.recorded_status.former_replication_id.as_ref(),
     ) {
         return Ok(Pairing::Attachable);

@@ -45,8 +45,8 @@ pub struct CacheTopology {
     pub(super) last_master: Option<SiteName>,
     /// The number of remaining polls in which each former master's clients are disconnected.
     pub(super) disconnections: BTreeMap<SiteName, u32>,
-    /// The master's key count when it last responded.
-    pub(super) master_key_count: Option<u64>,
+    /// The master when it last served.
+    pub(super) previous_master: Option<CacheObservation>,
 }
 
 /// A condition that must persist for several polls before it triggers an action.
@@ -70,6 +70,8 @@ pub struct CachePlan {
     /// Each site's pod labels: the role, and whether the group's Service routes there. `None` while a run owns the
     /// labels.
     pub labels: Option<BTreeMap<SiteName, (CacheSiteRole, bool)>>,
+    /// Whether a master responds and may serve clients.
+    pub is_serving: bool,
     /// The role change to make, if any.
     pub action: Option<CacheAction>,
     /// The sites whose application clients must be disconnected.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bloodraven_types::cache::{CacheLink, CacheObservation, CacheReport, CacheRole, CacheSiteRole, CacheSiteStatus};
 use bloodraven_types::{Group, SiteName};
 
+use super::completeness::{is_behind, may_be_ahead};
 use super::holdings::best_replica;
 use super::leader::MasterState;
 use super::plan::{CacheAction, CachePlan, CacheProbe, is_empty, is_ready_replica};
@@ -25,6 +26,8 @@ fn site_status(view: &View<'_>, site: &SiteName, leader: &MasterState) -> CacheS
         engine: recorded.and_then(|recorded| recorded.engine),
         start_time: view.start_time(site),
         stale_reason: view.stale.get(site).copied(),
+        behind: is_behind(view, site, leader),
+        may_be_ahead: may_be_ahead(view, site, leader),
         pod_uid: recorded.and_then(|recorded| recorded.pod_uid.clone()),
         ..CacheSiteStatus::default()
     };
@@ -132,7 +135,7 @@ pub(super) fn labels(
     };
     let labels = plan.status.sites.iter().map(|site| {
         let name = SiteName::new(site.name.clone());
-        let traffic = served == Some(&name) && losing != Some(&name);
+        let traffic = served == Some(&name) && losing != Some(&name) && !view.is_donor(&name);
         // The Service selects by role as well as by traffic.
         let is_master = traffic && site.role == CacheSiteRole::Unreachable && may_serve_while_unreachable(view, &name);
         (

@@ -6,11 +6,13 @@
 use std::time::Duration;
 
 use bloodraven_types::SiteName;
-use bloodraven_types::cache::{CacheObservation, CacheSiteRole, DragonflyStatus, StaleReason};
+use bloodraven_types::cache::{CacheSiteRole, DragonflyStatus, StaleReason};
 
+use super::completeness::{is_larger_than_master, may_be_ahead};
 use super::holdings::{has_far_more_keys, may_lose_data};
 use super::leader::MasterState;
 use super::plan::is_empty;
+use super::roles::is_replica_of;
 use super::takeover::unconfirmed_attempt_time;
 use super::view::{StaleSites, View};
 
@@ -28,6 +30,7 @@ pub fn record_master(status: &mut DragonflyStatus, master: &SiteName, replicatio
         if site.ready {
             (site.role, site.stale_reason, site.source_host, site.link_status) =
                 (CacheSiteRole::Master, None, None, None);
+            (site.behind, site.may_be_ahead) = (false, false);
             continue;
         }
         if matches!(site.role, CacheSiteRole::Master | CacheSiteRole::Replica) {
@@ -58,7 +61,9 @@ pub(super) fn stale_sites(view: &View<'_>, leader: &MasterState) -> StaleSites {
     else {
         return stale;
     };
-    if let Some(before) = &view.recorded_status.active_site {
+    if let Some(before) = &view.recorded_status.active_site
+        && stale.get(before) != Some(&StaleReason::Detached)
+    {
         stale.insert(before.clone(), StaleReason::Superseded);
     }
     stale.remove(master);
@@ -70,6 +75,10 @@ pub(super) fn stale_sites(view: &View<'_>, leader: &MasterState) -> StaleSites {
     for (site, seen) in view.responding_caches().filter(|(site, _)| *site != master) {
         if seen.is_complete_replica() && seen.replication_id == *replication_id {
             stale.remove(site);
+        }
+        // Recorded as a reason, so that the cache is not overwritten once the master has grown.
+        if may_be_ahead(view, site, leader) && is_larger_than_master(view, site, master) {
+            stale.insert(site.clone(), StaleReason::Detached);
         }
         // The caches are not read atomically, so a single poll during a takeover can show two masters.
         let was_second_master = view
@@ -90,12 +99,18 @@ pub(super) fn stale_sites(view: &View<'_>, leader: &MasterState) -> StaleSites {
 }
 
 /// Whether a cache may be attached to the master, which replaces its data. `former` is the master's previous replication ID.
-pub(super) fn may_attach(
-    seen: &CacheObservation,
-    reason: Option<StaleReason>,
-    master: &CacheObservation,
-    former: Option<&String>,
-) -> bool {
+pub(super) fn may_attach(view: &View<'_>, site: &SiteName, master_site: &SiteName, former: Option<&String>) -> bool {
+    let Some((seen, master)) = view.report(site).zip(view.report(master_site)) else {
+        return false;
+    };
+    let reason = view.stale.get(site).copied();
+    let is_left_to_administrator = reason == Some(StaleReason::Detached)
+        || (view.recorded_site(site).is_some_and(|site| site.may_be_ahead)
+            && is_larger_than_master(view, site, master_site));
+    if is_left_to_administrator {
+        let follows_master = is_replica_of(view.group, seen, master_site, master.replication_id.as_ref());
+        return is_empty(seen) || (follows_master && !may_lose_data(seen, master, None));
+    }
     is_empty(seen)
         || (reason == Some(StaleReason::Superseded) && !is_empty(master))
         || (reason == Some(StaleReason::Restarted) && !has_far_more_keys(seen, master))

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bloodraven_types::cache::CacheRole;
 use bloodraven_types::{ConfigDuration, SiteName, StepState, Timestamp};
 
 use super::plan::{Anomaly, CacheAction, CachePlan, CacheTopology, is_ready_replica};
@@ -22,7 +23,8 @@ pub(crate) fn timeout_seconds(wanted: Duration, max_sync_wait: ConfigDuration) -
     timeout.as_secs() + u64::from(timeout.subsec_nanos() > 0)
 }
 
-/// Plans a takeover by the cache at the primary's site, once that cache has been ready for `failureThreshold` polls.
+/// Plans a takeover by the cache at the primary's site, once that cache has been ready for `failureThreshold` polls. A donor has
+/// no clients to interrupt, so any candidate takes over from it as soon as possible.
 pub(super) fn plan_move_to_primary_site(
     topology: &mut CacheTopology,
     view: &View<'_>,
@@ -30,22 +32,42 @@ pub(super) fn plan_move_to_primary_site(
     plan: &mut CachePlan,
 ) -> Option<CacheAction> {
     let group = view.group;
-    let primary = group.status.active_site.as_ref().filter(|active| *active != master);
-    let replica = primary.and_then(|site| Some((site, view.report(site)?)));
-    let Some((target, replica)) = replica.filter(|(_, seen)| is_ready_replica(seen)) else {
+    let (leading, is_donor) = (view.report(master)?, view.is_donor(master));
+    let is_primary = |site: &SiteName| group.status.active_site.as_ref() == Some(site);
+    let ready = view.responding_caches().filter(|(site, seen)| {
+        (is_primary(site) || (is_donor && view.is_promotable(site)))
+            && is_ready_replica(seen)
+            && seen.replication_id == leading.replication_id
+    });
+    let Some((target, replica)) = ready.max_by_key(|(site, _)| is_primary(site)) else {
         topology.clear_anomaly(Anomaly::MasterNotAtPrimary, master);
         return None;
     };
     let failed = unconfirmed_attempt_time(view, target);
-    if let Some(retry) = failed.map(|at| retry_time(view, at)).filter(|retry| view.now < *retry) {
+    let retry = failed.map(|at| {
+        if is_donor {
+            at.after(MIN_RETRY_DELAY)
+        } else {
+            retry_time(view, at)
+        }
+    });
+    if let Some(retry) = retry.filter(|retry| view.now < *retry) {
         plan.status.message = format!(
             "the master is at \"{master}\" but the MySQL primary is at \"{target}\"; the takeover failed and will be retried at {}",
             retry.whole_seconds()
         );
         return None;
     }
-    plan.status.message = format!("moving the cache master to \"{target}\", the site of the MySQL primary");
-    if topology.count_anomaly(Anomaly::MasterNotAtPrimary, master) < group.spec.failure_threshold {
+    plan.status.message = if is_donor {
+        format!("moving the cache master from the donor \"{master}\" to \"{target}\"")
+    } else {
+        format!("moving the cache master to \"{target}\", the site of the MySQL primary")
+    };
+    // Valkey refuses a takeover until the master, too, lists the replica as online.
+    let are_all_online = matches!(&leading.role, CacheRole::Master { replicas } if !replicas.is_empty() && replicas.iter().all(|replica| replica.online));
+    if topology.count_anomaly(Anomaly::MasterNotAtPrimary, master) < group.spec.failure_threshold
+        && !(is_donor && are_all_online)
+    {
         return None;
     }
     topology.clear_anomaly(Anomaly::MasterNotAtPrimary, master);

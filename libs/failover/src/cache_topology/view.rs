@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bloodraven_types::cache::{CacheReport, CacheSiteStatus, DragonflyStatus, StaleReason};
+use bloodraven_types::cache::{CacheObservation, CacheReport, CacheSiteStatus, DragonflyStatus, StaleReason};
 use bloodraven_types::{Group, SiteName, SiteRole, Timestamp};
 
 use super::plan::{CacheProbe, CacheProbes};
@@ -20,6 +20,8 @@ pub(super) struct View<'a> {
     pub(super) recorded_status: DragonflyStatus,
     pub(super) probes: &'a CacheProbes,
     pub(super) stale: StaleSites,
+    /// The master when it last served, if this process has polled it.
+    pub(super) previous_master: Option<CacheObservation>,
     pub(super) now: Timestamp,
 }
 
@@ -30,6 +32,7 @@ impl<'a> View<'a> {
             recorded_status: group.status.dragonfly.as_deref().cloned().unwrap_or_default(),
             probes,
             stale: StaleSites::new(),
+            previous_master: None,
             now,
         };
         let reason = |site: &SiteName| {
@@ -70,7 +73,19 @@ impl<'a> View<'a> {
         self.probes.get(site) == Some(&CacheProbe::Gone)
     }
 
-    /// Whether the site's cache may become the master.
+    /// Whether the site's cache was not keeping up when the master last responded.
+    pub(super) fn was_behind(&self, site: &SiteName) -> bool {
+        self.recorded_site(site).is_some_and(|site| site.behind)
+    }
+
+    /// Whether the site's cache was made the master only to pass its data to a candidate. It gets no clients.
+    pub(super) fn is_donor(&self, site: &SiteName) -> bool {
+        let status = &self.recorded_status;
+        let intended = status.promotion.as_ref().map(|promotion| &promotion.target);
+        !self.is_promotable(site) && (intended == Some(site) || status.last_promotion_target.as_ref() == Some(site))
+    }
+
+    /// Whether the site's cache may be promoted to serve clients.
     pub(super) fn is_promotable(&self, site: &SiteName) -> bool {
         let spec = self.group.site(site);
         spec.is_some_and(|spec| spec.role == SiteRole::PrimaryCandidate)

@@ -17,17 +17,12 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_EXPIRED_KEYS_PERCENT: u64 = 2;
 
 /// Reports the data lost in a master restart when no replica preserved it (report B66).
-pub(super) fn report_restart_data_loss(
-    topology: &mut CacheTopology,
-    view: &View<'_>,
-    leader: &MasterState,
-    plan: &mut CachePlan,
-) {
+pub(super) fn report_restart_data_loss(view: &View<'_>, leader: &MasterState, plan: &mut CachePlan) {
     let MasterState::Serving { site, is_complete, .. } = leader else {
         return;
     };
     let Some(master) = view.report(site) else { return };
-    let before = std::mem::replace(&mut topology.master_key_count, master.keys);
+    let before = view.previous_master.as_ref().and_then(|previous| previous.keys);
     if *is_complete {
         return;
     }
@@ -125,8 +120,7 @@ pub(super) fn report_not_rejoined(
 /// Whether the site's cache responds and may be attached to the master.
 pub(super) fn is_attachable(view: &View<'_>, site: &SiteName, master: &SiteName, plan: &CachePlan) -> bool {
     let former = plan.status.former_replication_id.as_ref();
-    let reports = view.report(site).zip(view.report(master));
-    reports.is_some_and(|(seen, master)| may_attach(seen, view.stale.get(site).copied(), master, former))
+    may_attach(view, site, master, former)
 }
 
 /// The suggested fix for a cache that is not replicating. A second master with data gets none, because it has its own

@@ -100,14 +100,13 @@ fn traffic_follows_a_switchover() {
 #[test]
 fn a_lost_master_is_replaced() {
     let left = |probe, offset| {
-        // A disaster recovery site is never promoted, even if it has the most data.
         let caches = Caches::new()
             .set_probe(IAD, probe)
             .set_probe(PDX, replica(IAD, false, "one", offset));
         caches.set_probe(FRA, replica(IAD, false, "one", 100))
     };
     for (mut caches, probes, cause) in [
-        (left(Gone, 90), 3, CachePromotionCause::Gone),
+        (left(Gone, 100), 3, CachePromotionCause::Gone),
         (
             Caches::new().record_mysql_failover().set_probe(IAD, unresponsive()),
             3,
@@ -208,24 +207,28 @@ fn an_empty_master_wipes_no_earlier_history() {
     let mut caches = Caches::new().set_probe(IAD, fresh()).set_probe(PDX, unresponsive());
     caches = caches.set_probe(FRA, replica(PDX, false, "before", 40));
     caches.assert_needs_administrator();
-    caches
-        .set_probe(FRA, replica(IAD, false, "one", 100))
-        .assert_stable(CachePhase::Degraded);
+    let plan = caches.set_probe(FRA, replica(IAD, false, "one", 100)).poll();
+    assert_eq!(
+        plan.action,
+        promote_action(IAD, FRA, CachePromotionCause::RestartedWithDataLoss)
+    );
 
     let mut caches = Caches::settled()
         .record_planned_failover(facts::cache_taken_over())
         .set_probe(IAD, restarted(master(4, "old", 40)))
         .set_probe(PDX, restarted(fresh()));
     caches = caches.set_probe(FRA, replica(IAD, false, "one", 100));
-    // New sessions on the empty master would make it look like the one to keep.
+    let plan = caches.poll();
     assert_eq!(
-        Caches::sites_with_traffic(&caches.assert_needs_administrator()),
-        Vec::<&str>::new()
+        plan.action,
+        promote_action(PDX, FRA, CachePromotionCause::RestartedWithDataLoss)
     );
+    // New sessions on the empty master would make it look like the one to keep.
+    assert_eq!(Caches::sites_with_traffic(&plan), Vec::<&str>::new());
 }
 
 /// If the old master restarts empty before the first probe after a takeover, the cache that took over stays master,
-/// whether the run's record or only its data shows the takeover. A non-promotable site never becomes master.
+/// whether the run's record or only its data shows the takeover.
 /// report: B66
 #[test]
 fn a_quickly_restarted_old_master_changes_nothing() {

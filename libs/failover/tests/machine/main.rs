@@ -16,6 +16,7 @@ mod admission;
 mod authority;
 mod availability;
 mod cache;
+mod cache_completeness;
 mod cache_restarts;
 mod cache_topology;
 mod candidates;

@@ -19,7 +19,7 @@ use crate::support::{TestResult, eventually, wait_for_run};
 const RUN_TIMEOUT: Duration = Duration::from_secs(90);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn up(hint: &str, engine: CacheImplementation, policy: &str) -> TestResult<Stack> {
+pub(crate) async fn up(hint: &str, engine: CacheImplementation, policy: &str) -> TestResult<Stack> {
     println!("cache engine: {engine:?}");
     let planned = json!({ "onSyncTimeout": policy });
     Ok(Stack::up(StackOptions::for_test(hint).with_cache(engine, planned)).await?)
@@ -34,7 +34,7 @@ fn role(group: &Group, site: &str) -> Option<CacheSiteRole> {
     status.sites.iter().find(|one| one.name == site).map(|one| one.role)
 }
 
-fn address(stack: &Stack, site: &str) -> TestResult<SocketAddr> {
+pub(crate) fn address(stack: &Stack, site: &str) -> TestResult<SocketAddr> {
     let mut nodes = stack.lab().valkey_nodes().iter();
     Ok(nodes.find(|node| node.site == site).ok_or("no such cache")?.address())
 }
@@ -47,7 +47,7 @@ async fn wait_for_service_target(stack: &Stack, site: &str) -> TestResult {
 }
 
 /// Waits until the cache of `site` is the master and the others replicate from it.
-async fn wait_until_ready_at(stack: &Stack, site: &str) -> TestResult<Group> {
+pub(crate) async fn wait_until_ready_at(stack: &Stack, site: &str) -> TestResult<Group> {
     let is_ready = |group: &Group| {
         let status = group.status.dragonfly.as_deref();
         status.is_some_and(|status| status.phase == CachePhase::Ready && status.sites.iter().all(|site| site.ready))

@@ -1,4 +1,5 @@
 //! A second fault before the first is repaired corrupts no data, and repairs do no harm.
 
+mod caches;
 mod reclones;
 mod settings;
