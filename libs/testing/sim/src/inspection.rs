@@ -8,6 +8,7 @@ use bloodraven_types::ServerUuid;
 use bloodraven_types::inspection::{ChannelSettings, CommitWait, ServerSettings, WaitingCommit};
 
 use crate::server::{Application, Server, Transaction};
+use crate::transaction::Change;
 
 /// MySQL's process list counts whole seconds, and the adapter ignores younger commits.
 const MIN_LISTED_COMMIT_AGE: Duration = Duration::from_secs(1);
@@ -15,7 +16,7 @@ const MIN_LISTED_COMMIT_AGE: Duration = Duration::from_secs(1);
 impl Server {
     /// `FLUSH LOGS`, which gets a GTID even under `super_read_only`.
     pub fn flush_logs(&mut self, at: Duration) -> Transaction {
-        let transaction = self.commit(at);
+        let transaction = self.commit_change(at, |_, _| Change::Nothing);
         let Transaction { origin, number, .. } = transaction;
         // Transaction numbers start at 1, so the interval is valid.
         let _ = self
@@ -31,6 +32,7 @@ impl Server {
                 origin: ServerUuid::new(uuid),
                 number,
                 has_gtid: true,
+                change: Change::Nothing,
             };
             self.apply(transaction, at);
         }

@@ -21,6 +21,7 @@ mod call;
 pub mod campaign;
 mod channels;
 pub mod clock;
+mod contents;
 pub mod database;
 mod execution;
 mod fault_point;

@@ -11,9 +11,10 @@ use bloodraven_types::observation::{EventStatus, GtidMode, ScheduledEvent};
 use bloodraven_types::reclone::GIVEN_UP;
 use bloodraven_types::{ServerUuid, SiteName};
 
+use crate::contents::Contents;
 use crate::mysqld::{Mysqld, Variable, Variables};
 use crate::statement::Refusal;
-use crate::transaction::CommittedTransaction;
+use crate::transaction::{Change, CommittedTransaction};
 
 pub use crate::replica::Replica;
 pub use crate::transaction::Transaction;
@@ -128,6 +129,10 @@ pub struct Server {
     pub(crate) waiting: Vec<CommittedTransaction>,
     /// The executed GTID set. Unlike `commits`, it includes transactions from before the simulation.
     pub(crate) executed: GtidSet,
+    /// The effect of the transactions in `executed`.
+    pub(crate) contents: Contents,
+    /// The first applied transaction whose before image did not match.
+    pub(crate) first_conflict: Option<Transaction>,
     /// Executed transactions that have no GTID.
     pub(crate) without_gtid: BTreeSet<Transaction>,
     /// The part of `executed` that its binary log shows to change no data.
@@ -167,6 +172,8 @@ impl Server {
             role_lock_holder_killable: true,
             waiting: Vec::new(),
             executed: GtidSet::new(),
+            contents: Contents::default(),
+            first_conflict: None,
             without_gtid: BTreeSet::new(),
             without_data: GtidSet::new(),
             commits: Vec::new(),
@@ -240,6 +247,7 @@ impl Server {
             origin: GIVEN_UP,
             number: 1,
             has_gtid: true,
+            change: Change::Nothing,
         };
         self.apply(given_up, at);
         self.mysqld.roll_back_prepared();
@@ -249,6 +257,7 @@ impl Server {
     /// Copies the donor's data and channels, then restarts. The server keeps its own UUID.
     pub(crate) fn become_clone_of(&mut self, donor: &Self, at: Duration) {
         self.executed = donor.executed.clone();
+        self.contents = donor.contents;
         self.without_gtid.clone_from(&donor.without_gtid);
         self.commits.clone_from(&donor.commits);
         self.channels.clone_from(&donor.channels);
@@ -286,10 +295,15 @@ impl Server {
             .filter(|one| !self.has_executed(*one))
     }
 
-    /// Commits a local transaction, ignoring the read-only flags.
+    /// Commits a local insert, ignoring the read-only flags.
     pub fn commit(&mut self, at: Duration) -> Transaction {
+        self.commit_change(at, |_, _| Change::Insert)
+    }
+
+    /// Commits a local transaction, whose change is computed from the current contents.
+    pub(crate) fn commit_change(&mut self, at: Duration, change: fn(Contents, Transaction) -> Change) -> Transaction {
         let has_gtid = matches!(self.gtid_mode, GtidMode::On | GtidMode::OnPermissive);
-        let transaction = Transaction {
+        let mut transaction = Transaction {
             origin: self.uuid,
             number: if has_gtid {
                 self.next_number
@@ -297,7 +311,9 @@ impl Server {
                 self.without_gtid.len() as u64 + 1
             },
             has_gtid,
+            change: Change::Nothing,
         };
+        transaction.change = change(self.contents, transaction);
         self.apply(transaction, at);
         transaction
     }
@@ -309,6 +325,9 @@ impl Server {
             self.without_gtid.insert(transaction);
             self.commits.push(CommittedTransaction { transaction, at });
             return;
+        }
+        if !self.has_executed(transaction) && !self.contents.apply(transaction) {
+            self.first_conflict.get_or_insert(transaction);
         }
         // Transaction numbers start at 1, so the interval is valid.
         if self

@@ -13,6 +13,20 @@ pub struct Transaction {
     pub number: u64,
     /// Whether the transaction has a GTID. Without one, comparing GTID sets cannot detect its loss.
     pub has_gtid: bool,
+    pub(crate) change: Change,
+}
+
+/// A transaction's effect on the data, as the binary log carries it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Change {
+    Nothing,
+    /// Inserts a row of its own, and so commutes with every other transaction.
+    Insert,
+    /// Also appends to the list that all clients update.
+    Append {
+        before: u64,
+        after: u64,
+    },
 }
 
 /// A transaction, and when a particular server committed it.

@@ -13,6 +13,7 @@ use crate::api::{ApiServer, LeaseWrite, Request};
 use crate::bus_state::BusState;
 use crate::cache_servers::Caches;
 use crate::call::Call;
+use crate::contents::Contents;
 use crate::fault_point::Hook;
 use crate::invariant::{History, Invariant, Violation};
 use crate::journal::{Event, Journal};
@@ -303,7 +304,12 @@ impl WorldState {
         let now = self.now;
         self.next_arrival = Duration::ZERO;
         let server = self.servers.get_mut(site)?;
-        let transaction = server.commit(now);
+        // A site that an administrator made writable may still replicate, and Bloodraven is not to blame for that merge.
+        let transaction = if self.history.made_writable_manually.contains_key(site) {
+            server.commit(now)
+        } else {
+            server.commit_change(now, Contents::append)
+        };
         if server.required_acknowledgements().is_some() {
             server.waiting.push(CommittedTransaction { transaction, at: now });
             server.hold_commits();
@@ -436,6 +442,7 @@ impl WorldState {
         }
         if self.next_arrival <= self.now {
             self.replicate();
+            self.check_contents();
             self.acknowledge_waiting();
         }
     }

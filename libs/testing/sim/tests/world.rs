@@ -381,3 +381,39 @@ fn hooks_run_at_their_fault_point() {
         assert!(source.observe().await.unwrap().super_read_only);
     });
 }
+
+/// A replica that applies the source's updates on top of a client's own has merged two histories.
+#[test]
+fn a_merged_history_is_a_violation() {
+    let world = WorldBuilder::new(1).build();
+    let write = |site| {
+        world.state().change(site, Server::open);
+        world.state().client_write(&SiteName::new(site)).unwrap();
+        world.state().change(site, Server::fence);
+        run(&world, pause(&world, 1000));
+        world.violations().concat()
+    };
+    assert_eq!(write(SOURCE), "");
+    assert_eq!(write(TARGET), "");
+    assert!(write(SOURCE).contains("to a row version that this transaction had not read"));
+}
+
+/// An empty transaction may stand in for one that changed no data, but not for an insert.
+#[test]
+fn equal_gtid_sets_with_different_contents_are_a_violation() {
+    for has_data in [false, true] {
+        let world = WorldBuilder::new(1).build();
+        let errant = if has_data { Server::commit } else { Server::flush_logs };
+        world.state().change(PEER, |server| _ = errant(server, Duration::ZERO));
+        let executed = world.state().server(PEER).unwrap().executed().clone();
+        run(&world, async {
+            session(&world, SOURCE)
+                .await
+                .commit_empty_transactions(&executed)
+                .await
+                .unwrap();
+            pause(&world, 1000).await;
+        });
+        assert_eq!(world.violations().concat().contains("different contents"), has_data);
+    }
+}

@@ -206,7 +206,8 @@ impl DatabaseSession for SimSession {
     }
 
     async fn has_no_data_changes(&mut self, transactions: &GtidSet) -> Result<bool, DatabaseError> {
-        self.inspect(|server, _| server.without_data.contains(transactions))
+        let is_blind = self.world.state().has_mutant(Mutant::ErrantTakenForEmpty);
+        self.inspect(|server, _| is_blind || server.without_data.contains(transactions))
             .await
     }
 

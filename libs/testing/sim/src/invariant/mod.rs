@@ -9,6 +9,7 @@
 
 mod cache;
 mod completion;
+mod contents;
 mod history;
 mod lease;
 mod record;

@@ -26,6 +26,10 @@ pub enum Invariant {
     ExactGtidSet,
     /// Every acknowledged write survives.
     NoDataLoss,
+    /// Every server applies the clients' updates in one order and without holes, so two histories are never merged.
+    OneHistory,
+    /// Servers with equal GTID sets have equal contents.
+    EqualContents,
     /// Record writes are conditional: revisions increase by one, and other writers' changes are never overwritten.
     ConditionalWrites,
     /// Phases follow the order in the reference.

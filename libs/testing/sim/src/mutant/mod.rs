@@ -103,6 +103,7 @@ mutants! {
     OneFlagTakenForFence "a server counts as fenced as soon as super_read_only reads ON",
     CooldownWithoutWriter "a cooldown prolongs a write outage",
     GuardHangsUnderBackup "the guard does not run while a backup blocks events",
+    ErrantTakenForEmpty "errant transactions are assumed to change no data, and are covered with empty ones",
     FallsBackToAsync "commits fall back to asynchronous replication after a timeout",
     OfflineModeLeftOn "offline_mode stays on when a server is made writable",
     OpenedUnprotected "a target is made writable before semi-sync is enabled",
