@@ -16,6 +16,10 @@ rules:
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
     verbs: [get]
+  # Emits Events.
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

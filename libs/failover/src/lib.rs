@@ -16,6 +16,7 @@ pub mod durability;
 pub mod emergency;
 pub mod fitness;
 pub mod health;
+pub mod kills;
 pub mod lease;
 pub mod ownership;
 pub mod planned;

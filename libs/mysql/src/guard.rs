@@ -7,6 +7,10 @@
 
 use std::time::{Duration, Instant};
 
+use bloodraven_ports::GuardObservation;
+
+use crate::rows::{ResultSets, RowParseError, column, only_row};
+
 /// The lock that a running sidecar holds on its server.
 pub const GUARD_LOCK: &str = "bloodraven.lease";
 /// The schema of the guard's event.
@@ -30,6 +34,17 @@ pub(crate) fn observation_query() -> String {
          FROM information_schema.events \
          WHERE event_schema = '{GUARD_SCHEMA}' AND event_name = '{GUARD_EVENT}' AND status = 'ENABLED'"
     )
+}
+
+/// Parses the result of [`observation_query`].
+pub(crate) fn parse_observation(answer: &ResultSets) -> Result<GuardObservation, RowParseError> {
+    let row = only_row(answer, 0)?;
+    Ok(GuardObservation {
+        event_enabled: column(row, "event_enabled")?,
+        scheduler_on: column(row, "scheduler_on")?,
+        lock_held: column(row, "lock_held")?,
+        watches: column(row, "watches")?,
+    })
 }
 
 /// Maximum age, in seconds, of the last execution of an event that is scheduled every second.

@@ -28,8 +28,8 @@
 //!
 //! The account needs `PROCESS`, `CONNECTION_ADMIN`, `SYSTEM_VARIABLES_ADMIN`, `REPLICATION CLIENT`,
 //! `REPLICATION_SLAVE_ADMIN`, `RELOAD` (for `RESET REPLICA ALL`) and `SELECT` on `performance_schema`. It also needs
-//! `SERVICE_CONNECTION_ADMIN` to use the administrative port, and `SYSTEM_USER` to kill sessions of accounts that have
-//! that privilege. Without `PROCESS`, other accounts' sessions are invisible. The pre-checks of a planned failover
+//! `SERVICE_CONNECTION_ADMIN` to use the administrative port, and the role `bloodraven_kill` to kill sessions with
+//! `SYSTEM_USER`. Without `PROCESS`, other accounts' sessions are invisible. The pre-checks of a planned failover
 //! report missing privileges. They use `XA_RECOVER_ADMIN` to list prepared transactions and `EVENT` to list events.
 //! Enabling events on a new primary requires `EVENT` and `SET_ANY_DEFINER` (`SET_USER_ID` before 8.2). A clone requires
 //! `SHOW VIEW` to list tables, `CLONE_ADMIN` and `SESSION_VARIABLES_ADMIN` on the recipient, and `BACKUP_ADMIN` for the replication account on the

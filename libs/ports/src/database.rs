@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::fact::NamedSession;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{
@@ -44,24 +45,28 @@ pub struct ApplicationSession {
     pub seconds: u64,
 }
 
-/// A replication applier that waits for a lock.
+/// Statements that wait for a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BlockedApplier {
-    /// The applier's state, such as `Waiting for table metadata lock`.
+pub struct LockWait {
+    /// The state of the statement that has waited longest, such as `Waiting for table metadata lock`.
     pub state: String,
-    /// The sessions that hold the lock. Without the performance schema the holder is unknown, and every application
-    /// session is listed.
-    pub sessions: Vec<ApplicationSession>,
+    /// How long that statement has run. Zero for an applier, which does not report it.
+    pub duration: Duration,
+    /// Whether the lock is that of `FLUSH TABLES WITH READ LOCK`.
+    pub is_global: bool,
+    /// The sessions that hold the lock, or may hold it.
+    pub holders: Vec<ApplicationSession>,
+    /// False without the Performance Schema. Every application session that does not wait is then listed.
+    pub are_holders_known: bool,
 }
 
-/// Statements that wait for the metadata lock of a table.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TableLocks {
-    /// The longest current wait for a table's metadata lock.
-    pub longest_wait: Option<Duration>,
-    /// The sessions that hold such a lock. Without the performance schema, every application session that does not wait
-    /// is listed.
-    pub holders: Vec<ApplicationSession>,
+/// Whose sessions a `KILL` may affect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KillScope {
+    /// Accounts without `SYSTEM_USER`.
+    Applications,
+    /// Every account, if the controllers have [`KILL_ROLE`](bloodraven_types::sql::KILL_ROLE).
+    Administrators,
 }
 
 /// The role lock (`bloodraven.authority`) was acquired.
@@ -247,6 +252,11 @@ pub trait DatabaseSession: Send + 'static {
     /// Whether any session holds the role lock.
     fn is_role_lock_held(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
+    /// The session of another account that holds the role lock, unless the controllers may kill every session.
+    fn protected_role_lock_holder(
+        &mut self,
+    ) -> impl Future<Output = Result<Option<ApplicationSession>, DatabaseError>> + Send;
+
     /// Releases the role lock. Sends nothing if the session has already released it.
     fn release_role_lock(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
@@ -262,8 +272,9 @@ pub trait DatabaseSession: Send + 'static {
     fn fence_and_read_back(&mut self) -> impl Future<Output = Result<FenceReadBack, DatabaseError>> + Send;
 
     /// Sets `super_read_only=OFF`, then `read_only=OFF`, then `offline_mode=OFF`, because a fence may have left the
-    /// server in offline mode. The result is not verified.
-    fn make_writable(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    /// server in offline mode. The result is not verified. Returns the application sessions that were open just
+    /// before, if the server can list them.
+    fn make_writable(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
 
     /// Lists application sessions, which excludes replication, the server's own threads and the controllers.
     fn application_sessions(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
@@ -274,18 +285,18 @@ pub trait DatabaseSession: Send + 'static {
     /// Kills a session. It is not an error if the session has already ended.
     fn kill(&mut self, session: u64) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Kills sessions, in a number of round trips that does not depend on how many there are. Returns the ids of those
-    /// that the account may not kill. Sessions that close at the same moment can cut the batch short, so the caller
-    /// lists the sessions again afterwards.
+    /// Kills sessions in one batch, and returns the ids of those that the account may not kill.
     fn kill_all(
         &mut self,
-        sessions: &[ApplicationSession],
+        sessions: &[NamedSession],
+        scope: KillScope,
     ) -> impl Future<Output = Result<Vec<u64>, DatabaseError>> + Send;
 
-    /// `kill_all`, a moment for the sessions to close, then `application_sessions`.
+    /// `kill_all` for applications, a moment for the sessions to close, then `application_sessions`. To limit the round
+    /// trips, sessions that close at the same moment can cut the batch short.
     fn kill_all_and_list(
         &mut self,
-        sessions: &[ApplicationSession],
+        sessions: &[NamedSession],
     ) -> impl Future<Output = Result<KillResult, DatabaseError>> + Send;
 
     /// The settings that determine whether the server stores and forwards all data, excluding the guard. This can block
@@ -299,10 +310,10 @@ pub trait DatabaseSession: Send + 'static {
     fn commit_activity(&mut self) -> impl Future<Output = Result<CommitActivity, DatabaseError>> + Send;
 
     /// The applier's wait for a lock, if it has one.
-    fn blocked_applier(&mut self) -> impl Future<Output = Result<Option<BlockedApplier>, DatabaseError>> + Send;
+    fn blocked_applier(&mut self) -> impl Future<Output = Result<Option<LockWait>, DatabaseError>> + Send;
 
-    /// The waits for table locks and the sessions that hold them. `None` if no statement is waiting.
-    fn table_locks(&mut self) -> impl Future<Output = Result<Option<TableLocks>, DatabaseError>> + Send;
+    /// The clients' wait for a table lock or the global read lock, if they have one.
+    fn blocked_writes(&mut self) -> impl Future<Output = Result<Option<LockWait>, DatabaseError>> + Send;
 
     /// Whether the server's binary log proves that none of these transactions changes data.
     fn has_no_data_changes(
@@ -396,8 +407,10 @@ pub trait DatabaseSession: Send + 'static {
     /// `RESET REPLICA ALL` for all channels.
     fn reset_replica_all(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// `stop_replica`, `reset_replica_all`, then `observe`.
-    fn detach_and_observe(&mut self) -> impl Future<Output = Result<ServerObservation, DatabaseError>> + Send;
+    /// `stop_replica`, `reset_replica_all`, `observe`, then `read_guard_state`.
+    fn detach_and_observe(
+        &mut self,
+    ) -> impl Future<Output = Result<(ServerObservation, GuardObservation), DatabaseError>> + Send;
 
     /// Runs `CHANGE REPLICATION SOURCE TO` with GTID auto-positioning, without resetting metadata. The connection uses
     /// the configured TLS settings, and is never less secure than before (X-TLS-01).
@@ -451,6 +464,16 @@ pub trait DatabaseSession: Send + 'static {
     /// The reports of the registered proxies. Empty if the account may not read them.
     fn proxy_reports(&mut self) -> impl Future<Output = Result<Vec<RegisteredProxy>, DatabaseError>> + Send {
         async { Ok(Vec::new()) }
+    }
+}
+
+impl From<&ApplicationSession> for NamedSession {
+    fn from(session: &ApplicationSession) -> Self {
+        Self {
+            id: session.id,
+            user: session.user.clone(),
+            what: format!("from {}", session.host),
+        }
     }
 }
 

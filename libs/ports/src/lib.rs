@@ -38,8 +38,8 @@ pub use connection_limit::{ConnectionLimit, ConnectionSlot};
 pub use containment::{ContainedPanic, contain_panic, is_panic_contained};
 pub use credentials::{CredentialsError, GroupAccess, GroupSecret, GroupSecrets, SecretAge};
 pub use database::{
-    ApplicationSession, BlockedApplier, Database, DatabaseError, DatabaseSession, FenceReadBack, KillResult,
-    ReplicationSource, RoleLockAcquired, ServerAddress, SessionSnapshot, TableLocks,
+    ApplicationSession, Database, DatabaseError, DatabaseSession, FenceReadBack, KillResult, KillScope, LockWait,
+    ReplicationSource, RoleLockAcquired, ServerAddress, SessionSnapshot,
 };
 pub use leadership::{LeaderError, LeaderStore, Leadership};
 pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseChange, LeaseError, LeaseStore, SidecarError, Sidecars};

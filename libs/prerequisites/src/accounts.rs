@@ -1,7 +1,7 @@
 //! Checks the group's three accounts: each needs its minimal privileges, and a host from which it actually connects.
 
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
-use bloodraven_types::sql::quoted;
+use bloodraven_types::sql::{KILL_ROLE, quoted};
 use bloodraven_types::{SiteName, SiteState};
 
 use crate::facts::{Account, Server};
@@ -224,7 +224,11 @@ fn missing_account(view: &View<'_>, site: &SiteName, server: &Server, login: &Ac
             .iter()
             .map(move |(schema, privileges)| grant_statement(schema, privileges, account));
         let mark = (login.role == Role::Controllers).then(|| mark::statement(account, &view.survey.group.key));
-        std::iter::once(create).chain(mark).chain(grants)
+        let role = (login.role == Role::Controllers).then(|| kill_role_statements(account));
+        std::iter::once(create)
+            .chain(mark)
+            .chain(grants)
+            .chain(role.into_iter().flatten())
     });
     view.needs_table_write(
         finding,
@@ -258,6 +262,15 @@ fn grant_statement(schema: &str, privileges: &[&str], account: &str) -> Sql {
         format!("{schema}.*")
     };
     Sql::new(format!("GRANT {} ON {place} TO {account}", privileges.join(", ")))
+}
+
+/// Grants the role without making it a default role, so that drains and fences still spare administrators.
+fn kill_role_statements(account: &str) -> Vec<Sql> {
+    vec![
+        Sql::new(format!("CREATE ROLE IF NOT EXISTS {KILL_ROLE}")),
+        grant_statement("*", &["CONNECTION_ADMIN", "SYSTEM_USER"], KILL_ROLE),
+        Sql::new(format!("GRANT {KILL_ROLE} TO {account}")),
+    ]
 }
 
 /// Finds the problems of an existing account.
@@ -314,6 +327,10 @@ fn account_problems(
             Finding::warning(detail),
             vec![mark::statement(&shown, &view.survey.group.key)],
         ));
+    }
+    if login.role == Role::Controllers && !account.has_kill_role {
+        let detail = format!("{shown} lacks the role {KILL_ROLE}, so a backup that runs as root can block a failover");
+        found.push(change(Finding::warning(detail), kill_role_statements(&shown)));
     }
     if account.locked {
         found.push(change(

@@ -7,7 +7,7 @@ use bloodraven_types::inspection::ServerSettings;
 use bloodraven_types::inspection::query::VARIABLES;
 pub use bloodraven_types::inspection::query::{Row, Table};
 use bloodraven_types::names::GROUP_MARK_ATTRIBUTE;
-use bloodraven_types::sql::quoted;
+use bloodraven_types::sql::{KILL_ROLE, quoted};
 
 /// The facts of one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +67,8 @@ pub struct Account {
     pub needs_certificate: bool,
     /// Whether it has a group mark.
     pub is_marked: bool,
+    /// Whether it may activate the role for killing the sessions of administrators.
+    pub has_kill_role: bool,
     /// Its privileges by schema; `*` for global privileges.
     pub granted: BTreeMap<String, BTreeSet<String>>,
 }
@@ -115,6 +117,7 @@ pub fn fact_queries(users: &[&str]) -> String {
         format!(
             "SELECT user AS user, host AS host, plugin AS plugin, account_locked AS locked, password_expired AS expired, \
              COALESCE(password_lifetime, @@GLOBAL.default_password_lifetime) AS lifetime, ssl_type AS ssl_type, \
+             EXISTS (SELECT 1 FROM mysql.role_edges WHERE from_user = '{KILL_ROLE}' AND to_user = user AND to_host = host) AS kill_role, \
              user_attributes->>'$.metadata.{GROUP_MARK_ATTRIBUTE}' AS mark \
              FROM mysql.user HAVING user IN ({names}) OR mark IS NOT NULL ORDER BY user, host"
         ),
@@ -246,6 +249,7 @@ fn parse_account(row: &Row, grants: &[Row]) -> Account {
         expires: column_text(row, "lifetime") != "0",
         needs_certificate: matches!(column_text(row, "ssl_type").as_str(), "X509" | "SPECIFIED"),
         is_marked: row.get("mark").is_some_and(Option::is_some),
+        has_kill_role: column_text(row, "kill_role") == "1",
         granted,
         user,
         host,

@@ -113,6 +113,7 @@ impl Section {
             | EventReason::EmergencyFailoverEnded
             | EventReason::RecoveryComplete
             | EventReason::SiteFenced
+            | EventReason::SessionsKilled
             | EventReason::PrimaryReasserted
             | EventReason::SemiSyncDegraded
             | EventReason::SemiSyncInForce

@@ -1,5 +1,8 @@
 //! Quoting for MySQL statements.
 
+/// The MySQL role with which the controllers kill an administrator's session. It is active only for that statement.
+pub const KILL_ROLE: &str = "bloodraven_kill";
+
 /// Quotes a string literal with backslash escapes.
 ///
 /// The session's `sql_mode` must not contain `NO_BACKSLASH_ESCAPES`, or an escaped quote would end the literal. Every

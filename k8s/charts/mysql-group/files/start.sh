@@ -99,6 +99,9 @@ done
     fi
     say "GRANT REPLICATION SLAVE, REPLICATION CLIENT, PROCESS, RELOAD, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, REPLICATION_SLAVE_ADMIN, SERVICE_CONNECTION_ADMIN, XA_RECOVER_ADMIN, EVENT, SET_ANY_DEFINER, CLONE_ADMIN, SHOW VIEW ON *.* TO $controller;"
     say "GRANT SELECT ON performance_schema.* TO $controller;"
+    say "CREATE ROLE IF NOT EXISTS bloodraven_kill;"
+    say "GRANT CONNECTION_ADMIN, SYSTEM_USER ON *.* TO bloodraven_kill;"
+    say "GRANT bloodraven_kill TO $controller;"
     account "$REPLICATION_USER" % /etc/mysql-controllers/replication-password "${RESET_PASSWORDS:-}"
     say "GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO $(quoted "$REPLICATION_USER")@'%';"
     account fence localhost /etc/mysql-accounts/fence-password reset

@@ -5,42 +5,42 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{BlockerKind, BlockingSession, Clock, DatabaseError, DatabaseSession};
+use bloodraven_failover::kills::{KillReason, Obstacle};
+use bloodraven_ports::{BlockerKind, Clock, Database, DatabaseError, DatabaseSession, GroupStore};
+use bloodraven_types::Group;
 use bloodraven_types::fact::NamedSession;
+
+use crate::common::kills::{self, Kills};
+use crate::common::step_context::StepContext;
 
 /// The grace period for a fence's blockers, and the sessions killed after it.
 pub(crate) struct ClearedBlockers {
-    began: Duration,
-    grace: Duration,
-    ended: Vec<NamedSession>,
-    /// Sessions that the controllers' account may not kill.
-    protected: Vec<NamedSession>,
+    obstacle: Obstacle,
+    kills: Kills,
 }
 
 impl ClearedBlockers {
     /// Starts the grace period at the monotonic time `began`.
-    pub(crate) const fn begin(began: Duration, grace: Duration) -> Self {
+    pub(crate) fn begin(began: Duration, grace: Duration) -> Self {
         Self {
-            began,
-            grace,
-            ended: Vec::new(),
-            protected: Vec::new(),
+            obstacle: Obstacle::new(KillReason::BlocksFence, began + grace),
+            kills: Kills::default(),
         }
     }
 
     /// The monotonic time at which the grace period ends.
-    pub(crate) fn grace_end(&self) -> Duration {
-        self.began + self.grace
+    pub(crate) const fn grace_end(&self) -> Duration {
+        self.obstacle.grace_end()
     }
 
     /// Lists proxied sessions that the run gives up on. The drain kills them, since the ids in a report are not trusted.
     pub(crate) fn record_abandoned(&mut self, sessions: Vec<NamedSession>) {
-        self.ended.extend(sessions);
+        self.kills.killed.extend(sessions);
     }
 
     /// The sessions that were killed.
     pub(crate) fn killed_sessions(&self) -> &[NamedSession] {
-        &self.ended
+        &self.kills.killed
     }
 
     /// Lists the sessions that were killed or could not be killed, as a suffix for an error message.
@@ -53,103 +53,61 @@ impl ClearedBlockers {
                 format!("; {what}: {}", names.join(", "))
             }
         };
-        let ended = describe("killed for blocking the fence", &self.ended);
+        let ended = describe("killed for blocking the fence", &self.kills.killed);
         ended
             + &describe(
                 "blocking the fence but not killable by the controllers' account",
-                &self.protected,
+                &self.kills.protected,
             )
     }
 
     /// Applies the fence. If it is refused after the grace period, kills the blockers and tries once more. Blockers
     /// that take longer to exit are left for the next attempt.
-    pub(crate) async fn set_super_read_only<S: DatabaseSession>(
+    pub(crate) async fn set_super_read_only<D: Database, S: GroupStore, C: Clock>(
         &mut self,
-        session: &mut S,
-        clock: &impl Clock,
+        ctx: &StepContext<D, S, C>,
+        group: &Group,
+        session: &mut D::Session,
     ) -> Result<(), DatabaseError> {
         match session.set_super_read_only().await {
-            Err(refused @ DatabaseError::Refused { .. }) => self.retry_refused_fence(session, clock, refused).await,
+            Err(refused @ DatabaseError::Refused { .. }) => {
+                self.retry_refused_fence(ctx, group, session, refused).await
+            }
             outcome => outcome,
         }
     }
 
     /// Kills the blockers of a refused fence and tries once more, or returns `refused` during the grace period.
-    pub(crate) async fn retry_refused_fence<S: DatabaseSession>(
+    pub(crate) async fn retry_refused_fence<D: Database, S: GroupStore, C: Clock>(
         &mut self,
-        session: &mut S,
-        clock: &impl Clock,
+        ctx: &StepContext<D, S, C>,
+        group: &Group,
+        session: &mut D::Session,
         refused: DatabaseError,
     ) -> Result<(), DatabaseError> {
-        if clock.monotonic().saturating_sub(self.began) < self.grace {
+        if ctx.clock.monotonic() < self.grace_end() {
             return Err(refused);
         }
-        let blockers = session.fence_blockers(Duration::ZERO).await?;
-        let (waiting, others): (Vec<_>, Vec<_>) = blockers
-            .into_iter()
-            .filter(|blocker| blocker.holds_up_fence)
-            .partition(|blocker| blocker.kind == BlockerKind::SemiSyncAck);
-        for blocker in &others {
-            self.kill_blocker(session, blocker).await?;
-        }
-        if waiting.is_empty() {
+        let mut blockers = session.fence_blockers(Duration::ZERO).await?;
+        blockers.retain(|blocker| blocker.holds_up_fence);
+        let suspects = kills::known_blockers(&blockers);
+        self.kills
+            .remove(ctx, group, session, &mut self.obstacle, suspects)
+            .await?;
+        blockers.retain(|blocker| blocker.kind == BlockerKind::SemiSyncAck);
+        if blockers.is_empty() {
             return session.set_super_read_only().await;
         }
-        self.fence_with_unacknowledged_commits(session, &waiting, refused).await
-    }
-
-    async fn kill_blocker<S: DatabaseSession>(
-        &mut self,
-        session: &mut S,
-        blocker: &BlockingSession,
-    ) -> Result<(), DatabaseError> {
-        match session.kill(blocker.id).await {
-            Ok(()) => {
-                tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, what = blocker.what, "killed a session that blocked the fence");
-                remember(&mut self.ended, blocker);
-                Ok(())
-            }
-            Err(error) if error.is_kill_denied() => {
-                remember(&mut self.protected, blocker);
-                Ok(())
-            }
-            Err(error) => Err(error),
+        // Only disabling semi-sync ends the wait for an acknowledgement, and it would tell a client that is still
+        // connected that its commit is durable.
+        let is_waiting = |protected: &NamedSession| blockers.iter().any(|blocker| blocker.id == protected.id);
+        if self.kills.protected.iter().any(is_waiting) {
+            return Err(refused);
         }
-    }
-
-    /// Fences past commits that wait for a semi-sync acknowledgement. Only disabling semi-sync ends that wait, and it
-    /// would tell the waiting client that its commit is durable. The client is therefore killed first and gets an
-    /// error. The commits then belong to the fenced set, which the target must apply. Semi-sync is enabled again right
-    /// after the fence attempt, so that a rollback finds it on.
-    async fn fence_with_unacknowledged_commits<S: DatabaseSession>(
-        &mut self,
-        session: &mut S,
-        waiting: &[BlockingSession],
-        refused: DatabaseError,
-    ) -> Result<(), DatabaseError> {
-        for blocker in waiting {
-            match session.kill(blocker.id).await {
-                Ok(()) => remember(&mut self.ended, blocker),
-                Err(error) if error.is_kill_denied() => {
-                    remember(&mut self.protected, blocker);
-                    return Err(refused);
-                }
-                Err(error) => return Err(error),
-            }
-            tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, "killed a session that blocked the fence while its commit waited for a semi-sync acknowledgement; the commit was not confirmed to the client");
-        }
+        // The commits then belong to the fenced set, which the target must apply. Semi-sync is enabled again right
+        // away, so that a rollback finds it on.
         let fenced = session.fence_with_unacknowledged_commits().await;
         let restored = session.set_semi_sync_source(true).await;
         fenced.and(restored)
-    }
-}
-
-fn remember(sessions: &mut Vec<NamedSession>, blocker: &BlockingSession) {
-    if sessions.iter().all(|known| known.id != blocker.id) {
-        sessions.push(NamedSession {
-            id: blocker.id,
-            user: blocker.user.clone(),
-            what: blocker.what.clone(),
-        });
     }
 }

@@ -1,4 +1,4 @@
-//! The write lease in a planned failover: granting it right before a server is made writable, and checking that a
+//! The write lease: granting it right before a server is made writable, and checking that a
 //! target can hold it.
 
 use std::time::Duration;
@@ -39,6 +39,13 @@ pub(crate) enum GrantError {
     Conflicts { to: HolderIdentity },
     #[error("the write lease was granted too long ago to make the server writable safely")]
     WindowExpired,
+    #[error("the write lease no longer exists")]
+    Deleted,
+    #[error("the write lease is {} by {} in epoch {}, and was revoked in epoch {revoked}", lease.state, lease.holder, lease.epoch)]
+    NotRevoked {
+        lease: Box<WriteLease>,
+        revoked: LeaseEpoch,
+    },
 }
 
 /// The period after a grant in which the server may be made writable.
@@ -49,7 +56,7 @@ pub(crate) struct MakeWritableWindow {
 }
 
 impl MakeWritableWindow {
-    pub(crate) const UNLIMITED: Self = Self { ends: None };
+    const UNLIMITED: Self = Self { ends: None };
 
     /// Must be called right before the statement that makes the server writable.
     pub(crate) fn check(self, clock: &impl Clock) -> Result<(), GrantError> {
@@ -63,7 +70,7 @@ impl MakeWritableWindow {
 /// Writes the grant, conditional on `known`. If the response leaves too little time to make the server writable, the
 /// grant is repeated with a longer duration. An emergency failover waits for the longer duration, while the server's
 /// sidecar still fences after the configured one.
-pub(crate) async fn write_grant<S: GroupStore, C: Clock>(
+async fn write_grant<S: GroupStore, C: Clock>(
     store: &S,
     clock: &C,
     group: &Group,
@@ -132,6 +139,35 @@ pub(crate) async fn grant_to_server<S: GroupStore, C: Clock>(
         }
     }
     Err(GrantError::Conflicts { to: to.clone() })
+}
+
+/// Grants the lease to a server, conditional on the version that its revocation in the epoch `revoked` left.
+pub(crate) async fn grant_revoked<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    known: Result<Option<WriteLease>, LeaseError>,
+    holder: &HolderIdentity,
+    revoked: LeaseEpoch,
+) -> Result<MakeWritableWindow, GrantError> {
+    if !group.spec.write_lease.enabled {
+        return Ok(MakeWritableWindow::UNLIMITED);
+    }
+    let mut lease = known?.ok_or(GrantError::Deleted)?;
+    if lease.state == LeaseState::Held {
+        // An earlier attempt granted it, and the sidecar may have renewed it during the probes.
+        lease = ctx.store.read_lease(&group.key).await?.ok_or(GrantError::Deleted)?;
+    }
+    let is_ours = match lease.state {
+        LeaseState::Revoked | LeaseState::Released => lease.epoch == revoked,
+        LeaseState::Held => lease.holder == *holder && lease.epoch > revoked,
+    };
+    if !is_ours {
+        let lease = Box::new(lease);
+        return Err(GrantError::NotRevoked { lease, revoked });
+    }
+    let window = write_grant(&ctx.store, &ctx.clock, group, Some(&lease), holder).await?;
+    tracing::info!(group = %group.key, %holder, epoch = %lease.epoch.next(), "granted the write lease to the target");
+    Ok(window)
 }
 
 /// A message if the API server is too slow to fence the source: there are about ten writes between the fence and the

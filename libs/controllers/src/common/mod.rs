@@ -2,12 +2,14 @@
 //! leader election.
 
 pub mod admissions;
+pub(crate) mod applier_locks;
 pub mod command_slot;
 pub mod commands;
 pub mod errant;
 pub mod error_log;
 pub(crate) mod fence_blockers;
 pub(crate) mod inspection;
+pub(crate) mod kills;
 pub mod leading;
 pub mod lease;
 pub mod mailboxes;
@@ -25,3 +27,4 @@ pub mod step_context;
 pub(crate) mod stop_receiver;
 pub mod time;
 pub mod watched_groups;
+pub(crate) mod writable;

@@ -19,7 +19,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// while the API server was unresponsive. The value covers the slowest probe plus a prompt read of the claim.
 const MAX_PROBE_AGE: Duration = Duration::from_secs(3);
 /// How long a site may take to respond to the refresh, which reuses the session of the first probe.
-const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
+pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 /// `ER_CON_COUNT_ERROR` and `ER_TOO_MANY_USER_CONNECTIONS`.
 const TOO_MANY_CONNECTIONS_ERRORS: [u16; 2] = [1040, 1203];
 

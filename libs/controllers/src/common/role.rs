@@ -1,51 +1,25 @@
-//! Makes a server writable or starts a replica, each in the order that `spec.durability` requires.
+//! Stops a replica for an emergency failover, or starts one in the order that `spec.durability` requires.
 //!
-//! A new primary enables semi-sync before its first commit, so it is never writable without it. A server that becomes a
-//! replica disables the source side of semi-sync, because no site acknowledges its applier's commits. Disabling takes a
-//! second, so the receiver is started first.
-
-use std::time::Duration;
+//! A server that becomes a replica disables the source side of semi-sync, because no site acknowledges its applier's
+//! commits. Disabling takes a second, so the receiver is started first.
 
 use bloodraven_failover::durability;
-use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, ReplicationSource};
-use bloodraven_types::{Group, GroupSpec};
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource};
+use bloodraven_types::Group;
 
+use crate::common::applier_locks::{self, ApplierChange};
 use crate::common::partial_transaction::drop_partial_transaction;
+use crate::common::step_context::StepContext;
 
-/// Makes the server writable.
-pub(crate) async fn make_writable<S: DatabaseSession>(session: &mut S, spec: &GroupSpec) -> Result<(), DatabaseError> {
-    if let Some(wait_count) = durability::wait_count(spec) {
-        session.require_semi_sync_acks(wait_count).await?;
-    }
-    session.make_writable().await
-}
-
-/// Stops replication on the target of an emergency failover. A backup lock would block that, and so extend the write
-/// outage, for the length of the backup. The backup is therefore killed and logged.
-pub(crate) async fn stop_for_emergency<S: DatabaseSession>(
-    session: &mut S,
-    clock: &impl Clock,
+/// Stops replication on the target of an emergency failover, and kills the sessions that prevent that.
+pub(crate) async fn stop_for_emergency<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    session: &mut D::Session,
     others: impl Future<Output = Vec<ReplicationSource>>,
 ) -> Result<(), DatabaseError> {
-    drop_partial_transaction(session, clock, others).await?;
-    match session.stop_replica().await {
-        Err(error) if error.is_locked_for_backup() => {}
-        outcome => return outcome,
-    }
-    for blocker in session.fence_blockers(Duration::ZERO).await? {
-        if blocker.kind != BlockerKind::BackupLock {
-            continue;
-        }
-        match session.kill(blocker.id).await {
-            Ok(()) => {
-                tracing::warn!(site = %session.address().site, session = blocker.id, user = blocker.user, what = blocker.what, "killed a backup whose lock blocked the promotion during a write outage");
-            }
-            // The next `STOP REPLICA` reports the obstacle.
-            Err(error) if error.is_kill_denied() => {}
-            Err(error) => return Err(error),
-        }
-    }
-    session.stop_replica().await
+    drop_partial_transaction(session, &ctx.clock, others).await?;
+    applier_locks::force_change(ctx, group, session, ApplierChange::Stop).await
 }
 
 /// Enables semi-sync acknowledgements, from the next connection on, if the replica is recorded as an acknowledger.

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim;
 use bloodraven_ports::{
-    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, KillResult, ServerAddress,
-    SessionSnapshot, StoreError,
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, KillResult, ServerAddress, SessionSnapshot, StoreError,
 };
 use bloodraven_types::command::DrainSource;
 use bloodraven_types::fact::{Drained, Fact, NamedSession, StepFailed};
 use bloodraven_types::{Group, Reason};
 use futures::future::join;
 
+use crate::common::kills;
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 use crate::common::time::timeout;
 
@@ -222,7 +222,7 @@ async fn run_pass<D: Database, S: GroupStore, C: Clock>(
         .get_or_insert_with(|| applications.iter().map(|session| session.id).collect());
     let mut result = KillResult::default();
     if applications.iter().any(|session| original.contains(&session.id)) {
-        result = match session.kill_all_and_list(&applications).await {
+        result = match kills::drain(&mut session, &applications).await {
             Err(error @ DatabaseError::Refused { .. }) => {
                 tracing::warn!(%error, "cannot kill a session");
                 KillResult {
@@ -247,20 +247,12 @@ async fn run_pass<D: Database, S: GroupStore, C: Clock>(
     Ok(match survivors.first() {
         Some(session) => PassResult::Remaining {
             count: count(remaining.len()),
-            example: to_named_session(session),
+            example: NamedSession::from(*session),
         },
         None => PassResult::Done {
-            protected: protected.into_iter().map(to_named_session).collect(),
+            protected: protected.into_iter().map(NamedSession::from).collect(),
         },
     })
-}
-
-fn to_named_session(session: &ApplicationSession) -> NamedSession {
-    NamedSession {
-        id: session.id,
-        user: session.user.clone(),
-        what: format!("from {}", session.host),
-    }
 }
 
 /// The fact for a completed drain. Waiting for protected sessions is pointless: they cannot write, and the fencer may

@@ -196,7 +196,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
             return Err(self.failed(Reason::AuthorityChanged, detail).into());
         }
         let mut read_back = if !before.is_fenced() || is_unsent {
-            self.send_fence(session).await?
+            self.send_fence(group, session).await?
         } else {
             read_back_fence(session).await?
         };
@@ -237,12 +237,12 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         }))
     }
 
-    async fn send_fence(&mut self, session: &mut D::Session) -> Result<FenceReadBack, DatabaseError> {
+    async fn send_fence(&mut self, group: &Group, session: &mut D::Session) -> Result<FenceReadBack, DatabaseError> {
         self.sent = true;
         match session.fence_and_read_back().await {
             Err(refused @ DatabaseError::Refused { .. }) => {
                 self.blockers
-                    .retry_refused_fence(session, &self.ctx.clock, refused)
+                    .retry_refused_fence(self.ctx, group, session, refused)
                     .await?;
                 read_back_fence(session).await
             }

@@ -11,10 +11,10 @@ use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupSto
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
 use bloodraven_types::{Fact, Group, SiteName};
 
+use crate::common::applier_locks::{self, ApplierLocks};
 use crate::common::role_lock::{LockedSession, StepError};
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 use crate::common::{partial_transaction, probe, role};
-use crate::lag_watcher::applier_locks::ApplierLocks;
 
 /// The longest single wait on the server.
 const MAX_WAIT_PER_POLL: Duration = Duration::from_secs(1);
@@ -161,9 +161,12 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         }
         let delays = target.channels.iter().any(|channel| channel.delay_seconds > 0);
         let stopped = target.channels.iter().any(|channel| !channel.sql_running);
-        if (stopped || delays) && !self.started {
+        if (stopped || delays)
+            && !self.started
+            && let Some(group) = &self.group
+        {
             tracing::info!(run = %self.given.about.run_id, site = %self.given.command.target, delays, "starting the applier to apply the relay log");
-            session.apply_relay_log(delays).await?;
+            applier_locks::apply_relay_log(self.ctx, group, session, delays).await?;
             self.started = true;
             self.progress.1 = self.ctx.clock.monotonic();
         }
@@ -192,14 +195,10 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         target: &mut D::Session,
         missing: &GtidSet,
     ) -> Result<Option<String>, DatabaseError> {
-        let Some(grace) = self
-            .group
-            .as_ref()
-            .map(|group| group.spec.planned_failover.fence_grace.get())
-        else {
+        let Some(group) = &self.group else {
             return Ok(None);
         };
-        if let Some(obstacle) = self.locks.kill_blockers(target, &self.ctx.clock, grace).await? {
+        if let Some(obstacle) = self.locks.kill_blockers(self.ctx, group, target).await? {
             return Ok(Some(obstacle));
         }
         let Some(from) = self.given.command.from.as_ref().filter(|_| !self.is_supplier_ready) else {
@@ -207,7 +206,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         };
         // A supplier's errors do not count against the target. If they persist, the target makes no progress and the
         // sites are surveyed again.
-        Ok(self.prepare_donor(from, missing, grace).await.unwrap_or_else(|error| {
+        Ok(self.prepare_donor(from, missing).await.unwrap_or_else(|error| {
             tracing::debug!(site = %from, ?error, "the site that has the missing transactions is not ready yet");
             None
         }))
@@ -215,12 +214,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
 
     /// Makes the supplier apply the acknowledged transactions in its relay log, because a replica can only send
     /// transactions that it has applied. A replication delay is overridden, and restored when the site is re-pointed.
-    async fn prepare_donor(
-        &mut self,
-        from: &SiteName,
-        missing: &GtidSet,
-        grace: Duration,
-    ) -> Result<Option<String>, StepError> {
+    async fn prepare_donor(&mut self, from: &SiteName, missing: &GtidSet) -> Result<Option<String>, StepError> {
         let Some(group) = &self.group else {
             return Ok(None);
         };
@@ -250,9 +244,9 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         let delays = seen.channels.iter().any(|channel| channel.delay_seconds > 0);
         if delays || seen.channels.iter().any(|channel| !channel.sql_running) {
             tracing::warn!(run = %self.given.about.run_id, site = %from, delays, "starting the applier to apply the relay log");
-            session.apply_relay_log(delays).await?;
+            applier_locks::apply_relay_log(self.ctx, group, &mut session, delays).await?;
         }
-        let obstacle = self.locks.kill_blockers(&mut session, &self.ctx.clock, grace).await?;
+        let obstacle = self.locks.kill_blockers(self.ctx, group, &mut session).await?;
         self.ctx.release_role_lock(session).await;
         Ok(obstacle)
     }
@@ -292,11 +286,11 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         if self.fetching || !has_applied_all(target) {
             return Ok(false);
         }
-        let Some(source) = self.group.as_ref().and_then(|group| group.site(from)).cloned() else {
+        let Some((group, source)) = self.group.as_ref().and_then(|group| Some((group, group.site(from)?))) else {
             return Ok(false);
         };
-        let source = partial_transaction::replication_source(&source);
-        role::stop_for_emergency(session, &self.ctx.clock, async { vec![source.clone()] }).await?;
+        let source = partial_transaction::replication_source(source);
+        role::stop_for_emergency(self.ctx, group, session, async { vec![source.clone()] }).await?;
         // Transactions received before the stop may exist only on the target, and changing the source would discard
         // them.
         let stopped = session.observe().await?;
@@ -316,7 +310,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
     /// Records the applier's progress. Returns the reason if waiting longer cannot help.
     fn check_progress(&mut self, target: &ServerObservation, executed: &GtidSet) -> Option<String> {
         let now = self.ctx.clock.monotonic();
-        if self.progress.0 != *executed {
+        if self.progress.0 != *executed || self.locks.is_removal_pending(now) {
             self.progress = (executed.clone(), now);
         }
         if target.channels.is_empty() {

@@ -1,6 +1,5 @@
 //! The lag watcher: waits until a target has applied all required transactions.
 
-mod applier_locks;
 pub mod catch_up;
 pub mod drain_relay;
 

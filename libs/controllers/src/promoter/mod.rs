@@ -1,24 +1,24 @@
 //! The promoter: makes a target writable in a planned or emergency failover, and turns it back into a replica on
 //! rollback.
 
-pub mod promote;
+mod promote;
 mod promote_candidate;
+mod reader_locks;
 mod receivers;
 pub mod restore;
-mod table_locks;
 
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
 use crate::common::commands::CommandHandler;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
-use crate::promoter::table_locks::ReplicaReaders;
+use crate::promoter::reader_locks::ReaderLocks;
 use crate::topology_manager::converge;
 
 /// Executes the promoter's commands.
 pub struct Promoter<D: Database, S: GroupStore, C: Clock> {
     ctx: StepContext<D, S, C>,
-    readers: ReplicaReaders,
+    readers: ReaderLocks,
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
@@ -26,7 +26,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
     pub fn new(ctx: StepContext<D, S, C>) -> Self {
         Self {
             ctx,
-            readers: ReplicaReaders::default(),
+            readers: ReaderLocks::default(),
         }
     }
 }
@@ -38,7 +38,7 @@ impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> 
         let (command, given) = given.split();
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::Promote(command) = command {
-            promote::promote(&self.ctx, &given.with_command(command), &cancel).await
+            promote::promote(&self.ctx, &self.readers, &given.with_command(command), &cancel).await
         } else if let Command::RestoreTarget(command) = command {
             restore::restore_target(&self.ctx, &given.with_command(command), &cancel).await
         } else if let Command::PromoteCandidate(command) = command {
@@ -56,8 +56,8 @@ impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> 
     }
 
     async fn watch_after_completion(&self, about: RunRef, fact: Fact) {
-        if matches!(fact, Fact::CandidatePromoted(_)) {
-            table_locks::release_reader_locks(&self.ctx, &about, self.readers.take(&about)).await;
+        if fact.is_promotion() {
+            self.readers.release(&self.ctx, &about).await;
         }
     }
 

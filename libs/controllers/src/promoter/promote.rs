@@ -1,5 +1,5 @@
 //! Promotes the target of a planned failover: determines how far an earlier attempt got, detaches the target, checks
-//! the gate, makes the target writable and confirms the result. No other code makes a run's target writable.
+//! the gate, makes the target writable and confirms the result.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,16 +8,19 @@ use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, PromotionBinding, TargetState};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerObservation};
+use bloodraven_ports::{
+    Clock, Database, DatabaseSession, GroupStore, GuardObservation, ServerAddress, ServerObservation,
+};
 use bloodraven_types::command::PromoteTarget;
 use bloodraven_types::fact::{Fact, Promoted, PromotionFailed, PromotionReach};
-use bloodraven_types::{Group, HolderIdentity, Reason, SiteName};
+use bloodraven_types::{Group, Reason, SiteName};
 
-use crate::common::lease;
 use crate::common::probe;
-use crate::common::role;
 use crate::common::role_lock::{LockedSession, StepError};
-use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
+use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
+use crate::common::time::timeout;
+use crate::common::writable::{MakeWritable, NotWritable, Progress};
+use crate::promoter::reader_locks::ReaderLocks;
 
 /// Delay before retrying an attempt that failed while the target was reachable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -32,11 +35,17 @@ const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// the meantime.
 const CONFIRM_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long the source's binary log may be searched for the transactions that it logged after its fence.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
+
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
+    readers: &'a ReaderLocks,
     given: &'a ReceivedCommand<PromoteTarget>,
     cancel: &'a CancelFlag,
     fenced: GtidSet,
+    /// See [`PromotionBinding::harmless`].
+    harmless: Option<GtidSet>,
     target_loss: LossWindow,
     source_loss: LossWindow,
     peer_silent_since: Option<Duration>,
@@ -51,8 +60,9 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the promotion.
-pub async fn promote<D: Database, S: GroupStore, C: Clock>(
+pub(super) async fn promote<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    readers: &ReaderLocks,
     given: &ReceivedCommand<PromoteTarget>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -67,9 +77,11 @@ pub async fn promote<D: Database, S: GroupStore, C: Clock>(
     };
     let mut promotion = Promotion {
         ctx,
+        readers,
         given,
         cancel,
         fenced,
+        harmless: None,
         target_loss: LossWindow::default(),
         source_loss: LossWindow::default(),
         peer_silent_since: None,
@@ -117,17 +129,17 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let taken =
             self.ctx
                 .acquire_role_lock_and_observe(&command.target, &self.given.about, command.deadline, self.cancel);
-        let (LockedSession { mut session, group }, target) = taken.await?;
-        let outcome = self.detach_and_make_writable(&mut session, &group, target).await;
-        self.ctx.release_role_lock_after(session, outcome).await
+        let (mut locked, target) = taken.await?;
+        let outcome = self.detach_and_make_writable(&mut locked, target).await;
+        self.ctx.release_role_lock_after(locked.session, outcome).await
     }
 
     async fn detach_and_make_writable(
         &mut self,
-        session: &mut D::Session,
-        group: &Group,
-        mut target: ServerObservation,
+        locked: &mut LockedSession<D>,
+        target: ServerObservation,
     ) -> Result<Fact, StepError> {
+        let group = &locked.group;
         self.target_loss.record_response();
         match judge::classify_target(&target, self.binding()) {
             TargetState::Changed { reason, detail } => return self.handle_changed_target(group, reason, detail).await,
@@ -138,19 +150,20 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if let Err(refusal) = judge::check_promotable(group, &self.given.command.target) {
             return Ok(self.gate_failure(refusal));
         }
-        if !target.channels.is_empty() {
-            // Without its channel, the target changes only through writes that the gate allows.
-            target = session.detach_and_observe().await?;
-            if target.is_writable() {
-                // The target was a read-only replica before its channel was removed, and this run has not made it
-                // writable. Stop now: later, its state would be indistinguishable from the result of our own promotion.
-                let site = &self.given.command.target;
-                return Ok(self.unexplained_writable(format!(
-                    "another process or an administrator made \"{site}\" writable before it was promoted"
-                )));
-            }
+        if target.channels.is_empty() {
+            return self.make_writable(locked, target, None).await;
         }
-        self.check_gate_and_make_writable(session, group, &target).await
+        // Without its channel, the target changes only through writes that the gate allows.
+        let (target, guard) = locked.session.detach_and_observe().await?;
+        if target.is_writable() {
+            // The target was a read-only replica before its channel was removed, and this run has not made it
+            // writable. Stop now: later, its state would be indistinguishable from the result of our own promotion.
+            let site = &self.given.command.target;
+            return Ok(self.unexplained_writable(format!(
+                "another process or an administrator made \"{site}\" writable before it was promoted"
+            )));
+        }
+        self.make_writable(locked, target, Some(guard)).await
     }
 
     /// Handles a target that differs from the recorded intent. A restarted promoter may find a replacement for a server
@@ -192,84 +205,104 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         failed(Reason::ExecuteFailed, detail, PromotionReach::Writable, ambiguous)
     }
 
-    /// Reads the gate's evidence and the claim in parallel, then makes the target writable immediately (PF-PRO-02).
-    async fn check_gate_and_make_writable(
+    /// Makes the detached target writable if the pre-write gate passes (PF-PRO-02).
+    async fn make_writable(
         &mut self,
-        session: &mut D::Session,
-        known: &Group,
-        target: &ServerObservation,
+        locked: &mut LockedSession<D>,
+        target: ServerObservation,
+        guard: Option<GuardObservation>,
     ) -> Result<Fact, StepError> {
-        let command = &self.given.command;
-        let claimed = self
-            .ctx
-            .read_claimed_group(&self.given.about, command.deadline, self.cancel);
-        let except = [&command.target];
-        let probed = probe::probe_sites(self.ctx, known, &except);
-        // A site added since `known` was read is not probed here, so the gate treats it as unreadable.
-        let began = self.ctx.clock.monotonic();
-        let lease = lease::read_current(&self.ctx.store, known);
-        let (group, answers, lease) = futures::join!(claimed, probed, lease);
-        let mut group = group?;
-        if self.ctx.clock.monotonic().saturating_sub(began) > CLAIM_READ_MAX_AGE {
-            group = self
-                .ctx
-                .read_claimed_group(&self.given.about, command.deadline, self.cancel)
-                .await?;
+        let ReceivedCommand { about, command, .. } = self.given;
+        let request = MakeWritable {
+            server: Some(target),
+            guard,
+            recheck_peers: Some(CONFIRM_PROBE_TIMEOUT),
+            ..MakeWritable::default()
+        };
+        let (sites, bound) = (SitePair::new(&command.source, &command.target), self.binding());
+        let read_claim = || self.ctx.read_claimed_group(about, command.deadline, self.cancel);
+        let gate =
+            |group: &_, target: &_, answers: &_| judge::check_pre_write_gate(group, sites, bound, target, answers);
+        let mut progress = Progress::default();
+        let outcome = request.run(self.ctx, locked, &mut progress, read_claim, gate).await;
+        if progress.has_passed_gate {
+            self.source_loss.record_response();
+            self.peer_silent_since = None;
         }
-        let bound = PromotionBinding {
-            fenced: &self.fenced.clone(),
-            ..self.binding()
-        };
-        let sites = SitePair::new(&command.source, &command.target);
-        let gate = |answers: &ProbeResults| judge::check_pre_write_gate(&group, sites, bound, target, answers);
-        let peers = match gate(&answers) {
-            Ok(peers) => peers,
-            Err(refusal) => return self.handle_gate_refusal(refusal),
-        };
-        self.source_loss.record_response();
-        self.peer_silent_since = None;
-        if self.reached != PromotionReach::Writable || !target.serves_writes() {
-            let holder = HolderIdentity::new(command.target.clone(), target.server_uuid);
-            let lease_given = lease::grant_to_server(&self.ctx.store, &self.ctx.clock, &group, lease, &holder).await;
-            let window = lease_given?;
-            if let Some(answers) = probe::refresh_if_stale(self.ctx, &group, &except, began).await
-                && let Err(refusal) = gate(&answers)
-            {
-                return self.handle_gate_refusal(refusal);
+        if progress.may_be_writable {
+            self.reached = PromotionReach::MayBeWritable;
+        }
+        self.sent |= progress.is_sent;
+        self.readers.record(about, &command.target, progress.readers);
+        match outcome {
+            Ok(writable) => {
+                let silent = writable.passed.unresponsive_readers;
+                self.confirm(&locked.group, &writable.confirmed, &writable.peers, silent)
+                    .await
             }
-            window.check(&self.ctx.clock)?;
-            let before = std::mem::replace(&mut self.reached, PromotionReach::MayBeWritable);
-            self.sent = true;
-            if let Err(error) = role::make_writable(session, &group.spec).await {
-                if !error.may_have_taken_effect() && !error.is_unresponsive() {
-                    // A refused statement changes nothing. An earlier process may still have made the target writable.
-                    self.reached = before;
+            Err(NotWritable::Gate(refusal)) => {
+                if self.prove_harmless(&locked.group, &refusal).await {
+                    return Err(StepError::Retry(refusal.detail));
                 }
-                return Err(error.into());
+                self.handle_gate_refusal(refusal)
             }
+            Err(NotWritable::Claim(refused)) => Err(refused.into()),
+            Err(NotWritable::Guard(detail)) => Ok(self.failed(Reason::TargetChanged, detail)),
+            Err(NotWritable::Lease(error)) => Err(error.into()),
+            Err(NotWritable::Server(error)) => Err(error.into()),
+            Err(NotWritable::Changed(detail)) => Err(StepError::Retry(detail)),
         }
-        self.confirm(session, &group, peers.unresponsive_readers).await
     }
 
-    /// Confirms on the same session that the same server is writable, and releases the role lock. Also probes every
-    /// other site again: a site that became writable after the gate saw it read-only is a second writer (PF-PRO-11).
+    /// Whether the refusal is about transactions on the source that change no data, which the gate then ignores. A fence
+    /// does not keep log rotation from running `FLUSH LOGS`, and that statement gets a GTID.
+    async fn prove_harmless(&mut self, group: &Group, refusal: &GateRefusal) -> bool {
+        let (ctx, command) = (self.ctx, &self.given.command);
+        let (Some(past), Some(source)) = (&refusal.past_fence, group.site(&command.source)) else {
+            return false;
+        };
+        let proof = async {
+            let mut session = ctx
+                .sessions
+                .take_verified(&ServerAddress::administrative(group, source))
+                .await?;
+            ctx.errant_proofs
+                .has_no_data_changes(&mut session, command.source_server_uuid, past)
+                .await
+        };
+        // A real second writer must be reported before the run times out.
+        let limit = command
+            .deadline
+            .since(ctx.clock.now())
+            .clamp(CONFIRM_PROBE_TIMEOUT, PROOF_TIMEOUT);
+        let is_proven = timeout(&ctx.clock, limit, proof).await == Some(Ok(true));
+        if is_proven {
+            tracing::info!(group = %group.key, site = %source.name, gtids = %past, "the fenced source logged transactions that change no data");
+            self.harmless = Some(past.clone());
+        }
+        is_proven
+    }
+
+    /// Evaluates the target and the other sites after the write. A site that became writable after the gate saw it
+    /// read-only is a second writer (PF-PRO-11).
     async fn confirm(
         &mut self,
-        session: &mut D::Session,
         group: &Group,
+        opened: &ServerObservation,
+        answers: &ProbeResults,
         silent_at_the_gate: Vec<SiteName>,
     ) -> Result<Fact, StepError> {
         let command = &self.given.command;
-        let except = [&command.target];
-        let (opened, answers) = futures::join!(
-            session.observe_and_release_role_lock(),
-            probe::probe_sites_within(self.ctx, group, &except, CONFIRM_PROBE_TIMEOUT)
-        );
-        let opened = opened?;
-        match judge::classify_target(&opened, self.binding()) {
+        match judge::classify_target(opened, self.binding()) {
             TargetState::Writable if opened.serves_writes() => {
                 let sites = SitePair::new(&command.source, &command.target);
-                match judge::check_sole_writer(group, sites, self.binding(), &answers) {
+                let mut verdict = judge::check_sole_writer(group, sites, self.binding(), answers);
+                if let Err(refusal) = &verdict
+                    && self.prove_harmless(group, refusal).await
+                {
+                    verdict = judge::check_sole_writer(group, sites, self.binding(), answers);
+                }
+                match verdict {
                     Ok(silent) => {
                         let unreachable_peers: BTreeSet<SiteName> =
                             silent_at_the_gate.into_iter().chain(silent).collect();
@@ -369,7 +402,12 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 Err(StepError::Retry("the target was not made writable".to_owned()))
             }
             TargetState::Writable | TargetState::Changed { .. } | TargetState::UnexpectedlyWritable { .. } => {
-                self.confirm(session, group, Vec::new()).await
+                let except = [&self.given.command.target];
+                let (opened, answers) = futures::join!(
+                    session.observe_and_release_role_lock(),
+                    probe::probe_sites_within(self.ctx, group, &except, CONFIRM_PROBE_TIMEOUT)
+                );
+                self.confirm(group, &opened?, &answers, Vec::new()).await
             }
         }
     }
@@ -379,6 +417,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             source_server_uuid: self.given.command.source_server_uuid,
             target_server_uuid: self.given.command.target_server_uuid,
             fenced: &self.fenced,
+            harmless: self.harmless.as_ref(),
         }
     }
 }

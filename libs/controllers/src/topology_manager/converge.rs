@@ -4,7 +4,6 @@ mod after_promotion;
 mod divergence;
 mod judge;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::checks::channel_tls;
@@ -26,14 +25,11 @@ pub use self::judge::ConvergenceResult;
 use self::judge::{compare_with_primary, points_to};
 use crate::common::partial_transaction::{self, ChannelChange};
 use crate::common::step_context::StepContext;
-use crate::common::{prepared, role, role_lock};
+use crate::common::{kills, prepared, role, role_lock};
 
 /// The maximum backoff between restarts of a receiver that stopped without an error. It is short because commits may be
 /// waiting for the receiver's acknowledgements.
 const STOPPED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(16);
-
-/// How often killed sessions are checked until they are gone.
-const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Checks one replica and repoints it if that is necessary and safe (PF-TOP-04).
 ///
@@ -337,7 +333,7 @@ async fn attach<D: Database, S: GroupStore, C: Clock>(
     if was_primary {
         let left = session.list_prepared_xa().await?.unwrap_or_default();
         prepared::report_left_behind(ctx, group, &site, &left).await;
-        kill_application_sessions(&ctx.clock, &mut session, group.spec.connection_drain_timeout.get()).await?;
+        kills::drain_current_sessions(&ctx.clock, &mut session, group.spec.connection_drain_timeout.get()).await?;
     }
     ctx.sessions.put(session);
     Ok(work.stopped.unwrap_or_else(starting))
@@ -451,35 +447,4 @@ async fn read_group_if_allowed<D: Database, S: GroupStore, C: Clock>(
             None
         }
     }
-}
-
-/// Kills the application sessions on a former primary, because a connection pool that keeps them would keep trying to
-/// write there (report B68). Sessions opened later belong to readers and are kept.
-async fn kill_application_sessions<S: DatabaseSession>(
-    clock: &impl Clock,
-    session: &mut S,
-    limit: Duration,
-) -> Result<(), DatabaseError> {
-    let began = clock.monotonic();
-    let mut left = session.application_sessions().await?;
-    let count = left.len();
-    while !left.is_empty() && clock.monotonic().saturating_sub(began) < limit {
-        // A session that the account may not kill would only keep the next planned failover waiting.
-        let denied = session.kill_all(&left).await?;
-        clock.sleep(SESSION_POLL_INTERVAL).await;
-        let there: BTreeSet<u64> = session
-            .application_sessions()
-            .await?
-            .iter()
-            .map(|session| session.id)
-            .collect();
-        left.retain(|session| there.contains(&session.id) && !denied.contains(&session.id));
-    }
-    let site = &session.address().site;
-    if !left.is_empty() {
-        tracing::warn!(%site, left = left.len(), "post-fence application connection drain timed out");
-    } else if count > 0 {
-        tracing::info!(%site, count, "post-fence application connection drain complete");
-    }
-    Ok(())
 }

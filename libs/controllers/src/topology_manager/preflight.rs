@@ -8,8 +8,8 @@ use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::checks::lag::LagMeasurement;
 use bloodraven_failover::checks::preflight::{self, Evidence};
-use bloodraven_failover::fitness;
 use bloodraven_failover::health::topology::missing_purged_transactions;
+use bloodraven_failover::{durability, fitness};
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
@@ -206,13 +206,14 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
         .sites
         .iter()
         .filter(|site| answers.get(&site.name).is_some_and(Result::is_ok));
-    let (settings, slow_api, on_source, on_target, login, unguarded) = futures::join!(
+    let (settings, slow_api, on_source, on_target, login, unguarded, role_locks) = futures::join!(
         inspection::read_sites_settings(ctx, group, responding, SETTINGS_TIMEOUT),
         lease::check_api_server_latency(&ctx.store, &ctx.clock, group),
         examine(ctx, group, source),
         examine(ctx, group, target),
         check_replication_login(ctx, group, target),
-        check_source_guard(ctx, group, source)
+        check_source_guard(ctx, group, source),
+        check_role_locks(ctx, group, sites, answers)
     );
     let ((mut on_source, _, reports), (mut on_target, tls, _)) = (on_source?, on_target?);
     let login = match login {
@@ -242,6 +243,7 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
         },
     );
     findings.extend(unguarded);
+    findings.extend(role_locks);
     findings.extend(proxies::pinned_session_findings(
         source,
         &reports,
@@ -268,6 +270,31 @@ async fn check_source_guard<D: Database, S: GroupStore, C: Clock>(
 ) -> Option<Finding> {
     let problem = lease::describe_guard_problem(ctx, group, group.site(source)?).await?;
     Some(Finding::warns(Check::Claim, problem).at(source))
+}
+
+/// Finds role locks that the run could not take over. Writes do not resume without those of the source, the target and
+/// the acknowledgers. A site that does not respond is reported by the probes.
+async fn check_role_locks<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    sites: SitePair<'_>,
+    answers: &ProbeResults,
+) -> Vec<Finding> {
+    let checks = group.spec.sites.iter().map(|site| async move {
+        let is_needed = [sites.source, sites.target].contains(&&site.name) || durability::is_acker(&group.spec, site);
+        answers.get(&site.name).filter(|answer| is_needed && answer.is_ok())?;
+        let mut session = open_session(ctx, group, &site.name).await.ok()?;
+        let holder = session.protected_role_lock_holder().await.ok()?;
+        ctx.sessions.put(session);
+        let holder = holder?;
+        let detail = format!(
+            "holds the role lock (bloodraven.authority), which the failover needs; run KILL {} there",
+            holder.id
+        );
+        let finding = Finding::blocks(Check::Claim, detail).at(&site.name);
+        Some(finding.of_session(holder.id, &holder.user, holder.seconds))
+    });
+    futures::future::join_all(checks).await.into_iter().flatten().collect()
 }
 
 /// Examines the server, and reads the TLS settings of its replication channel and the reports of its proxies.

@@ -1,12 +1,15 @@
 //! Kills a backup or a dump on the only site that can take over from a terminating primary.
 
+use bloodraven_failover::kills::{KillReason, Obstacle, Suspects};
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::termination::target_locks_to_kill;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress};
 use bloodraven_types::command::ProbeGrant;
+use bloodraven_types::fact::NamedSession;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::{Group, SiteSpec};
 
+use crate::common::kills::Kills;
 use crate::common::step_context::{ReceivedCommand, StepContext};
 
 /// Kills the sessions that [`target_locks_to_kill`] selects. A session that survives stays in the run's wait reason.
@@ -42,11 +45,18 @@ async fn kill_holders<D: Database, S: GroupStore, C: Clock>(
         .sessions
         .take_verified(&ServerAddress::administrative(group, target))
         .await?;
-    for lock in locks {
-        let Some(id) = lock.session else { continue };
-        session.kill(id).await?;
-        tracing::warn!(group = %group.key, site = %target.name, session = id, user = lock.user, what = lock.detail, "killed a session whose lock kept the site from replacing a terminating primary");
-    }
+    let suspects = Suspects::proven(locks.iter().filter_map(|lock| {
+        Some(NamedSession {
+            id: lock.session?,
+            user: lock.user.clone()?,
+            what: lock.detail.clone(),
+        })
+    }));
+    // The run has already waited for these locks.
+    let mut obstacle = Obstacle::new(KillReason::BlocksHandover, ctx.clock.monotonic());
+    Kills::default()
+        .remove(ctx, group, &mut session, &mut obstacle, suspects)
+        .await?;
     ctx.sessions.put(session);
     Ok(())
 }

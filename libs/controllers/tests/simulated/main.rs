@@ -41,3 +41,4 @@ mod scenario;
 mod semi_sync;
 mod single_writer;
 mod stale_commands;
+mod writable;

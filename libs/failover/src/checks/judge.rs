@@ -206,6 +206,8 @@ pub struct PromotionBinding<'a> {
     pub target_server_uuid: ServerUuid,
     /// The fenced set.
     pub fenced: &'a GtidSet,
+    /// Transactions that the source logged after its fence and that are proven to change no data, such as `FLUSH LOGS`.
+    pub harmless: Option<&'a GtidSet>,
 }
 
 /// How far an interrupted promotion got on the target, as its live state shows (PF-PRO-06).
@@ -322,6 +324,8 @@ pub struct GateRefusal {
     pub transient: bool,
     /// The reason to record instead if the target may have been written to.
     pub reason_after_write: Option<Reason>,
+    /// The source's transactions past the fenced set, if they are the reason.
+    pub past_fence: Option<GtidSet>,
 }
 
 impl GateRefusal {
@@ -357,6 +361,7 @@ pub fn check_pre_write_gate(
         ambiguous_sites: Vec::new(),
         transient: false,
         reason_after_write: None,
+        past_fence: None,
     };
     match classify_target(target, bound) {
         TargetState::Detached | TargetState::Writable => {}
@@ -394,6 +399,7 @@ fn foreign_writer_refusal(sites: Vec<SiteName>) -> GateRefusal {
         ambiguous_sites: sites,
         transient: false,
         reason_after_write: None,
+        past_fence: None,
     }
 }
 
@@ -440,6 +446,7 @@ pub fn check_promotable(group: &Group, target: &SiteName) -> Result<(), GateRefu
             ambiguous_sites: Vec::new(),
             transient: false,
             reason_after_write: None,
+            past_fence: None,
         }),
     }
 }
@@ -455,6 +462,7 @@ fn check_source_fenced(
         ambiguous_sites: vec![site.clone()],
         transient,
         reason_after_write: None,
+        past_fence: None,
     };
     let source = match answers.get(site) {
         Some(Ok(source)) => source,
@@ -498,7 +506,7 @@ fn check_source_fenced(
     let past = executed
         .subtract(bound.fenced)
         .without(bound.target_server_uuid.as_uuid());
-    if past.is_empty() {
+    if past.is_empty() || bound.harmless.is_some_and(|harmless| harmless.contains(&past)) {
         return Ok(());
     }
     let detail = format!(
@@ -509,6 +517,7 @@ fn check_source_fenced(
     // there were two writers (reference, "Outcomes and reasons").
     Err(GateRefusal {
         reason_after_write: Some(Reason::ForeignWritable),
+        past_fence: Some(past),
         ..refusal(Reason::AuthorityChanged, detail, false)
     })
 }

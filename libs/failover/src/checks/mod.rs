@@ -2,11 +2,13 @@
 
 pub mod blocker_wait;
 pub mod channel_tls;
+pub mod emergency_gate;
 pub mod gtids;
 pub mod judge;
 pub mod lag;
 pub mod preflight;
 pub(crate) mod probe_results;
+pub mod rollback_gate;
 pub mod waits;
 
 use bloodraven_types::SiteName;

@@ -18,6 +18,7 @@ fn binding(fenced: &GtidSet) -> PromotionBinding<'_> {
         source_server_uuid: server(IAD),
         target_server_uuid: server(PDX),
         fenced,
+        harmless: None,
     }
 }
 

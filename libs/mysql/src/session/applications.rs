@@ -1,13 +1,17 @@
 //! Lists and kills application sessions.
 
-use bloodraven_ports::{ApplicationSession, DatabaseError, KillResult};
+use bloodraven_ports::{ApplicationSession, DatabaseError, KillResult, KillScope};
+use bloodraven_types::fact::NamedSession;
+use bloodraven_types::sql::KILL_ROLE;
 
 use super::MysqlSession;
-use super::role_lock::KILL_DENIED;
 use crate::guard::GUARD_LOCK;
 use crate::rows;
 use crate::settle::NO_SUCH_THREAD;
 use crate::statement::{Statement, quoted};
+
+/// `ER_KILL_DENIED_ERROR`: this account may not kill sessions of the target's account.
+const KILL_DENIED: u16 = 1095;
 
 /// Commands of non-application sessions: replicas and clone recipients reading from this server, and server threads.
 const OTHER_COMMANDS: [&str; 4] = ["Binlog Dump", "Binlog Dump GTID", "Clone", "Daemon"];
@@ -32,14 +36,37 @@ const MAX_CLOSED: usize = 2;
 const EXIT_PAUSES: [f64; 3] = [0.001, 0.004, 0.016];
 
 /// The result of a batch of `KILL` statements.
-pub(super) struct KillBatch {
-    pub(super) denied: Vec<u64>,
+struct KillBatch {
+    denied: Vec<u64>,
     /// The result sets, if the batch ran to its end.
     results: Option<rows::ResultSets>,
 }
 
 impl MysqlSession {
-    pub(super) async fn kill_and_list(&self, sessions: &[ApplicationSession]) -> Result<KillResult, DatabaseError> {
+    /// Kills the sessions, and returns the ids of those that the account may not kill.
+    ///
+    /// Only a role can lend `SYSTEM_USER` for one statement. The guard's event does not start on a read-only server, and
+    /// `KILL` in a stored procedure is checked against its caller, not its definer.
+    pub(super) async fn kill_sessions(
+        &self,
+        sessions: &[NamedSession],
+        scope: KillScope,
+    ) -> Result<Vec<u64>, DatabaseError> {
+        if scope == KillScope::Applications {
+            return Ok(self.kill_batch(sessions, &[]).await?.denied);
+        }
+        match self.run(Statement::read_only(format!("SET ROLE {KILL_ROLE}"))).await {
+            Ok(_) => {}
+            Err(DatabaseError::Refused { .. }) => return Ok(sessions.iter().map(|session| session.id).collect()),
+            Err(error) => return Err(error),
+        }
+        let killed = self.kill_batch(sessions, &[]).await;
+        let restored = self.run(Statement::read_only("SET ROLE DEFAULT")).await;
+        let denied = killed?.denied;
+        restored.map(|_| denied)
+    }
+
+    pub(super) async fn kill_and_list(&self, sessions: &[NamedSession]) -> Result<KillResult, DatabaseError> {
         let pause = |seconds| {
             format!(
                 "DO SLEEP(IF(EXISTS (SELECT 1 FROM information_schema.processlist WHERE command = 'Killed'), {seconds}, 0))"
@@ -57,15 +84,12 @@ impl MysqlSession {
 
     /// Sends one `KILL` per session in a single round trip. The server aborts the batch at the first error, which names
     /// the session, so the batch is resumed after that session. The oldest sessions come first, because they are the
-    /// least likely to have closed. The statements in `following` are sent after the last `KILL`.
-    pub(super) async fn kill_batch(
-        &self,
-        sessions: &[ApplicationSession],
-        following: &[String],
-    ) -> Result<KillBatch, DatabaseError> {
-        let mut left: Vec<&ApplicationSession> = sessions.iter().collect();
+    /// least likely to have closed. The statements in `following` are sent after the last `KILL`. They
+    /// list the sessions again, so only a batch that has them may be cut short.
+    async fn kill_batch(&self, sessions: &[NamedSession], following: &[String]) -> Result<KillBatch, DatabaseError> {
+        let mut left: Vec<&NamedSession> = sessions.iter().collect();
         let (mut denied, mut closed) = (Vec::new(), 0);
-        while !left.is_empty() && closed < MAX_CLOSED {
+        while !left.is_empty() && (closed < MAX_CLOSED || following.is_empty()) {
             let kills: Vec<String> = left
                 .iter()
                 .map(|session| format!("KILL CONNECTION {}", session.id))

@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use bloodraven_ports::{
-    DatabaseError, DatabaseSession as _, FenceReadBack, RoleLockAcquired, ServerObservation, SessionSnapshot,
+    ApplicationSession, DatabaseError, DatabaseSession as _, FenceReadBack, GuardObservation, RoleLockAcquired,
+    ServerObservation, SessionSnapshot,
 };
 use tokio::time::Instant;
 
@@ -14,6 +15,7 @@ use super::MysqlSession;
 use super::applications::parse_application_sessions;
 use super::role_lock::{parse_lock_attempt, release_statement, try_lock_statement};
 use crate::examine::{PREPARED_XA_QUERY, parse_prepared_xids};
+use crate::guard;
 use crate::rows::{OBSERVATION_QUERY, OBSERVATION_RESULT_SETS, ResultSets, RowParseError, parse_observation};
 use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, Statement};
 
@@ -107,14 +109,35 @@ impl MysqlSession {
         }
     }
 
-    pub(super) async fn detach(&mut self) -> Result<ServerObservation, DatabaseError> {
+    /// Returns the application sessions that were open just before the change, which does not depend on the list.
+    pub(super) async fn list_sessions_and_execute(
+        &self,
+        change: &str,
+    ) -> Result<Vec<ApplicationSession>, DatabaseError> {
+        let list = self.application_sessions_statement();
+        let statement = Statement::mutating(format!("{}; {change}", list.text())).with_display_text(change);
+        match self.run(statement).await {
+            // A parse error must not make the caller believe that the change had no effect.
+            Ok(answer) => Ok(parse_application_sessions(&answer).unwrap_or_default()),
+            Err(DatabaseError::Refused { .. }) => self.execute_change(change).await.map(|()| Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn detach(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
         // By the time that a late batch runs, the source may accept writes again. The reset would then discard
         // transactions that this server has acknowledged but not applied.
         let in_time = self.value_unless_late("@@SESSION.sql_notes").await?;
-        let text = format!("STOP REPLICA; SET SESSION sql_notes = {in_time}; RESET REPLICA ALL; {OBSERVATION_QUERY}");
+        let text = format!(
+            "STOP REPLICA; SET SESSION sql_notes = {in_time}; RESET REPLICA ALL; {OBSERVATION_QUERY}; {}",
+            guard::observation_query()
+        );
         let statement = Statement::mutating(text).with_display_text("STOP REPLICA; RESET REPLICA ALL");
         let result = self.run_and_observe(&statement, 3, self.statement_timeout()).await?;
-        Ok(result.observation)
+        Ok((
+            result.observation,
+            self.parse(&statement, guard::parse_observation(&result.after))?,
+        ))
     }
 
     /// Runs a batch in which `preceding` statements come before the observation query.

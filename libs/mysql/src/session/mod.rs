@@ -8,6 +8,7 @@ mod applications;
 mod batches;
 mod cloning;
 mod empty_transactions;
+mod lock_waits;
 mod port;
 mod replication;
 mod role_lock;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{
-    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack,
-    GuardObservation, KillResult, ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation,
-    SessionSnapshot, TableLocks,
+    ApplicationSession, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack, GuardObservation, KillResult,
+    KillScope, LockWait, ReplicationSource, RoleLockAcquired, ServerAddress, ServerObservation, SessionSnapshot,
 };
 use bloodraven_types::ServerUuid;
+use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::{ScheduledEvent, SemiSync, ServerExamination};
 use bloodraven_types::tls::ChannelTls;
@@ -80,16 +80,8 @@ impl DatabaseSession for MysqlSession {
     async fn read_guard_state(&mut self) -> Result<GuardObservation, DatabaseError> {
         let statement = Statement::read_only(guard::observation_query())
             .with_display_text("SELECT the state of the write lease guard");
-        self.read(statement, self.statement_timeout(), |answer| {
-            let row = only_row(answer, 0)?;
-            Ok(GuardObservation {
-                event_enabled: column(row, "event_enabled")?,
-                scheduler_on: column(row, "scheduler_on")?,
-                lock_held: column(row, "lock_held")?,
-                watches: column(row, "watches")?,
-            })
-        })
-        .await
+        self.read(statement, self.statement_timeout(), guard::parse_observation)
+            .await
     }
 
     async fn acquire_role_lock(&mut self) -> Result<RoleLockAcquired, DatabaseError> {
@@ -107,6 +99,10 @@ impl DatabaseSession for MysqlSession {
             column(only_row(answer, 0)?, "is_held")
         })
         .await
+    }
+
+    async fn protected_role_lock_holder(&mut self) -> Result<Option<ApplicationSession>, DatabaseError> {
+        self.read_protected_holder().await
     }
 
     async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
@@ -137,7 +133,7 @@ impl DatabaseSession for MysqlSession {
         self.fence_and_observe().await
     }
 
-    async fn make_writable(&mut self) -> Result<(), DatabaseError> {
+    async fn make_writable(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
         // Before 8.0.28, `read_only=OFF` alone also makes the server writable, but does not restart the event
         // scheduler, which stopped while the server was read-only.
         //
@@ -147,7 +143,7 @@ impl DatabaseSession for MysqlSession {
         // changes nothing.
         let is_cloning = format!("@@GLOBAL.offline_mode AND IS_USED_LOCK('{CLONE_LOCK}') IS NOT NULL");
         let offline_mode = self.value_unless_late(&is_cloning).await?;
-        self.execute_change(&format!(
+        self.list_sessions_and_execute(&format!(
             "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF, GLOBAL offline_mode = {offline_mode}"
         ))
         .await
@@ -165,11 +161,11 @@ impl DatabaseSession for MysqlSession {
         self.kill_session(session).await
     }
 
-    async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
-        Ok(self.kill_batch(sessions, &[]).await?.denied)
+    async fn kill_all(&mut self, sessions: &[NamedSession], scope: KillScope) -> Result<Vec<u64>, DatabaseError> {
+        self.kill_sessions(sessions, scope).await
     }
 
-    async fn kill_all_and_list(&mut self, sessions: &[ApplicationSession]) -> Result<KillResult, DatabaseError> {
+    async fn kill_all_and_list(&mut self, sessions: &[NamedSession]) -> Result<KillResult, DatabaseError> {
         self.kill_and_list(sessions).await
     }
 
@@ -185,11 +181,11 @@ impl DatabaseSession for MysqlSession {
         self.read_commit_activity().await
     }
 
-    async fn table_locks(&mut self) -> Result<Option<TableLocks>, DatabaseError> {
-        self.read_table_locks().await
+    async fn blocked_writes(&mut self) -> Result<Option<LockWait>, DatabaseError> {
+        self.read_blocked_writes().await
     }
 
-    async fn blocked_applier(&mut self) -> Result<Option<BlockedApplier>, DatabaseError> {
+    async fn blocked_applier(&mut self) -> Result<Option<LockWait>, DatabaseError> {
         self.read_blocked_applier().await
     }
 
@@ -342,7 +338,7 @@ impl DatabaseSession for MysqlSession {
         self.execute_change("RESET REPLICA ALL").await
     }
 
-    async fn detach_and_observe(&mut self) -> Result<ServerObservation, DatabaseError> {
+    async fn detach_and_observe(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
         self.detach().await
     }
 

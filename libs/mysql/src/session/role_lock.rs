@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{DatabaseError, RoleLockAcquired};
+use bloodraven_ports::{ApplicationSession, DatabaseError, KillScope, RoleLockAcquired};
+use bloodraven_types::fact::NamedSession;
+use bloodraven_types::sql::KILL_ROLE;
 use tokio::time::Instant;
 
 use super::MysqlSession;
+use super::applications::parse_application_sessions;
 use crate::proxies::has_proxies_column;
 use crate::rows::{ResultSets, RowParseError, column, only_row};
 use crate::settle::NO_SUCH_THREAD;
-use crate::statement::{ROLE_LOCK, Statement};
+use crate::statement::{ROLE_LOCK, Statement, quoted};
 
 /// Interval between checks for a killed session. A check takes about 0.1 ms.
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// `ER_KILL_DENIED_ERROR`: this account may not kill sessions of the target's account.
-pub(super) const KILL_DENIED: u16 = 1095;
 
 impl MysqlSession {
     /// Acquires the role lock, killing any other session that holds it.
@@ -39,6 +39,20 @@ impl MysqlSession {
         }
     }
 
+    pub(super) async fn read_protected_holder(&self) -> Result<Option<ApplicationSession>, DatabaseError> {
+        let statement = Statement::read_only(format!(
+            "SELECT id AS id, user AS user, host AS host, time AS time FROM information_schema.processlist \
+             WHERE id = IS_USED_LOCK('{ROLE_LOCK}') AND user <> {} \
+             AND NOT EXISTS (SELECT 1 FROM information_schema.applicable_roles WHERE role_name = '{KILL_ROLE}')",
+            quoted(&self.connector.options.user)
+        ))
+        .with_display_text("SELECT the holder of the role lock");
+        let mut holders = self
+            .read(statement, self.statement_timeout(), parse_application_sessions)
+            .await?;
+        Ok(holders.pop())
+    }
+
     /// Kills a session. Succeeds if the session no longer exists.
     pub(super) async fn kill_session(&self, session: u64) -> Result<(), DatabaseError> {
         match self.execute_change(&format!("KILL CONNECTION {session}")).await {
@@ -52,7 +66,20 @@ impl MysqlSession {
     /// Kills the holder of the role lock and waits until it disappears from the process list.
     async fn kill_holder(&self, holder: u64, deadline: Instant) -> Result<(), DatabaseError> {
         match self.kill_session(holder).await {
-            Err(DatabaseError::Refused { code: KILL_DENIED, .. }) => return Err(self.lock_held_error(holder)),
+            Err(error) if error.is_kill_denied() => {
+                let administrator = NamedSession {
+                    id: holder,
+                    user: String::new(),
+                    what: String::new(),
+                };
+                if !self
+                    .kill_sessions(&[administrator], KillScope::Administrators)
+                    .await?
+                    .is_empty()
+                {
+                    return Err(self.lock_held_error(holder));
+                }
+            }
             outcome => outcome?,
         }
         loop {

@@ -1,13 +1,11 @@
-//! Finds blocked commits and blocked replication appliers.
+//! Finds blocked commits.
 //!
 //! Measured on MySQL 9.7: when the binary log's disk is full, every commit stays in the state
 //! `waiting for handler commit` and no error is returned. The server reports the cause only in its error log. A
 //! semi-sync source waits for the acknowledgement of a transaction even if it did not send the transaction because the
 //! replica already had its GTID.
 
-use std::time::Duration;
-
-use bloodraven_ports::{BlockedApplier, DatabaseError, TableLocks};
+use bloodraven_ports::DatabaseError;
 use bloodraven_types::inspection::{CommitActivity, CommitWait, WaitingCommit};
 
 use super::MysqlSession;
@@ -25,54 +23,7 @@ const WAITING_COMMIT: &str = "SELECT id AS id, state LIKE '%semi-sync ACK%' AS a
 const LARGEST_COMMIT: &str = "SELECT COALESCE(MAX(t.trx_rows_modified), 0) AS changed FROM information_schema.innodb_trx t \
      JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.state = 'waiting for handler commit'";
 
-/// Finds the applier's lock wait and the sessions that hold the metadata lock or row lock. The second result set is
-/// empty if the Performance Schema is disabled.
-const APPLIER_WAIT: &str = "SELECT IF(p.state LIKE 'Waiting for%lock', p.state, 'Waiting for a row lock') AS state \
-     FROM information_schema.processlist p WHERE p.user = 'system user' AND (p.state LIKE 'Waiting for%lock' \
-     OR p.id IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT')) LIMIT 1; \
-     SELECT holder.processlist_id AS id FROM (\
-     SELECT w.owner_thread_id AS waiting, h.owner_thread_id AS holding FROM performance_schema.metadata_locks w \
-     JOIN performance_schema.metadata_locks h ON h.object_type = w.object_type AND h.object_schema <=> w.object_schema \
-     AND h.object_name <=> w.object_name AND h.lock_status = 'GRANTED' WHERE w.lock_status = 'PENDING' \
-     UNION SELECT requesting_thread_id, blocking_thread_id FROM performance_schema.data_lock_waits) waits \
-     JOIN performance_schema.threads waiter ON waiter.thread_id = waits.waiting \
-     JOIN performance_schema.threads holder ON holder.thread_id = waits.holding \
-     WHERE waiter.name REGEXP '/(replica|slave)_(sql|worker)$' AND holder.processlist_id IS NOT NULL";
-
-/// Finds the statements that wait for a table's metadata lock, and the sessions that hold the lock. The second result
-/// set is empty if the Performance Schema is disabled.
-const TABLE_WAITS: &str = "SELECT id AS id, time AS seconds FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'; \
-     SELECT holder.processlist_id AS id FROM performance_schema.metadata_locks w JOIN performance_schema.metadata_locks h \
-     ON h.object_type = w.object_type AND h.object_schema = w.object_schema AND h.object_name = w.object_name \
-     JOIN performance_schema.threads holder ON holder.thread_id = h.owner_thread_id \
-     WHERE w.object_type = 'TABLE' AND w.lock_status = 'PENDING' AND h.lock_status = 'GRANTED' AND holder.processlist_id IS NOT NULL";
-
 impl MysqlSession {
-    pub(super) async fn read_table_locks(&self) -> Result<Option<TableLocks>, DatabaseError> {
-        let parse = |answer: &ResultSets| {
-            let waiter = |row| Ok((column::<u64>(row, "id")?, column::<u64>(row, "seconds")?));
-            let waiters = rows(answer, 0)
-                .iter()
-                .map(waiter)
-                .collect::<Result<Vec<_>, RowParseError>>()?;
-            let holders = rows(answer, 1)
-                .iter()
-                .map(|row| column(row, "id"))
-                .collect::<Result<Vec<u64>, _>>()?;
-            Ok((!waiters.is_empty()).then_some((waiters, holders)))
-        };
-        let statement =
-            Statement::read_only(TABLE_WAITS).with_display_text("SELECT the table locks that statements wait for");
-        let Some((waiters, known)) = self.read(statement, self.statement_timeout(), parse).await? else {
-            return Ok(None);
-        };
-        let mut holders = self.list_application_sessions().await?;
-        holders.retain(|session| {
-            waiters.iter().all(|(id, _)| *id != session.id) && (known.is_empty() || known.contains(&session.id))
-        });
-        let longest_wait = waiters.iter().map(|(_, seconds)| Duration::from_secs(*seconds)).max();
-        Ok(Some(TableLocks { longest_wait, holders }))
-    }
     pub(super) async fn read_commit_activity(&self) -> Result<CommitActivity, DatabaseError> {
         let text = format!(
             "{WAITING_COMMIT}; SELECT @@GLOBAL.gtid_executed AS gtid_executed, @@GLOBAL.gtid_owned AS gtid_owned; {}",
@@ -93,22 +44,6 @@ impl MysqlSession {
             activity.largest_transaction_rows = self.read(statement, self.statement_timeout(), changed).await?;
         }
         Ok(activity)
-    }
-
-    pub(super) async fn read_blocked_applier(&self) -> Result<Option<BlockedApplier>, DatabaseError> {
-        let statement =
-            Statement::read_only(APPLIER_WAIT).with_display_text("SELECT the lock that the applier waits for");
-        let Some((state, holders)) = self
-            .read(statement, self.statement_timeout(), parse_applier_wait)
-            .await?
-        else {
-            return Ok(None);
-        };
-        let mut sessions = self.list_application_sessions().await?;
-        if !holders.is_empty() {
-            sessions.retain(|session| holders.contains(&session.id));
-        }
-        Ok(Some(BlockedApplier { state, sessions }))
     }
 }
 
@@ -136,12 +71,4 @@ fn strip_owner_ids(owned: &str) -> String {
     parts.fold(first, |set, part| {
         set + part.trim_start_matches(|c: char| c.is_ascii_digit())
     })
-}
-
-fn parse_applier_wait(answer: &ResultSets) -> Result<Option<(String, Vec<u64>)>, RowParseError> {
-    let Some(waiter) = rows(answer, 0).first() else {
-        return Ok(None);
-    };
-    let holders = rows(answer, 1).iter().map(|row| column(row, "id"));
-    Ok(Some((column(waiter, "state")?, holders.collect::<Result<_, _>>()?)))
 }

@@ -76,7 +76,11 @@ async fn each_step_takes_one_round_trip() {
     assert_eq!(round_trips(), 3);
     let newcomer = application(&lab, SOURCE).await;
     let is_client = |session: &ApplicationSession| session.id == u64::from(client.id());
-    let clients: Vec<_> = sessions.into_iter().filter(is_client).collect();
+    let clients: Vec<_> = sessions
+        .iter()
+        .filter(|session| is_client(session))
+        .map(Into::into)
+        .collect();
     // The second batch is aborted at a session that is gone, so the list needs a round trip of its own.
     for expected in [1, 2] {
         let mut result = source.kill_all_and_list(&clients).await.unwrap();
@@ -102,7 +106,7 @@ async fn each_step_takes_one_round_trip() {
     assert_eq!(&wait.await.unwrap().1, fenced);
     let (_, replica) = target.acquire_role_lock_and_observe().await.unwrap();
     assert_eq!(replica.channels.len(), 1);
-    assert!(target.detach_and_observe().await.unwrap().channels.is_empty());
+    assert!(target.detach_and_observe().await.unwrap().0.channels.is_empty());
     target.make_writable().await.unwrap();
     assert!(target.observe_and_release_role_lock().await.unwrap().is_writable());
     target.release_role_lock().await.unwrap();

@@ -111,7 +111,8 @@ async fn the_role_lock_is_released() {
 async fn a_holder_that_cannot_be_killed_keeps_the_role_lock() {
     let lab = one_server("authority-held").await;
     let mut admin = root(&lab, SOURCE).await;
-    // `root` has SYSTEM_USER, and the controllers' account does not.
+    // `root` has SYSTEM_USER, and without its role the controllers' account does not.
+    admin.query_drop("DROP ROLE bloodraven_kill").await.unwrap();
     let taken: Option<u8> = admin
         .query_first("SELECT GET_LOCK('bloodraven.authority', 0)")
         .await

@@ -214,6 +214,11 @@ impl Execute for Server {
                     known.is_marked |= *account == format!("'{}'@'{}'", known.user, known.host);
                 }
             }
+            ["GRANT", "bloodraven_kill", "TO", account] => {
+                for known in &mut self.accounts {
+                    known.has_kill_role |= *account == format!("'{}'@'{}'", known.user, known.host);
+                }
+            }
             ["GRANT", ..] => {
                 let (list, rest) = sql.trim_start_matches("GRANT ").split_once(" ON ").unwrap();
                 let (place, account) = rest.split_once(".* TO ").unwrap();

@@ -85,7 +85,8 @@ async fn accounts_have_least_privilege() {
         "SET GLOBAL super_read_only = OFF",
         "SET GLOBAL read_only = OFF",
         "SET SESSION sql_log_bin = 0",
-        "CREATE EVENT bloodraven.probe ON SCHEDULE EVERY 1 HOUR DO SELECT 1",
+        // The controllers manage applications' events. Their own would need SYSTEM_USER, because their role has it.
+        "CREATE DEFINER = 'app'@'%' EVENT bloodraven.probe ON SCHEDULE EVERY 1 HOUR DO SELECT 1",
         "DROP EVENT bloodraven.probe",
         "SET GLOBAL super_read_only = ON",
     ] {

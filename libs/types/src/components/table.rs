@@ -46,19 +46,29 @@ pub const CONTROLLERS: [Component; 8] = [
         name: "fencer",
         purpose: "Fences, drains and unfences the source.",
         credentials: &[Mysql, Replication],
-        permissions: &[READ_RECORD, READ_CREDENTIALS, TRANSFER_WRITE_LEASE],
+        permissions: &[
+            READ_RECORD,
+            READ_CREDENTIALS,
+            TRANSFER_WRITE_LEASE,
+            EMIT_EVENTS.optional(),
+        ],
     },
     Component {
         name: "lag-watcher",
         purpose: "Waits for the target to catch up.",
         credentials: &[Mysql, Replication],
-        permissions: &[READ_RECORD, READ_CREDENTIALS],
+        permissions: &[READ_RECORD, READ_CREDENTIALS, EMIT_EVENTS.optional()],
     },
     Component {
         name: "promoter",
         purpose: "Promotes the target.",
         credentials: &[Mysql, Replication],
-        permissions: &[READ_RECORD, READ_CREDENTIALS, TRANSFER_WRITE_LEASE],
+        permissions: &[
+            READ_RECORD,
+            READ_CREDENTIALS,
+            TRANSFER_WRITE_LEASE,
+            EMIT_EVENTS.optional(),
+        ],
     },
     Component {
         name: "dragonfly-promoter",

@@ -114,6 +114,9 @@ vocabulary!(
         /// A candidate's sidecar is unreachable or reports a missing prerequisite. The site cannot be promoted until
         /// that is fixed.
         SidecarNotReady,
+        /// Sessions were killed because they blocked a fence, a promotion, or writes on the new primary. The message
+        /// names the site, the reason and the sessions.
+        SessionsKilled,
     }
 );
 
@@ -163,6 +166,7 @@ impl EventReason {
             | Self::DataLossDetected
             | Self::SplitBrainDetected
             | Self::SiteFenced
+            | Self::SessionsKilled
             | Self::NoPrimaryDetected
             | Self::TotalLossDetected
             | Self::SemiSyncDegraded

@@ -47,8 +47,12 @@ pub(super) fn metrics(sources: &[Source]) -> anyhow::Result<BTreeMap<String, Met
     for files in sources.chunk_by(Source::is_in_same_crate) {
         let constants = files.iter().flat_map(|source| &source.constants);
         let names: BTreeMap<&str, &str> = constants
-            // Our MySQL user variables and attributes have the same prefix as the metrics.
-            .filter(|constant| !constant.name.ends_with("_VARIABLE") && !constant.name.ends_with("_ATTRIBUTE"))
+            // Our MySQL user variables, attributes and roles have the same prefix as the metrics.
+            .filter(|constant| {
+                !["_VARIABLE", "_ATTRIBUTE", "_ROLE"]
+                    .iter()
+                    .any(|suffix| constant.name.ends_with(suffix))
+            })
             .filter_map(|constant| Some((constant.name.as_str(), constant.text_with_prefix(METRIC)?)))
             .collect();
         for kind in ["counter", "gauge", "histogram"] {

@@ -12,7 +12,7 @@ use super::{Blocked, HeldClaim, address, take_claim};
 use crate::common::fence_blockers::ClearedBlockers;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
-use crate::common::{lease, probe};
+use crate::common::{kills, lease, probe};
 
 /// The delay before retrying a fence that could not be set or confirmed, and between rounds of killing sessions.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -173,7 +173,7 @@ async fn set_fence<D: Database, S: GroupStore, C: Clock>(
     let began = ctx.clock.monotonic();
     let mut blockers = ClearedBlockers::begin(began, group.spec.planned_failover.fence_grace.get());
     loop {
-        let refused = match blockers.set_super_read_only(session, &ctx.clock).await {
+        let refused = match blockers.set_super_read_only(ctx, group, session).await {
             Ok(()) if session.observe().await?.is_fenced() => return Ok(()),
             Ok(()) => "read_only and super_read_only are not both ON right after setting super_read_only".to_owned(),
             Err(error @ DatabaseError::Refused { .. }) => error.to_string(),
@@ -213,19 +213,12 @@ async fn kill_current_sessions<D: Database, S: GroupStore, C: Clock>(
     address: &ServerAddress,
 ) -> Result<u32, DatabaseError> {
     let mut session = ctx.sessions.take_verified(address).await?;
-    let mut ended = 0_u32;
     // Do not disconnect clients if the site has been made writable again.
-    if session.observe().await?.is_fenced() {
-        for application in session.application_sessions().await? {
-            match session.kill(application.id).await {
-                Ok(()) => ended = ended.saturating_add(1),
-                Err(error @ DatabaseError::Refused { .. }) => {
-                    tracing::debug!(session = application.id, user = application.user, %error, "cannot kill a session");
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
+    let ended = if session.observe().await?.is_fenced() {
+        kills::drain_current_sessions(&ctx.clock, &mut session, KILL_SESSIONS_TIMEOUT).await?
+    } else {
+        0
+    };
     ctx.sessions.put(session);
     Ok(ended)
 }

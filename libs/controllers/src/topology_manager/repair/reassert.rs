@@ -1,16 +1,18 @@
 //! The re-assert: makes the recorded primary writable again if every other site is read-only and the primary lacks no
 //! transaction (PF-HEA-02).
 
+use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::repair::{self, IdentifiedPrimary, reassert as rule};
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, Sidecars};
+use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerObservation, Sidecars};
 use bloodraven_types::group::GroupStatus;
-use bloodraven_types::{EventReason, Group, GroupKey, HolderIdentity, ServerUuid, StepState};
+use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, StepState};
 
 use super::{Blocked, HeldClaim, address, take_claim_with_fallback};
 use crate::common::lease;
 use crate::common::probe;
-use crate::common::role;
+use crate::common::role_lock::LockedSession;
 use crate::common::step_context::StepContext;
+use crate::common::writable::{MakeWritable, NotWritable, Progress};
 
 /// Makes the recorded primary writable in a group that has no writable site, and returns that primary.
 ///
@@ -41,11 +43,11 @@ pub async fn reassert<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
         rule::with_reassert_intent(status, &named, server, now)
     })
     .await?;
-    let mut sent = false;
-    let opened = make_writable(ctx, &taken, &named, server, &mut sent).await;
+    let mut progress = Progress::default();
+    let opened = make_writable(ctx, &taken, &named, server, &mut progress).await;
     let applied = opened.is_ok();
     taken
-        .release(ctx, |status: &mut GroupStatus| match (applied, sent) {
+        .release(ctx, |status: &mut GroupStatus| match (applied, progress.is_sent) {
             (true, _) => {
                 if let Some(reassert) = &mut status.reassert {
                     reassert.state = StepState::Applied;
@@ -79,54 +81,37 @@ async fn make_writable<D: Database, S: GroupStore, C: Clock>(
     taken: &HeldClaim<'_>,
     named: &IdentifiedPrimary,
     server: ServerUuid,
-    sent: &mut bool,
+    progress: &mut Progress,
 ) -> Result<(), Blocked> {
     let group = taken.read_claimed_group(ctx).await?;
-    let locked = address(&group, &named.site)?;
-    let mut session = ctx.sessions.take_verified(&locked).await?;
+    let mut session = ctx.sessions.take_verified(&address(&group, &named.site)?).await?;
     session.acquire_role_lock().await?;
     let group = taken.read_claimed_group(ctx).await?;
-    let except = [&named.site];
-    let began = ctx.clock.monotonic();
-    let (own, mut answers, lease) = futures::join!(
-        session.observe(),
-        probe::probe_sites(ctx, &group, &except),
-        lease::read_current(&ctx.store, &group)
-    );
-    answers.insert(named.site.clone(), Ok(own?));
-    let found = rule::check_preconditions(&group, named, &answers)?;
-    if found != server {
-        return Err(Blocked::Other(format!(
+    let mut locked = LockedSession { session, group };
+    let gate = |group: &Group, own: &ServerObservation, others: &ProbeResults| {
+        let mut answers = others.clone();
+        answers.insert(named.site.clone(), Ok(own.clone()));
+        let found = rule::check_preconditions(group, named, &answers)?;
+        if found == server {
+            return Ok(());
+        }
+        Err(Blocked::Other(format!(
             "site \"{}\" is now a different server ({found})",
             named.site
-        )));
+        )))
+    };
+    let outcome = MakeWritable::default()
+        .run(ctx, &mut locked, progress, || taken.read_claimed_group(ctx), gate)
+        .await;
+    if progress.is_sent {
+        tracing::warn!(group = %locked.group.key, site = %named.site, by = ?named.evidence, "re-asserting fenced promoted primary");
     }
-    // A slow API server may have delayed the probes, so read the claim again right before the write.
-    let group = taken.read_claimed_group(ctx).await?;
-    if address(&group, &named.site)? != locked {
-        return Err(Blocked::Other(format!(
-            "the address of site \"{}\" has changed",
-            named.site
-        )));
-    }
-    let holder = HolderIdentity::new(named.site.clone(), server);
-    let window = lease::grant_to_server(&ctx.store, &ctx.clock, &group, lease, &holder).await?;
-    if let Some(newer) = probe::refresh_if_stale(ctx, &group, &except, began).await {
-        answers.extend(newer);
-        rule::check_preconditions(&group, named, &answers)?;
-    }
-    window.check(&ctx.clock)?;
-    tracing::warn!(group = %group.key, site = %named.site, by = ?named.evidence, "re-asserting fenced promoted primary");
-    *sent = true;
-    role::make_writable(&mut session, &group.spec).await?;
-    let opened = session.observe().await?;
-    if opened.server_uuid != server || !opened.serves_writes() {
-        let detail = format!(
-            "site \"{}\" does not report being writable right after read-only mode was turned off",
-            named.site
-        );
-        return Err(Blocked::Other(detail));
-    }
-    ctx.release_role_lock(session).await;
+    outcome.map_err(|error| match error {
+        NotWritable::Claim(blocked) | NotWritable::Gate(blocked) => blocked,
+        NotWritable::Guard(detail) | NotWritable::Changed(detail) => Blocked::Other(detail),
+        NotWritable::Lease(error) => error.into(),
+        NotWritable::Server(error) => error.into(),
+    })?;
+    ctx.release_role_lock(locked.session).await;
     Ok(())
 }

@@ -238,6 +238,9 @@ fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
         format!("CREATE DATABASE IF NOT EXISTS {CONTROLLER_SCHEMA}"),
         format!("GRANT {CONTROLLER_PRIVILEGES}, {definer} ON *.* TO '{controller}'@'%'"),
         format!("GRANT SELECT ON performance_schema.* TO '{controller}'@'%'"),
+        "CREATE ROLE IF NOT EXISTS bloodraven_kill".to_owned(),
+        "GRANT CONNECTION_ADMIN, SYSTEM_USER ON *.* TO bloodraven_kill".to_owned(),
+        format!("GRANT bloodraven_kill TO '{controller}'@'%'"),
         format!("GRANT EVENT ON {CONTROLLER_SCHEMA}.* TO '{controller}'@'%'"),
         format!(
             "GRANT {REPLICATION_PRIVILEGES} ON *.* TO '{}'@'%'",

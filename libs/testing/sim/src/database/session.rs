@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    ApplicationSession, BlockedApplier, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack,
-    GuardObservation, KillResult, ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination,
-    ServerObservation, SessionSnapshot, TableLocks,
+    ApplicationSession, BlockingSession, DatabaseError, DatabaseSession, FenceReadBack, GuardObservation, KillResult,
+    KillScope, LockWait, ReplicationSource, RoleLockAcquired, SemiSync, ServerAddress, ServerExamination,
+    ServerObservation, SessionSnapshot,
 };
 use bloodraven_types::ServerUuid;
+use bloodraven_types::fact::NamedSession;
 use bloodraven_types::inspection::{ChannelSettings, CommitActivity, ServerSettings, TableInventory};
 use bloodraven_types::observation::ScheduledEvent;
 
@@ -91,6 +92,16 @@ impl DatabaseSession for SimSession {
         self.inspect(|server, _| server.role_lock_holder.is_some()).await
     }
 
+    async fn protected_role_lock_holder(&mut self) -> Result<Option<ApplicationSession>, DatabaseError> {
+        let holder = self.inspect(|server, _| server.role_lock_holder.filter(|_| !server.role_lock_holder_killable));
+        Ok(holder.await?.map(|id| ApplicationSession {
+            id,
+            user: "root".to_owned(),
+            host: "localhost".to_owned(),
+            seconds: 0,
+        }))
+    }
+
     async fn release_role_lock(&mut self) -> Result<(), DatabaseError> {
         if self.may_hold_role_lock {
             self.execute(Statement::ReleaseRoleLock).await?;
@@ -130,18 +141,28 @@ impl DatabaseSession for SimSession {
         self.in_batch().read_gtid_executed().await
     }
 
-    async fn detach_and_observe(&mut self) -> Result<ServerObservation, DatabaseError> {
+    async fn detach_and_observe(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
         self.stop_replica().await?;
         self.in_batch().reset_replica_all().await?;
-        self.in_batch().observe().await
+        Ok((
+            self.in_batch().observe().await?,
+            self.in_batch().read_guard_state().await?,
+        ))
     }
 
     async fn set_super_read_only(&mut self) -> Result<(), DatabaseError> {
         self.execute(Statement::SetSuperReadOnly).await
     }
 
-    async fn make_writable(&mut self) -> Result<(), DatabaseError> {
-        self.execute(Statement::OpenForWrites).await
+    async fn make_writable(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
+        let readers = self
+            .world
+            .state()
+            .servers
+            .get(&self.site)
+            .map(Server::application_sessions);
+        self.execute(Statement::OpenForWrites).await?;
+        Ok(readers.unwrap_or_default())
     }
 
     async fn application_sessions(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
@@ -156,14 +177,15 @@ impl DatabaseSession for SimSession {
         self.execute(Statement::Kill(session)).await
     }
 
-    async fn kill_all_and_list(&mut self, sessions: &[ApplicationSession]) -> Result<KillResult, DatabaseError> {
+    async fn kill_all_and_list(&mut self, sessions: &[NamedSession]) -> Result<KillResult, DatabaseError> {
         Ok(KillResult {
-            denied: self.kill_all(sessions).await?,
+            denied: self.kill_all(sessions, KillScope::Applications).await?,
             remaining: self.in_batch().application_sessions().await?,
         })
     }
 
-    async fn kill_all(&mut self, sessions: &[ApplicationSession]) -> Result<Vec<u64>, DatabaseError> {
+    /// The simulated account lacks the role for killing administrators.
+    async fn kill_all(&mut self, sessions: &[NamedSession], _scope: KillScope) -> Result<Vec<u64>, DatabaseError> {
         let mut denied = Vec::new();
         for (index, session) in sessions.iter().enumerate() {
             self.continues_batch = index > 0;
@@ -192,15 +214,18 @@ impl DatabaseSession for SimSession {
         Ok(activity)
     }
 
-    async fn blocked_applier(&mut self) -> Result<Option<BlockedApplier>, DatabaseError> {
+    async fn blocked_applier(&mut self) -> Result<Option<LockWait>, DatabaseError> {
         let holder = self.inspect(|server, _| server.applier_blocker()).await?;
-        Ok(holder.map(|holder| BlockedApplier {
+        Ok(holder.map(|holder| LockWait {
             state: "Waiting for table metadata lock".to_owned(),
-            sessions: vec![holder],
+            duration: Duration::ZERO,
+            is_global: false,
+            holders: vec![holder],
+            are_holders_known: true,
         }))
     }
 
-    async fn table_locks(&mut self) -> Result<Option<TableLocks>, DatabaseError> {
+    async fn blocked_writes(&mut self) -> Result<Option<LockWait>, DatabaseError> {
         // A simulated dump blocks only the applier.
         Ok(None)
     }

@@ -25,15 +25,13 @@ const VARIABLES: &str = "log_bin=ON log_replica_updates=ON binlog_format=ROW bin
     sql_replica_skip_counter=0 lower_case_table_names=0 event_scheduler=ON transaction_read_only=OFF \
     innodb_read_only=OFF innodb_force_recovery=0 version=8.4.0";
 /// The beginnings of the statements that change nothing, or that list things which a healthy server does not have.
-const WITHOUT_RESULT: [&str; 16] = [
+const WITHOUT_RESULT: [&str; 14] = [
     "SET NAMES",
     "SET @",
     "SET SESSION",
     "DO RELEASE_LOCK",
     "SELECT 1",
     "SELECT id AS id",
-    "SELECT IF(p.state",
-    "SELECT holder.processlist_id",
     "SELECT a.channel_name",
     "SELECT filter_name",
     "SELECT event_schema",

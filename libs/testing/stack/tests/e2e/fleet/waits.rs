@@ -79,10 +79,12 @@ async fn an_application_of_the_new_primary_is_not_killed() -> TestResult {
     Ok(())
 }
 
-/// A dump that the controllers' account may not kill is reported with the `KILL` statement to run.
+/// On servers that lack the controllers' role, a dump of root is reported with the `KILL` statement to run.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_protected_dump_is_reported() -> TestResult {
     let stack = start(options("root-dump")).await?;
+    as_root(&stack, IAD, &["DROP ROLE bloodraven_kill"]).await?;
+    catch_up(&stack, PDX, IAD).await?;
     let mut dump = stack.lab().mysql(PDX).await?;
     dump.query_drop("LOCK TABLES app.orders READ LOCAL").await?;
     insert(&stack, IAD, 20).await?;

@@ -1,0 +1,283 @@
+//! The only procedure that makes a server writable (X-AUTH-02). Planned promotion, emergency promotion, rollback and
+//! re-assert differ in their gate, a pure function of the evidence, and in how the former writer lost its lease.
+//!
+//! ```text
+//! role lock ─► claim, probes, lease and guard, in parallel ─► claim, if stale ─► gate ─► guard ─► grant the lease
+//!           ─► claim and gate, if stale ─► semi-sync ─► read_only=OFF ─► confirm and release the role lock
+//! ```
+
+use std::time::Duration;
+
+use bloodraven_failover::checks::judge::ProbeResults;
+use bloodraven_failover::durability;
+use bloodraven_failover::health::detection::ProbeOutcome;
+use bloodraven_failover::kills::ReplicaReaders;
+use bloodraven_ports::{
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, GuardObservation, ServerAddress, ServerObservation,
+};
+use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName};
+
+use crate::common::lease::{self, GrantError};
+use crate::common::probe::{self, REFRESH_TIMEOUT};
+use crate::common::role_lock::LockedSession;
+use crate::common::step_context::{CLAIM_READ_MAX_AGE, StepContext};
+use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
+use crate::common::time::timeout;
+
+/// Why the former writer is known to have stopped.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum FormerWriter<'a> {
+    /// The gate sees its fence, so the lease is taken from any holder.
+    #[default]
+    Fenced,
+    /// Its lease was revoked in this epoch, and has ended. The site need not respond.
+    Revoked {
+        site: Option<&'a SiteName>,
+        epoch: LeaseEpoch,
+    },
+}
+
+/// One attempt to make the locked server writable.
+#[derive(Debug, Default)]
+pub(crate) struct MakeWritable<'a> {
+    pub(crate) former_writer: FormerWriter<'a>,
+    /// The server's state, if the caller has just read it under the role lock. That saves a round trip.
+    pub(crate) server: Option<ServerObservation>,
+    /// The guard's state, likewise.
+    pub(crate) guard: Option<GuardObservation>,
+    /// If set, the other sites are probed again during the confirmation, for at most this long.
+    pub(crate) recheck_peers: Option<Duration>,
+}
+
+/// How far an attempt got, whether or not it succeeded.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub(crate) has_passed_gate: bool,
+    pub(crate) is_sent: bool,
+    /// Whether the statement was sent and not refused.
+    pub(crate) may_be_writable: bool,
+    /// The server's sessions just before it became writable.
+    pub(crate) readers: Option<ReplicaReaders>,
+}
+
+/// A server that is confirmed to accept writes.
+pub(crate) struct Writable<T> {
+    /// The gate's result.
+    pub(crate) passed: T,
+    pub(crate) confirmed: ServerObservation,
+    /// The results for [`MakeWritable::recheck_peers`].
+    pub(crate) peers: ProbeResults,
+}
+
+/// Why a server was not made writable, or is not known to be.
+#[derive(Debug)]
+pub(crate) enum NotWritable<E, R> {
+    Claim(E),
+    Gate(R),
+    /// The guard cannot run, so nothing would fence the server if its sidecar failed.
+    Guard(String),
+    Lease(GrantError),
+    Server(DatabaseError),
+    /// The site changed during the attempt.
+    Changed(String),
+}
+
+impl<E, R> From<DatabaseError> for NotWritable<E, R> {
+    fn from(error: DatabaseError) -> Self {
+        Self::Server(error)
+    }
+}
+
+impl<E, R> From<GrantError> for NotWritable<E, R> {
+    fn from(error: GrantError) -> Self {
+        Self::Lease(error)
+    }
+}
+
+impl MakeWritable<'_> {
+    /// Makes the server writable, or confirms that an earlier attempt has. `read_claim` reads the group uncached, and
+    /// fails unless the caller holds the claim. `gate` gets the group, the server, and the probes of all other sites.
+    pub(crate) async fn run<D: Database, S: GroupStore, C: Clock, F, E, T, R>(
+        self,
+        ctx: &StepContext<D, S, C>,
+        locked: &mut LockedSession<D>,
+        progress: &mut Progress,
+        read_claim: impl Fn() -> F,
+        gate: impl Fn(&Group, &ServerObservation, &ProbeResults) -> Result<T, R>,
+    ) -> Result<Writable<T>, NotWritable<E, R>>
+    where
+        F: Future<Output = Result<Group, E>>,
+    {
+        let LockedSession { session, group } = locked;
+        let address = session.address().clone();
+        let (site, except) = (&address.site, [&address.site]);
+        let is_stale = |since: Duration| ctx.clock.monotonic().saturating_sub(since) > CLAIM_READ_MAX_AGE;
+
+        // A site that is added meanwhile is not probed, so the gate treats it as unreadable.
+        let began = ctx.clock.monotonic();
+        let (claimed, answers, lease, own) = futures::join!(
+            read_claim(),
+            self.probe_peers(ctx, group, site),
+            lease::read_current(&ctx.store, group),
+            self.read_server(session, group)
+        );
+        *group = claimed.map_err(NotWritable::Claim)?;
+        let (server, guard) = own?;
+        if is_stale(began) {
+            *group = read_claim().await.map_err(NotWritable::Claim)?;
+        }
+        let (group, claimed_at) = (&*group, ctx.clock.monotonic());
+        let mut passed = gate(group, &server, &answers).map_err(NotWritable::Gate)?;
+        progress.has_passed_gate = true;
+        if group
+            .site(site)
+            .is_none_or(|spec| ServerAddress::administrative(group, spec) != address)
+        {
+            return Err(NotWritable::Changed(format!(
+                "the address of site \"{site}\" has changed"
+            )));
+        }
+
+        let holder = HolderIdentity::new(site.clone(), server.server_uuid);
+        if !server.serves_writes() {
+            start_guard(session, group, guard).await?;
+            let window = match self.former_writer {
+                FormerWriter::Fenced => lease::grant_to_server(&ctx.store, &ctx.clock, group, lease, &holder).await?,
+                FormerWriter::Revoked { epoch, .. } => lease::grant_revoked(ctx, group, lease, &holder, epoch).await?,
+            };
+            // A slow API server must not use up the window on every attempt. Without its response, the conditional
+            // write of the lease is the latest proof.
+            let claimed = async {
+                is_stale(claimed_at).then_some(())?;
+                timeout(&ctx.clock, REFRESH_TIMEOUT, read_claim()).await
+            };
+            let (claimed, newer) = futures::join!(claimed, probe::refresh_if_stale(ctx, group, &except, began));
+            let claimed = claimed.transpose().map_err(NotWritable::Claim)?;
+            if claimed.is_some() || newer.is_some() {
+                let (group, answers) = (claimed.as_ref().unwrap_or(group), newer.unwrap_or(answers));
+                passed = gate(group, &server, &answers).map_err(NotWritable::Gate)?;
+            }
+            window.check(&ctx.clock)?;
+            send(session, group, &server, progress).await?;
+        } else if let FormerWriter::Revoked { epoch, .. } = self.former_writer {
+            // An administrator may have made the server writable, without the lease.
+            lease::grant_revoked(ctx, group, lease, &holder, epoch).await?;
+        }
+
+        let peers = async {
+            match self.recheck_peers {
+                Some(limit) => probe::probe_sites_within(ctx, group, &except, limit).await,
+                None => ProbeResults::new(),
+            }
+        };
+        let (confirmed, peers) = futures::join!(session.observe_and_release_role_lock(), peers);
+        let confirmed = confirmed?;
+        if confirmed.server_uuid != server.server_uuid || !confirmed.serves_writes() {
+            let detail = format!("site \"{site}\" is not writable immediately after read-only mode was turned off");
+            return Err(NotWritable::Changed(detail));
+        }
+        Ok(Writable {
+            passed,
+            confirmed,
+            peers,
+        })
+    }
+
+    async fn read_server(
+        &self,
+        session: &mut impl DatabaseSession,
+        group: &Group,
+    ) -> Result<(ServerObservation, Option<GuardObservation>), DatabaseError> {
+        let guard = match self.guard {
+            None if group.spec.write_lease.enabled => Some(session.read_guard_state().await?),
+            known => known,
+        };
+        match &self.server {
+            Some(server) => Ok((server.clone(), guard)),
+            None => Ok((session.observe().await?, guard)),
+        }
+    }
+
+    /// Probes every other site. One whose lease was revoked gets a short timeout, because waiting for it extends the
+    /// write outage.
+    async fn probe_peers<D: Database, S: GroupStore, C: Clock>(
+        &self,
+        ctx: &StepContext<D, S, C>,
+        group: &Group,
+        own: &SiteName,
+    ) -> ProbeResults {
+        let lost = match self.former_writer {
+            FormerWriter::Fenced => None,
+            FormerWriter::Revoked { site, .. } => site.filter(|site| *site != own),
+        };
+        let except: Vec<&SiteName> = lost.into_iter().chain([own]).collect();
+        let probe_lost = async {
+            let site = group.site(lost?)?;
+            match probe::probe_for_detector(ctx, group, site, OPTIONAL_PROBE_TIMEOUT).await {
+                ProbeOutcome::Responded(answer) => Some((site.name.clone(), Ok(*answer))),
+                ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
+            }
+        };
+        let (mut answers, lost) = futures::join!(probe::probe_sites(ctx, group, &except), probe_lost);
+        answers.extend(lost);
+        answers
+    }
+}
+
+/// A writable server without a running guard would keep accepting writes if its sidecar failed. The guard is an event,
+/// which starts as soon as the server is writable and the event scheduler is on.
+async fn start_guard<E, R>(
+    session: &mut impl DatabaseSession,
+    group: &Group,
+    guard: Option<GuardObservation>,
+) -> Result<(), NotWritable<E, R>> {
+    if !group.spec.write_lease.enabled {
+        return Ok(());
+    }
+    let site = session.address().site.clone();
+    let Some(guard) = guard else {
+        return Err(NotWritable::Changed("the write lease has just been enabled".to_owned()));
+    };
+    if !guard.event_enabled {
+        return Err(NotWritable::Guard(format!(
+            "the guard's event is not ENABLED on \"{site}\"; run kubectl bloodraven prepare {}",
+            group.key.name
+        )));
+    }
+    if guard.scheduler_on {
+        return Ok(());
+    }
+    tracing::warn!(group = %group.key, %site, "starting the event scheduler, which the guard needs");
+    match session.start_event_scheduler().await {
+        Err(error @ DatabaseError::Refused { .. }) => {
+            Err(NotWritable::Guard(format!("the guard cannot be started: {error}")))
+        }
+        started => Ok(started?),
+    }
+}
+
+/// Enables semi-sync first, so that the server is never writable without it.
+async fn send(
+    session: &mut impl DatabaseSession,
+    group: &Group,
+    server: &ServerObservation,
+    progress: &mut Progress,
+) -> Result<(), DatabaseError> {
+    progress.is_sent = true;
+    let sent = async {
+        if let Some(wait_count) = durability::wait_count(&group.spec) {
+            session.require_semi_sync_acks(wait_count).await?;
+        }
+        session.make_writable().await
+    };
+    let sent = sent.await;
+    progress.may_be_writable = sent
+        .as_ref()
+        .err()
+        .is_none_or(|error| error.may_have_taken_effect() || error.is_unresponsive());
+    progress.readers = Some(ReplicaReaders {
+        sessions: sent?.iter().map(|session| session.id).collect(),
+        gtid_executed: server.gtid_executed.clone(),
+    });
+    Ok(())
+}
