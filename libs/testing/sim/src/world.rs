@@ -296,19 +296,24 @@ impl WorldState {
         if !server.mysqld.accepts_writes() {
             return None;
         }
-        self.commit_for_client(site)
+        // A site that an administrator made writable may still replicate, and Bloodraven is not to blame for that merge.
+        self.commit_and_acknowledge(site, !self.history.made_writable_manually.contains_key(site))
+    }
+
+    /// Commits a long write or an XA transaction. These only insert, because a lock on the list would have blocked all other writes.
+    pub(crate) fn commit_for_client(&mut self, site: &SiteName) -> Option<Transaction> {
+        self.commit_and_acknowledge(site, false)
     }
 
     /// Commits a client's write and acknowledges it, unless it must wait for semi-sync.
-    pub(crate) fn commit_for_client(&mut self, site: &SiteName) -> Option<Transaction> {
+    fn commit_and_acknowledge(&mut self, site: &SiteName, appends: bool) -> Option<Transaction> {
         let now = self.now;
         self.next_arrival = Duration::ZERO;
         let server = self.servers.get_mut(site)?;
-        // A site that an administrator made writable may still replicate, and Bloodraven is not to blame for that merge.
-        let transaction = if self.history.made_writable_manually.contains_key(site) {
-            server.commit(now)
-        } else {
+        let transaction = if appends {
             server.commit_change(now, Contents::append)
+        } else {
+            server.commit(now)
         };
         if server.required_acknowledgements().is_some() {
             server.waiting.push(CommittedTransaction { transaction, at: now });

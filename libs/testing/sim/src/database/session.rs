@@ -24,7 +24,7 @@ impl SimSession {
         self.read_gtid_executed().await?;
         let mut state = self.world.state();
         let now = state.now();
-        let answer = state.servers.get_mut(&self.site).map(|server| read(server, now));
+        let answer = state.server(self.site.as_str()).map(|server| read(server, now));
         answer.ok_or_else(|| self.unexpected(Kind::Executed))
     }
 }
