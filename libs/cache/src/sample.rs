@@ -2,14 +2,14 @@
 //!
 //! Offsets cannot show this, because the master has a new replication ID. Key counts cannot either: sessions expire as
 //! fast as they are created, so an old snapshot has as many keys as a current one. The check therefore compares a
-//! sample of the keys.
+//! sample of the keys, with their expiry times and string values.
 
 use bloodraven_ports::CacheError;
 use redis::{Pipeline, Value, cmd};
 
 use crate::connections::Connection;
 use crate::info::databases;
-use crate::observe::{malformed, number, section, text};
+use crate::observe::{malformed, section, text};
 
 /// How many keys of each database are compared. `SCAN` returns them in the order of their hashes, so they are a random sample.
 const SAMPLE_SIZE: usize = 1000;
@@ -18,7 +18,10 @@ const MAX_SCANS: usize = 8;
 /// A key that expires within this many milliseconds may have expired on the master already.
 const EXPIRY_MARGIN_MS: i64 = 5000;
 
-/// Whether `master` has every sampled key of `replica`. Changes the selected database of both connections.
+/// How many values of each database are compared. They may be large.
+const VALUE_SAMPLE_SIZE: usize = 100;
+
+/// Whether `master` has the current version of every sampled key of `replica`. Changes the selected database of both connections.
 pub(crate) async fn has_keys_of(master: &mut Connection, replica: &mut Connection) -> Result<bool, CacheError> {
     let keyspace = replica.query(&section("keyspace"), "INFO keyspace").await?;
     let databases = text(&keyspace).as_deref().and_then(databases);
@@ -28,18 +31,58 @@ pub(crate) async fn has_keys_of(master: &mut Connection, replica: &mut Connectio
         select.arg(database);
         tokio::try_join!(master.query(&select, "SELECT"), replica.query(&select, "SELECT"))?;
         let keys = sample_keys(replica).await?;
-        let found = query_each_key(master, "EXISTS", &keys).await?;
-        let missing = keys
-            .into_iter()
-            .zip(found)
-            .filter(|(_, found)| number(found) != Some(1));
-        let missing: Vec<Vec<u8>> = missing.map(|(key, _)| key).collect();
-        let is_live = |ttl: &Value| matches!(ttl, Value::Int(ttl) if *ttl == -1 || *ttl > EXPIRY_MARGIN_MS);
-        if query_each_key(replica, "PTTL", &missing).await?.iter().any(is_live) {
+        let (kept, expected) = tokio::try_join!(
+            query_each_key(master, "PTTL", &keys),
+            query_each_key(replica, "PTTL", &keys)
+        )?;
+        if kept
+            .iter()
+            .zip(&expected)
+            .any(|(kept, expected)| is_missing_or_older(kept, expected))
+            || has_other_values(master, replica, &keys).await?
+        {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+/// Compares two replies to `PTTL`. An earlier expiry reveals a lost renewal, whatever the key's type.
+fn is_missing_or_older(master: &Value, replica: &Value) -> bool {
+    const NO_KEY: i64 = -2;
+    const NO_EXPIRY: i64 = -1;
+    let (&Value::Int(master), &Value::Int(replica)) = (master, replica) else {
+        return false;
+    };
+    match (master, replica) {
+        (NO_KEY, NO_EXPIRY) => true,
+        (NO_EXPIRY, _) => false,
+        _ => replica.saturating_sub(master.max(0)) > EXPIRY_MARGIN_MS,
+    }
+}
+
+/// Whether a string differs. `MGET` returns nil for other types, and for a key that has just expired.
+async fn has_other_values(
+    master: &mut Connection,
+    replica: &mut Connection,
+    keys: &[Vec<u8>],
+) -> Result<bool, CacheError> {
+    let Some(keys) = keys.chunks(VALUE_SAMPLE_SIZE).next() else {
+        return Ok(false);
+    };
+    let mut read = cmd("MGET");
+    read.arg(keys);
+    let (kept, expected) = match tokio::join!(master.query(&read, "MGET"), replica.query(&read, "MGET")) {
+        // An ACL may forbid reading values.
+        (Err(CacheError::Refused { .. }), _) | (_, Err(CacheError::Refused { .. })) => return Ok(false),
+        (kept, expected) => (kept?, expected?),
+    };
+    let mut pairs = kept
+        .as_sequence()
+        .into_iter()
+        .flatten()
+        .zip(expected.as_sequence().into_iter().flatten());
+    Ok(pairs.any(|pair| matches!(pair, (Value::BulkString(kept), Value::BulkString(expected)) if kept != expected)))
 }
 
 async fn sample_keys(connection: &mut Connection) -> Result<Vec<Vec<u8>>, CacheError> {
@@ -73,4 +116,20 @@ async fn query_each_key(
         commands.cmd(command).arg(key.as_slice());
     }
     connection.query_all(&commands, command).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A missing key or a lost renewal counts against the master, but an imminent expiry or a later renewal does not.
+    #[test]
+    fn expiry_times_reveal_an_old_snapshot() {
+        let is_older = |(master, replica)| is_missing_or_older(&Value::Int(master), &Value::Int(replica));
+        assert_eq!([(-2, -1), (-2, 60_000), (10_000, 60_000)].map(is_older), [true; 3]);
+        assert_eq!(
+            [(-1, -1), (-2, -2), (-2, 900), (59_000, 60_000), (90_000, 60_000)].map(is_older),
+            [false; 5]
+        );
+    }
 }

@@ -101,6 +101,31 @@ async fn a_larger_cache_is_left_to_an_administrator() -> TestResult {
     Ok(stack.down().await?)
 }
 
+/// A master that restarts from a snapshot with all keys but an old value does not overwrite its replicas. spec: X-CCH-01
+#[tokio::test(flavor = "multi_thread")]
+async fn old_cache_values_overwrite_nothing() -> TestResult {
+    let stack = start(CacheImplementation::any_dragonfly()).await?;
+    stack.query_cache::<()>("iad", &["SAVE"]).await?;
+    stack.query_cache::<()>("iad", &["SET", "7", "updated"]).await?;
+    let read = async |site| stack.query_cache::<String>(site, &["GET", "7"]).await;
+    eventually("the update", WAIT_TIMEOUT, async || {
+        Ok((read("pdx").await? == "updated").then_some(()))
+    })
+    .await?;
+    let master_id = |group: &Group| group.status.dragonfly.as_ref()?.master_replication_id.clone();
+    let before = master_id(&stack.read_group().await?);
+    stack.pause(Component::DragonflyPromoter)?;
+    stack.lab().kill(&ProcessName::valkey("iad")).await?;
+    stack.lab().start(&ProcessName::valkey("iad")).await?;
+    stack.resume(Component::DragonflyPromoter)?;
+    stack
+        .wait_until("a new master", WAIT_TIMEOUT, |group| master_id(group) != before)
+        .await?;
+    stack.with_cache_supervisor(assert_complete(&stack, OLD_KEYS)).await??;
+    assert_eq!(read("iad").await?, "updated");
+    Ok(stack.down().await?)
+}
+
 async fn start(engine: CacheImplementation) -> TestResult<Stack> {
     let stack = up("cache-stale", engine, "Fail").await?;
     write_keys(&stack, 0..OLD_KEYS).await?;
