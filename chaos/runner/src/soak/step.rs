@@ -183,7 +183,7 @@ impl Step {
     /// data, or the record of the last writer.
     pub(super) fn destroys_evidence(self) -> bool {
         let is_timed = self.duration.is_some();
-        (is_timed && self.role != Role::Primary && matches!(self.action, Action::KillServer | Action::Filter(_)))
+        (is_timed && self.role != Role::Primary && self.action == Action::KillServer)
             || matches!(
                 self.action,
                 Action::ReplaceVolume

@@ -76,12 +76,14 @@ impl Episode<'_> {
             if matches!(undo, Undo::Nothing) {
                 continue;
             }
+            let is_cause = !step.action.cause_keywords().is_empty();
+            self.has_former_cause |= is_cause;
             match Box::pin(undo.run(self.bed, &site)).await {
                 Ok(()) => self.log(format!("[{site}] undone: {step}")),
                 Err(error) => {
                     self.log(format!("[{site}] not undone: {step}: {error:#}"));
                     self.outcome.is_group_reusable = false;
-                    self.has_lasting_cause |= !step.action.cause_keywords().is_empty();
+                    self.has_lasting_cause |= is_cause;
                 }
             }
             self.last_disturbance = Instant::now();

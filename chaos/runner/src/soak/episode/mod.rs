@@ -87,6 +87,8 @@ struct Episode<'a> {
     may_wait: bool,
     /// Whether a cause of outages remains that the test cannot undo.
     has_lasting_cause: bool,
+    /// Whether a cause of outages has been undone. Its damage may remain, as that of a filter does.
+    has_former_cause: bool,
     outcome: Outcome,
 }
 
@@ -105,6 +107,7 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome 
         durability: plan.durability,
         is_primary_sound: true,
         may_wait: false,
+        has_former_cause: false,
         has_lasting_cause: plan.resets_binary_logs(),
         outcome: Outcome {
             started,
@@ -138,7 +141,10 @@ impl Episode<'_> {
                 break;
             }
             let is_unrepaired = index > 0 && (plan.is_stacked || !self.repair().await?);
-            self.may_wait = is_unrepaired || destroys_evidence(&plan.conditions) || destroys_evidence(round);
+            self.may_wait = is_unrepaired
+                || self.has_former_cause
+                || destroys_evidence(&plan.conditions)
+                || destroys_evidence(round);
             self.run_steps(round, Scope::Round).await?;
             self.check_no_reclone_needed().await?;
         }
