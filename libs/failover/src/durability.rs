@@ -15,6 +15,7 @@ use bloodraven_types::enums::{Durability, EmergencyPhase, RecoveryState};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
+use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
 
 use crate::fitness::{self, code};
@@ -133,6 +134,19 @@ pub fn next_gtid(primary: ServerUuid, activity: &CommitActivity) -> Option<GtidS
         .take(1_000)
         .find(|number| !used.contains_gtid(uuid, None, *number))?;
     format!("{uuid}:{number}").parse().ok()
+}
+
+/// Whether a receiver has heard from a source since the server started, as far as the server can tell. Without the
+/// Performance Schema it counts no transactions, and a busy source sends no heartbeats. A server without a channel was
+/// detached after it had applied everything.
+///
+/// Deleting the relay log clears the retrieved set, which is one reason why repairs keep even a fully applied one.
+pub fn has_contacted_source(observation: &ServerObservation) -> bool {
+    let channels = &observation.channels;
+    channels.is_empty()
+        || channels
+            .iter()
+            .any(|channel| channel.source_heard_milliseconds.is_some() || !channel.retrieved_gtid_set.is_empty())
 }
 
 /// Whether the site is not known to need a reclone before it can replicate.

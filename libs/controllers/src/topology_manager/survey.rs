@@ -10,7 +10,7 @@ use bloodraven_failover::durability;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, ServerObservation, Sidecars};
+use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, Sidecars};
 use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
@@ -164,7 +164,7 @@ fn to_survey_response(look: ProbeOutcome) -> SurveyAnswer {
             server_uuid: observation.server_uuid,
             writable: observation.is_writable(),
             received: retrieved_gtid_set(&observation),
-            heard_source: has_contacted_source(&observation),
+            heard_source: durability::has_contacted_source(&observation),
             applier_error: observation
                 .channels
                 .iter()
@@ -175,17 +175,6 @@ fn to_survey_response(look: ProbeOutcome) -> SurveyAnswer {
             SurveyAnswer::Silent { detail }
         }
     }
-}
-
-/// Whether a receiver has heard from a source since the server started, as far as the server can tell. Without the
-/// Performance Schema it counts no transactions, and a busy source sends no heartbeats. A server without a channel was
-/// detached after it had applied everything.
-fn has_contacted_source(observation: &ServerObservation) -> bool {
-    let channels = &observation.channels;
-    channels.is_empty()
-        || channels
-            .iter()
-            .any(|channel| channel.source_heard_milliseconds.is_some() || !channel.retrieved_gtid_set.is_empty())
 }
 
 async fn request_consent<X: Sidecars>(

@@ -29,6 +29,8 @@ pub struct Stall {
     pub cause: CommitWait,
     executed: String,
     since: Duration,
+    /// Since when the commits have waited for the current cause.
+    cause_since: Duration,
     seen: Duration,
     first_seen: Timestamp,
     allowance: Duration,
@@ -47,8 +49,11 @@ impl Stall {
             .semi_sync
             .is_some_and(|source| is_writable && source.enabled && source.lossless && source.clients < source.wait_for);
         let waiting = activity.waiting.as_ref().map(|commit| commit.cause);
-        // The commit that holds up the queue may be too young to be listed yet.
-        let cause = if lacks_replicas {
+        // The commits that queue behind a wait for an acknowledgement look as if they waited for the disk, and the one
+        // that holds up the queue may not be listed.
+        let is_queued =
+            waiting == Some(CommitWait::Storage) && activity.semi_sync.is_some_and(|source| source.waiting > 0);
+        let cause = if lacks_replicas || is_queued {
             CommitWait::Acknowledgement
         } else {
             waiting?
@@ -58,14 +63,19 @@ impl Stall {
             cause,
             executed: activity.gtid_executed.clone(),
             since: before.as_ref().map_or(monotonic, |before| before.since),
+            cause_since: before
+                .as_ref()
+                .filter(|before| before.cause == cause)
+                .map_or(monotonic, |before| before.cause_since),
             seen: monotonic,
             first_seen: before.map_or(now, |before| before.first_seen),
             allowance: Duration::from_secs(activity.largest_transaction_rows / ROWS_PER_SECOND),
         })
     }
 
-    /// Whether the stall has lasted long enough for an emergency failover. A global read lock is deliberate and never
-    /// qualifies.
+    /// Whether the stall justifies an emergency failover. Only a wait for storage does. A global read lock is deliberate.
+    /// Missing acknowledgements are a fault of the replicas or their links, or a large transaction in transit, and
+    /// nothing shows that another primary would get them sooner.
     pub fn exceeds_limit(&self, group: &Group) -> bool {
         let limit = group
             .spec
@@ -73,8 +83,8 @@ impl Stall {
             .max_commit_stall_seconds
             .unwrap_or(DEFAULT_MAX_STALL_SECONDS);
         limit > 0
-            && self.cause != CommitWait::GlobalLock
-            && self.duration() >= Duration::from_secs(limit.into()) + self.allowance
+            && self.cause == CommitWait::Storage
+            && self.seen.saturating_sub(self.cause_since) >= Duration::from_secs(limit.into()) + self.allowance
     }
 
     fn duration(&self) -> Duration {

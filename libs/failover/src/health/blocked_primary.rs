@@ -1,6 +1,7 @@
 //! Decides when a primary that responds but cannot commit counts as lost.
 //!
-//! A failover helps only if another site can commit. Otherwise the stall is reported and the primary keeps its role.
+//! Fencing a live primary fails its waiting commits and usually costs it a reclone. That is worthwhile only if the
+//! failover can finish and another site can then commit. Otherwise the stall is reported and the primary keeps its role.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +42,19 @@ pub fn detect_loss(
         })
     };
     let others = || group.spec.sites.iter().filter(responds);
+    let relay_log = |site: &SiteSpec| {
+        detectors
+            .get(&site.name)
+            .map(SiteDetector::relay_log)
+            .unwrap_or_default()
+    };
+    // Without enough acknowledgers that can account for their transactions, the failover would wait after the fence.
+    if let Some(quorum) = durability::quorum(group, primary) {
+        let heard = others().filter(|site| quorum.ackers.contains(&site.name) && relay_log(site).has_contacted_source);
+        if heard.count() < quorum.needed {
+            return None;
+        }
+    }
     let can_commit = |target: &SiteSpec| {
         let replicas = others().filter(|site| site.name != target.name);
         let acknowledgers = replicas
@@ -50,6 +64,7 @@ pub fn detect_loss(
     let is_ready = |site: &SiteSpec| {
         let status = fitness::status_of(group, &site.name);
         site.role == SiteRole::PrimaryCandidate
+            && !relay_log(site).is_applier_failing
             && emergency::obstacle_to_promotion(&fitness::recorded_problems(group, &site.name)).is_none()
             && fitness::is_fit(group, &site.name, SiteJob::Donor)
             && status.is_some_and(|status| status.sidecar_problem.is_none() && durability::can_replicate(status))

@@ -19,6 +19,7 @@ use bloodraven_types::observation::{Channel, ServerObservation};
 use bloodraven_types::{ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::checks::gtids;
+use crate::durability;
 
 /// The number of consecutive healthy probes before a replica counts as replicating.
 const REPLICATING_PROBE_THRESHOLD: u32 = 2;
@@ -58,8 +59,18 @@ pub struct SiteDetector {
     heard: Vec<SourceContact>,
     /// Whether the source has rejected the replica's login.
     refused_by_source: bool,
+    /// The state of the relay log, as of the last response.
+    relay_log: RelayLogState,
     /// When the last probe was recorded, successful or not, on the monotonic clock.
     probed_at: Option<Duration>,
+}
+
+/// Whether an emergency failover could rely on a replica's relay log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RelayLogState {
+    /// See [`durability::has_contacted_source`].
+    pub(crate) has_contacted_source: bool,
+    pub(crate) is_applier_failing: bool,
 }
 
 /// A replica's last contact with its source.
@@ -136,6 +147,10 @@ impl SiteDetector {
     /// Whether the source has rejected the replica's login.
     pub const fn is_refused_by_source(&self) -> bool {
         self.refused_by_source
+    }
+
+    pub(crate) const fn relay_log(&self) -> RelayLogState {
+        self.relay_log
     }
 
     /// The current status of the site.
@@ -219,6 +234,10 @@ impl SiteDetector {
             self.served = Some((observation.server_uuid, observation.gtid_executed.clone()));
         }
         self.record_channels(&observation.channels, monotonic);
+        self.relay_log = RelayLogState {
+            has_contacted_source: durability::has_contacted_source(observation),
+            is_applier_failing: observation.channels.iter().any(|channel| channel.sql_error.is_some()),
+        };
         self.shuts_out = observation.offline_mode;
         if !observation.is_writable() {
             if observation.offline_mode {

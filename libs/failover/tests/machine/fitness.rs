@@ -298,13 +298,13 @@ fn a_replica_that_receives_nothing_becomes_stale() {
     }
 }
 
-/// A waiting commit leads to a failover only if no commit completes for the whole limit, and never under a global read
-/// lock.
+/// A waiting commit leads to a failover only if no commit completes for the whole limit, and only if it waits for
+/// storage.
 #[test]
 fn only_a_persistent_stall_leads_to_a_failover() {
     for (cause, progress, is_due) in [
         (CommitWait::Storage, 0, true),
-        (CommitWait::Acknowledgement, 0, true),
+        (CommitWait::Acknowledgement, 0, false),
         (CommitWait::Storage, 1, false),
         (CommitWait::GlobalLock, 0, false),
     ] {
@@ -320,6 +320,20 @@ fn only_a_persistent_stall_leads_to_a_failover() {
             progress == 0,
             "{cause:?}"
         );
+    }
+}
+
+/// The time that a commit has waited for an acknowledgement or a lock does not count as a wait for the disk.
+#[test]
+fn a_new_cause_restarts_the_stall_limit() {
+    for first in [CommitWait::Acknowledgement, CommitWait::GlobalLock] {
+        let mut monitor = Monitor::new();
+        for seconds in 0..=40 {
+            monitor.seconds = seconds;
+            let cause = if seconds < 30 { first } else { CommitWait::Storage };
+            monitor.poll(IAD, 5, ServerSettings::default(), Some(cause));
+            assert_eq!(monitor.is_failover_due(), seconds == 40, "{first:?} at {seconds} s");
+        }
     }
 }
 

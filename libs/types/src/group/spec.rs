@@ -318,7 +318,7 @@ pub struct ReplicationSpec {
     /// behind the lost primary, the failover waits for `kubectl bloodraven choose`. By default there is no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_data_loss_seconds: Option<u32>,
-    /// How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that
+    /// How long commits may wait for the primary's disk, in seconds, before an emergency failover moves the role to a site that
     /// can commit. The default is 10, and 0 only reports the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_commit_stall_seconds: Option<u32>,

@@ -337,7 +337,7 @@ spec:
                 properties:
                   maxCommitStallSeconds:
                     description: |-
-                      How long commits may hang on the primary, in seconds, before an emergency failover moves the role to a site that
+                      How long commits may wait for the primary's disk, in seconds, before an emergency failover moves the role to a site that
                       can commit. The default is 10, and 0 only reports the problem.
                     format: int64
                     minimum: 0

@@ -9,7 +9,6 @@ use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
 use crate::fleet::fixture::*;
-use crate::support::writable_sites;
 
 /// A small file system, unmounted when it is dropped.
 struct Volume(tempfile::TempDir);
@@ -103,23 +102,6 @@ async fn a_continuously_committing_target_is_promoted() -> TestResult {
     let mut primary = stack.lab().mysql(PDX).await?;
     let applied: Option<u32> = primary.query_first("SELECT n FROM app.orders").await?;
     assert!(written > 0 && applied >= Some(written), "{applied:?} of {written}");
-    Ok(())
-}
-
-/// When only the replication links of a SemiSync primary are cut, the two other sites continue together and lose
-/// nothing.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_primary_without_acknowledgements_is_failed_over() -> TestResult {
-    let stack = start(options("no-acks").with_semi_sync().with_network()).await?;
-    insert(&stack, IAD, 20).await?;
-    let _cut = stack.network()?.cut_replicas_of(IAD);
-    let hanging = insert_in_background(&stack, IAD).await?;
-
-    wait_for_condition(&stack, "Ready", "False", "CommitsBlocked").await?;
-    wait_for_promotion(&stack, PDX).await?;
-    assert!(hanging.await?.is_err());
-    assert_eq!(count_rows(&stack, PDX).await?, 20);
-    assert_eq!(writable_sites(&stack).await?, [PDX]);
     Ok(())
 }
 
