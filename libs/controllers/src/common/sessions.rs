@@ -45,6 +45,11 @@ impl<D: Database> SessionPool<D> {
         }
     }
 
+    /// An empty pool for work that must not take this pool's warm sessions.
+    pub(crate) fn separate(&self) -> Self {
+        Self::new(self.database.clone())
+    }
+
     /// Ensures a healthy idle session to every site of the group. Unresponsive sites are skipped; the procedure that
     /// needs one gets the error.
     pub async fn warm(&self, group: &Group) {

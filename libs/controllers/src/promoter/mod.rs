@@ -1,6 +1,7 @@
 //! The promoter: makes a target writable in a planned or emergency failover, and turns it back into a replica on
 //! rollback.
 
+mod other_ackers;
 mod promote;
 mod promote_candidate;
 mod reader_locks;
@@ -12,11 +13,13 @@ use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
 use crate::common::commands::CommandHandler;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
+use crate::promoter::other_ackers::OtherAckers;
 use crate::promoter::reader_locks::ReaderLocks;
 use crate::topology_manager::converge;
 
 /// Executes the promoter's commands.
 pub struct Promoter<D: Database, S: GroupStore, C: Clock> {
+    other_ackers: OtherAckers<D, S, C>,
     ctx: StepContext<D, S, C>,
     readers: ReaderLocks,
 }
@@ -25,6 +28,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
     /// A promoter that has handled no command yet.
     pub fn new(ctx: StepContext<D, S, C>) -> Self {
         Self {
+            other_ackers: OtherAckers::new(&ctx),
             ctx,
             readers: ReaderLocks::default(),
         }
@@ -38,7 +42,9 @@ impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> 
         let (command, given) = given.split();
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::Promote(command) = command {
-            promote::promote(&self.ctx, &self.readers, &given.with_command(command), &cancel).await
+            let given = given.with_command(command);
+            let promotion = promote::promote(&self.ctx, &self.readers, &given, &cancel);
+            self.other_ackers.stop_during(&given.about, promotion).await
         } else if let Command::RestoreTarget(command) = command {
             restore::restore_target(&self.ctx, &given.with_command(command), &cancel).await
         } else if let Command::PromoteCandidate(command) = command {
@@ -51,7 +57,12 @@ impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> 
     /// Re-points the replicas, which still replicate from the old primary after a promotion.
     async fn follow_up(&self, about: &RunRef, fact: &Fact) {
         if fact.is_promotion() {
-            converge::repoint_replicas(&self.ctx, about).await;
+            futures::join!(
+                self.other_ackers.finish_stopping(about),
+                converge::repoint_replicas(&self.ctx, about)
+            );
+        } else {
+            self.other_ackers.resume_for_rollback(about, fact).await;
         }
     }
 
@@ -62,6 +73,8 @@ impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> 
     }
 
     async fn warm_connections(&self, group: &GroupKey) {
-        self.ctx.warm_sessions(group).await;
+        if let Ok(group) = self.ctx.store.get(group).await {
+            futures::join!(self.ctx.sessions.warm(&group), self.other_ackers.warm(&group));
+        }
     }
 }

@@ -144,6 +144,12 @@ impl WorldState {
         let run = group.run();
         let at_source = |phase| run.is_some_and(|run| run.phase == phase && run.source_site.as_ref() == Some(site));
         let at_target = |phase| run.is_some_and(|run| run.phase == phase && run.target_site == *site);
+        let is_other_acker = |phase| {
+            let is_acker = group
+                .site(site)
+                .is_some_and(|site| durability::is_acker(&group.spec, site));
+            is_acker && run.is_some_and(|run| run.phase == phase) && !at_source(phase) && !at_target(phase)
+        };
         let by_emergency = self.is_emergency_in_phase(site, EmergencyPhase::Promoting);
         let draining = self.is_emergency_in_phase(site, EmergencyPhase::DrainingRelay);
         let may_repoint = self.may_be_repointed(site);
@@ -159,7 +165,9 @@ impl WorldState {
             Kind::StopReplica | Kind::ReceiveFrom | Kind::KillWaitingAppliers => {
                 at_target(Phase::Promoting) || unclaimed || by_emergency || draining || may_repoint
             }
-            Kind::ApplyRelayLog => draining,
+            Kind::StopReceiver | Kind::StartReceiver if is_other_acker(Phase::Promoting) => true,
+            Kind::StartReceiver if is_other_acker(Phase::RollingBack) => true,
+            Kind::ApplyRelayLog => unclaimed || draining || may_repoint,
             Kind::StopReceiver => unclaimed || by_emergency || draining || may_repoint || self.may_stop_acknowledgers(),
             Kind::ChangeSource | Kind::StartReplica | Kind::StartReceiver => {
                 at_target(Phase::RollingBack) || unclaimed || draining || may_repoint
