@@ -52,6 +52,7 @@ mod login;
 mod options;
 mod process;
 mod proxies;
+mod relay_log;
 mod rows;
 mod semi_sync;
 mod session;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::observation::ScheduledEvent;
 pub(crate) use bloodraven_types::sql::quoted;
 use bloodraven_types::text::escape_controls;
@@ -10,6 +11,7 @@ use secrecy::ExposeSecret as _;
 
 use crate::host::Host;
 use crate::options::MysqlOptions;
+use crate::relay_log;
 
 /// The role lock, which a session must hold to change a server's role.
 pub(crate) const ROLE_LOCK: &str = "bloodraven.authority";
@@ -54,6 +56,8 @@ pub(crate) enum SourceChange<'a> {
         port: u16,
         options: &'a MysqlOptions,
         tls: &'a str,
+        /// Whether to enable auto-positioning, which requires a stopped applier.
+        auto_position: bool,
     },
     /// Change only the source address, keeping the account and the TLS settings.
     Address { host: &'a Host, port: u16 },
@@ -81,6 +85,22 @@ impl Statement {
         }
     }
 
+    /// Creates a statement that changes server state, and is not killed if its caller stops waiting.
+    pub(crate) fn detached(text: impl Into<String>) -> Self {
+        Self {
+            effect: Effect::Detached,
+            ..Self::read_only(text)
+        }
+    }
+
+    /// Makes the server refuse the statement if it would delete unapplied transactions other than `expendable`.
+    pub(crate) fn with_relay_log_check(self, expendable: &GtidSet) -> Self {
+        Self {
+            text: format!("{}; {}", relay_log::check_statement(expendable), self.text),
+            ..self
+        }
+    }
+
     /// Sets a more readable description for messages and logs.
     pub(crate) fn with_display_text(self, shown: impl Into<String>) -> Self {
         Self {
@@ -103,10 +123,12 @@ impl Statement {
                 port,
                 options,
                 tls,
+                auto_position,
             } => Self::with_password(Effect::Changes, options, |password| {
+                let position = if auto_position { "SOURCE_AUTO_POSITION=1, " } else { "" };
                 format!(
                     "{CHANGE_SOURCE} SOURCE_HOST={}, SOURCE_PORT={port}, SOURCE_USER={}, SOURCE_PASSWORD={password}, \
-                     SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=86400, \
+                     {position}GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, SOURCE_RETRY_COUNT=86400, \
                      SOURCE_HEARTBEAT_PERIOD=1, {tls}",
                     quoted(host.as_str()),
                     quoted(&options.replication_user),
@@ -183,6 +205,8 @@ impl Statement {
     pub(crate) fn redact_error(&self, code: u16, message: &str) -> String {
         if self.has_secret && code == PARSE_ERROR {
             "syntax error (the message is withheld since it quotes the statement)".to_owned()
+        } else if message.contains(relay_log::REFUSAL) {
+            relay_log::REFUSAL.to_owned()
         } else {
             escape_controls(message)
         }
@@ -218,6 +242,7 @@ mod tests {
             port: 3306,
             options,
             tls: "SOURCE_SSL=1",
+            auto_position: true,
         })
     }
 

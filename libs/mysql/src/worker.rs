@@ -91,7 +91,7 @@ impl Worker {
         match completion {
             Completion::Succeeded(rows) => (Ok(rows), true),
             Completion::Refused(error) => (Err(self.refused_error(statement, &error)), true),
-            // Only a clone is detached. Its connection is lost when the server exits or restarts.
+            // A detached statement must not be killed. A clone loses its connection when the server exits or restarts.
             Completion::Lost(detail) if statement.is_detached() => (Err(self.unreachable_error(detail)), false),
             Completion::Lost(detail) if statement.has_side_effects() => {
                 (Err(self.kill_and_classify(statement, timeout, &detail).await), false)

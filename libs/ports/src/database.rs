@@ -215,6 +215,9 @@ pub trait Database: Clone + Send + Sync + 'static {
 ///
 /// A call named `a_and_b` normally takes one round trip, for steps that run during a write outage. If it fails, its
 /// first part may have taken effect, whatever the error. That is why no such call makes a server writable.
+///
+/// MySQL deletes the relay log when a channel is reset, or changed while both of its threads are stopped. A call that
+/// would delete unapplied transactions fails with [`DatabaseError::Refused`], unless it names them as expendable.
 pub trait DatabaseSession: Send + 'static {
     /// The address that the session is connected to.
     fn address(&self) -> &ServerAddress;
@@ -330,7 +333,7 @@ pub trait DatabaseSession: Send + 'static {
     /// `SET GLOBAL event_scheduler = ON`. Refused on a server that was started with the scheduler `DISABLED`.
     fn start_event_scheduler(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Sets `SOURCE_DELAY` on a replica whose applier is stopped.
+    /// Stops the applier and sets `SOURCE_DELAY`.
     fn set_source_delay(&mut self, seconds: u64) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// The sessions that would block a fence: write statements that have run for at least `longer_than`, table and
@@ -393,7 +396,8 @@ pub trait DatabaseSession: Send + 'static {
     /// Kills appliers that are waiting for more events. Fails if the account lacks `SYSTEM_USER`.
     fn kill_waiting_appliers(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Points the receiver at another server while the applier keeps running. Only the address changes.
+    /// Gives a stopped receiver this source and the current credentials, and starts it. The applier keeps running, and
+    /// so the relay log is kept.
     fn repoint_receiver(
         &mut self,
         source: &ReplicationSource,
@@ -414,7 +418,23 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Runs `CHANGE REPLICATION SOURCE TO` with GTID auto-positioning, without resetting metadata. The connection uses
     /// the configured TLS settings, and is never less secure than before (X-TLS-01).
-    fn change_source(&mut self, source: &ReplicationSource) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+    fn change_source(&mut self, source: &ReplicationSource) -> impl Future<Output = Result<(), DatabaseError>> + Send {
+        async { self.change_source_discarding(source, &GtidSet::new()).await }
+    }
+
+    /// Like `change_source`, for a relay log that may hold the unapplied transactions `expendable`, and no others.
+    fn change_source_discarding(
+        &mut self,
+        source: &ReplicationSource,
+        expendable: &GtidSet,
+    ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Raises `max_connections` for `duration`, so that a full server accepts more connections. The server restores the
+    /// limit even if the caller disappears. Refused while another session has raised it.
+    fn raise_connection_limit(&mut self, duration: Duration) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// The bytes written to the binary log since the server started. Zero without the Performance Schema.
+    fn binlog_bytes_written(&mut self) -> impl Future<Output = Result<u64, DatabaseError>> + Send;
 
     /// Starts the appliers to apply the relay log. With `drop_delay`, they ignore their configured delay. No received
     /// transaction is discarded.

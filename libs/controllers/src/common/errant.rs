@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bloodraven_failover::repair::evidence;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, DatabaseSession};
-use bloodraven_types::ServerUuid;
+use bloodraven_types::{Group, ServerUuid};
 
 /// More errant transactions than this are not examined: one empty transaction is committed for each, in a single round trip.
 const MAX_TRANSACTIONS: u128 = 1_000;
@@ -18,10 +19,14 @@ impl ErrantProofs {
     /// Whether the server's binary log proves that these transactions change no data.
     pub(crate) async fn has_no_data_changes(
         &self,
+        group: &Group,
         session: &mut impl DatabaseSession,
         server: ServerUuid,
         errant: &GtidSet,
     ) -> Result<bool, DatabaseError> {
+        if !evidence::is_binary_log_evidence(group, &session.address().site, server, errant) {
+            return Ok(false);
+        }
         match self.lock().get(&server) {
             Some((known, true)) if known.contains(errant) => return Ok(true),
             Some((known, false)) if errant.contains(known) => return Ok(false),

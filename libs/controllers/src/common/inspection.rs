@@ -15,6 +15,28 @@ use crate::common::time::timeout;
 /// How long a commit may wait for storage, with no other commit completing, before the settings are left unread.
 const COMMIT_PROGRESS_TIMEOUT: Duration = Duration::from_millis(500);
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A binary log that grows by this much within [`COMMIT_PROGRESS_TIMEOUT`] is slow, not stuck. Smaller writes can reach
+/// the page cache of a disk that hangs.
+const MIN_BINLOG_PROGRESS_BYTES: u64 = 32 * 1024;
+
+/// Like [`inspect`], but a commit does not count as waiting while it is being written to the binary log.
+async fn inspect_progress<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    site: &SiteSpec,
+) -> Result<Inspection, DatabaseError> {
+    let mut found = inspect(ctx, group, site).await?;
+    if found.settings.is_none() {
+        let mut session = ctx.sessions.take(&ServerAddress::administrative(group, site)).await?;
+        let before = session.binlog_bytes_written().await?;
+        ctx.clock.sleep(COMMIT_PROGRESS_TIMEOUT).await;
+        if session.binlog_bytes_written().await?.saturating_sub(before) >= MIN_BINLOG_PROGRESS_BYTES {
+            found.commits.waiting = None;
+        }
+        ctx.sessions.put(session);
+    }
+    Ok(found)
+}
 
 /// The commits and the settings of one site.
 pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
@@ -34,13 +56,13 @@ pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
     Ok(Inspection { commits, settings })
 }
 
-/// Like [`inspect`]. While a site is not known to be a full copy, it also checks whether the primary has no tables yet.
+/// Like [`inspect_progress`]. While a site is not known to be a full copy, it also checks whether the primary has no tables yet.
 pub(crate) async fn inspect_for_status<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
     site: &SiteSpec,
 ) -> Result<Inspection, DatabaseError> {
-    let mut found = inspect(ctx, group, site).await?;
+    let mut found = inspect_progress(ctx, group, site).await?;
     if group.status.active_site.as_ref() == Some(&site.name)
         && group.status.sites.iter().any(|status| status.full_copy.is_none())
         && let Some(server) = fitness::status_of(group, &site.name).and_then(|status| status.server_uuid)

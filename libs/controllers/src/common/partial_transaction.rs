@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_ports::{
-    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerObservation,
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerObservation,
 };
+use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteState};
 
 use crate::common::probe;
 use crate::common::step_context::StepContext;
@@ -28,15 +28,6 @@ const PEER_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Interval between polls of the replication threads.
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
-/// The effect of [`drop_partial_transaction`] on the channel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ChannelChange {
-    /// The channel's source is unchanged.
-    Unchanged,
-    /// The channel points at another source.
-    SourceChanged,
-}
-
 /// Prepares a site with a lost source for `STOP REPLICA`. If the applier is waiting for the rest of a transaction,
 /// connects the receiver to one of `others`, which is awaited only in that case.
 ///
@@ -46,32 +37,30 @@ pub(crate) async fn drop_partial_transaction<S: DatabaseSession>(
     session: &mut S,
     clock: &impl Clock,
     others: impl Future<Output = Vec<ReplicationSource>>,
-) -> Result<ChannelChange, DatabaseError> {
+) -> Result<(), DatabaseError> {
     session.stop_receiver().await?;
     if !is_still_waiting_after(session, clock, MAX_POSITION_AGE).await? {
-        return Ok(ChannelChange::Unchanged);
+        return Ok(());
     }
-    let mut forgotten = ChannelChange::Unchanged;
     for other in others.await {
         // If the applier has stopped in the meantime, changing the source would discard its relay log.
         if !session.has_unapplied_relay_log().await? {
-            return Ok(forgotten);
+            return Ok(());
         }
         tracing::info!(site = %session.address().site, host = other.host, port = other.port, "the applier may be waiting on a partial transaction from a lost source; connecting to another server to discard it");
         session.repoint_receiver(&other).await?;
-        forgotten = ChannelChange::SourceChanged;
         if is_receiver_connected(session, clock).await? {
-            return Ok(forgotten);
+            return Ok(());
         }
         session.stop_receiver().await?;
     }
     // A group of two sites has no other server to connect to.
     if let Err(refused @ DatabaseError::Refused { .. }) = session.kill_waiting_appliers().await {
         tracing::warn!(site = %session.address().site, %refused, "STOP REPLICA may block for up to a minute: the applier is waiting for the rest of a transaction, and killing it requires SYSTEM_USER");
-        return Ok(forgotten);
+        return Ok(());
     }
     is_still_waiting_after(session, clock, APPLIER_EXIT_TIMEOUT).await?;
-    Ok(forgotten)
+    Ok(())
 }
 
 /// Whether the applier is still waiting for the rest of a transaction after `limit`.
@@ -108,18 +97,6 @@ async fn is_receiver_connected<S: DatabaseSession>(session: &mut S, clock: &impl
         clock.sleep(POLL_INTERVAL).await;
     }
     Ok(false)
-}
-
-/// Whether every channel has a source that is still sending, so that a partially received transaction will be
-/// completed.
-pub(crate) fn has_source(group: &Group, channels: &[Channel]) -> bool {
-    let is_lost = |channel: &Channel| {
-        let is_source = |site: &&SiteSpec| site.host == channel.source_host && site.port == channel.source_port;
-        let source = group.spec.sites.iter().find(is_source);
-        let known = source.and_then(|source| group.status.sites.iter().find(|site| site.name == source.name.as_str()));
-        !channel.io_running || known.is_some_and(|site| site.state == SiteState::Unreachable)
-    };
-    !channels.iter().any(is_lost)
 }
 
 /// The servers that have no transactions beyond this server's, so that connecting to them does not change its data.

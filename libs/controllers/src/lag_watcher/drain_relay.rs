@@ -290,6 +290,14 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             return Ok(false);
         };
         let source = partial_transaction::replication_source(source);
+        // An earlier drain began the fetch. A large transaction on a slow link would never arrive if each one started over.
+        self.fetching = target.channels.iter().any(|channel| {
+            channel.is_running() && channel.source_host == source.host && channel.source_port == source.port
+        });
+        if self.fetching {
+            self.progress.1 = self.ctx.clock.monotonic();
+            return Ok(false);
+        }
         role::stop_for_emergency(self.ctx, group, session, async { vec![source.clone()] }).await?;
         // Transactions received before the stop may exist only on the target, and changing the source would discard
         // them.

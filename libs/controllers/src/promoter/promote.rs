@@ -267,7 +267,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 .take_verified(&ServerAddress::administrative(group, source))
                 .await?;
             ctx.errant_proofs
-                .has_no_data_changes(&mut session, command.source_server_uuid, past)
+                .has_no_data_changes(group, &mut session, command.source_server_uuid, past)
                 .await
         };
         // A real second writer must be reported before the run times out.

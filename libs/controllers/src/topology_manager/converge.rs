@@ -3,6 +3,7 @@
 mod after_promotion;
 mod divergence;
 mod judge;
+mod repoint;
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use bloodraven_failover::checks::channel_tls;
 use bloodraven_failover::checks::gtids::has_applied_all;
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_failover::repair::rejoin;
+use bloodraven_failover::repair::receiver::ReceiverFault;
 use bloodraven_failover::status::history;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
@@ -23,18 +24,20 @@ use bloodraven_types::{Group, GroupKey, SiteName};
 pub use self::after_promotion::repoint_replicas;
 pub use self::judge::ConvergenceResult;
 use self::judge::{compare_with_primary, points_to};
-use crate::common::partial_transaction::{self, ChannelChange};
+use self::repoint::repoint;
+use crate::common::role_lock;
 use crate::common::step_context::StepContext;
-use crate::common::{kills, prepared, role, role_lock};
 
 /// The maximum backoff between restarts of a receiver that stopped without an error. It is short because commits may be
 /// waiting for the receiver's acknowledgements.
 const STOPPED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(16);
+/// The same for a receiver that a full primary has refused. Each restart makes room for it.
+const REFUSED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(4);
 
 /// Checks one replica and repoints it if that is necessary and safe (PF-TOP-04).
 ///
-/// GTID containment is checked before and after `STOP REPLICA`, which closes the race with the applier. Replication
-/// metadata is not reset. The claim must be free and the primary unchanged; both are read uncached under the replica's
+/// GTID containment is checked before and after the receiver is stopped, which closes the race with its source.
+/// The relay log is kept. The claim must be free and the primary unchanged; both are read uncached under the replica's
 /// role lock.
 ///
 /// Returns `None` if another controller or run holds the claim, or if the primary has changed.
@@ -240,7 +243,10 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
         return Ok(ReplicaCheck::Done(stopped));
     }
     let (site, now) = (&session.address().site, ctx.clock.monotonic());
-    let begins = if has_no_error {
+    let begins = if observed.channels.first().map(ReceiverFault::of) == Some(ReceiverFault::SourceFull) {
+        ctx.restarts
+            .try_restart_with_max_backoff(REFUSED_RECEIVER_MAX_BACKOFF, key, site, now)
+    } else if has_no_error {
         ctx.restarts
             .try_restart_with_max_backoff(STOPPED_RECEIVER_MAX_BACKOFF, key, site, now)
     } else {
@@ -255,116 +261,6 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     } else {
         ReplicaCheck::Done(stopped)
     })
-}
-
-/// Repoints a replica whose role lock the session holds. A replica that cannot safely replicate from the primary is
-/// left as it was.
-async fn repoint<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    primary: &SiteSpec,
-    mut session: D::Session,
-    mut observed: ServerObservation,
-    work: Repoint,
-) -> Result<ConvergenceResult, DatabaseError> {
-    let channels = observed.channels.clone();
-    let was_primary = channels.is_empty();
-    if !was_primary && session.blocked_applier().await?.is_some() {
-        return repoint_receiver(ctx, group, primary, session, work).await;
-    }
-    let forgotten = if partial_transaction::has_source(group, &channels) {
-        ChannelChange::Unchanged
-    } else {
-        // The replica is about to be repointed to the primary anyway.
-        let others = async { vec![partial_transaction::replication_source(primary)] };
-        partial_transaction::drop_partial_transaction(&mut session, &ctx.clock, others).await?
-    };
-    // A former primary has no applier to stop. Under `SemiSync`, clients wait for each round trip until it is attached.
-    if !was_primary {
-        match session.stop_replica().await {
-            Err(error) if error.is_locked_for_backup() => {
-                return repoint_receiver(ctx, group, primary, session, work).await;
-            }
-            stopped => stopped?,
-        }
-        observed = session.observe().await?;
-    }
-    let judged = compare_with_primary(ctx, primary, &mut session, &observed, &work.harmless).await?;
-    if let Some(done) = judged.filter(|done| done.state == ConvergenceState::Blocked) {
-        // Keep applying the relay log: no other site may have those transactions.
-        if forgotten == ChannelChange::SourceChanged {
-            session.apply_relay_log(false).await?;
-        } else if channels.iter().any(|channel| channel.io_running || channel.sql_running) {
-            session.start_replica().await?;
-        }
-        session.release_role_lock().await?;
-        ctx.sessions.put(session);
-        return Ok(done);
-    }
-    attach(ctx, group, primary, session, &channels, work).await
-}
-
-/// Points a replica at the primary and starts it. The session holds the role lock, the replica's `channels` are
-/// stopped, and the primary has all of its transactions.
-async fn attach<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    primary: &SiteSpec,
-    mut session: D::Session,
-    channels: &[Channel],
-    work: Repoint,
-) -> Result<ConvergenceResult, DatabaseError> {
-    let (site, was_primary) = (session.address().site.clone(), channels.is_empty());
-    tracing::info!(group = %group.key, %site, primary = %primary.name, "replication source convergence started");
-    if work.stopped.is_none() {
-        // Count this as a restart. Over a slow link a receiver needs many seconds to connect, and would otherwise be
-        // restarted on every pass.
-        ctx.restarts.try_restart(&group.key, &site, ctx.clock.monotonic());
-    }
-    session
-        .change_source(&partial_transaction::replication_source(primary))
-        .await?;
-    let has_no_delay = channels.first().is_some_and(|channel| channel.delay_seconds == 0);
-    if let Some(delay) = rejoin::suspended_delay(group, &site, ctx.clock.now()).filter(|_| has_no_delay) {
-        session.set_source_delay(delay).await?;
-    }
-    role::start_replica(&mut session, group).await?;
-    session.release_role_lock().await?;
-    if was_primary {
-        let left = session.list_prepared_xa().await?.unwrap_or_default();
-        prepared::report_left_behind(ctx, group, &site, &left).await;
-        kills::drain_current_sessions(&ctx.clock, &mut session, group.spec.connection_drain_timeout.get()).await?;
-    }
-    ctx.sessions.put(session);
-    Ok(work.stopped.unwrap_or_else(starting))
-}
-
-/// Repoints only the receiver of a replica whose applier cannot be stopped because a dump or a backup holds a lock. The
-/// relay log is kept, the backup continues, and the new primary gets its acknowledgements.
-async fn repoint_receiver<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    primary: &SiteSpec,
-    mut session: D::Session,
-    work: Repoint,
-) -> Result<ConvergenceResult, DatabaseError> {
-    session.stop_receiver().await?;
-    let observed = session.observe().await?;
-    let judged = compare_with_primary(ctx, primary, &mut session, &observed, &work.harmless).await?;
-    let converged = match judged.filter(|done| done.state == ConvergenceState::Blocked) {
-        Some(blocked) => blocked,
-        None => {
-            ctx.restarts
-                .try_restart(&group.key, &session.address().site, ctx.clock.monotonic());
-            role::enable_acknowledgements(&mut session, group).await?;
-            session
-                .repoint_receiver(&partial_transaction::replication_source(primary))
-                .await?;
-            work.stopped.unwrap_or_else(starting)
-        }
-    };
-    ctx.release_role_lock(session).await;
-    Ok(converged)
 }
 
 /// How many of the receiver and the applier run on a channel that points to the primary.

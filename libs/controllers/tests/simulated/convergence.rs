@@ -46,7 +46,7 @@ fn source_of_peer(world: &World) -> (String, u16) {
 }
 
 const DIVERGED: (ConvergenceState, ConvergenceReason) = (ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
-const REPOINT: [Kind; 3] = [Kind::StopReplica, Kind::ChangeSource, Kind::StartReplica];
+const REPOINT: [Kind; 3] = [Kind::StopReceiver, Kind::ReceiveFrom, Kind::StartReplica];
 
 /// A replica with every transaction but none of the primary's tables lacks the data that predates GTIDs and needs a
 /// clone, unless the primary has no tables either. spec: PF-TOP-04; report: B14
@@ -113,18 +113,16 @@ fn an_emergency_failover_repoints_every_replica() {
     assert_eq!(source_of_peer(&world), address(TARGET));
 }
 
-/// A replica with a partial transaction from a lost source first receives from the primary, because stopping it would
-/// otherwise block for a minute. spec: PF-TOP-04
+/// A replica with a partial transaction from a lost source is repointed without stopping its applier, which would
+/// block for a minute. spec: PF-TOP-04
 #[test]
-fn a_partial_transaction_is_discarded_first() {
+fn a_partial_transaction_does_not_block_repointing() {
     let world = world_with_chained_replica();
     world.state().partial_transfers = true;
     world.state().change(TARGET, |server| server.link = Link::Refusing);
     let (state, _) = verdict(&world);
     assert_eq!(state, ConvergenceState::Pending);
-    let forgotten = [Kind::StopReceiver, Kind::ReceiveFrom];
-    let expected: Vec<Kind> = forgotten.into_iter().chain(REPOINT).collect();
-    assert_eq!(world.journal().role_changes(PEER), expected);
+    assert_eq!(world.journal().role_changes(PEER), REPOINT);
 }
 
 /// A recurring replication error is reported on every pass, and the threads are restarted with backoff, because each
@@ -181,7 +179,7 @@ fn a_slow_receiver_is_not_restarted() {
 }
 
 /// A diverged replica is left as it was and its errant transactions are named; if they arrived just before
-/// `STOP REPLICA`, its threads are restarted. spec: PF-TOP-04
+/// its receiver was stopped, the receiver is restarted. spec: PF-TOP-04
 #[test]
 fn a_divergent_replica_is_left_alone() {
     let world = world_with_chained_replica();
@@ -192,13 +190,13 @@ fn a_divergent_replica_is_left_alone() {
     assert!(world.journal().role_changes(PEER).is_empty());
 
     let world = world_with_chained_replica();
-    world.at(before(PEER, Kind::StopReplica), |state| {
+    world.at(before(PEER, Kind::StopReceiver), |state| {
         state.commit(PEER);
     });
     assert_eq!(verdict(&world), DIVERGED);
     assert_eq!(
         world.journal().role_changes(PEER),
-        [Kind::StopReplica, Kind::StartReplica],
+        [Kind::StopReceiver, Kind::StartReceiver],
         "it is left as it was found"
     );
     assert_eq!(source_of_peer(&world), address(TARGET));
@@ -287,7 +285,7 @@ fn a_replica_that_cannot_be_repointed_reports_why() {
     );
 
     let world = world_with_chained_replica();
-    world.inject_fault(PEER, Kind::ChangeSource, Fault::Refuse(3021));
+    world.inject_fault(PEER, Kind::ReceiveFrom, Fault::Refuse(3021));
     assert_eq!(
         verdict(&world),
         (ConvergenceState::Pending, ConvergenceReason::MutationFailed)

@@ -34,6 +34,7 @@ mod pace;
 mod promote;
 mod reclone;
 mod record_writer;
+mod relay_logs;
 mod repair;
 mod rollback;
 mod round_trips;

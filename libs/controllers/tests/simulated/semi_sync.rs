@@ -2,8 +2,8 @@
 
 use bloodraven_controllers::topology_manager::converge::converge;
 use bloodraven_controllers::topology_manager::semi_sync::{SemiSyncError, reconcile};
-use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
-use bloodraven_sim::server::{Replica, Server};
+use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
+use bloodraven_sim::server::Server;
 use bloodraven_sim::{FaultPoint, Kind, World, WorldBuilder};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
@@ -149,18 +149,13 @@ fn retries_for_a_missing_plugin_are_rate_limited() {
 fn a_former_primary_stops_waiting_before_it_applies() {
     let world = WorldBuilder::new(7).with_semi_sync(1).build();
     world.state().change(PEER, |server: &mut Server| {
-        server.channels = vec![Replica::running(address(TARGET), std::time::Duration::from_millis(5))];
+        server.channels = Vec::new();
         server.examination.semi_sync.as_mut().unwrap().enabled = true;
     });
     let (group, ctx) = (world.group(), world.step_context());
     let of = |name: &str| group.site(&SiteName::new(name)).unwrap();
     world.run(converge(&ctx, &group, of(SOURCE), of(PEER))).unwrap();
-    let given = [
-        Kind::StopReplica,
-        Kind::ChangeSource,
-        Kind::StartReceiver,
-        Kind::StartReplica,
-    ];
+    let given = [Kind::ChangeSource, Kind::StartReceiver, Kind::StartReplica];
     assert_eq!(world.journal().role_changes(PEER), given);
     assert!(
         !world.state().servers[&SiteName::new(PEER)]

@@ -10,7 +10,9 @@
 //! These decisions are based on earlier probes. Before it acts, the topology manager verifies them against live
 //! responses while it holds the claim.
 
+pub mod evidence;
 pub mod reassert;
+pub mod receiver;
 pub mod reclone;
 pub mod rejoin;
 pub mod schedule;

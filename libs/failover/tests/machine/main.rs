@@ -28,6 +28,7 @@ mod detection;
 mod durability;
 mod emergency;
 mod every_pair;
+mod evidence;
 mod fencing;
 mod fitness;
 mod follow_up;

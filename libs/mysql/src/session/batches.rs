@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     ApplicationSession, DatabaseError, DatabaseSession as _, FenceReadBack, GuardObservation, RoleLockAcquired,
     ServerObservation, SessionSnapshot,
@@ -16,6 +17,7 @@ use super::applications::parse_application_sessions;
 use super::role_lock::{parse_lock_attempt, release_statement, try_lock_statement};
 use crate::examine::{PREPARED_XA_QUERY, parse_prepared_xids};
 use crate::guard;
+use crate::relay_log;
 use crate::rows::{OBSERVATION_QUERY, OBSERVATION_RESULT_SETS, ResultSets, RowParseError, parse_observation};
 use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, Statement};
 
@@ -128,12 +130,13 @@ impl MysqlSession {
         // By the time that a late batch runs, the source may accept writes again. The reset would then discard
         // transactions that this server has acknowledged but not applied.
         let in_time = self.value_unless_late("@@SESSION.sql_notes").await?;
+        let check = relay_log::check_statement(&GtidSet::new());
         let text = format!(
-            "STOP REPLICA; SET SESSION sql_notes = {in_time}; RESET REPLICA ALL; {OBSERVATION_QUERY}; {}",
+            "STOP REPLICA; SET SESSION sql_notes = {in_time}; {check}; RESET REPLICA ALL; {OBSERVATION_QUERY}; {}",
             guard::observation_query()
         );
         let statement = Statement::mutating(text).with_display_text("STOP REPLICA; RESET REPLICA ALL");
-        let result = self.run_and_observe(&statement, 3, self.statement_timeout()).await?;
+        let result = self.run_and_observe(&statement, 4, self.statement_timeout()).await?;
         Ok((
             result.observation,
             self.parse(&statement, guard::parse_observation(&result.after))?,

@@ -7,6 +7,7 @@
 mod applications;
 mod batches;
 mod cloning;
+mod connection_limit;
 mod empty_transactions;
 mod lock_waits;
 mod port;

@@ -335,15 +335,34 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
-        self.execute_change("RESET REPLICA ALL").await
+        self.reset_channel("RESET REPLICA ALL", &GtidSet::new()).await
     }
 
     async fn detach_and_observe(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
         self.detach().await
     }
 
-    async fn change_source(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.replicate_from(source).await
+    async fn change_source_discarding(
+        &mut self,
+        source: &ReplicationSource,
+        expendable: &GtidSet,
+    ) -> Result<(), DatabaseError> {
+        self.replicate_from(source, expendable).await
+    }
+
+    async fn raise_connection_limit(&mut self, duration: Duration) -> Result<(), DatabaseError> {
+        self.admit_more_connections(duration).await
+    }
+
+    async fn binlog_bytes_written(&mut self) -> Result<u64, DatabaseError> {
+        let statement = Statement::read_only(
+            "SELECT COALESCE(MAX(sum_number_of_bytes_write), 0) AS written \
+             FROM performance_schema.file_summary_by_event_name WHERE event_name = 'wait/io/file/sql/binlog'",
+        );
+        self.read(statement, self.statement_timeout(), |answer| {
+            column(only_row(answer, 0)?, "written")
+        })
+        .await
     }
 
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {

@@ -1,6 +1,7 @@
 //! Configures a server's replication source. Every `CHANGE REPLICATION SOURCE TO` that the controllers send goes
-//! through [`MysqlSession::change_channel`].
+//! through [`MysqlSession::change_channel`], which protects the relay log.
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, ReplicationSource};
 use bloodraven_types::tls::ChannelTls;
 
@@ -12,8 +13,15 @@ use crate::statement::{SourceChange, Statement};
 const CHANGE_SOURCE: &str = "CHANGE REPLICATION SOURCE TO";
 
 impl MysqlSession {
-    async fn change_channel(&self, change: SourceChange<'_>) -> Result<(), DatabaseError> {
-        self.run(Statement::change_source(change)).await.map(drop)
+    async fn change_channel(&self, change: SourceChange<'_>, expendable: &GtidSet) -> Result<(), DatabaseError> {
+        let statement = Statement::change_source(change).with_relay_log_check(expendable);
+        self.run(statement).await.map(drop)
+    }
+
+    /// Runs a form of `RESET REPLICA`.
+    pub(super) async fn reset_channel(&self, text: &str, expendable: &GtidSet) -> Result<(), DatabaseError> {
+        let statement = Statement::mutating(text).with_relay_log_check(expendable);
+        self.run(statement).await.map(drop)
     }
 
     /// Reads the TLS settings of the replication channel, or `None` if the server has no source.
@@ -24,7 +32,11 @@ impl MysqlSession {
 
     /// Points the server at `source` with the replication account, and with the channel's current or configured TLS
     /// settings.
-    pub(super) async fn replicate_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
+    pub(super) async fn replicate_from(
+        &self,
+        source: &ReplicationSource,
+        expendable: &GtidSet,
+    ) -> Result<(), DatabaseError> {
         let host = self.parse_allowed_host(&source.host, CHANGE_SOURCE)?;
         let options = &self.current_options().await;
         let known = |answer: &ResultSets| Ok((channel_tls::read(answer)?, rows::lost_relay_log(answer)?));
@@ -34,30 +46,45 @@ impl MysqlSession {
             // Without a reset, replication would not start from any source. The reset costs nothing: changing the
             // source discards the remaining relay logs anyway.
             tracing::warn!(site = %self.connector.address.site, "the server has lost its relay log, possibly in a crash; resetting replication to start a new one");
-            self.execute_change("RESET REPLICA").await?;
-            self.change_channel(SourceChange::Delay(delay)).await?;
+            self.reset_channel("RESET REPLICA", expendable).await?;
+            self.change_channel(SourceChange::Delay(delay), expendable).await?;
         }
         let tls = channel_tls::options(&options.replication_tls, current_tls.as_ref());
-        self.change_channel(SourceChange::Source {
+        let change = SourceChange::Source {
             host: &host,
             port: source.port,
             options,
             tls: &tls,
-        })
-        .await
+            auto_position: true,
+        };
+        self.change_channel(change, expendable).await
     }
 
-    /// Starts receiving from `source`, keeping all other channel settings.
+    /// Starts receiving from `source`. Changes only the receiver's settings, so the applier can keep running.
     pub(super) async fn start_receiving_from(&self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        let host = self.parse_allowed_host(&source.host, CHANGE_SOURCE)?;
-        let port = source.port;
-        self.change_channel(SourceChange::Address { host: &host, port }).await?;
+        let (host, port) = (&self.parse_allowed_host(&source.host, CHANGE_SOURCE)?, source.port);
+        let options = &self.current_options().await;
+        let tls = &channel_tls::options(&options.replication_tls, self.read_channel_tls().await?.as_ref());
+        // The channel's stored credentials may still work.
+        let change = if options.unusable_replication_credentials().is_some() {
+            SourceChange::Address { host, port }
+        } else {
+            SourceChange::Source {
+                host,
+                port,
+                options,
+                tls,
+                auto_position: false,
+            }
+        };
+        self.change_channel(change, &GtidSet::new()).await?;
         self.execute_change("START REPLICA IO_THREAD").await
     }
 
-    /// Sets `SOURCE_DELAY`; the applier must be stopped.
+    /// Stops the applier and sets `SOURCE_DELAY`.
     pub(super) async fn set_delay(&self, seconds: u64) -> Result<(), DatabaseError> {
-        self.change_channel(SourceChange::Delay(seconds)).await
+        self.execute_change("STOP REPLICA SQL_THREAD").await?;
+        self.change_channel(SourceChange::Delay(seconds), &GtidSet::new()).await
     }
 
     /// Starts applying the relay log, first removing the replication delay if `drop_delay` is set.
@@ -65,8 +92,7 @@ impl MysqlSession {
         if drop_delay {
             // The server keeps the relay logs across a change of options only while one of the two threads is running.
             self.execute_change("START REPLICA IO_THREAD").await?;
-            self.execute_change("STOP REPLICA SQL_THREAD").await?;
-            self.change_channel(SourceChange::Delay(0)).await?;
+            self.set_delay(0).await?;
         }
         self.execute_change("START REPLICA SQL_THREAD").await
     }

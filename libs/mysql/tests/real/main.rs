@@ -20,6 +20,8 @@ mod guard;
 #[cfg(test)]
 mod preflight;
 #[cfg(test)]
+mod repairs;
+#[cfg(test)]
 mod replication;
 #[cfg(test)]
 mod role_lock;

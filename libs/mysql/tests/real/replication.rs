@@ -166,7 +166,7 @@ async fn a_refused_change_reveals_no_secret() {
     assert_eq!(stored.as_deref(), Some(password));
 }
 
-fn source(lab: &Lab) -> ReplicationSource {
+pub(crate) fn source(lab: &Lab) -> ReplicationSource {
     let source = lab.site(SOURCE).unwrap();
     ReplicationSource {
         host: source.host.to_string(),
@@ -255,10 +255,11 @@ async fn run_partial_transaction_scenario(name: &str, has_no_source: bool) {
     if has_no_source {
         lab.start(&ProcessName::mysql(SOURCE)).await.unwrap();
     }
-    on_replica.change_source(&source(&lab)).await.unwrap();
+    // As in convergence, the relay log is kept, with the partial transaction in it.
     on_replica.start_replica().await.unwrap();
     let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
-    assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
+    let has_all = on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap();
+    assert!(has_all, "{:?}", on_replica.observe().await);
 }
 
 /// A killed replica that lacks an indexed relay log fails its first `START REPLICA`, and replicates with its previous

@@ -56,7 +56,7 @@ impl Statement {
             | Self::KillWaitingAppliers
             | Self::ReceiveFrom(_)
             | Self::ResetReplicaAll
-            | Self::ChangeSource(_)
+            | Self::ChangeSource(..)
             | Self::StartReplica
             | Self::ApplyRelayLog { .. }
             | Self::ScheduledEvents

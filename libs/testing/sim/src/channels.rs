@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_ports::ReplicationSource;
 
 use crate::replica::Replica;
 use crate::server::Server;
-use crate::statement::Refusal;
+use crate::statement::{Refusal, Statement};
 
 /// The lag of a new channel that has no predecessor to inherit it from.
 const DEFAULT_LAG: Duration = Duration::from_millis(5);
@@ -16,7 +17,7 @@ impl Server {
     pub(crate) fn start_receivers(&mut self, up_at: Duration) {
         let acknowledges = self.semi_sync_replica == Some(true);
         for channel in &mut self.channels {
-            if !channel.io_started {
+            if channel.io_error.take().is_some() || !channel.io_started {
                 channel.io_started = true;
                 channel.up_at = up_at;
                 channel.acknowledges = acknowledges;
@@ -50,7 +51,11 @@ impl Server {
     /// Points the receivers at another source and rescans its transactions from the start.
     pub(crate) fn receive_from(&mut self, source: &ReplicationSource, up_at: Duration) {
         for channel in &mut self.channels {
+            if !channel.keeps_relay_log() {
+                channel.lose_relay_log();
+            }
             channel.source = (source.host.clone(), source.port);
+            channel.source_uuid = None;
             channel.position = 0;
         }
         self.start_receivers(up_at);
@@ -90,11 +95,36 @@ impl Server {
     }
 
     pub(crate) fn set_source_delay(&mut self, delay: Duration) -> Result<(), Refusal> {
-        if self.channels.iter().any(|one| one.sql_started) {
-            return Err((3085, "the applier is running"));
+        self.stop_appliers();
+        self.check_relay_log(&GtidSet::new())?;
+        for channel in &mut self.channels {
+            if !channel.keeps_relay_log() {
+                channel.lose_relay_log();
+            }
+            channel.delay = delay;
         }
-        self.channels.iter_mut().for_each(|channel| channel.delay = delay);
         Ok(())
+    }
+
+    /// The check that the adapter sends with each statement that can delete a relay log.
+    pub(crate) fn check_relay_log_before(&self, statement: &Statement) -> Result<(), Refusal> {
+        if let Statement::ChangeSource(_, expendable) = statement {
+            self.check_relay_log(expendable)
+        } else if matches!(statement, Statement::ReceiveFrom(_) | Statement::ResetReplicaAll) {
+            self.check_relay_log(&GtidSet::new())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_relay_log(&self, expendable: &GtidSet) -> Result<(), Refusal> {
+        let is_safe =
+            |one: &Replica| one.keeps_relay_log() || self.executed.contains(&one.received.subtract(expendable));
+        if self.channels.iter().all(is_safe) {
+            Ok(())
+        } else {
+            Err((1231, "this would delete unapplied transactions from the relay log"))
+        }
     }
 
     fn require_replica(&self) -> Result<(), Refusal> {

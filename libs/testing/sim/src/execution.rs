@@ -23,6 +23,9 @@ impl WorldState {
         // Compute everything that depends on other servers before this one is modified.
         let waits = self.has_partial_transaction(&call.site) && !self.has_mutant(Mutant::RestWaitedFor);
         let leaves_shut = self.has_mutant(Mutant::OfflineModeLeftOn);
+        // These mutants stand for misreading the relay log everywhere, including in the adapter's check.
+        let checks_relay_log =
+            !self.has_mutant(Mutant::ReceivedNotLookedAt) && !self.has_mutant(Mutant::RelayTakenForApplied);
         let connected = self.channel_connectivity(&call.site);
         let ackers = self.acknowledger_count(&call.site);
         let is_asked = self.is_asked_to_acknowledge(&call.site);
@@ -31,6 +34,9 @@ impl WorldState {
             return Err(no_response_error(&call.site, kind, "there is no such server"));
         };
         let refuse = |(code, detail)| refused(&call.site, kind, code, detail);
+        if checks_relay_log {
+            server.check_relay_log_before(&call.statement).map_err(refuse)?;
+        }
         match &call.statement {
             Statement::Observe => return Ok(Response::Observation(Box::new(server.observation(now, &connected)))),
             Statement::Executed | Statement::WaitForExecuted => {
@@ -73,7 +79,7 @@ impl WorldState {
             Statement::ReceiveFrom(source) => server.receive_from(source, up_at),
             Statement::ApplyRelayLog { drop_delay } => server.apply_relay_log(*drop_delay, up_at).map_err(refuse)?,
             Statement::ResetReplicaAll => server.reset_replica_all().map_err(refuse)?,
-            Statement::ChangeSource(source) => server.change_source(source).map_err(refuse)?,
+            Statement::ChangeSource(source, _) => server.change_source(source).map_err(refuse)?,
             Statement::StartReplica => server.start_replica(up_at).map_err(refuse)?,
             Statement::EnableEvent(event) => server.enable_event(event),
             Statement::PrepareForClone => server.prepare_for_clone(call.session, now).map_err(refuse)?,

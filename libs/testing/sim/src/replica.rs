@@ -90,6 +90,11 @@ impl Replica {
         self.last_heartbeat_at = None;
     }
 
+    /// Whether `CHANGE REPLICATION SOURCE TO` keeps the relay log, which it does only while a thread runs.
+    pub(crate) const fn keeps_relay_log(&self) -> bool {
+        (self.io_started && self.io_error.is_none()) || (self.sql_started && self.sql_error.is_none())
+    }
+
     /// Stops both threads.
     pub const fn stop(&mut self) {
         self.io_started = false;

@@ -120,6 +120,7 @@ impl WorldState {
             let fresh: Vec<_> = due
                 .into_iter()
                 .filter(|one| !server.has_executed(one.transaction))
+                .filter(|one| channel.relay.iter().all(|kept| kept.transaction != one.transaction))
                 .copied()
                 .collect();
             updates.push((index, position, source.uuid, fresh));

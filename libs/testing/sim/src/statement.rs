@@ -75,7 +75,7 @@ pub(crate) enum Statement {
     KillWaitingAppliers,
     ReceiveFrom(ReplicationSource),
     ResetReplicaAll,
-    ChangeSource(ReplicationSource),
+    ChangeSource(ReplicationSource, bloodraven_gtid::GtidSet),
     StartReplica,
     ApplyRelayLog {
         drop_delay: bool,
@@ -264,7 +264,7 @@ impl Statement {
             Self::KillWaitingAppliers => Kind::KillWaitingAppliers,
             Self::ReceiveFrom(_) => Kind::ReceiveFrom,
             Self::ResetReplicaAll => Kind::ResetReplicaAll,
-            Self::ChangeSource(_) => Kind::ChangeSource,
+            Self::ChangeSource(..) => Kind::ChangeSource,
             Self::StartReplica => Kind::StartReplica,
             Self::ApplyRelayLog { .. } => Kind::ApplyRelayLog,
             Self::ScheduledEvents => Kind::ScheduledEvents,

@@ -6,7 +6,8 @@ use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupSto
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, RunRef};
 
-use super::{Repoint, Urgency, attach, read_group_if_allowed, try_converge};
+use super::repoint::attach;
+use super::{Urgency, read_group_if_allowed, try_converge};
 use crate::common::step_context::StepContext;
 
 /// Repoints replicas to the primary that this run has just promoted.
@@ -63,7 +64,7 @@ async fn attach_fenced_source<D: Database, S: GroupStore, C: Clock>(
         ctx.release_role_lock(session).await;
         return Ok(false);
     };
-    attach(ctx, &group, primary, session, &[], Repoint::default()).await?;
+    attach(ctx, &group, primary, session).await?;
     Ok(true)
 }
 

@@ -30,7 +30,11 @@ pub(super) async fn find_harmless_divergence<D: Database, S: GroupStore, C: Cloc
     let errant = divergent.intersect(&parse_gtid_set(&site, &executed)?);
     let unapplied = divergent.subtract(&errant);
     let is_harmless = (unapplied.is_empty() || rejoin::may_discard_received(group, &site, &unapplied))
-        && (errant.is_empty() || ctx.errant_proofs.has_no_data_changes(session, server, &errant).await?);
+        && (errant.is_empty()
+            || ctx
+                .errant_proofs
+                .has_no_data_changes(group, session, server, &errant)
+                .await?);
     Ok(is_harmless.then_some(errant))
 }
 

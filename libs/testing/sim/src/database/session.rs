@@ -360,8 +360,25 @@ impl DatabaseSession for SimSession {
         self.execute(Statement::ResetReplicaAll).await
     }
 
-    async fn change_source(&mut self, source: &ReplicationSource) -> Result<(), DatabaseError> {
-        self.execute(Statement::ChangeSource(source.clone())).await
+    async fn change_source_discarding(
+        &mut self,
+        source: &ReplicationSource,
+        expendable: &GtidSet,
+    ) -> Result<(), DatabaseError> {
+        self.execute(Statement::ChangeSource(source.clone(), expendable.clone()))
+            .await
+    }
+
+    /// Simulated receivers take no connection slot, so only the time passes.
+    async fn raise_connection_limit(&mut self, duration: Duration) -> Result<(), DatabaseError> {
+        self.ping().await?;
+        self.world.time.sleep(duration).await;
+        Ok(())
+    }
+
+    /// Like a server without the Performance Schema.
+    async fn binlog_bytes_written(&mut self) -> Result<u64, DatabaseError> {
+        self.inspect(|_, _| 0).await
     }
 
     async fn apply_relay_log(&mut self, drop_delay: bool) -> Result<(), DatabaseError> {

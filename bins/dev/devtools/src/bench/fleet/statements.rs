@@ -129,6 +129,8 @@ impl Session {
             "STOP REPLICA" => (server.io_running, server.sql_running) = (false, false),
             "START REPLICA" => (server.io_running, server.sql_running) = (true, true),
             "STOP REPLICA IO_THREAD" => server.io_running = false,
+            "START REPLICA IO_THREAD" => server.io_running = true,
+            "START REPLICA SQL_THREAD" => server.sql_running = true,
             "RESET REPLICA ALL" => server.source = None,
             _ if statement.starts_with("CHANGE REPLICATION SOURCE TO SOURCE_HOST") => {
                 let is_named = |site: &usize| statement.contains(&format!("'{}'", self.group.host(*site)));

@@ -3,5 +3,7 @@
 mod caches;
 mod kills;
 mod reclones;
+mod repairs;
 mod settings;
+mod stalls;
 mod writable;
