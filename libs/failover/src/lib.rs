@@ -18,6 +18,7 @@ pub mod fitness;
 pub mod health;
 pub mod kills;
 pub mod lease;
+pub mod lineage;
 pub mod ownership;
 pub mod planned;
 pub mod repair;

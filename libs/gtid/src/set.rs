@@ -175,6 +175,22 @@ impl GtidSet {
         self.filter_by_uuid(|source| source != uuid)
     }
 
+    /// The GTIDs that the set lacks although it has a later one of the same source.
+    ///
+    /// ```
+    /// let set: bloodraven_gtid::GtidSet = "3e11fa47-71ca-11e1-9e33-c80aa9429562:3-4:6:shell:1-7".parse()?;
+    /// assert_eq!(set.gaps().to_string(), "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-2:5");
+    /// # Ok::<(), bloodraven_gtid::ParseGtidError>(())
+    /// ```
+    #[must_use]
+    pub fn gaps(&self) -> Self {
+        Self::from_lists(self.sources.iter().filter_map(|(tsid, held)| {
+            let mut all = IntervalList::default();
+            all.insert(Interval::new(1, held.as_slice().last()?.end()).ok()?);
+            Some((tsid.clone(), all.subtract(held)))
+        }))
+    }
+
     /// Adds the sequence numbers `start` to `end`, both included, of one source.
     ///
     /// # Errors

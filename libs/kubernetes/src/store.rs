@@ -214,8 +214,10 @@ impl GroupStore for KubernetesStore {
         if committed.as_ref().is_ok_and(|committed| committed.status == *status) {
             return committed;
         }
-        // No decision depends on the history, so an outdated CRD that drops it must not fail a failover.
+        // An outdated CRD that drops these must not fail a failover. No decision depends on `history`, and `lastFailover`
+        // stands in for `lineage`.
         if let Some(fields) = wanted.as_object_mut() {
+            fields.remove("lineage");
             fields.remove("history");
         }
         match find_dropped_path(&wanted, &json!(stored)) {

@@ -48,6 +48,7 @@ pub struct SiteProblem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
     /// For a setting that skips changes: how many transactions the site had executed before the setting took effect.
+    /// For a replaced server: how many its predecessor had executed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_count: Option<u64>,
 }

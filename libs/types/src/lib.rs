@@ -23,6 +23,7 @@ pub mod ids;
 pub mod inspection;
 pub mod leader;
 pub mod lease;
+pub mod lineage;
 pub mod marker;
 pub mod names;
 pub mod observation;

@@ -29,6 +29,9 @@ data:
     enforce_gtid_consistency = ON
     log_bin = binlog
     log_replica_updates = ON
+    # A site keeps its server_id when its volume is replaced or restored, and must not skip the transactions that it once
+    # committed. GTIDs prevent replication loops.
+    replicate_same_server_id = ON
     relay_log_recovery = ON
     replica_preserve_commit_order = ON
     replica_net_timeout = 10

@@ -26,6 +26,8 @@ use crate::common::{inspection, probe};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a site may take to report its settings. For a slower one the recorded problems apply.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a site may take to read its errant transactions, once a survey has shown that no other site will do.
+const BINARY_LOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The errors for a locked account and for an expired password.
 const UNUSABLE_ACCOUNT_ERRORS: [u16; 3] = [3118, 1820, 1862];
 /// The delay before repeating a survey that had no result.
@@ -72,15 +74,17 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
             probe::probe_for_detector(ctx, &group, site, probe_timeout).await
         };
         let (look, consent) = probe_and_consent(look, request_consent(sidecars, &group, site, given)).await;
-        let delay = match &look {
-            ProbeOutcome::Responded(observation) => {
-                observation.channels.iter().map(|channel| channel.delay_seconds).max()
-            }
-            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
+        let channels = match &look {
+            ProbeOutcome::Responded(observation) => observation.channels.as_slice(),
+            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => &[],
         };
+        let delay = channels.iter().map(|channel| channel.delay_seconds).max();
+        let only_channel = channels.first().filter(|_| channels.len() == 1);
         SurveyedSite {
             site: site.name.clone(),
             role: site.role,
+            source_server_uuid: only_channel.and_then(|channel| channel.source_uuid),
+            harmless_gtid: None,
             answer: to_survey_response(look),
             consent,
             problems: None,
@@ -116,10 +120,40 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         surveyed.purged = settings.get(&site.name).map(|settings| settings.purged.clone());
         surveyed.replication_login_error = login_errors.remove(&site.name);
     }
+    let mut surveyed = Surveyed { sites };
+    mark_harmless_transactions(ctx, &group, &mut surveyed, given.command.paced).await;
     if cancel.is_set() {
         return Err(Refused::Cancelled);
     }
-    Ok(Fact::Surveyed(Surveyed { sites }))
+    Ok(Fact::Surveyed(surveyed))
+}
+
+/// Marks errant transactions that change no data. The primary may have been lost before they were repaired, and they
+/// must not leave the group without a candidate.
+async fn mark_harmless_transactions<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    surveyed: &mut Surveyed,
+    is_retry: bool,
+) {
+    let limit = if is_retry { BINARY_LOG_TIMEOUT } else { PROBE_TIMEOUT };
+    let errant = bloodraven_failover::emergency::errant_transactions(group, surveyed);
+    let proofs = surveyed.sites.iter_mut().zip(errant).map(|(site, errant)| async move {
+        let proof = async {
+            let (server, errant) = errant?;
+            let address = ServerAddress::administrative(group, group.site(&site.site)?);
+            let mut session = ctx.sessions.take_verified(&address).await.ok()?;
+            let is_harmless = ctx
+                .errant_proofs
+                .has_no_data_changes(group, &mut session, server, &errant)
+                .await
+                .ok()?;
+            ctx.sessions.put(session);
+            is_harmless.then(|| errant.to_string())
+        };
+        site.harmless_gtid = timeout(&ctx.clock, limit, proof).await.flatten();
+    });
+    futures::future::join_all(proofs).await;
 }
 
 /// Why a candidate would get no acknowledgements. Other login errors prove nothing, since the account may be limited to

@@ -1,13 +1,14 @@
-//! Assesses one surveyed site: its transactions, the transactions that earlier surveys saw it receive, and why it
-//! cannot be promoted.
+//! Assesses each surveyed site: its transactions, its standing in the group's history, the transactions that earlier
+//! surveys saw it receive, and why it cannot be promoted.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
-use bloodraven_types::enums::{RecoveryState, Unpromotable};
+use bloodraven_types::enums::{EmergencyWaitReason, RecoveryState, Unpromotable};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
-use bloodraven_types::{Group, ServerUuid, SiteRole};
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
 use crate::fitness::{self, code};
+use crate::lineage::{self, Defect, History, SiteData, Standing};
 use crate::repair::reclone;
 
 /// The longest GTID set that the status includes, in bytes. A longer set is reported by its count only (report B07).
@@ -19,6 +20,17 @@ pub(super) struct Assessment<'a> {
     /// The received or executed transactions. `None` if the site did not respond or its GTID sets are unusable.
     pub(super) received_or_executed: Option<GtidSet>,
     pub(super) executed: GtidSet,
+    /// The transactions that the site's channels have received.
+    received: GtidSet,
+    /// The received or executed transactions, without errant ones that change no data.
+    pub(super) data: GtidSet,
+    /// The part of `data` that belongs to the group's history.
+    pub(super) in_history: GtidSet,
+    pub(super) purged: GtidSet,
+    /// `None` if the site's transactions are unknown.
+    pub(super) standing: Option<Standing>,
+    /// Whether this server, and not merely this site, was the last primary.
+    pub(super) is_last_primary: bool,
     pub(super) server_uuid: Option<ServerUuid>,
     /// The received transactions that this survey and the earlier surveys of the run have seen.
     pub(super) remembered: ReceivedHistory,
@@ -55,9 +67,41 @@ fn can_be_overridden(problem: &SiteProblem) -> bool {
 }
 
 impl Assessment<'_> {
-    /// Whether the target may fetch transactions from this site.
-    pub(super) fn is_donor(&self) -> bool {
-        fitness::blocking_problem(&self.problems, SiteJob::Donor).is_none()
+    /// Whether the site responded and has a prefix of the group's history.
+    pub(super) fn is_sound(&self) -> bool {
+        self.standing.as_ref().is_some_and(Standing::is_sound)
+    }
+
+    pub(super) const fn is_diverged(&self) -> bool {
+        matches!(self.standing, Some(Standing::Diverged(_)))
+    }
+
+    /// Whether the site may lack rows of transactions whose GTIDs it has.
+    pub(super) fn may_lack_rows(&self) -> bool {
+        !self.is_sound() && self.problems.iter().any(lineage::shows_different_data)
+    }
+
+    /// Whether an administrator's choice would promote the site.
+    pub(super) const fn can_be_chosen(&self) -> bool {
+        self.reason.is_none() || self.is_only_missing_data
+    }
+
+    /// Why the site is not sound.
+    pub(super) fn describe_standing(&self) -> Option<String> {
+        Some(match self.standing.as_ref()? {
+            Standing::Current | Standing::Behind => return None,
+            Standing::Diverged(errant) => format!(
+                "it has diverged: {} are not part of the group's history",
+                describe_transactions(errant)
+            ),
+            Standing::Incomplete(Defect::Skipped(missing) | Defect::Holes(missing)) => {
+                format!(
+                    "it is incomplete: it has skipped or lost {}",
+                    describe_transactions(missing)
+                )
+            }
+            Standing::Incomplete(Defect::DataMayDiffer) => "it may lack rows that no GTID set shows".to_owned(),
+        })
     }
 
     /// Whether the site's applier failed before it applied all received transactions.
@@ -77,13 +121,95 @@ impl Assessment<'_> {
     }
 }
 
-pub(super) fn assess_all<'a>(group: &Group, surveyed: &'a Surveyed, stopped: bool) -> Vec<Assessment<'a>> {
-    let assessments = surveyed.sites.iter().map(|site| {
-        let mut assessment = assess(group, site, stopped);
-        assessment.remembered = ReceivedHistory::of(group, &assessment);
-        assessment
+/// The assessments of all sites, and the history that they were compared with.
+pub(super) struct Survey<'a> {
+    pub(super) group: &'a Group,
+    pub(super) history: History<'a>,
+    pub(super) sites: Vec<Assessment<'a>>,
+}
+
+impl<'a> Survey<'a> {
+    pub(super) fn new(group: &'a Group, surveyed: &'a Surveyed, stopped: bool) -> Self {
+        let mut history = History::of_lost_primary(group);
+        let mut sites: Vec<_> = surveyed.sites.iter().map(|site| assess(group, site, stopped)).collect();
+        let source = group
+            .status
+            .emergency
+            .as_deref()
+            .and_then(|run| run.source_site.as_ref());
+        // A primary can commit under other UUIDs than its own, and the status shows those commits only seconds later.
+        for site in &mut sites {
+            site.is_last_primary = match history.primary() {
+                Some(primary) => primary.site == site.site.site && Some(primary.server_uuid) == site.server_uuid,
+                None => source == Some(&site.site.site),
+            };
+            let follows = site
+                .site
+                .source_server_uuid
+                .is_some_and(|source| history.is_primary(source));
+            if site.is_last_primary {
+                history.extend(&site.executed);
+            } else if follows && !site.problems.iter().any(fitness::is_persistent) {
+                history.extend(&site.received);
+            }
+        }
+        for site in &mut sites {
+            compare_with_history(&history, site);
+            check_data(group, &history, site);
+            site.remembered = ReceivedHistory::of(group, site);
+        }
+        Self { group, history, sites }
+    }
+
+    pub(super) fn site(&self, name: &SiteName) -> Option<&Assessment<'a>> {
+        self.sites.iter().find(|assessment| assessment.site.site == *name)
+    }
+
+    /// Whether the previous target failed to fetch or apply its transactions.
+    pub(super) fn has_drain_failed(&self) -> bool {
+        let run = self.group.status.emergency.as_deref();
+        run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied))
+    }
+
+    /// Whether the site is a primary that is being replaced because its commits hung.
+    pub(super) fn is_blocked_source(&self, site: &Assessment<'_>) -> bool {
+        let run = self.group.status.emergency.as_deref();
+        run.is_some_and(|run| run.commits_blocked && run.source_site.as_ref() == Some(&site.site.site))
+    }
+}
+
+/// For each surveyed site in order: its server and errant transactions, if its binary log could prove them harmless.
+pub fn errant_transactions(group: &Group, surveyed: &Surveyed) -> Vec<Option<(ServerUuid, GtidSet)>> {
+    let sites = Survey::new(group, surveyed, true).sites.into_iter();
+    let errant = sites.map(|site| {
+        let Some(Standing::Diverged(errant)) = &site.standing else {
+            return None;
+        };
+        let is_provable = site.executed.contains(errant) && !site.may_lack_rows();
+        is_provable.then_some((site.server_uuid?, errant.clone()))
     });
-    assessments.collect()
+    errant.collect()
+}
+
+fn compare_with_history(history: &History<'_>, site: &mut Assessment<'_>) {
+    let Some(server_uuid) = site.server_uuid.filter(|_| site.received_or_executed.is_some()) else {
+        return;
+    };
+    let standing = history.classify(SiteData {
+        server_uuid,
+        transactions: &site.data,
+        problems: &site.problems,
+    });
+    site.in_history = match &standing {
+        Standing::Diverged(errant) => site.data.subtract(errant),
+        Standing::Current | Standing::Behind | Standing::Incomplete(_) => site.data.clone(),
+    };
+    // Without a recorded promotion, a replica's own transactions may be errant or date from its time as the primary.
+    if !history.is_recorded() {
+        let unproven = site.data.only_from(server_uuid.as_uuid()).subtract(history.known());
+        site.in_history = site.in_history.subtract(&unproven);
+    }
+    site.standing = Some(standing);
 }
 
 fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessment<'a> {
@@ -91,6 +217,12 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
         site,
         received_or_executed: None,
         executed: GtidSet::new(),
+        received: GtidSet::new(),
+        data: GtidSet::new(),
+        in_history: GtidSet::new(),
+        purged: GtidSet::new(),
+        standing: None,
+        is_last_primary: false,
         server_uuid: None,
         remembered: ReceivedHistory::default(),
         reason: None,
@@ -117,15 +249,20 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
             return assessment;
         }
     };
-    match (executed.parse::<GtidSet>(), received.parse::<GtidSet>()) {
-        (Ok(executed), _) if reclone::has_no_data(group, &site.site, &executed) => {
+    let [purged, harmless] = [&site.purged, &site.harmless_gtid].map(|set| set.as_deref().unwrap_or_default());
+    match [executed.as_str(), received, purged, harmless].map(str::parse::<GtidSet>) {
+        [Ok(executed), ..] if reclone::has_no_data(group, &site.site, &executed) => {
             assessment.reason = Some(Unpromotable::Recloning);
         }
-        (Ok(executed), Ok(received)) => {
-            assessment.received_or_executed = Some(executed.union(&received));
+        [Ok(executed), Ok(received), Ok(purged), Ok(harmless)] => {
+            let all = executed.union(&received);
+            assessment.data = all.subtract(&harmless);
+            assessment.received_or_executed = Some(all);
             assessment.executed = executed;
+            assessment.received = received;
+            assessment.purged = purged;
         }
-        (Err(error), _) | (Ok(_), Err(error)) => {
+        [Err(error), ..] | [_, Err(error), ..] | [.., Err(error), _] | [.., Err(error)] => {
             assessment.reason = Some(Unpromotable::InvalidGTID);
             assessment.detail = Some(error.to_string());
         }
@@ -136,8 +273,15 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
         (SiteRole::PrimaryCandidate, false, Some(reason)) => Some(reason),
         (SiteRole::PrimaryCandidate, false, None) => check_consent(&site.consent, stopped, &mut assessment.detail),
     };
+    assessment
+}
+
+/// Rules out a candidate because of its problems or its standing.
+fn check_data(group: &Group, history: &History<'_>, assessment: &mut Assessment<'_>) {
+    let mut problems = assessment.problems.clone();
+    problems.retain(|problem| !assessment.is_last_primary || !lineage::is_relative_to_primary(problem));
     if assessment.reason.is_none()
-        && let Some(problem) = obstacle_to_promotion(&assessment.problems)
+        && let Some(problem) = obstacle_to_promotion(&problems)
     {
         assessment.is_only_missing_data = can_be_overridden(problem);
         assessment.reason = Some(if assessment.is_only_missing_data {
@@ -148,29 +292,30 @@ fn assess<'a>(group: &Group, site: &'a SurveyedSite, stopped: bool) -> Assessmen
         assessment.detail = Some(format!("{}: {}", problem.code, problem.message));
     }
     if assessment.reason.is_none()
-        && let Some(detail) = describe_missing_data(group, &assessment)
+        && let Some(detail) = assessment
+            .describe_standing()
+            .or_else(|| describe_missing_data(group, history, assessment))
     {
         assessment.reason = Some(Unpromotable::Recloning);
         assessment.detail = Some(detail);
         assessment.is_only_missing_data = true;
     }
-    assessment
 }
 
-/// Describes the data missing on a site that could no longer replicate from the lost primary. The gap may be days old.
-fn describe_missing_data(group: &Group, assessment: &Assessment<'_>) -> Option<String> {
-    let name = &assessment.site.site;
-    let run = group.status.emergency.as_deref();
-    let is_source = run.is_some_and(|run| run.source_site.as_ref() == Some(name));
-    let mut sites = group.status.sites.iter();
-    let known = sites.find(|status| status.name == name.as_str())?;
-    if is_source || known.recovery_state != Some(RecoveryState::NeedsReclone) {
+/// Describes the data missing on a site that was not replicating from the lost primary. The gap may be days old.
+fn describe_missing_data(group: &Group, history: &History<'_>, assessment: &Assessment<'_>) -> Option<String> {
+    let known = fitness::status_of(group, &assessment.site.site).filter(|_| !assessment.is_last_primary)?;
+    let lacks = history.known().subtract(&assessment.data);
+    // The survey can see a new volume before the status reports it as a problem.
+    if known.server_uuid.is_some() && known.server_uuid != assessment.server_uuid && !lacks.is_empty() {
+        return Some(format!(
+            "its server was replaced, and lacks {}",
+            describe_transactions(&lacks)
+        ));
+    }
+    if known.recovery_state != Some(RecoveryState::NeedsReclone) {
         return None;
     }
-    let primary = run.and_then(|run| run.source_gtid_set.as_deref()?.parse::<GtidSet>().ok());
-    let lacks = primary
-        .unwrap_or_default()
-        .subtract(assessment.received_or_executed.as_ref()?);
     let what = match lacks.count() {
         0 => "part of the group's data".to_owned(),
         _ => format!("{} from the lost primary", describe_transactions(&lacks)),

@@ -1,9 +1,10 @@
 //! Selects the candidate that an emergency failover promotes.
 //!
-//! The candidate with the most complete set of received or executed transactions wins. Ties are broken by
-//! `splitBrainPolicy.sitePriorities`, then by the order in the spec. Only an administrator chooses between diverged
-//! histories, and every transaction that is known to be left behind is reported.
+//! Only a site that has a prefix of [the group's history](crate::lineage) is promoted unasked. The most complete one wins,
+//! unless its promotion would be unsafe. Ties are broken by `splitBrainPolicy.sitePriorities`, then by the order in the
+//! spec. Every transaction that is known to be left behind is reported.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
@@ -11,10 +12,11 @@ use bloodraven_types::emergency::{CandidateStatus, EmergencyFailover, EmergencyW
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason, Unpromotable};
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
-use super::assessment::{Assessment, MAX_GTID_SET_BYTES, assess_all, describe_transactions, union};
+use super::advice::suggest_way_out;
+use super::assessment::{Assessment, MAX_GTID_SET_BYTES, Survey, describe_transactions, union};
 use super::known;
+use super::plan::Plan;
 use crate::durability;
-use crate::fitness::{self, code};
 use crate::status::history;
 
 /// A site that loses its lease this soon after its promotion will probably lose the lease again.
@@ -56,140 +58,101 @@ pub struct Selection {
 /// `stopped` means that promises to the former primary no longer have to expire first. `named` is an administrator's
 /// choice: it accepts data loss, but never makes an ineligible site eligible.
 pub fn choose_target(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&SiteName>) -> Selection {
-    let assessments = assess_all(group, surveyed, stopped);
-    let choice = decide_choice(group, &assessments, named);
+    let survey = Survey::new(group, surveyed, stopped);
+    let choice = decide_choice(&survey, named);
+    let assessments = &survey.sites;
     let chosen = match &choice {
         Choice::Promote { site, .. } => Some(site),
         Choice::Wait(_) => None,
     };
     let candidates = assessments
         .iter()
-        .map(|assessment| candidate_status(group, assessment, &assessments, chosen))
+        .map(|assessment| candidate_status(group, assessment, assessments, chosen))
         .collect();
     Selection { choice, candidates }
 }
 
-fn decide_choice(group: &Group, assessments: &[Assessment<'_>], named: Option<&SiteName>) -> Choice {
-    let writable = join_site_names(assessments.iter().filter(|assessment| is_writable(assessment)));
+fn decide_choice(survey: &Survey<'_>, named: Option<&SiteName>) -> Choice {
+    let writable = join_site_names(survey.sites.iter().filter(|assessment| is_writable(assessment)));
     if !writable.is_empty() {
         let detail = format!("cannot promote a site while another site is writable: {writable}");
         return wait(EmergencyWaitReason::SiteWritable, detail);
     }
-    let mut eligible: Vec<(&Assessment<'_>, &GtidSet)> = assessments
-        .iter()
-        .filter(|assessment| assessment.reason.is_none())
-        .filter_map(|assessment| Some((assessment, assessment.received_or_executed.as_ref()?)))
-        .collect();
-    let outdated = assessments.iter().filter(|assessment| assessment.is_only_missing_data);
-    let mut choosable = outdated
-        .filter_map(|assessment| Some((assessment, assessment.received_or_executed.as_ref()?)))
-        .chain(eligible.iter().copied());
-    let by_name = named.and_then(|name| choosable.find(|(assessment, _)| assessment.site.site == *name));
-    if eligible.is_empty() && by_name.is_none() {
-        return wait_without_candidate(group, assessments);
+    let chosen = named.and_then(|name| survey.site(name));
+    if let Some(chosen) = chosen.filter(|site| site.can_be_chosen()) {
+        return promote(Plan::chosen(survey, chosen));
     }
-    // A primary whose commits hung has the most transactions, and would hang again. It keeps its role only if no other
-    // site can commit.
-    let can_commit = |assessment: &Assessment<'_>| {
-        !is_blocked_source(group, assessment) && describe_missing_ackers(group, assessments, assessment).is_none()
-    };
-    if eligible.iter().any(|(assessment, _)| can_commit(assessment)) {
-        eligible.retain(|(assessment, _)| !is_blocked_source(group, assessment));
-    }
-    let (best, set) = match by_name {
-        Some(chosen) => chosen,
-        None => match find_most_complete(group, &eligible) {
-            Ok(best) => best,
-            Err(()) => {
-                return wait(
-                    EmergencyWaitReason::IncomparableCandidates,
-                    describe_divergence(assessments),
-                );
-            }
-        },
-    };
-    if by_name.is_none()
-        && let Some(waiting) = check_semi_sync_safety(group, assessments, best)
-    {
-        return Choice::Wait(waiting);
-    }
-    // If a fetch has already failed, an administrator's choice leaves those transactions behind.
-    let run = group.status.emergency.as_deref();
-    let was_tried = run.is_some_and(|run| run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied));
-    let rest = match by_name {
-        Some(_) if was_tried => None,
-        Some(_) | None => known::find_donor(group, assessments, set),
-    };
-    let reached = match &rest {
-        Some((_, more)) => set.union(more),
-        None => set.clone(),
-    };
-    if by_name.is_none()
-        && let Some(waiting) = check_avoidable_loss(group, assessments, best, &reached)
-    {
-        // This wait reason records the failed fetch. Replacing it would repeat the fetch, and the advice would only be
-        // visible between attempts.
-        let reason = if was_tried {
-            EmergencyWaitReason::RelayNotApplied
+    // A primary whose commits hung has the most transactions, and may hang again. It keeps its role only if no other site
+    // can take over.
+    let is_last_resort = |site: &Assessment<'_>| survey.is_blocked_source(site) && !survey.has_drain_failed();
+    let mut eligible: Vec<&Assessment<'_>> = survey.sites.iter().filter(|site| site.reason.is_none()).collect();
+    eligible.sort_by_key(|site| {
+        (
+            is_last_resort(site),
+            Reverse(site.data.count()),
+            preference_key(survey.group, site),
+        )
+    });
+    let everything = union(
+        eligible
+            .iter()
+            .filter(|site| !is_last_resort(site))
+            .map(|site| &site.data),
+    );
+    let mut first_obstacle = None;
+    for site in eligible {
+        let plan = Plan::new(survey, site);
+        let obstacle = if plan.goal.contains(&everything) {
+            check_plan(&plan)
         } else {
-            waiting.reason
-        };
-        return wait(reason, waiting.detail);
-    }
-    if by_name.is_none() {
-        let supplier = rest
-            .as_ref()
-            .and_then(|(from, _)| assessments.iter().find(|assessment| assessment.site.site == *from));
-        let loss = known::describe_unfetchable(group, assessments, &reached)
-            .or_else(|| describe_excess_loss(group, supplier.unwrap_or(best), &reached));
-        if let Some(loss) = loss {
-            return wait(
+            Some(wait(
                 EmergencyWaitReason::IncomparableCandidates,
-                format!("{loss}; {}", force_promotion_advice(group, best)),
-            );
+                describe_divergence(&survey.sites),
+            ))
+        };
+        if obstacle.is_none() {
+            return promote(plan);
         }
+        first_obstacle = first_obstacle.or(obstacle);
     }
-    let (from, goal) = match rest {
-        Some((from, more)) => (Some(from), set.union(&more)),
-        None => (None, set.clone()),
-    };
-    let Some(server_uuid) = best.server_uuid else {
-        return wait_without_candidate(group, assessments);
+    first_obstacle.unwrap_or_else(|| wait_without_candidate(survey))
+}
+
+fn promote(plan: Plan<'_>) -> Choice {
+    let Some(server_uuid) = plan.target.server_uuid else {
+        return wait_without_candidate(plan.survey);
     };
     Choice::Promote {
-        site: best.site.site.clone(),
+        site: plan.target.site.site.clone(),
         server_uuid,
-        applied: best.executed.contains(&goal),
-        left_behind: known::all_seen_transactions(assessments)
-            .union(&known::known_committed_transactions(group))
-            .subtract(&goal),
-        goal,
-        from,
+        applied: plan.target.executed.contains(&plan.goal),
+        left_behind: known::all_seen_transactions(&plan.survey.sites)
+            .union(&known::required_transactions(plan.survey))
+            .subtract(&plan.goal),
+        from: plan.donor.map(|donor| donor.site.site.clone()),
+        goal: plan.goal,
     }
 }
 
-fn is_blocked_source(group: &Group, assessment: &Assessment<'_>) -> bool {
-    let run = group.status.emergency.as_deref();
-    run.is_some_and(|run| run.commits_blocked && run.source_site.as_ref() == Some(&assessment.site.site))
-}
-
-fn force_promotion_advice(group: &Group, site: &Assessment<'_>) -> String {
-    format!(
-        "to promote it anyway: kubectl bloodraven choose {} {} --accept-loss",
-        group.key.name, site.site.site
-    )
+/// The reason why the plan needs an administrator's consent, or more sites.
+fn check_plan(plan: &Plan<'_>) -> Option<Choice> {
+    let incomplete = |loss: String| {
+        let detail = format!("{loss}; {}", suggest_way_out(plan.survey));
+        wait(EmergencyWaitReason::IncomparableCandidates, detail)
+    };
+    check_avoidable_loss(plan)
+        .or_else(|| plan.describe_unfetchable().map(incomplete))
+        .or_else(|| check_semi_sync_safety(plan))
+        .or_else(|| plan.describe_excess_loss().map(incomplete))
 }
 
 /// The reason to wait under `SemiSync`: acknowledged writes may be missing, or the new primary could not commit.
-fn check_semi_sync_safety(
-    group: &Group,
-    assessments: &[Assessment<'_>],
-    best: &Assessment<'_>,
-) -> Option<EmergencyWaiting> {
-    let unheard = known::check_acker_coverage(group, assessments, &best.site.site).map(|waiting| waiting.detail);
-    let detail = match (unheard, describe_missing_ackers(group, assessments, best)) {
+fn check_semi_sync_safety(plan: &Plan<'_>) -> Option<Choice> {
+    let group = plan.survey.group;
+    let unheard = known::check_acker_coverage(plan.survey, &plan.goal);
+    let detail = match (unheard, plan.describe_missing_ackers()) {
         (None, None) => return None,
-        (Some(unheard), None) => format!("{unheard}; {}", force_promotion_advice(group, best)),
+        (Some(unheard), None) => format!("{unheard}; {}", suggest_way_out(plan.survey)),
         (None, Some(lacking)) => format!("{lacking}; repair a site, or {}", durability::async_advice(group)),
         // Accepting the loss alone would give the group a primary that cannot commit.
         (Some(unheard), Some(lacking)) => format!(
@@ -197,89 +160,7 @@ fn check_semi_sync_safety(
             durability::async_advice(group)
         ),
     };
-    Some(EmergencyWaiting {
-        reason: EmergencyWaitReason::AckersSilent,
-        detail,
-    })
-}
-
-/// Explains why no commit could succeed on `target` after its promotion. A former primary is exempt: making it writable
-/// again does not move the role, and its replicas can reconnect when they return.
-fn describe_missing_ackers(group: &Group, assessments: &[Assessment<'_>], target: &Assessment<'_>) -> Option<String> {
-    let wait_count = durability::wait_count(&group.spec)?;
-    if group.status.emergency.as_deref()?.source_site.as_ref() == Some(&target.site.site) {
-        return None;
-    }
-    let others = assessments
-        .iter()
-        .filter(|other| other.site.site != target.site.site && other.site.role.may_acknowledge());
-    let purged: GtidSet = target
-        .site
-        .purged
-        .as_deref()
-        .and_then(|set| set.parse().ok())
-        .unwrap_or_default();
-    let obstacle = |other: &Assessment<'_>| {
-        let site = group.site(&other.site.site)?;
-        let cause = if other.received_or_executed.is_none() {
-            "is unreachable"
-        } else if let Some(error) = &target.site.replication_login_error {
-            error
-        } else if other
-            .received_or_executed
-            .as_ref()
-            .is_some_and(|all| !all.contains(&purged))
-        {
-            "lacks transactions that the candidate has purged from its binary logs"
-        } else if is_blocked_source(group, other) {
-            "could not commit"
-        } else if durability::could_acknowledge(group, site, &other.problems) {
-            return None;
-        } else {
-            fitness::blocking_problem(&other.problems, bloodraven_types::fitness::SiteJob::Replica)
-                .map_or("needs a reclone", |problem| &problem.message)
-        };
-        Some(format!("\"{}\": {cause}", site.name))
-    };
-    let obstacles: Vec<String> = others.clone().filter_map(obstacle).collect();
-    let available = others.count() - obstacles.len();
-    (available < wait_count as usize).then(|| {
-        format!(
-            "no commit could succeed on \"{}\": it needs {wait_count} acknowledgements and only {available} sites can \
-             acknowledge ({})",
-            target.site.site,
-            obstacles.join("; ")
-        )
-    })
-}
-
-/// Describes the data loss if it exceeds `spec.replication.maxDataLossSeconds`. `freshest` is the site whose
-/// transactions the target ends up with.
-fn describe_excess_loss(group: &Group, freshest: &Assessment<'_>, goal: &GtidSet) -> Option<String> {
-    let limit = group.spec.replication.max_data_loss_seconds?;
-    let lost = known::known_source_transactions(group, group.status.emergency.as_deref()?).subtract(goal);
-    let is_stale = limit == 0 || fitness::has_problem(&freshest.problems, code::STALE);
-    (is_stale && !lost.is_empty()).then(|| {
-        format!(
-            "the best candidate lacks {} from the lost primary, more than {limit} s of writes \
-             (spec.replication.maxDataLossSeconds)",
-            describe_transactions(&lost)
-        )
-    })
-}
-
-/// The most preferred of the candidates whose GTID set contains those of all the others.
-fn find_most_complete<'a, 'b>(
-    group: &Group,
-    eligible: &[(&'a Assessment<'b>, &'a GtidSet)],
-) -> Result<(&'a Assessment<'b>, &'a GtidSet), ()> {
-    let everything = union(eligible.iter().map(|(_, set)| *set));
-    eligible
-        .iter()
-        .filter(|(_, set)| set.contains(&everything))
-        .min_by_key(|(assessment, _)| preference_key(group, assessment))
-        .copied()
-        .ok_or(())
+    Some(wait(EmergencyWaitReason::AckersSilent, detail))
 }
 
 /// A candidate's sort key. The fields are compared in the order in which they are declared.
@@ -360,13 +241,8 @@ fn was_too_slow(run: &EmergencyFailover, assessment: &Assessment<'_>) -> bool {
 /// Waits, and reports the potential loss, if a candidate that responds but cannot be promoted yet may have transactions
 /// that the best candidate lacks. Sites that are never promoted are ignored, because waiting would not recover their
 /// transactions.
-fn check_avoidable_loss(
-    group: &Group,
-    assessments: &[Assessment<'_>],
-    best: &Assessment<'_>,
-    set: &GtidSet,
-) -> Option<EmergencyWaiting> {
-    assessments.iter().find_map(|assessment| {
+fn check_avoidable_loss(plan: &Plan<'_>) -> Option<Choice> {
+    plan.survey.sites.iter().find_map(|assessment| {
         let reason = match assessment.reason? {
             Unpromotable::ConsentMissing | Unpromotable::PromiseRunning => EmergencyWaitReason::ConsentMissing,
             Unpromotable::InvalidGTID => EmergencyWaitReason::InvalidGTID,
@@ -377,11 +253,8 @@ fn check_avoidable_loss(
             | Unpromotable::Recloning
             | Unpromotable::LessPreferred => return None,
         };
-        let lost = match &assessment.received_or_executed {
-            Some(all) => all.subtract(set),
-            None => GtidSet::new(),
-        };
-        if assessment.received_or_executed.is_some() && lost.is_empty() {
+        let lost = assessment.data.subtract(&plan.goal);
+        if assessment.received_or_executed.is_some() && (lost.is_empty() || !assessment.is_sound()) {
             return None;
         }
         let why = assessment.detail.as_deref().unwrap_or("it cannot be promoted now");
@@ -389,14 +262,21 @@ fn check_avoidable_loss(
             "\"{}\" has {} that \"{}\" lacks, and {why}; {}",
             assessment.site.site,
             describe_transactions(&lost),
-            best.site.site,
-            force_promotion_advice(group, best)
+            plan.target.site.site,
+            suggest_way_out(plan.survey)
         );
-        Some(EmergencyWaiting { reason, detail })
+        // This wait reason records the failed fetch. Replacing it would repeat the fetch, and the advice would only be
+        // visible between attempts.
+        let failed = plan
+            .survey
+            .has_drain_failed()
+            .then_some(EmergencyWaitReason::RelayNotApplied);
+        Some(wait(failed.unwrap_or(reason), detail))
     })
 }
 
-fn wait_without_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choice {
+fn wait_without_candidate(survey: &Survey<'_>) -> Choice {
+    let assessments = &survey.sites;
     let unwilling: Vec<String> = assessments
         .iter()
         .filter(|assessment| {
@@ -415,11 +295,11 @@ fn wait_without_candidate(group: &Group, assessments: &[Assessment<'_>]) -> Choi
         .filter(|assessment| assessment.is_only_missing_data)
         .map(describe_obstacle)
         .collect();
-    if let Some(first) = assessments.iter().find(|assessment| assessment.is_only_missing_data) {
+    if !outdated.is_empty() {
         let detail = format!(
-            "an administrator must accept the data loss: {}; {}",
+            "no candidate is known to have the group's data: {}; {}",
             outdated.join("; "),
-            force_promotion_advice(group, first)
+            suggest_way_out(survey)
         );
         return wait(EmergencyWaitReason::IncomparableCandidates, detail);
     }

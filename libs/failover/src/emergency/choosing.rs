@@ -18,6 +18,7 @@ use bloodraven_types::{EventReason, Group, ServerUuid, SiteName, StepState, Time
 use super::choice::{self, Choice};
 use super::known;
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, write_next_revision};
+use crate::lineage::History;
 use crate::step::Verdict;
 
 /// How long a site may stay writable despite the revoked lease before the emergency failover leaves it to split-brain
@@ -228,17 +229,19 @@ fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now:
     run.left_behind = (!target.left_behind.is_empty()).then(|| target.left_behind.to_string());
     // If enough ackers responded and no administrator overruled them, the goal contains every acknowledged write.
     let is_lossless = run.ackers_heard.is_some() && chosen_site(group, &run).is_none();
-    let lost = (!target.left_behind.is_empty()).then(|| {
+    // Errant transactions are reported as the divergence of their site.
+    let lost = History::of_lost_primary(group).part_of(&target.left_behind);
+    let lost = (!lost.is_empty()).then(|| {
         format!(
             "promoting \"{}\" without {} transactions that other servers have{}: {}",
             target.site,
-            target.left_behind.count(),
+            lost.count(),
             if is_lossless {
                 " (no client saw them commit)"
             } else {
                 ""
             },
-            target.left_behind
+            lost
         )
     });
     let step = if target.applied {

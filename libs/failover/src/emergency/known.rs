@@ -1,18 +1,18 @@
-//! Tracks the lost primary's writes: which responses cover every acknowledged transaction, and which site has the
-//! transactions that a target lacks.
+//! Tracks the lost primary's writes: the transactions that the next primary must have, and which responses cover every
+//! acknowledged transaction.
 //!
 //! A server that restarts discards the transactions that it had received but not applied. A site's response therefore
 //! covers everything it acknowledged only if its receiver has reached a source since the restart, and no transaction
 //! that an earlier survey saw there is missing.
 
-use bloodraven_gtid::GtidSet;
-use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, EmergencyWaiting, Surveyed};
-use bloodraven_types::enums::EmergencyWaitReason;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, Surveyed};
+use bloodraven_types::{Group, SiteName};
 
-use super::assessment::{Assessment, assess_all, describe_transactions, union};
+use super::assessment::{Assessment, Survey, describe_transactions, union};
+use crate::durability::{self, Quorum};
+use crate::fitness;
 use crate::planned::follow_up;
-use crate::{durability, fitness};
 
 /// Whether the site's response includes every transaction that it ever acknowledged.
 fn has_complete_history(assessment: &Assessment<'_>) -> bool {
@@ -50,11 +50,12 @@ pub(super) fn all_seen_transactions(assessments: &[Assessment<'_>]) -> GtidSet {
 pub(super) fn responding_ackers(group: &Group, surveyed: &Surveyed) -> Option<AckersHeard> {
     let run = group.status.emergency.as_deref()?;
     let quorum = durability::ackers_to_stop(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
-    let assessments = assess_all(group, surveyed, true);
-    if check_committed_present(group, &assessments).is_some() {
+    let survey = Survey::new(group, surveyed, true);
+    if check_committed_present(&survey).is_some() || !survey.history.is_primary(run.source_server_uuid?) {
         return None;
     }
-    let heard: Vec<SiteName> = assessments
+    let heard: Vec<SiteName> = survey
+        .sites
         .iter()
         .filter(|assessment| has_complete_history(assessment) && quorum.ackers.contains(&assessment.site.site))
         .map(|assessment| assessment.site.site.clone())
@@ -67,75 +68,90 @@ pub(super) fn responding_ackers(group: &Group, surveyed: &Surveyed) -> Option<Ac
 }
 
 /// The transactions that the lost primary was seen to commit while semi-sync was active. All of them were acknowledged.
-pub(super) fn known_committed_transactions(group: &Group) -> GtidSet {
-    let set = || {
-        durability::wait_count(&group.spec)?;
-        let run = group.status.emergency.as_deref()?;
-        let in_force = group.status.semi_sync.as_ref()?.in_force?;
-        let same = Some(in_force.server_uuid) == run.source_server_uuid;
-        run.source_gtid_set.as_deref().filter(|_| same)?.parse().ok()
-    };
-    set().unwrap_or_default()
+fn committed_transactions(group: &Group) -> Option<Result<GtidSet, ParseGtidError>> {
+    durability::wait_count(&group.spec)?;
+    let run = group.status.emergency.as_deref()?;
+    let in_force = group.status.semi_sync.as_ref()?.in_force?;
+    let same = Some(in_force.server_uuid) == run.source_server_uuid;
+    run.source_gtid_set.as_deref().filter(|_| same).map(str::parse)
 }
 
-/// Waits if no site has some of the [`known_committed_transactions`] transactions. The server that acknowledged them has restarted since,
-/// and the others never received them.
-fn check_committed_present(group: &Group, assessments: &[Assessment<'_>]) -> Option<EmergencyWaiting> {
-    let gone = known_committed_transactions(group).subtract(&union(
-        assessments
-            .iter()
-            .filter_map(|assessment| assessment.received_or_executed.as_ref()),
-    ));
-    (!gone.is_empty()).then(|| EmergencyWaiting {
-        reason: EmergencyWaitReason::AckersSilent,
-        detail: format!(
+/// Describes the [`committed_transactions`] that no site has. The server that acknowledged them has restarted since, and
+/// the others never received them.
+fn check_committed_present(survey: &Survey<'_>) -> Option<String> {
+    let gone = match committed_transactions(survey.group)? {
+        Ok(committed) => committed.subtract(&union(survey.sites.iter().map(|site| &site.data))),
+        Err(error) => return Some(format!("cannot parse status.emergency.sourceGtidSet: {error}")),
+    };
+    (!gone.is_empty()).then(|| {
+        format!(
             "the primary committed {} that no reachable site has",
             describe_transactions(&gone)
-        ),
+        )
     })
 }
 
-/// Waits if so few ackers gave a complete response that an acknowledged transaction may exist nowhere else. A response
-/// from the former primary itself covers all of them (X-ACK-01).
-pub(super) fn check_acker_coverage(
-    group: &Group,
-    assessments: &[Assessment<'_>],
-    target: &SiteName,
-) -> Option<EmergencyWaiting> {
-    let run = group.status.emergency.as_deref()?;
-    let source = run.source_site.as_ref()?;
-    if let Some(gone) = check_committed_present(group, assessments) {
+fn quorum(survey: &Survey<'_>) -> Option<Quorum> {
+    let source = survey.group.status.emergency.as_deref()?.source_site.as_ref();
+    let primary = survey.history.primary().map(|primary| &primary.site);
+    durability::quorum(survey.group, primary.or(source)?)
+}
+
+/// The last primary, if it responds and has lost nothing. It then has every acknowledged transaction.
+fn intact_primary<'a>(survey: &'a Survey<'a>) -> Option<&'a Assessment<'a>> {
+    let primary = survey
+        .sites
+        .iter()
+        .find(|site| site.is_last_primary && site.is_sound())?;
+    // Without a recorded promotion, the role may since have moved to a site whose writes this one does not have.
+    let was_last = survey.history.is_recorded()
+        || follow_up::last_failover_target(survey.group).is_none_or(|last| last == primary.site.site);
+    was_last.then_some(primary)
+}
+
+/// The transactions that only an administrator may give up: those from before the last promotion, and under `SemiSync`
+/// all that may have been acknowledged.
+pub(super) fn required_transactions(survey: &Survey<'_>) -> GtidSet {
+    let ackers = quorum(survey).map(|quorum| quorum.ackers).unwrap_or_default();
+    let ackers = ackers.iter().filter_map(|name| survey.site(name));
+    // An unsound site may have GTIDs that the primary never assigned.
+    let acknowledged = ackers.map(|site| match intact_primary(survey).filter(|_| !site.is_sound()) {
+        Some(primary) => site.in_history.intersect(&primary.data),
+        None => site.in_history.clone(),
+    });
+    // `check_committed_present` stops the failover if this set cannot be parsed.
+    let committed = committed_transactions(survey.group).and_then(Result::ok);
+    let sets = acknowledged.chain(committed);
+    sets.fold(survey.history.inherited(), |all, set| all.union(&set))
+}
+
+/// Explains why an acknowledged transaction may be missing from `goal`: too few ackers gave a complete response, and
+/// the last primary's own set does not settle the question (X-ACK-01).
+pub(super) fn check_acker_coverage(survey: &Survey<'_>, goal: &GtidSet) -> Option<String> {
+    if let Some(gone) = check_committed_present(survey) {
         return Some(gone);
     }
-    let quorum = durability::quorum(group, source)?;
-    let of = |site: &SiteName| assessments.iter().find(|assessment| assessment.site.site == *site);
+    let quorum = quorum(survey)?;
     let unknown: Vec<String> = quorum
         .ackers
         .iter()
-        .filter(|site| !of(site).is_some_and(has_complete_history))
-        .map(|site| describe_incomplete_acker(site, of(site)))
+        .filter(|site| !survey.site(site).is_some_and(has_complete_history))
+        .map(|site| describe_incomplete_acker(site, survey.site(site)))
         .collect();
-    let knows_itself = of(source).is_some_and(|assessment| {
-        let same = run
-            .source_server_uuid
-            .is_none_or(|server| assessment.server_uuid == Some(server));
-        let reaches_target =
-            target == source || assessment.is_donor() && !is_source_partitioned_from_replicas(group, run);
-        assessment.received_or_executed.is_some() && same && reaches_target
+    // A primary that does not flush its commits can lose acknowledged ones in a crash, and only its ackers show that.
+    let ackers = quorum.ackers.iter().filter_map(|site| survey.site(site));
+    let is_confirmed = ackers.filter(|site| site.standing.is_some()).count() >= quorum.needed;
+    let has_everything = intact_primary(survey).is_some_and(|primary| {
+        let is_crash_safe = !fitness::has_problem(&primary.problems, fitness::code::NOT_CRASH_SAFE);
+        goal.contains(&primary.executed) && (is_crash_safe || is_confirmed)
     });
-    // The role may since have moved to another site, whose writes the source does not have.
-    let was_last = follow_up::last_failover_target(group).is_none_or(|last| last == *source);
-    if (was_last && knows_itself) || quorum.ackers.len() - unknown.len() >= quorum.needed {
-        return None;
-    }
-    Some(EmergencyWaiting {
-        reason: EmergencyWaitReason::AckersSilent,
-        detail: format!(
+    (!has_everything && quorum.ackers.len() - unknown.len() < quorum.needed).then(|| {
+        format!(
             "writes were acknowledged by {} of {} sites, and the transactions received by these sites are unknown: {}",
             quorum.wait_count,
             quorum.ackers.len(),
             unknown.join(", ")
-        ),
+        )
     })
 }
 
@@ -150,92 +166,6 @@ fn describe_incomplete_acker(site: &SiteName, assessment: Option<&Assessment<'_>
         ),
         None => site.to_string(),
     }
-}
-
-/// The lost primary's transactions that `set` lacks, and the site from which the target can fetch them.
-pub(super) fn find_donor(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    missing_from_source(group, assessments, set)
-        .or_else(|| missing_from_ackers(group, assessments, set))
-        .or_else(|| missing_from_replicas(group, assessments, set))
-}
-
-/// Whether the former primary's commits were blocked waiting for acknowledgements. If so, no replica can fetch from it
-/// either.
-fn is_source_partitioned_from_replicas(group: &Group, run: &EmergencyFailover) -> bool {
-    run.commits_blocked && durability::wait_count(&group.spec).is_some()
-}
-
-/// The additional transactions of the former primary, if it responds and has everything that the target has. They are
-/// left behind once a fetch has failed.
-fn missing_from_source(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    let run = group.status.emergency.as_deref()?;
-    if run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) || is_source_partitioned_from_replicas(group, run)
-    {
-        return None;
-    }
-    let source = assessments
-        .iter()
-        .find(|assessment| Some(&assessment.site.site) == run.source_site.as_ref())?;
-    let more = source.executed.subtract(set);
-    (source.received_or_executed.is_some() && source.is_donor() && source.executed.contains(set) && !more.is_empty())
-        .then(|| (source.site.site.clone(), more))
-}
-
-/// The fit acker that has most of the acknowledged transactions that `set` lacks, and those transactions.
-fn missing_from_ackers(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    let donors = missing_by_acker(group, assessments, set)
-        .into_iter()
-        .filter(|(acker, _)| acker.is_donor());
-    // A delayed replica has to give up its delay, so it comes last among equals.
-    let (acker, more) = donors.max_by_key(|(acker, more)| (more.count(), acker.site.source_delay_seconds.is_none()))?;
-    Some((acker.site.site.clone(), more))
-}
-
-/// Each acker that has transactions of the old primary which `set` lacks, with those transactions.
-fn missing_by_acker<'a, 'b>(
-    group: &Group,
-    assessments: &'a [Assessment<'b>],
-    set: &GtidSet,
-) -> Vec<(&'a Assessment<'b>, GtidSet)> {
-    let source = group
-        .status
-        .emergency
-        .as_deref()
-        .and_then(|run| run.source_site.as_ref());
-    let Some(quorum) = source.and_then(|source| durability::quorum(group, source)) else {
-        return Vec::new();
-    };
-    // A replica's errant transactions were never acknowledged. All others count, because the primary may have been lost
-    // before the topology manager saw its server UUID, or saw that it was the primary.
-    let replicas = assessments
-        .iter()
-        .filter(|assessment| Some(&assessment.site.site) != source);
-    let own: Vec<ServerUuid> = replicas.filter_map(|assessment| assessment.server_uuid).collect();
-    let lacking = |assessment: &'a Assessment<'b>| {
-        let all = assessment.received_or_executed.clone()?;
-        let acknowledged = own.iter().fold(all, |all, own| all.without(own.as_uuid()));
-        let more = acknowledged.subtract(set);
-        (!more.is_empty()).then_some((assessment, more))
-    };
-    let ackers = assessments
-        .iter()
-        .filter(|assessment| quorum.ackers.contains(&assessment.site.site));
-    ackers.filter_map(lacking).collect()
-}
-
-/// Describes acknowledged transactions that `goal` lacks and that exist only on a site that is unfit as a donor.
-pub(super) fn describe_unfetchable(group: &Group, assessments: &[Assessment<'_>], goal: &GtidSet) -> Option<String> {
-    missing_by_acker(group, assessments, goal)
-        .into_iter()
-        .find_map(|(acker, more)| {
-            let problem = fitness::blocking_problem(&acker.problems, bloodraven_types::fitness::SiteJob::Donor)?;
-            Some(format!(
-                "only \"{}\" has {} that clients may have seen committed, and they cannot be fetched from there: {}",
-                acker.site.site,
-                describe_transactions(&more),
-                problem.message
-            ))
-        })
 }
 
 /// Everything that the former primary is known to have committed.
@@ -262,23 +192,4 @@ pub(super) fn known_source_transactions(group: &Group, run: &EmergencyFailover) 
 pub fn has_errant_transactions(group: &Group, site: &SiteName) -> bool {
     let known = group.status.sites.iter().find(|known| known.name == site.as_str());
     known.is_some_and(|known| known.divergent_gtid.is_some())
-}
-
-/// Under asynchronous replication: the lost primary's own transactions that another replica has and `set` lacks. They
-/// are fetched only from a replica that would send nothing else. After a failed fetch they are left behind, because no
-/// client was guaranteed that they survive a failover.
-fn missing_from_replicas(group: &Group, assessments: &[Assessment<'_>], set: &GtidSet) -> Option<(SiteName, GtidSet)> {
-    let run = group.status.emergency.as_deref()?;
-    let primary = run.source_server_uuid?;
-    if durability::wait_count(&group.spec).is_some() || run.wait_reason == Some(EmergencyWaitReason::RelayNotApplied) {
-        return None;
-    }
-    let replicas = assessments.iter().filter(|assessment| {
-        Some(&assessment.site.site) != run.source_site.as_ref()
-            && !has_errant_transactions(group, &assessment.site.site)
-            && assessment.is_donor()
-    });
-    let more = replicas.map(|assessment| (assessment.site.site.clone(), assessment.executed.subtract(set)));
-    more.filter(|(_, more)| !more.is_empty() && more.without(primary.as_uuid()).is_empty())
-        .max_by_key(|(_, more)| more.count())
 }

@@ -10,10 +10,13 @@
 //! is skipped, and this module does not time the wait: the proof arrives as [`Input::Stopped`], and no promote command
 //! is derived without it.
 
+mod advice;
 mod assessment;
 mod choice;
 mod choosing;
 mod known;
+mod loss;
+mod plan;
 mod promoting;
 mod record;
 mod revoking;
@@ -31,10 +34,11 @@ use crate::status::summary::with_summary;
 use crate::step::Verdict;
 
 pub use crate::ownership::claim::{check_claimed_emergency as check_claimed, has_claim};
-pub use assessment::obstacle_to_promotion;
+pub use assessment::{errant_transactions, obstacle_to_promotion};
 pub use choice::{Choice, Selection, choose_target, was_just_promoted};
 pub use choosing::{alternative_candidates, chosen_site};
 pub use known::has_errant_transactions;
+pub(crate) use loss::add_late_loss;
 pub use record::{IllegalInput, Input};
 pub use starting::missing_lease_wait;
 

@@ -2,23 +2,21 @@
 
 use std::time::Duration;
 
-use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::{Command, PublishAuthority};
 use bloodraven_types::emergency::{
     CandidateNotPromoted, CandidatePromoted, EmergencyFailover, EmergencyWaiting, PrimaryLost, PromoteCandidate,
 };
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::Published;
-use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::FailoverRecord;
+use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::DnsPublication;
 use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning};
 
-use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::choosing::survey_again;
-use super::known;
+use super::loss::{describe_hidden_loss, record_loss};
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, release_claim, write_next_revision};
-use crate::fitness;
+use crate::lineage::{self, History};
 use crate::status::{history, roles};
 use crate::step::{Effect, Verdict, Write};
 
@@ -126,61 +124,37 @@ pub(super) fn handle_promoted(
         promotion_gtid_executed: Some(promoted.gtid_executed.clone()).filter(|set| !set.is_empty()),
     };
     let loss = record_loss(group, &mut next, promoted);
+    let has_moved = !History::of_lost_primary(group).is_primary(promoted.target_server_uuid);
+    let hidden_loss =
+        describe_hidden_loss(group, target).filter(|_| has_moved || super::chosen_site(group, run).is_some());
+    if hidden_loss.is_some() {
+        // GTID sets prove nothing about this site's rows.
+        next.ackers_heard = None;
+    }
     let mut step = write_next_revision(group, next);
     if let Some(loss) = loss {
         step = add_event(step, EventReason::DataLossDetected, format!("\"{target}\" {loss}"));
     }
-    if let Some(loss) = describe_hidden_loss(group, target) {
+    if let Some(loss) = hidden_loss {
         step = add_event(step, EventReason::DataLossDetected, loss);
     }
     release_claim(&mut step);
     if let Write::Status(status) = &mut step.write {
         history::store_failover_record(status, record);
+        // A late confirmation has no set. Its entry was recorded when the target stopped responding.
+        if run.gtid_set.is_some() {
+            let entry = LineageEntry::new(
+                target.clone(),
+                promoted.target_server_uuid,
+                promoted.gtid_executed.clone(),
+            );
+            lineage::record_promotion(&mut status.lineage, entry);
+        }
     }
     step.effects.push(Effect::Released {
         why: "emergencyRecorded",
     });
     Verdict::Write(add_event(step, EventReason::FailoverExecuted, message))
-}
-
-/// The text for an Event about a site that an administrator chose although it may lack rows whose GTIDs it has.
-fn describe_hidden_loss(group: &Group, target: &SiteName) -> Option<String> {
-    let problems = fitness::recorded_problems(group, target);
-    let problem = problems.iter().find(|problem| {
-        problem.prevents(SiteJob::Target)
-            && (fitness::is_persistent(problem) || fitness::settings::skips_changes(problem))
-    })?;
-    Some(format!(
-        "\"{target}\" was promoted despite {}, so it may lack rows that no GTID set shows",
-        problem.code
-    ))
-}
-
-/// Records everything that the promoted site is known to lack. Returns the text for an Event, unless the choice has
-/// reported all of it.
-fn record_loss(group: &Group, run: &mut EmergencyFailover, promoted: &CandidatePromoted) -> Option<String> {
-    // A site that was only seen to accept writes has not reported its set.
-    let executed = run
-        .gtid_set
-        .as_deref()?
-        .parse::<GtidSet>()
-        .ok()?
-        .union(&promoted.gtid_executed.parse().ok()?);
-    let left_behind: GtidSet = run.left_behind.as_deref().unwrap_or_default().parse().ok()?;
-    let lost = known::known_source_transactions(group, run)
-        .union(&left_behind)
-        .subtract(&executed);
-    if lost.is_empty() {
-        return None;
-    }
-    run.lost_transaction_count = Some(crate::repair::reclone::count_transactions(&lost));
-    run.lost_gtid = Some(lost.to_string()).filter(|text| text.len() <= MAX_GTID_SET_BYTES);
-    (!left_behind.contains(&lost)).then(|| {
-format!(
-"was promoted without at least {} that the former primary had committed; that server may hold the only copy",
-describe_transactions(&lost)
-)
-})
 }
 
 /// Records the promotion of a site that did not respond to the promoter but has since been seen to accept writes.
@@ -226,6 +200,9 @@ pub(super) fn handle_not_promoted(
             next.source_server_uuid = run.target_server_uuid;
             next.source_gtid_set = None;
             next.commits_blocked = false;
+            if let Some(intent) = promote_intent(run) {
+                lineage::record_promotion(&mut status.lineage, intent);
+            }
         }
         return Verdict::Write(step);
     }
@@ -234,6 +211,15 @@ pub(super) fn handle_not_promoted(
         detail: not.detail.clone(),
     };
     wait_on(group, run.clone(), &wait, now)
+}
+
+/// The lineage entry of a target that may have accepted writes.
+fn promote_intent(run: &EmergencyFailover) -> Option<LineageEntry> {
+    Some(LineageEntry::new(
+        run.target_site.clone()?,
+        run.target_server_uuid?,
+        run.gtid_set.clone()?,
+    ))
 }
 
 /// Returns to `Revoking`. The lease is revoked again, and all results of the previous attempt are discarded.

@@ -1,5 +1,7 @@
 //! The start of an emergency failover: the conditions that block it, and the write that takes the claim.
 
+use std::cmp::Reverse;
+
 use bloodraven_types::emergency::{EmergencyFailover, EmergencyWaiting, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::{ClaimKind, GroupStatus, SiteSpec};
@@ -9,6 +11,7 @@ use bloodraven_types::{
 
 use super::record::{add_event, clear_wait, record_wait};
 use crate::fitness;
+use crate::lineage::{History, SiteData};
 use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
 use crate::status::history;
 use crate::step::{Step, Verdict, Write};
@@ -122,11 +125,13 @@ pub fn missing_lease_wait(group: &Group, source: Option<&SiteName>) -> Emergency
         let status = fitness::status_of(group, &site.name);
         site.role == SiteRole::PrimaryCandidate && status.is_some_and(|status| status.state == SiteState::ReadOnly)
     };
+    let history = History::of_lost_primary(group);
     let candidate = group.spec.sites.iter().filter(responds).min_by_key(|site| {
         // A site whose sidecar is down cannot be promoted, even by choice.
         let lacks_sidecar =
             fitness::status_of(group, &site.name).is_some_and(|status| status.sidecar_problem.is_some());
-        (lacks_sidecar, Some(&site.name) != source)
+        let data = rank_data(group, &history, &site.name);
+        (lacks_sidecar, Reverse(data), Some(&site.name) != source)
     });
     EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseUnreachable,
@@ -137,6 +142,18 @@ pub fn missing_lease_wait(group: &Group, source: Option<&SiteName>) -> Emergency
             candidate.map_or("SITE", |site| site.name.as_str())
         ),
     }
+}
+
+/// Whether the status shows the site as sound, and how much of the history it has.
+fn rank_data(group: &Group, history: &History<'_>, site: &SiteName) -> Option<(bool, u128)> {
+    let status = fitness::status_of(group, site)?;
+    let transactions = status.gtid_executed.as_deref()?.parse().ok()?;
+    let standing = history.classify(SiteData {
+        server_uuid: status.server_uuid?,
+        transactions: &transactions,
+        problems: &status.problems,
+    });
+    Some((standing.is_sound(), history.part_of(&transactions).count()))
 }
 
 /// Succeeds if no failover was recorded within the cooldown, or if the former primary is seen to have stopped.

@@ -125,6 +125,37 @@ impl ProblemHistory {
         self.remember(subject, problem, None);
     }
 
+    /// Records that the site executed transactions without `count` earlier ones. Fetching those later would apply old row
+    /// images over newer rows, so the problem outlasts the hole.
+    pub(super) fn record_skipped(&mut self, subject: Subject<'_>, count: u128) {
+        let message = format!(
+            "it skipped {count} transactions of an earlier primary, as a server with that primary's server_id does; {}",
+            subject.suggested_fix()
+        );
+        let problem = SiteProblem::new(code::DATA_MAY_DIFFER, &[Target, Acknowledger, Donor], message);
+        self.remember(subject, problem, None);
+    }
+
+    /// Records that the site has a new server, whose predecessor had executed `count` transactions. While it replays the
+    /// binary logs, its data may be months old.
+    pub(super) fn record_replacement(&mut self, subject: Subject<'_>, count: u64) {
+        let message = format!(
+            "its server was replaced and has not caught up yet. It never will if it skips transactions that have its \
+             server_id; then {}",
+            subject.suggested_fix()
+        );
+        let mut problem = SiteProblem::new(code::SERVER_REPLACED, &[Target], message);
+        problem.transaction_count = Some(count);
+        self.remember(subject, problem, None);
+    }
+
+    /// Ends the wait for a new server that has as many transactions as its predecessor, or all of the primary's.
+    pub(super) fn record_progress(&mut self, count: u64, is_current: bool) {
+        let has_caught_up = |problem: &SiteProblem| is_current || problem.transaction_count <= Some(count);
+        self.problems
+            .retain(|problem| problem.code != code::SERVER_REPLACED || !has_caught_up(problem));
+    }
+
     /// The site was promoted, so its data is the group's. Only changes that its replicas never received remain a
     /// problem.
     pub(super) fn record_promotion(&mut self) {

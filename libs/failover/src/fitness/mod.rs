@@ -68,6 +68,8 @@ pub mod code {
     pub const HISTORY_SHRANK: &str = "HistoryShrank";
     /// The primary's history shrank, so equal GTIDs no longer name equal transactions.
     pub const SOURCE_HISTORY_SHRANK: &str = "SourceHistoryShrank";
+    /// The site has a new server, which has not caught up with its predecessor.
+    pub const SERVER_REPLACED: &str = "ServerReplaced";
     /// Commits hang.
     pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
     /// The replica receives nothing although the primary commits.
@@ -167,7 +169,13 @@ pub fn must_respond(group: &Group, site: &SiteSpec) -> bool {
     site.role.must_answer() && !is_paused(group, &site.name)
 }
 
-/// Whether only a reclone or an administrator's acceptance clears the problem.
+/// Whether the problem is about the site's data, so that a reclone or an administrator's acceptance clears it.
 pub fn is_persistent(problem: &SiteProblem) -> bool {
-    [code::DATA_MAY_DIFFER, code::HISTORY_SHRANK, code::SOURCE_HISTORY_SHRANK].contains(&problem.code.as_str())
+    [
+        code::DATA_MAY_DIFFER,
+        code::HISTORY_SHRANK,
+        code::SOURCE_HISTORY_SHRANK,
+        code::SERVER_REPLACED,
+    ]
+    .contains(&problem.code.as_str())
 }

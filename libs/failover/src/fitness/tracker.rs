@@ -8,7 +8,7 @@ use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
 use bloodraven_types::observation::{Channel, ServerObservation};
-use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::full_copy::FullCopies;
 use super::memory::{ProblemHistory, Subject};
@@ -18,6 +18,7 @@ use super::settings::{Settings, assess, skips_changes};
 use super::stall::Stall;
 use super::{annotations, apply_role, code, find_problem, has_problem, is_persistent, status_of};
 use crate::checks::gtids;
+use crate::lineage::{Defect, History, SiteData, Standing};
 use crate::repair::reclone;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
@@ -120,11 +121,16 @@ impl Tracker {
         let subject = Subject { group, site: name, now };
         let is_writable = observation.serves_writes();
         let before = site.sample.take();
-        if before
+        if let Some(replaced) = before
             .as_ref()
-            .is_some_and(|before| before.server_uuid != observation.server_uuid)
+            .filter(|before| before.server_uuid != observation.server_uuid)
         {
+            // The predecessor may itself have been catching up.
+            let pending = find_problem(&site.memory.problems, code::SERVER_REPLACED)
+                .and_then(|problem| problem.transaction_count);
+            let count = pending.unwrap_or_else(|| reclone::count_transactions(&replaced.executed));
             *site = Site::default();
+            site.memory.record_replacement(subject, count);
         }
         let before = before.filter(|before| before.server_uuid == observation.server_uuid);
         let has_shrunk = before
@@ -172,6 +178,7 @@ impl Tracker {
             });
         } else if !is_writable {
             self.check_rejection(subject, &observation.channels);
+            self.compare_with_history(subject);
         }
         self.update_group_state(group, now);
     }
@@ -316,6 +323,43 @@ impl Tracker {
                 site.memory
                     .record_source_history_shrank(Subject { site: name, ..primary }, primary.site);
             }
+        }
+    }
+
+    /// Records what a replica's standing in the group's history shows about its data.
+    fn compare_with_history(&mut self, replica: Subject<'_>) {
+        let history = self.primary.as_ref().and_then(|name| {
+            let sample = self
+                .sites
+                .get(name)?
+                .sample
+                .as_ref()
+                .filter(|sample| sample.is_writable)?;
+            let primary = HolderIdentity::new(name.clone(), sample.server_uuid);
+            Some(History::of_primary(replica.group, primary, &sample.executed))
+        });
+        let Some(Site {
+            sample: Some(sample),
+            memory,
+            ..
+        }) = self.sites.get_mut(replica.site)
+        else {
+            return;
+        };
+        let data = SiteData {
+            server_uuid: sample.server_uuid,
+            transactions: &sample.received,
+            problems: &[],
+        };
+        let standing = history.map(|history| history.classify(data));
+        memory.record_progress(
+            reclone::count_transactions(&sample.received),
+            standing == Some(Standing::Current),
+        );
+        if let Some(Standing::Incomplete(Defect::Skipped(skipped))) = standing
+            && !was_recloned(replica.group, replica.site, sample)
+        {
+            memory.record_skipped(replica, skipped.count());
         }
     }
 

@@ -4,10 +4,12 @@ use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::group::{
     ClaimKind, ClaimStatus, Condition, FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold,
 };
+use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::{PlannedFailover, Rollback, RunResult};
 use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
 
 use super::promoting;
+use crate::lineage;
 use crate::ownership::claim;
 use crate::planned::follow_up;
 use crate::status::history;
@@ -246,6 +248,10 @@ pub(super) fn end_succeeded_with(group: &Group, run: &PlannedFailover, mut endin
             .flatten()
             .is_some_and(|last| last.time > record.time);
         if !older {
+            if let Some((promotion, fenced)) = run.promotion.as_ref().zip(record.promotion_gtid_executed.clone()) {
+                let entry = LineageEntry::new(record.target.clone(), promotion.target_server_uuid, fenced);
+                lineage::record_promotion(&mut status.lineage, entry);
+            }
             history::store_failover_record(status, record);
         }
     }

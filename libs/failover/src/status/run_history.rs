@@ -115,7 +115,9 @@ fn summarize_emergency(summary: &mut RunSummary, run: &EmergencyFailover) {
     summary.outcome = run.result.as_ref().map(|result| result.outcome.to_string());
     summary.reason = Some(run.cause.to_string());
     summary.write_outage = run.write_outage;
-    let is_lossless = run.ackers_heard.is_some() && run.left_behind.is_none();
+    // The promotion counts the transactions left behind, except for errant ones.
+    let is_promoted = run.result.as_ref().map(|result| result.outcome) == Some(EmergencyOutcome::Promoted);
+    let is_lossless = run.ackers_heard.is_some() && (run.left_behind.is_none() || is_promoted);
     let known_loss = run.lost_transaction_count.filter(|count| *count > 0);
     summary.lost_transaction_count = known_loss.or(is_lossless.then_some(0));
 }

@@ -15,13 +15,13 @@ use bloodraven_types::group::{
 };
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
-use crate::cache_topology;
 use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
 use crate::status::roles;
 use crate::step::{Step, Verdict, Write};
+use crate::{cache_topology, emergency, lineage};
 
 /// An emergency failover that has waited this long is considered stuck. Shorter waits are normal.
 const EMERGENCY_STUCK_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(3);
@@ -43,11 +43,13 @@ pub fn updated_summary(group: &Group, now: Timestamp) -> Option<GroupStatus> {
         return None;
     }
     let now = now.whole_seconds();
-    let status = GroupStatus {
+    let mut status = GroupStatus {
+        lineage: lineage::with_observed_primary(group),
         conditions: conditions(group, now),
         unattributed_fence: fence_with_lift_time(group, now),
         ..group.status.clone()
     };
+    emergency::add_late_loss(&mut status);
     (status != group.status).then_some(status)
 }
 

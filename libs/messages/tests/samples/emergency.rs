@@ -103,6 +103,8 @@ fn surveyed_sites() -> Vec<SurveyedSite> {
         problems: None,
         purged: None,
         replication_login_error: None,
+        source_server_uuid: None,
+        harmless_gtid: None,
         source_delay_seconds: None,
     };
     vec![

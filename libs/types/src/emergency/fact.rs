@@ -128,6 +128,12 @@ pub struct SurveyedSite {
     /// Why the replication account cannot log in to the site. Only checked for a candidate under `SemiSync`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_login_error: Option<String>,
+    /// The server that the site replicates from, if it has exactly one channel.
+    #[serde(default, rename = "sourceServerUUID", skip_serializing_if = "Option::is_none")]
+    pub source_server_uuid: Option<ServerUuid>,
+    /// The site's errant transactions, if its binary log proves that they change no data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub harmless_gtid: Option<String>,
 }
 
 /// The server state that is needed to choose a target.

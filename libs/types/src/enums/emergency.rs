@@ -126,8 +126,8 @@ vocabulary!(
         InvalidGTID,
         /// The site's relay log cannot be applied.
         RelayNotApplied,
-        /// A reclone discarded the site's data and has not completed. Or the site needs a reclone, and an administrator
-        /// has to accept the missing data.
+        /// A reclone discarded the site's data and has not completed. Or the site has diverged or is incomplete, and
+        /// an administrator has to accept the missing data.
         Recloning,
         /// Another candidate has all of this site's transactions, and has either more transactions or a higher
         /// priority.

@@ -11,6 +11,7 @@ use crate::enums::{ConvergenceReason, ConvergenceState, DivergentTail, Reason, R
 use crate::fitness::{FullCopy, SiteProblem};
 use crate::history::RunSummary;
 use crate::ids::{Epoch, RunId, ServerUuid, SiteName};
+use crate::lineage::LineageEntry;
 use crate::preflight::DryRun;
 use crate::reassert::Reassert;
 use crate::reclone::Reclone;
@@ -31,6 +32,10 @@ pub struct GroupStatus {
     /// The last failover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failover: Option<FailoverRecord>,
+    /// The last five promotions, newest first. A site whose transactions do not follow this history is not promoted
+    /// automatically.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lineage: Vec<LineageEntry>,
     /// The number of times that the primary has changed. Deployment holds taken at an earlier generation are revoked
     /// (PF-TOP-07).
     #[serde(default, skip_serializing_if = "is_zero")]

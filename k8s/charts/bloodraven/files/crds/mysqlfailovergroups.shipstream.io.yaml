@@ -1366,6 +1366,33 @@ spec:
                 - target
                 - time
                 type: object
+              lineage:
+                description: |-
+                  The last five promotions, newest first. A site whose transactions do not follow this history is not promoted
+                  automatically.
+                items:
+                  description: >-
+                    One promotion. The group's history continues from this GTID set with the
+                    transactions of this server.
+                  properties:
+                    gtidExecuted:
+                      description: |-
+                        The server's `gtid_executed` at its promotion. For a primary that no failover promoted, the set that it had when
+                        it was first seen.
+                      type: string
+                    serverUUID:
+                      description: The `server_uuid` of the promoted server.
+                      format: uuid
+                      type: string
+                    site:
+                      description: The promoted site.
+                      type: string
+                  required:
+                  - gtidExecuted
+                  - serverUUID
+                  - site
+                  type: object
+                type: array
               plannedFailover:
                 description: The latest planned failover.
                 properties:
@@ -2077,7 +2104,9 @@ spec:
                             format: date-time
                             type: string
                           transactionCount:
-                            description: "For a setting that skips changes: how many transactions the site had executed before the setting took effect."
+                            description: |-
+                              For a setting that skips changes: how many transactions the site had executed before the setting took effect.
+                              For a replaced server: how many its predecessor had executed.
                             format: int64
                             minimum: 0
                             type: integer

@@ -110,6 +110,8 @@ pub(crate) fn surveyed(name: &str, executed: &str, received: &str) -> SurveyedSi
         problems: None,
         purged: None,
         replication_login_error: None,
+        source_server_uuid: None,
+        harmless_gtid: None,
         source_delay_seconds: None,
     }
 }

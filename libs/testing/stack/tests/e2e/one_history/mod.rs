@@ -2,6 +2,7 @@
 
 mod caches;
 mod kills;
+mod lineage;
 mod reclones;
 mod repairs;
 mod settings;
