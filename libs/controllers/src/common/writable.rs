@@ -2,7 +2,7 @@
 //! re-assert differ in their gate, a pure function of the evidence, and in how the former writer lost its lease.
 //!
 //! ```text
-//! role lock ─► claim, probes, lease and guard, in parallel ─► claim, if stale ─► gate ─► guard ─► grant the lease
+//! role lock ─► claim, probes, lease and guard, in parallel ─► claim again ─► gate ─► guard ─► grant the lease
 //!           ─► claim and gate, if stale ─► semi-sync ─► read_only=OFF ─► confirm and release the role lock
 //! ```
 
@@ -45,6 +45,8 @@ pub(crate) struct MakeWritable<'a> {
     pub(crate) server: Option<ServerObservation>,
     /// The guard's state, likewise.
     pub(crate) guard: Option<GuardObservation>,
+    /// Whether the claim as read during quick probes is recent enough. That saves a planned failover a round trip.
+    pub(crate) trusts_concurrent_claim: bool,
     /// If set, the other sites are probed again during the confirmation, for at most this long.
     pub(crate) recheck_peers: Option<Duration>,
 }
@@ -123,7 +125,7 @@ impl MakeWritable<'_> {
         );
         *group = claimed.map_err(NotWritable::Claim)?;
         let (server, guard) = own?;
-        if is_stale(began) {
+        if !self.trusts_concurrent_claim || is_stale(began) {
             *group = read_claim().await.map_err(NotWritable::Claim)?;
         }
         let (group, claimed_at) = (&*group, ctx.clock.monotonic());

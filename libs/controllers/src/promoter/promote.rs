@@ -216,6 +216,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         let request = MakeWritable {
             server: Some(target),
             guard,
+            trusts_concurrent_claim: true,
             recheck_peers: Some(CONFIRM_PROBE_TIMEOUT),
             ..MakeWritable::default()
         };
