@@ -107,7 +107,11 @@ async fn settings_that_lose_changes_are_refused_by_name() -> TestResult {
     for (site, change, undo, evidence) in cases {
         let apply = async |statement| {
             if site == PDX {
-                reconfigure(&stack, site, statement).await
+                reconfigure(&stack, site, statement).await?;
+                // The next case may keep the receiver from logging in.
+                let is_connected =
+                    async || Ok((replica_status(&stack, site, "Replica_IO_Running").await? == "Yes").then_some(()));
+                eventually("a connected receiver", WAIT_TIMEOUT, is_connected).await
             } else {
                 as_root(&stack, site, &[statement]).await
             }
