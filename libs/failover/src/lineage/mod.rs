@@ -88,6 +88,8 @@ pub struct History<'a> {
     terms: Vec<Term>,
     /// The transactions that `primary` is known to have had.
     known: GtidSet,
+    /// Whether `known` has every transaction that `primary` took over from other servers.
+    is_anchored: bool,
 }
 
 impl<'a> History<'a> {
@@ -106,6 +108,7 @@ impl<'a> History<'a> {
             primary: Some(primary),
             terms,
             known: executed.clone(),
+            is_anchored: true,
         }
     }
 
@@ -140,6 +143,7 @@ impl<'a> History<'a> {
         Self {
             group,
             primary,
+            is_anchored: !terms.is_empty(),
             known: seen.chain(start).fold(GtidSet::new(), |all, set| all.union(&set)),
             terms,
         }
@@ -178,12 +182,12 @@ impl<'a> History<'a> {
         &self.known
     }
 
-    /// The part of `set` that belongs to the history. Without a recorded promotion, any transaction may.
+    /// The part of `set` that belongs to the history. If a lost primary's promotion is not recorded, any transaction may.
     pub fn part_of(&self, set: &GtidSet) -> GtidSet {
-        match self.terms.first() {
-            Some(last) => set
+        match self.primary().filter(|_| self.is_anchored) {
+            Some(primary) => set
                 .intersect(&self.known)
-                .union(&set.only_from(last.primary.server_uuid.as_uuid())),
+                .union(&set.only_from(primary.server_uuid.as_uuid())),
             None => set.clone(),
         }
     }

@@ -5,11 +5,12 @@ use std::cmp::Reverse;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{FullCopy, SiteJob};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 
 use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::durability;
 use crate::fitness::{self, code};
+use crate::lineage::{History, SiteData};
 
 pub(super) fn full_copy(group: &Group, site: &SiteName) -> Option<FullCopy> {
     fitness::status_of(group, site)?.full_copy
@@ -38,12 +39,14 @@ pub(super) fn rank(
     primary: ServerUuid,
     primary_set: &GtidSet,
 ) -> Vec<SiteName> {
+    let Some(active) = group.status.active_site.clone() else {
+        return Vec::new();
+    };
+    let history = History::of_primary(group, HolderIdentity::new(active, primary), primary_set);
     let replicas = group.spec.sites.iter().map(|site| &site.name).filter(|site| {
         let recorded = fitness::status_of(group, site).and_then(|status| status.server_uuid);
         let answer = observation_of(answers, site).filter(|answer| Some(answer.server_uuid) == recorded);
-        *site != recipient
-            && may_donate(group, site)
-            && answer.is_some_and(|answer| is_donor(answer, primary, primary_set))
+        *site != recipient && may_donate(group, site) && answer.is_some_and(|answer| is_donor(answer, &history))
     });
     let can_commit =
         |site: &&SiteName| !fitness::has_problem(&fitness::recorded_problems(group, site), code::COMMITS_BLOCKED);
@@ -82,15 +85,21 @@ pub(super) fn describe_blocked_donor(group: &Group, primary: &SiteName, recipien
 }
 
 /// Whether a replica can be the donor instead of the primary: it is fenced, replicates from the primary without errors,
-/// and has no errant transactions.
-fn is_donor(answer: &ServerObservation, primary: ServerUuid, primary_set: &GtidSet) -> bool {
+/// and has a prefix of the group's history. [`may_donate`] checks its problems.
+fn is_donor(answer: &ServerObservation, history: &History<'_>) -> bool {
     let [channel] = answer.channels.as_slice() else {
         return false;
     };
-    let own = answer.gtid_executed.parse::<GtidSet>();
-    let own = own.map(|executed| executed.subtract(primary_set).without(primary.as_uuid()));
+    let is_sound = answer.gtid_executed.parse().is_ok_and(|executed| {
+        let data = SiteData {
+            server_uuid: answer.server_uuid,
+            transactions: &executed,
+            problems: &[],
+        };
+        history.classify(data).is_sound()
+    });
     answer.is_fenced()
         && channel.is_running()
-        && channel.source_uuid == Some(primary)
-        && own.is_ok_and(|own| own.is_empty())
+        && channel.source_uuid.is_some_and(|source| history.is_primary(source))
+        && is_sound
 }
