@@ -1,4 +1,7 @@
-//! Remembers which errant transactions change no data, since proving that means reading a binary log.
+//! Proves that errant transactions change no data, by reading a binary log.
+//!
+//! A server that is recloned or restored keeps its UUID, and assigns the discarded GTIDs again. So a proof is never
+//! reused, and a failed one is remembered only until the group's next reclone.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,14 +9,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bloodraven_failover::repair::evidence;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, DatabaseSession};
-use bloodraven_types::{Group, ServerUuid};
+use bloodraven_types::{Group, ServerUuid, Timestamp};
 
 /// More errant transactions than this are not examined: one empty transaction is committed for each, in a single round trip.
 const MAX_TRANSACTIONS: u128 = 1_000;
 
-/// The last set that was examined on each server, and whether it changes no data.
+/// The last failed proof on each server, so that a diverged site's binary log is not read on every pass.
 #[derive(Clone, Debug, Default)]
-pub struct ErrantProofs(Arc<Mutex<BTreeMap<ServerUuid, (GtidSet, bool)>>>);
+pub struct ErrantProofs(Arc<Mutex<BTreeMap<ServerUuid, FailedProof>>>);
+
+#[derive(Debug)]
+struct FailedProof {
+    transactions: GtidSet,
+    /// The start and the end of the group's latest reclone at the time.
+    reclone: Option<(Timestamp, Option<Timestamp>)>,
+}
 
 impl ErrantProofs {
     /// Whether the server's binary log proves that these transactions change no data.
@@ -27,12 +37,10 @@ impl ErrantProofs {
         if !evidence::is_binary_log_evidence(group, &session.address().site, server, errant) {
             return Ok(false);
         }
-        match self.lock().get(&server) {
-            Some((known, true)) if known.contains(errant) => return Ok(true),
-            Some((known, false)) if errant.contains(known) => return Ok(false),
-            Some(_) | None => {}
-        }
-        if errant.count() > MAX_TRANSACTIONS {
+        let reclone = group.status.reclone.as_deref();
+        let reclone = reclone.map(|reclone| (reclone.start_time, reclone.completion_time));
+        let applies = |failed: &FailedProof| failed.reclone == reclone && errant.contains(&failed.transactions);
+        if errant.count() > MAX_TRANSACTIONS || self.lock().get(&server).is_some_and(applies) {
             return Ok(false);
         }
         let is_proven = match session.has_no_data_changes(errant).await {
@@ -40,11 +48,14 @@ impl ErrantProofs {
             Err(DatabaseError::Refused { .. }) => false,
             answer => answer?,
         };
-        self.lock().insert(server, (errant.clone(), is_proven));
+        if !is_proven {
+            let transactions = errant.clone();
+            self.lock().insert(server, FailedProof { transactions, reclone });
+        }
         Ok(is_proven)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ServerUuid, (GtidSet, bool)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ServerUuid, FailedProof>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -314,6 +314,8 @@ fn wait_without_candidate(survey: &Survey<'_>) -> Choice {
 fn describe_obstacle(assessment: &Assessment<'_>) -> String {
     let reason = assessment.reason.map_or("state unknown", Unpromotable::as_str);
     match &assessment.detail {
+        // The reason is `Recloning`, which would suggest that a reclone is running.
+        Some(detail) if assessment.is_only_missing_data => format!("\"{}\": {detail}", assessment.site.site),
         Some(detail) => format!("\"{}\": {reason}: {detail}", assessment.site.site),
         None => format!("\"{}\": {reason}", assessment.site.site),
     }

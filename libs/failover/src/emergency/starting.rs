@@ -136,7 +136,8 @@ pub fn missing_lease_wait(group: &Group, source: Option<&SiteName>) -> Emergency
     EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseUnreachable,
         detail: format!(
-            "the group has no write Lease, so nothing proves that an unreachable site accepts no writes; make sure that every unreachable \
+            "the group has no write Lease, so nothing proves that an unreachable site accepts no writes; start every server and sidecar that is down, \
+             which loses nothing; or make sure that every unreachable \
              server is stopped or has its sidecar and guard, then run: kubectl bloodraven choose {} {} --accept-loss",
             group.key.name,
             candidate.map_or("SITE", |site| site.name.as_str())

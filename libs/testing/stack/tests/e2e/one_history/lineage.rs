@@ -7,9 +7,10 @@ use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::{
     IAD, ORD, PDX, SCENARIO_TIMEOUT, TestResult, application, as_root, catch_up, count_rows, eventually, fail_over_to,
-    insert, mysqld, options, plugin, start, wait_for_commit, wait_for_emergency_wait_reason, wait_for_no_problem,
+    insert, mysqld, options, plugin, run, start, wait_for_commit, wait_for_emergency_wait_reason, wait_for_no_problem,
     wait_for_problem, wait_for_promotion, wait_for_site,
 };
+use crate::support::executed_gtids;
 
 const INCREMENT: &str = "UPDATE app.orders SET n = n + 1 WHERE id = 1";
 const CHART_SETTINGS: &str = include_str!("../../../../../../k8s/charts/mysql-group/templates/start.yaml");
@@ -109,6 +110,35 @@ async fn the_loss_includes_the_last_commits() -> TestResult {
     };
     stack.wait_until("the whole loss", SCENARIO_TIMEOUT, is_exact).await?;
     drop(cut);
+    Ok(stack.down().await?)
+}
+
+/// A harmless transaction is repaired although it has the GTID of a write that a reclone discarded.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reused_gtid_is_examined_again() -> TestResult {
+    let stack = start(options("reused-gtid").with_network()).await?;
+    let cut = stack.network()?.cut_replicas_of(IAD);
+    insert(&stack, IAD, 1).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    let failover = wait_for_promotion(&stack, PDX).await?;
+    drop(cut);
+    stack.lab().start(&mysqld(IAD)).await?;
+    wait_for_site(&stack, IAD, "diverged", |site| site.divergent_gtid.is_some()).await?;
+    let server = failover.source_server_uuid.ok_or("no source")?;
+    run(&stack, &format!("reclone orders {IAD} --gtid-prefix {server}")).await?;
+    let has_ended = |group: &Group| {
+        group
+            .status
+            .reclone
+            .as_ref()
+            .is_some_and(|reclone| reclone.completion_time.is_some())
+    };
+    stack.wait_until("the reclone", SCENARIO_TIMEOUT, has_ended).await?;
+
+    let before = executed_gtids(&stack, IAD).await?;
+    as_root(&stack, IAD, &["FLUSH ERROR LOGS"]).await?;
+    assert_ne!(executed_gtids(&stack, IAD).await?, before);
+    catch_up(&stack, PDX, IAD).await?;
     Ok(stack.down().await?)
 }
 
