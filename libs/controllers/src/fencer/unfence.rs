@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::rollback_gate::{self, NoUnfence};
+use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::fact::{Fact, UnfenceFailed, UnfenceObstacle};
@@ -24,11 +25,16 @@ pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<Fact, Refused> {
     let mut loss = LossWindow::default();
     let mut sent = false;
+    let mut last_failure = None;
     loop {
         let began = ctx.clock.monotonic();
         let detail = match attempt(ctx, given, cancel, &mut sent).await {
             Ok(fact) => return Ok(fact),
             Err(StepError::Final(fact)) => return Ok(*fact),
+            // A retry can run into the deadline. Without a fact, the run would wait for the fencer and lose the cause.
+            Err(StepError::Refused(refused @ Refused::NotLive(NotLive::DeadlinePassed { .. }))) => {
+                last_failure.ok_or(refused)?
+            }
             Err(StepError::Refused(refused)) => return Err(refused),
             Err(StepError::SiteRemoved) => {
                 let detail = format!("site \"{}\" is not in spec.sites", given.command.source);
@@ -50,6 +56,7 @@ pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
         if ctx.clock.now().after(RETRY_INTERVAL) >= given.command.deadline {
             return Ok(failed_without_probe(UnfenceObstacle::StatementsFailed, detail));
         }
+        last_failure = Some(detail);
         ctx.sleep_unless_cancelled(RETRY_INTERVAL, cancel).await?;
     }
 }
