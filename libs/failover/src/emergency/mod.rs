@@ -38,7 +38,6 @@ pub use assessment::{errant_transactions, obstacle_to_promotion};
 pub use choice::{Choice, Selection, choose_target, was_just_promoted};
 pub use choosing::{alternative_candidates, chosen_site};
 pub use known::has_errant_transactions;
-pub(crate) use loss::add_late_loss;
 pub use record::{IllegalInput, Input};
 pub use starting::missing_lease_wait;
 

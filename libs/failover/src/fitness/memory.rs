@@ -8,8 +8,7 @@ use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Sou
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
 
-use super::settings::skips_changes;
-use super::{annotations, code, has_problem, is_persistent};
+use super::{annotations, code, has_problem, is_persistent, skips_changes};
 use crate::status::roles::published_primary;
 
 /// The remembered problems of one site.

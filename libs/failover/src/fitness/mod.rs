@@ -179,3 +179,13 @@ pub fn is_persistent(problem: &SiteProblem) -> bool {
     ]
     .contains(&problem.code.as_str())
 }
+
+/// Whether the setting behind this problem leaves data missing after it is removed.
+pub(crate) fn skips_changes(problem: &SiteProblem) -> bool {
+    [
+        code::REPLICATION_FILTER,
+        code::APPLIER_SKIPS_CHANGES,
+        code::BINLOG_FILTER,
+    ]
+    .contains(&problem.code.as_str())
+}

@@ -1,17 +1,13 @@
-//! Turns the [rules](super::rules) that a server's settings violate into the problems of its site.
-
-use std::collections::BTreeMap;
+//! Turns the [rules] that a server's settings violate into the problems of its site.
 
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::inspection::{ChannelSettings, ServerSettings};
+use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::{Group, SiteName};
 
-use super::code;
 use super::rules::{self, channels};
 
-/// The settings of the sites that responded.
-pub type Settings = BTreeMap<SiteName, ServerSettings>;
+pub use super::rules::Settings;
 
 /// Returns a site's problems, one for each code. `primary` is the current or most recent primary.
 pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&SiteName>) -> Vec<SiteProblem> {
@@ -29,16 +25,6 @@ pub fn assess(group: &Group, site: &SiteSpec, all: &Settings, primary: Option<&S
         }
     }
     problems
-}
-
-/// Whether the setting behind this problem leaves data missing after it is removed.
-pub(crate) fn skips_changes(problem: &SiteProblem) -> bool {
-    [
-        code::REPLICATION_FILTER,
-        code::APPLIER_SKIPS_CHANGES,
-        code::BINLOG_FILTER,
-    ]
-    .contains(&problem.code.as_str())
 }
 
 /// Why automation must not start or re-point a replica with these channels.

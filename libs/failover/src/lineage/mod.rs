@@ -258,13 +258,13 @@ impl<'a> History<'a> {
 
 /// Whether the problem shows that a site's GTID set does not describe its data.
 pub fn shows_different_data(problem: &SiteProblem) -> bool {
-    problem.prevents(SiteJob::Donor) && (fitness::is_persistent(problem) || fitness::settings::skips_changes(problem))
+    problem.prevents(SiteJob::Donor) && (fitness::is_persistent(problem) || fitness::skips_changes(problem))
 }
 
 /// Whether the problem only says that a replica's data may differ from the primary's. It does not count against the
 /// last primary, whose data is the group's.
 pub fn is_relative_to_primary(problem: &SiteProblem) -> bool {
-    problem.code == fitness::code::DATA_MAY_DIFFER || fitness::settings::skips_changes(problem)
+    problem.code == fitness::code::DATA_MAY_DIFFER || fitness::skips_changes(problem)
 }
 
 fn status_of_server(group: &Group, server: ServerUuid) -> Option<&SiteStatus> {

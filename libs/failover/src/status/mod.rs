@@ -2,6 +2,7 @@
 
 pub mod availability;
 pub mod history;
+mod late_loss;
 pub mod outage;
 pub mod roles;
 pub mod run_history;

@@ -119,7 +119,9 @@ fn summarize_emergency(summary: &mut RunSummary, run: &EmergencyFailover) {
     let is_promoted = run.result.as_ref().map(|result| result.outcome) == Some(EmergencyOutcome::Promoted);
     let is_lossless = run.ackers_heard.is_some() && (run.left_behind.is_none() || is_promoted);
     let known_loss = run.lost_transaction_count.filter(|count| *count > 0);
-    summary.lost_transaction_count = known_loss.or(is_lossless.then_some(0));
+    // The summary also counts the transactions that were found after the run had ended.
+    let late_loss = summary.lost_transaction_count.filter(|_| is_promoted);
+    summary.lost_transaction_count = known_loss.max(late_loss).or(is_lossless.then_some(0));
 }
 
 /// Drops the oldest runs. A run that changed nothing stays only as long as its record, so that refused requests do not

@@ -19,9 +19,9 @@ use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
-use crate::status::roles;
+use crate::status::{late_loss, roles};
 use crate::step::{Step, Verdict, Write};
-use crate::{cache_topology, emergency, lineage};
+use crate::{cache_topology, lineage};
 
 /// An emergency failover that has waited this long is considered stuck. Shorter waits are normal.
 const EMERGENCY_STUCK_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(3);
@@ -49,7 +49,7 @@ pub fn updated_summary(group: &Group, now: Timestamp) -> Option<GroupStatus> {
         unattributed_fence: fence_with_lift_time(group, now),
         ..group.status.clone()
     };
-    emergency::add_late_loss(&mut status);
+    late_loss::add_late_loss(&mut status);
     (status != group.status).then_some(status)
 }
 

@@ -141,7 +141,7 @@ fn a_returning_primary_corrects_the_loss() {
         former.divergent_gtid = Some(gtids(IAD, "101-107"));
         former.divergent_tail = Some(tail);
         let status = updated_summary(&group, at(9)).unwrap();
-        assert_eq!(status.emergency.unwrap().lost_transaction_count, expected);
+        assert_eq!(status.emergency, group.status.emergency);
         assert_eq!(status.history[0].lost_transaction_count, expected);
     }
 }

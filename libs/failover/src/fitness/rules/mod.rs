@@ -5,6 +5,7 @@ pub(super) mod channels;
 mod server;
 mod table;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
@@ -13,9 +14,10 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;
 use bloodraven_types::{Group, SiteName, SiteRole};
 
-use super::settings::Settings;
-
 pub use server::has_writing_init_connect;
+
+/// The settings of the sites that responded.
+pub type Settings = BTreeMap<SiteName, ServerSettings>;
 
 /// A rule that a server violates.
 #[derive(Clone, Debug, PartialEq, Eq)]

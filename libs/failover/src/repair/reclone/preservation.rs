@@ -175,8 +175,7 @@ pub fn check_second_copy(
 }
 
 fn has_complete_data(group: &Group, site: &SiteName) -> bool {
-    let is_about_data =
-        |problem: &SiteProblem| fitness::is_persistent(problem) || fitness::settings::skips_changes(problem);
+    let is_about_data = |problem: &SiteProblem| fitness::is_persistent(problem) || fitness::skips_changes(problem);
     fitness::status_of(group, site).is_none_or(durability::can_replicate)
         && !fitness::recorded_problems(group, site).iter().any(is_about_data)
 }

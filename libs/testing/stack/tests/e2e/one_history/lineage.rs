@@ -104,8 +104,8 @@ async fn the_loss_includes_the_last_commits() -> TestResult {
     let is_exact = |group: &Group| {
         group
             .status
-            .emergency
-            .as_ref()
+            .history
+            .first()
             .is_some_and(|run| run.lost_transaction_count == Some(25))
     };
     stack.wait_until("the whole loss", SCENARIO_TIMEOUT, is_exact).await?;
