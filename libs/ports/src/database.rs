@@ -226,10 +226,10 @@ pub trait DatabaseSession: Send + 'static {
     fn observe(&mut self) -> impl Future<Output = Result<ServerObservation, DatabaseError>> + Send;
 
     /// Reads only `@@server_uuid` and `@@GLOBAL.gtid_executed`. This is the cheapest probe.
-    fn read_gtid_executed(&mut self) -> impl Future<Output = Result<(ServerUuid, String), DatabaseError>> + Send;
+    fn read_gtid_executed(&mut self) -> impl Future<Output = Result<(ServerUuid, GtidSet), DatabaseError>> + Send;
 
     /// `@@GLOBAL.gtid_purged`: the transactions that the server has executed but can no longer send to a replica.
-    fn read_gtid_purged(&mut self) -> impl Future<Output = Result<String, DatabaseError>> + Send;
+    fn read_gtid_purged(&mut self) -> impl Future<Output = Result<GtidSet, DatabaseError>> + Send;
 
     /// Whether the server has any application tables.
     fn has_tables(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
@@ -379,7 +379,7 @@ pub trait DatabaseSession: Send + 'static {
         timeout: Duration,
     ) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
 
-    /// `wait_for_executed`, then `read_gtid_executed`, whose result this returns.
+    /// `wait_for_executed`, then `read_gtid_executed`. The set is not parsed, because the run reports an invalid one.
     fn wait_and_read_gtid_executed(
         &mut self,
         gtid_set: &str,

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, DatabaseSession};
 use bloodraven_types::ServerUuid;
 
@@ -29,9 +28,7 @@ impl TablePresence {
         // The first table may have just been created and not be replicated yet.
         let (_, made) = primary.read_gtid_executed().await?;
         let (_, applied) = follower.read_gtid_executed().await?;
-        let sets = made.parse::<GtidSet>().ok().zip(applied.parse::<GtidSet>().ok());
-        let has_all = sets.is_some_and(|(made, applied)| applied.contains(&made));
-        Ok(has_all && !self.has_tables(follower, server).await?)
+        Ok(applied.contains(&made) && !self.has_tables(follower, server).await?)
     }
 
     /// Whether the server has application tables. A query that is refused for lack of privileges is no evidence against

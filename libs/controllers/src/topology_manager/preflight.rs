@@ -62,15 +62,7 @@ pub enum PreflightError {
     /// A server could not be queried.
     #[error(transparent)]
     Database(#[from] DatabaseError),
-    /// A site's `gtid_executed` is malformed.
-    #[error("cannot parse gtid_executed of site \"{site}\": {error}")]
-    InvalidExecutedSet {
-        /// The site.
-        site: SiteName,
-        /// The syntax error.
-        error: ParseGtidError,
-    },
-    /// Another GTID set is malformed.
+    /// A GTID set is malformed.
     #[error(transparent)]
     InvalidGtidSet(#[from] ParseGtidError),
 }
@@ -128,7 +120,7 @@ async fn count_purged_missing<D: Database, S: GroupStore, C: Clock>(
     ctx.sessions.put(session);
     let set = |text: &str| text.parse::<GtidSet>();
     let has = set(&seen.gtid_executed)?.union(&set(&retrieved_gtid_set(&seen))?);
-    let lost = missing_purged_transactions(&has, &set(&purged)?);
+    let lost = missing_purged_transactions(&has, &purged);
     Ok(lost.map_or(0, |lost| u64::try_from(lost.count()).unwrap_or(u64::MAX)))
 }
 
@@ -150,11 +142,7 @@ async fn read_gtid_executed<D: Database, S: GroupStore, C: Clock>(
     let mut session = open_session(ctx, group, site).await?;
     let (_, executed) = session.read_gtid_executed().await?;
     ctx.sessions.put(session);
-    let parsed = executed.parse();
-    parsed.map_err(|error| PreflightError::InvalidExecutedSet {
-        site: site.clone(),
-        error,
-    })
+    Ok(executed)
 }
 
 /// Returns how many transactions of `all` the site lacks, and whether it applies `goal` within [`CATCH_UP_TIMEOUT`].
@@ -167,7 +155,6 @@ async fn wait_for_goal<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(u64, bool), PreflightError> {
     let mut session = open_session(ctx, group, site).await?;
     let (_, executed) = session.read_gtid_executed().await?;
-    let executed: GtidSet = executed.parse()?;
     let missing = u64::try_from(all.subtract(&executed).count()).unwrap_or(u64::MAX);
     let holds = executed.contains(goal) || session.wait_for_executed(&goal.to_string(), CATCH_UP_TIMEOUT).await?;
     ctx.sessions.put(session);

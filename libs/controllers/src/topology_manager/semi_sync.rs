@@ -300,9 +300,6 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             .map_or(0, |source| source.clients);
         let (server, executed) = session.read_gtid_executed().await?;
         self.ctx.sessions.put(session);
-        let Ok(executed) = executed.parse::<GtidSet>() else {
-            return Ok(false);
-        };
         let is_other = |other: &SiteName| other != site && fitness::is_fit(group, other, SiteJob::Acknowledger);
         let received = self.read_received_sets(group, server, is_other).await;
         let complete = received.iter().filter(|set| set.contains(&executed)).count();

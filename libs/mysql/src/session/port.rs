@@ -1,5 +1,7 @@
 //! Implements [`DatabaseSession`]: maps each call to SQL statements and converts the results to the port's types.
 
+use std::fmt::Display;
+use std::str::FromStr;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
@@ -47,7 +49,7 @@ impl DatabaseSession for MysqlSession {
         Ok(seen)
     }
 
-    async fn read_gtid_executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
+    async fn read_gtid_executed(&mut self) -> Result<(ServerUuid, GtidSet), DatabaseError> {
         let statement = Statement::read_only(GTID_EXECUTED_QUERY);
         self.read(statement, self.statement_timeout(), |answer| {
             parse_gtid_executed(answer, 0)
@@ -55,10 +57,10 @@ impl DatabaseSession for MysqlSession {
         .await
     }
 
-    async fn read_gtid_purged(&mut self) -> Result<String, DatabaseError> {
+    async fn read_gtid_purged(&mut self) -> Result<GtidSet, DatabaseError> {
         let statement = Statement::read_only("SELECT @@GLOBAL.gtid_purged AS gtid_purged");
         self.read(statement, self.statement_timeout(), |answer| {
-            column(only_row(answer, 0)?, "gtid_purged")
+            parse_column(only_row(answer, 0)?, "gtid_purged")
         })
         .await
     }
@@ -443,7 +445,10 @@ fn wait_query(gtid_set: &str, timeout: Duration) -> String {
     )
 }
 
-fn parse_gtid_executed(answer: &ResultSets, index: usize) -> Result<(ServerUuid, String), RowParseError> {
+fn parse_gtid_executed<T: FromStr<Err: Display>>(
+    answer: &ResultSets,
+    index: usize,
+) -> Result<(ServerUuid, T), RowParseError> {
     let row = only_row(answer, index)?;
-    Ok((parse_column(row, "server_uuid")?, column(row, "gtid_executed")?))
+    Ok((parse_column(row, "server_uuid")?, parse_column(row, "gtid_executed")?))
 }

@@ -154,7 +154,7 @@ async fn a_repointed_replica_keeps_verifying() {
     let (_, executed) = unaware_executed(&lab).await;
     assert!(
         unaware
-            .wait_for_executed(&executed, std::time::Duration::from_secs(15))
+            .wait_for_executed(&executed.to_string(), std::time::Duration::from_secs(15))
             .await
             .unwrap()
     );
@@ -175,7 +175,7 @@ async fn a_repointed_replica_keeps_verifying() {
     assert_eq!(seen.mode, TlsMode::VerifyCa);
 }
 
-async fn unaware_executed(lab: &Lab) -> (bloodraven_types::ServerUuid, String) {
+async fn unaware_executed(lab: &Lab) -> (bloodraven_types::ServerUuid, bloodraven_gtid::GtidSet) {
     let tls = ClientTls::new(TlsMode::Required, None);
     let options = MysqlOptions { tls, ..options(lab) };
     session_with(lab, SOURCE, options)

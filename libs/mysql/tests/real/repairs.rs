@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bloodraven_gtid::GtidSet;
 use bloodraven_ports::DatabaseSession as _;
 use mysql_async::prelude::Queryable as _;
 
@@ -24,7 +23,7 @@ async fn unapplied_transactions_are_deleted_only_by_name() {
     create_table(&lab).await;
     let (_, all) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
     let mut watcher = session(&lab, REPLICA).await;
-    let mut has_all = async || watcher.observe().await.unwrap().channels[0].retrieved_gtid_set == all;
+    let mut has_all = async || watcher.observe().await.unwrap().channels[0].retrieved_gtid_set == all.to_string();
     eventually("the transactions in the relay log", &mut has_all).await;
     replica.stop_replica().await.unwrap();
 
@@ -40,8 +39,7 @@ async fn unapplied_transactions_are_deleted_only_by_name() {
     }
     assert!(has_all().await);
 
-    let named: GtidSet = all.parse().unwrap();
-    replica.change_source_discarding(&source(&lab), &named).await.unwrap();
+    replica.change_source_discarding(&source(&lab), &all).await.unwrap();
     assert!(!has_all().await);
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bloodraven_gtid::GtidSet;
 use bloodraven_lab::{Lab, ProcessName};
 use bloodraven_mysql::{MysqlOptions, MysqlSession, ReplicationTls};
 use bloodraven_ports::{DatabaseError, DatabaseSession as _, ReplicationSource};
@@ -73,21 +72,19 @@ async fn tagged_transactions_are_executed() {
         .await
         .unwrap();
     let (server_uuid, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
-    let set: GtidSet = executed.parse().unwrap();
     let tag = "moved".parse().unwrap();
-    assert!(set.contains_gtid(server_uuid.as_uuid(), Some(&tag), 1), "{executed}");
+    assert!(
+        executed.contains_gtid(server_uuid.as_uuid(), Some(&tag), 1),
+        "{executed}"
+    );
     let mut on_replica = session(&lab, REPLICA).await;
-    assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
-    assert_eq!(
+    assert!(
         on_replica
-            .read_gtid_executed()
+            .wait_for_executed(&executed.to_string(), LONG_TIMEOUT)
             .await
             .unwrap()
-            .1
-            .parse::<GtidSet>()
-            .unwrap(),
-        set
     );
+    assert_eq!(on_replica.read_gtid_executed().await.unwrap().1, executed);
 }
 
 /// With `caching_sha2_password` and a cold cache, a controller logs in over plain TCP and a repointed replica
@@ -128,7 +125,12 @@ async fn a_cold_password_cache_does_not_block_replication() {
             .await
             .unwrap();
         let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
-        assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
+        assert!(
+            on_replica
+                .wait_for_executed(&executed.to_string(), LONG_TIMEOUT)
+                .await
+                .unwrap()
+        );
     }
 }
 
@@ -215,7 +217,7 @@ async fn run_partial_transaction_scenario(name: &str, has_no_source: bool) {
         let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
         let granted = session(&lab, REPLICA)
             .await
-            .wait_for_executed(&executed, LONG_TIMEOUT)
+            .wait_for_executed(&executed.to_string(), LONG_TIMEOUT)
             .await;
         assert!(granted.unwrap());
     }
@@ -258,7 +260,10 @@ async fn run_partial_transaction_scenario(name: &str, has_no_source: bool) {
     // As in convergence, the relay log is kept, with the partial transaction in it.
     on_replica.start_replica().await.unwrap();
     let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
-    let has_all = on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap();
+    let has_all = on_replica
+        .wait_for_executed(&executed.to_string(), LONG_TIMEOUT)
+        .await
+        .unwrap();
     assert!(has_all, "{:?}", on_replica.observe().await);
 }
 
@@ -276,7 +281,7 @@ async fn replication_recovers_from_a_lost_relay_log() {
     assert!(
         session(&lab, REPLICA)
             .await
-            .wait_for_executed(&executed, LONG_TIMEOUT)
+            .wait_for_executed(&executed.to_string(), LONG_TIMEOUT)
             .await
             .unwrap()
     );
@@ -308,5 +313,10 @@ async fn replication_recovers_from_a_lost_relay_log() {
     wait_for_replication(&mut on_replica).await;
     assert_eq!(on_replica.observe().await.unwrap().channels[0].delay_seconds, 1);
     let (_, executed) = session(&lab, SOURCE).await.read_gtid_executed().await.unwrap();
-    assert!(on_replica.wait_for_executed(&executed, LONG_TIMEOUT).await.unwrap());
+    assert!(
+        on_replica
+            .wait_for_executed(&executed.to_string(), LONG_TIMEOUT)
+            .await
+            .unwrap()
+    );
 }

@@ -195,7 +195,7 @@ async fn waiting_for_a_set_is_bounded() {
     let (_, executed) = session.read_gtid_executed().await.unwrap();
     assert!(
         session
-            .wait_for_executed(&executed, Duration::from_secs(60))
+            .wait_for_executed(&executed.to_string(), Duration::from_secs(60))
             .await
             .unwrap()
     );

@@ -10,7 +10,6 @@ use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupSto
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
-use super::judge::parse_gtid_set;
 use crate::common::step_context::StepContext;
 
 /// How long an empty transaction gets to reach the binary log before the transaction that releases it is committed, and
@@ -27,7 +26,7 @@ pub(super) async fn find_harmless_divergence<D: Database, S: GroupStore, C: Cloc
 ) -> Result<Option<GtidSet>, DatabaseError> {
     let site = session.address().site.clone();
     let (server, executed) = session.read_gtid_executed().await?;
-    let errant = divergent.intersect(&parse_gtid_set(&site, &executed)?);
+    let errant = divergent.intersect(&executed);
     let unapplied = divergent.subtract(&errant);
     let is_harmless = (unapplied.is_empty() || rejoin::may_discard_received(group, &site, &unapplied))
         && (errant.is_empty()

@@ -72,7 +72,7 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
     let running = replica.channels.len() == 1 && channel.is_some_and(Channel::is_running);
     let judged = match decide_convergence(&all, &reference, follows, running) {
         Convergence::Repoint => {
-            let purged = parse_gtid_set(&primary.name, &source.read_gtid_purged().await?)?;
+            let purged = source.read_gtid_purged().await?;
             missing_purged_transactions(&executed, &purged).map(|lost| {
                 purged_gap_result(
                     primary,
@@ -110,7 +110,7 @@ async fn check_purged_gap<S: DatabaseSession>(
     source: &mut S,
     session: &mut S,
 ) -> Result<ConvergenceResult, DatabaseError> {
-    let purged = parse_gtid_set(&primary.name, &source.read_gtid_purged().await?)?;
+    let purged = source.read_gtid_purged().await?;
     let replica = session.observe().await?;
     let site = &session.address().site;
     let has =
@@ -202,15 +202,13 @@ async fn read_primary_gtids<D: Database, S: GroupStore, C: Clock>(
     replica: &GtidSet,
 ) -> Result<PrimaryGtids<D::Session>, DatabaseError> {
     let mut session = ctx.sessions.take_verified(primary).await?;
-    let (uuid, executed) = session.read_gtid_executed().await?;
-    let mut reference = parse_gtid_set(&primary.site, &executed)?;
+    let (uuid, mut reference) = session.read_gtid_executed().await?;
     let ahead = replica.subtract(&reference);
     if !ahead.is_empty() && ahead.without(uuid.as_uuid()).is_empty() {
         session
             .wait_for_executed(&ahead.to_string(), COMMIT_VISIBILITY_TIMEOUT)
             .await?;
-        let (_, executed) = session.read_gtid_executed().await?;
-        reference = parse_gtid_set(&primary.site, &executed)?;
+        (_, reference) = session.read_gtid_executed().await?;
         // A commit that waits for acknowledgements is visible only on the replicas that have it, for as long as it
         // waits.
         if session

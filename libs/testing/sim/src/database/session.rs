@@ -21,11 +21,18 @@ use crate::statement::{Kind, Response, Statement, no_response_error, refused};
 impl SimSession {
     /// Makes one round trip, then accesses the server model directly.
     async fn inspect<T>(&mut self, read: impl FnOnce(&mut Server, Duration) -> T) -> Result<T, DatabaseError> {
-        self.read_gtid_executed().await?;
+        self.read_executed_text().await?;
         let mut state = self.world.state();
         let now = state.now();
         let answer = state.server(self.site.as_str()).map(|server| read(server, now));
         answer.ok_or_else(|| self.unexpected(Kind::Executed))
+    }
+
+    async fn read_executed_text(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
+        let Response::Executed(uuid, set) = self.call(Statement::Executed).await? else {
+            return Err(self.unexpected(Kind::Executed));
+        };
+        Ok((uuid, set))
     }
 }
 
@@ -42,20 +49,22 @@ impl DatabaseSession for SimSession {
         Ok(*observation)
     }
 
-    async fn read_gtid_executed(&mut self) -> Result<(ServerUuid, String), DatabaseError> {
-        let answer = self.call(Statement::Executed).await?;
-        let Response::Executed(uuid, set) = answer else {
-            return Err(self.unexpected(Kind::Executed));
-        };
-        Ok((uuid, set))
+    async fn read_gtid_executed(&mut self) -> Result<(ServerUuid, GtidSet), DatabaseError> {
+        let (uuid, set) = self.read_executed_text().await?;
+        Ok((uuid, set.parse().map_err(|_| self.unexpected(Kind::Executed))?))
     }
 
-    async fn read_gtid_purged(&mut self) -> Result<String, DatabaseError> {
-        self.examine().await.map(|examined| examined.gtid_purged)
+    async fn read_gtid_purged(&mut self) -> Result<GtidSet, DatabaseError> {
+        let purged = self.examine().await?.gtid_purged;
+        purged.parse().map_err(|_| self.unexpected(Kind::Executed))
+    }
+
+    async fn ping(&mut self) -> Result<(), DatabaseError> {
+        self.read_executed_text().await.map(drop)
     }
 
     async fn has_tables(&mut self) -> Result<bool, DatabaseError> {
-        self.read_gtid_executed().await?;
+        self.read_executed_text().await?;
         let state = self.world.state();
         Ok(state.servers.get(&self.site).is_some_and(|server| server.has_tables))
     }
@@ -63,7 +72,7 @@ impl DatabaseSession for SimSession {
     /// Every simulated server has the guard's event. The event runs while the scheduler is on; a read-only server need
     /// not be running it yet.
     async fn read_guard_state(&mut self) -> Result<GuardObservation, DatabaseError> {
-        self.read_gtid_executed().await?;
+        self.read_executed_text().await?;
         let state = self.world.state();
         let server = state.servers.get(&self.site);
         let runs = server.is_some_and(|server| server.event_scheduler) && !state.has_mutant(Mutant::GuardMissing);
@@ -138,7 +147,7 @@ impl DatabaseSession for SimSession {
         timeout: Duration,
     ) -> Result<(ServerUuid, String), DatabaseError> {
         self.wait_for_executed(gtid_set, timeout).await?;
-        self.in_batch().read_gtid_executed().await
+        self.in_batch().read_executed_text().await
     }
 
     async fn detach_and_observe(&mut self) -> Result<(ServerObservation, GuardObservation), DatabaseError> {
