@@ -121,7 +121,7 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
         .sessions
         .take_verified(&ServerAddress::administrative(known, replica))
         .await?;
-    let work = match check_replica(ctx, key, primary, may_act, &mut session).await? {
+    let work = match check_replica(ctx, known, primary, may_act, &mut session).await? {
         ReplicaCheck::Done(converged) => {
             ctx.sessions.put(session);
             // During a failover the replica may already have received transactions that the former primary lacks.
@@ -175,21 +175,21 @@ async fn reason_to_skip(group: &Group, session: &mut impl DatabaseSession) -> Re
 
 async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    key: &GroupKey,
+    known: &Group,
     primary: &SiteSpec,
     may_act: &(impl Fn(&Group) -> bool + Sync),
     session: &mut D::Session,
 ) -> Result<ReplicaCheck, DatabaseError> {
-    let mut harmless = GtidSet::new();
+    let (key, mut harmless) = (&known.key, GtidSet::new());
     let mut observed = session.observe().await?;
-    let mut judged = compare_with_primary(ctx, primary, session, &observed, &harmless).await?;
+    let mut judged = compare_with_primary(ctx, known, primary, session, &observed, &harmless).await?;
     if let Some(divergent) = judged.as_ref().and_then(|done| done.divergent.clone())
         && let Some(group) = read_group_if_allowed(ctx, key, may_act).await
         && let Some(errant) = divergence::find_harmless_divergence(ctx, &group, session, &divergent).await?
     {
         harmless = divergent;
         observed = session.observe().await?;
-        judged = compare_with_primary(ctx, primary, session, &observed, &harmless).await?;
+        judged = compare_with_primary(ctx, known, primary, session, &observed, &harmless).await?;
         let follows = judged
             .as_ref()
             .is_some_and(|done| done.state == ConvergenceState::Converged);

@@ -6,6 +6,7 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, GroupSpec, ServerUuid, SiteName, SiteRole, SiteState};
 
 use crate::fitness::{self, code};
+use crate::lineage::Standing;
 
 /// Returns the only writable site if it is promotable. Returns `None` if a second site of any role is writable.
 pub fn active_site(group: &Group, sites: &[SiteStatus]) -> Option<SiteName> {
@@ -64,12 +65,10 @@ pub enum Convergence {
     Repoint,
 }
 
-/// Compares a replica's current GTID set and channel with the primary's set.
-///
-/// The replica's set must be read before the primary's, so that an in-flight transaction is never mistaken for
-/// divergence (report B10).
-pub fn decide_convergence(follower: &GtidSet, primary: &GtidSet, follows_primary: bool, running: bool) -> Convergence {
-    if !primary.contains(follower) {
+/// Decides from a replica's standing and its channel. An incomplete replica keeps replicating: its problems already rule
+/// out every job for which its data matters.
+pub const fn decide_convergence(standing: &Standing, follows_primary: bool, running: bool) -> Convergence {
+    if matches!(standing, Standing::Diverged(_)) {
         return Convergence::Done(ConvergenceState::Blocked, ConvergenceReason::GTIDDiverged);
     }
     if follows_primary && running {

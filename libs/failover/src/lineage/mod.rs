@@ -50,6 +50,14 @@ impl Standing {
     pub const fn is_sound(&self) -> bool {
         matches!(self, Self::Current | Self::Behind)
     }
+
+    /// The errant transactions of a diverged site.
+    pub fn into_errant(self) -> Option<GtidSet> {
+        match self {
+            Self::Diverged(errant) => Some(errant),
+            Self::Current | Self::Behind | Self::Incomplete(_) => None,
+        }
+    }
 }
 
 /// The evidence about one site's data.
@@ -90,6 +98,8 @@ pub struct History<'a> {
     known: GtidSet,
     /// Whether `known` has every transaction that `primary` took over from other servers.
     is_anchored: bool,
+    /// Whether `known` also has all of the primary's own transactions that a site can have received.
+    is_complete: bool,
 }
 
 impl<'a> History<'a> {
@@ -109,6 +119,16 @@ impl<'a> History<'a> {
             terms,
             known: executed.clone(),
             is_anchored: true,
+            is_complete: false,
+        }
+    }
+
+    /// Like [`Self::of_primary`], if no site can be ahead of `executed`: the primary is fenced, or was read last. A site
+    /// that has more of the primary's own GTIDs has then diverged too.
+    pub fn complete(group: &'a Group, primary: HolderIdentity, executed: &GtidSet) -> Self {
+        Self {
+            is_complete: true,
+            ..Self::of_primary(group, primary, executed)
         }
     }
 
@@ -144,6 +164,7 @@ impl<'a> History<'a> {
             group,
             primary,
             is_anchored: !terms.is_empty(),
+            is_complete: false,
             known: seen.chain(start).fold(GtidSet::new(), |all, set| all.union(&set)),
             terms,
         }
@@ -185,6 +206,7 @@ impl<'a> History<'a> {
     /// The part of `set` that belongs to the history. If a lost primary's promotion is not recorded, any transaction may.
     pub fn part_of(&self, set: &GtidSet) -> GtidSet {
         match self.primary().filter(|_| self.is_anchored) {
+            Some(_) if self.is_complete => set.intersect(&self.known),
             Some(primary) => set
                 .intersect(&self.known)
                 .union(&set.only_from(primary.server_uuid.as_uuid())),

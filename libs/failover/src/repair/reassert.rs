@@ -6,10 +6,13 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::group::{GroupStatus, SiteSpec};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{Group, Reassert, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, WriteLease};
+use bloodraven_types::{
+    Group, HolderIdentity, Reassert, RunId, ServerUuid, SiteName, SiteRole, StepState, Timestamp, WriteLease,
+};
 
 use crate::checks::judge::ProbeResults;
 use crate::fitness;
+use crate::lineage::{History, SiteData};
 use crate::planned::follow_up;
 use crate::status::history;
 
@@ -228,7 +231,7 @@ pub fn check_preconditions(
             site: named.site.clone(),
         });
     }
-    check_complete(named, own, &answered)?;
+    check_complete(group, named, own, &answered)?;
     Ok(own.server_uuid)
 }
 
@@ -258,16 +261,26 @@ fn check_identity(
 
 /// Checks that the named site has its recorded GTID set, and every transaction that any site has executed or received.
 fn check_complete(
+    group: &Group,
     named: &IdentifiedPrimary,
     own: &ServerObservation,
     answered: &[(&SiteSpec, &ServerObservation)],
 ) -> Result<(), ReassertObstacle> {
     let executed = parse_gtid_set(&named.site.to_string(), &own.gtid_executed)?;
-    let holds = |of: &str, set: &GtidSet| {
-        let missing = set.subtract(&executed);
-        if missing.is_empty() {
+    let history = History::complete(
+        group,
+        HolderIdentity::new(named.site.clone(), own.server_uuid),
+        &executed,
+    );
+    let holds = |of: &str, server_uuid, set: &str| {
+        let standing = history.classify(SiteData {
+            server_uuid,
+            transactions: &parse_gtid_set(of, set)?,
+            problems: &[],
+        });
+        let Some(missing) = standing.into_errant() else {
             return Ok(());
-        }
+        };
         Err(ReassertObstacle::Incomplete {
             site: named.site.clone(),
             of: of.to_owned(),
@@ -276,13 +289,13 @@ fn check_complete(
         })
     };
     if let Some(recorded) = &named.gtid_set {
-        holds("the recorded set", &parse_gtid_set("the recorded set", recorded)?)?;
+        holds("the recorded set", own.server_uuid, recorded)?;
     }
     for (site, answer) in answered {
         let name = format!("site \"{}\"", site.name);
-        holds(&name, &parse_gtid_set(&name, &answer.gtid_executed)?)?;
+        holds(&name, answer.server_uuid, &answer.gtid_executed)?;
         for channel in &answer.channels {
-            holds(&name, &parse_gtid_set(&name, &channel.retrieved_gtid_set)?)?;
+            holds(&name, answer.server_uuid, &channel.retrieved_gtid_set)?;
         }
     }
     Ok(())

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::health::topology::{Convergence, decide_convergence, missing_purged_transactions};
+use bloodraven_failover::lineage::{History, SiteData};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
     Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
 };
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{ServerUuid, SiteName};
+use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 
 use crate::common::step_context::StepContext;
 
@@ -37,6 +38,7 @@ pub struct ConvergenceResult {
 /// source would discard them. The transactions in `harmless` do not count as a divergence.
 pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
+    group: &Group,
     primary: &SiteSpec,
     session: &mut D::Session,
     replica: &ServerObservation,
@@ -70,7 +72,17 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
         channel.source_uuid == Some(primary_uuid) || (channel.source_uuid.is_none() && points_to(channel, primary))
     });
     let running = replica.channels.len() == 1 && channel.is_some_and(Channel::is_running);
-    let judged = match decide_convergence(&all, &reference, follows, running) {
+    let history = History::complete(
+        group,
+        HolderIdentity::new(primary.name.clone(), primary_uuid),
+        &reference,
+    );
+    let standing = history.classify(SiteData {
+        server_uuid: replica.server_uuid,
+        transactions: &all,
+        problems: &[],
+    });
+    let judged = match decide_convergence(&standing, follows, running) {
         Convergence::Repoint => {
             let purged = source.read_gtid_purged().await?;
             missing_purged_transactions(&executed, &purged).map(|lost| {
@@ -95,7 +107,7 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
         Convergence::Done(state, reason) => Some(ConvergenceResult {
             state,
             reason,
-            divergent: (state == ConvergenceState::Blocked).then(|| all.subtract(&reference)),
+            divergent: standing.into_errant(),
             detail: None,
         }),
     };

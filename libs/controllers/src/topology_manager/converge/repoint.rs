@@ -67,7 +67,7 @@ pub(super) async fn repoint<D: Database, S: GroupStore, C: Clock>(
         record_start(ctx, group, primary, &attempt.site);
         attempt.run(&mut session).await?
     } else {
-        let judged = compare_with_primary(ctx, primary, &mut session, &observed, &work.harmless).await?;
+        let judged = compare_with_primary(ctx, group, primary, &mut session, &observed, &work.harmless).await?;
         if !judged.as_ref().is_some_and(is_blocked) {
             return attach(ctx, group, primary, session).await.map(|()| starting());
         }
@@ -145,7 +145,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
         session: &mut D::Session,
         observed: &ServerObservation,
     ) -> Result<Option<ConvergenceResult>, DatabaseError> {
-        let judged = compare_with_primary(self.ctx, self.primary, session, observed, self.harmless).await?;
+        let judged = compare_with_primary(self.ctx, self.group, self.primary, session, observed, self.harmless).await?;
         Ok(judged.filter(is_blocked))
     }
 
