@@ -3,11 +3,13 @@
 
 use std::cmp::Reverse;
 
-use bloodraven_types::SiteRole;
+use bloodraven_types::enums::RecoveryState;
+use bloodraven_types::{Group, SiteName, SiteRole, SiteState};
 
-use super::assessment::{Assessment, Survey};
+use super::assessment::{Assessment, Survey, obstacle_to_promotion};
 use super::plan::Plan;
 use crate::fitness;
+use crate::lineage::{History, SiteData};
 
 /// The ways to end the wait, with the one that loses least first.
 pub(super) fn suggest_way_out(survey: &Survey<'_>) -> String {
@@ -29,7 +31,8 @@ fn suggest_command(survey: &Survey<'_>) -> Option<String> {
         site.is_sound() && (!best.goal.contains(&site.in_history) || best.target.may_lack_rows() && has_as_much)
     };
     let better = survey.sites.iter().filter(has_more);
-    let better = better.filter_map(|site| Some((site.in_history.count(), make_promotable(survey, site)?)));
+    let better =
+        better.filter_map(|site| Some((site.in_history.count(), make_promotable(survey.group, &site.site.site)?)));
     Some(better.max_by_key(|(count, _)| *count).map_or_else(
         || {
             let (group, site) = (&survey.group.key.name, &best.target.site.site);
@@ -39,9 +42,37 @@ fn suggest_command(survey: &Survey<'_>) -> Option<String> {
     ))
 }
 
+/// The command for a run that has not surveyed the sites, and so knows only their status.
+pub(super) fn suggest_from_status(group: &Group, source: Option<&SiteName>) -> String {
+    let history = History::of_lost_primary(group);
+    let ranked = group.spec.sites.iter().filter_map(|site| {
+        let status = fitness::status_of(group, &site.name).filter(|status| status.state == SiteState::ReadOnly)?;
+        let transactions = status.gtid_executed.as_deref()?.parse().ok()?;
+        let problems = fitness::recorded_problems(group, &site.name);
+        let standing = history.classify(SiteData {
+            server_uuid: status.server_uuid?,
+            transactions: &transactions,
+            problems: &problems,
+        });
+        // A sound candidate fetches what the other sites have, so its own count matters least.
+        let rank = (
+            standing.is_sound() && status.recovery_state != Some(RecoveryState::NeedsReclone),
+            make_promotable(group, &site.name).is_none(),
+            status.sidecar_problem.is_none() && obstacle_to_promotion(&problems).is_none(),
+            history.part_of(&transactions).count(),
+            Some(&site.name) == source,
+        );
+        Some((Reverse(rank), &site.name))
+    });
+    let best = ranked.min().map(|(_, site)| site);
+    best.and_then(|site| make_promotable(group, site)).unwrap_or_else(|| {
+        let site = best.map_or("SITE", SiteName::as_str);
+        format!("run: kubectl bloodraven choose {} {site} --accept-loss", group.key.name)
+    })
+}
+
 /// The command that makes a site a candidate, if only a setting of the group rules it out.
-fn make_promotable(survey: &Survey<'_>, site: &Assessment<'_>) -> Option<String> {
-    let (group, name) = (survey.group, &site.site.site);
+fn make_promotable(group: &Group, name: &SiteName) -> Option<String> {
     if fitness::is_paused(group, name) {
         return Some(format!(
             "to keep the data of \"{name}\": kubectl bloodraven resume {} {name}",
@@ -49,7 +80,7 @@ fn make_promotable(survey: &Survey<'_>, site: &Assessment<'_>) -> Option<String>
         ));
     }
     let index = group.spec.sites.iter().position(|spec| spec.name == *name)?;
-    (site.site.role != SiteRole::PrimaryCandidate).then(|| {
+    (group.site(name)?.role != SiteRole::PrimaryCandidate).then(|| {
         format!(
             "to keep the data of \"{name}\", run its sidecar and make it a candidate: kubectl patch mysqlfailovergroup {} --type json \
              --patch '[{{\"op\":\"add\",\"path\":\"/spec/sites/{index}/role\",\"value\":\"PrimaryCandidate\"}}]'",

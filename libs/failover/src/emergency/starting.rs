@@ -1,17 +1,12 @@
 //! The start of an emergency failover: the conditions that block it, and the write that takes the claim.
 
-use std::cmp::Reverse;
-
 use bloodraven_types::emergency::{EmergencyFailover, EmergencyWaiting, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::group::{ClaimKind, GroupStatus, SiteSpec};
-use bloodraven_types::{
-    Epoch, EventReason, Group, Revision, RunId, SiteName, SiteRole, SiteState, Timestamp, annotation,
-};
+use bloodraven_types::group::{ClaimKind, GroupStatus};
+use bloodraven_types::{Epoch, EventReason, Group, Revision, RunId, SiteName, Timestamp, annotation};
 
+use super::advice::suggest_from_status;
 use super::record::{add_event, clear_wait, record_wait};
-use crate::fitness;
-use crate::lineage::{History, SiteData};
 use crate::ownership::claimant::{self, ClaimRefusal, Claimant};
 use crate::status::history;
 use crate::step::{Step, Verdict, Write};
@@ -121,40 +116,15 @@ fn try_take_claim(
 /// Without a Lease nothing shows that the former primary ever had a sidecar and a guard, so no wait proves that it has
 /// stopped.
 pub fn missing_lease_wait(group: &Group, source: Option<&SiteName>) -> EmergencyWaiting {
-    let responds = |site: &&SiteSpec| {
-        let status = fitness::status_of(group, &site.name);
-        site.role == SiteRole::PrimaryCandidate && status.is_some_and(|status| status.state == SiteState::ReadOnly)
-    };
-    let history = History::of_lost_primary(group);
-    let candidate = group.spec.sites.iter().filter(responds).min_by_key(|site| {
-        // A site whose sidecar is down cannot be promoted, even by choice.
-        let lacks_sidecar =
-            fitness::status_of(group, &site.name).is_some_and(|status| status.sidecar_problem.is_some());
-        let data = rank_data(group, &history, &site.name);
-        (lacks_sidecar, Reverse(data), Some(&site.name) != source)
-    });
     EmergencyWaiting {
         reason: EmergencyWaitReason::LeaseUnreachable,
         detail: format!(
             "the group has no write Lease, so nothing proves that an unreachable site accepts no writes; start every server and sidecar that is down, \
              which loses nothing; or make sure that every unreachable \
-             server is stopped or has its sidecar and guard, then run: kubectl bloodraven choose {} {} --accept-loss",
-            group.key.name,
-            candidate.map_or("SITE", |site| site.name.as_str())
+             server is stopped or has its sidecar and guard, then {}",
+            suggest_from_status(group, source)
         ),
     }
-}
-
-/// Whether the status shows the site as sound, and how much of the history it has.
-fn rank_data(group: &Group, history: &History<'_>, site: &SiteName) -> Option<(bool, u128)> {
-    let status = fitness::status_of(group, site)?;
-    let transactions = status.gtid_executed.as_deref()?.parse().ok()?;
-    let standing = history.classify(SiteData {
-        server_uuid: status.server_uuid?,
-        transactions: &transactions,
-        problems: &status.problems,
-    });
-    Some((standing.is_sound(), history.part_of(&transactions).count()))
 }
 
 /// Succeeds if no failover was recorded within the cooldown, or if the former primary is seen to have stopped.

@@ -1,13 +1,13 @@
 //! The recorded lineage, and the standing of sites that the small worlds do not model.
 
-use bloodraven_failover::emergency::{Choice, choose_target};
+use bloodraven_failover::emergency::{Choice, choose_target, missing_lease_wait};
 use bloodraven_failover::lineage::{Defect, History, SiteData, Standing};
 use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::emergency::{Surveyed, SurveyedSite};
 use bloodraven_types::enums::{DivergentTail, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{Group, HolderIdentity};
+use bloodraven_types::{Group, HolderIdentity, SiteState};
 
 use crate::kit::emergency::{EmergencyFixture, not_promoted};
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
@@ -143,5 +143,28 @@ fn a_returning_primary_corrects_the_loss() {
         let status = updated_summary(&group, at(9)).unwrap();
         assert_eq!(status.emergency, group.status.emergency);
         assert_eq!(status.history[0].lost_transaction_count, expected);
+    }
+}
+
+/// Without a Lease, the advice names a diverged candidate only if no other site could keep the data.
+#[test]
+fn the_advice_without_a_lease_keeps_the_data() {
+    for (own, other, expected) in [
+        ("1-10", SiteState::ReadOnly, "choose orders pdx"),
+        ("1-11", SiteState::ReadOnly, "keep the data of \"fra\""),
+        ("1-11", SiteState::Unreachable, "choose orders pdx"),
+    ] {
+        let mut group = after_second_loss();
+        for (name, state, executed) in [
+            (IAD, SiteState::Unreachable, String::new()),
+            (AMS, SiteState::Unreachable, String::new()),
+            (PDX, SiteState::ReadOnly, gtids(PDX, own)),
+            (FRA, other, set(&[(PDX, "1-10"), (IAD, "1-100")])),
+        ] {
+            let status = groups::status_of(&mut group, name);
+            (status.state, status.gtid_executed) = (state, Some(executed));
+        }
+        let advice = missing_lease_wait(&group, Some(&site(IAD))).detail;
+        assert!(advice.contains(expected), "{advice}");
     }
 }
