@@ -59,5 +59,6 @@ spec:
         - /metadata/annotations/bloodraven.shipstream.io~1last-failover
         - /metadata/annotations/bloodraven.shipstream.io~1last-failover-target
         - /metadata/annotations/bloodraven.shipstream.io~1last-failover-watermark
+        - /metadata/annotations/bloodraven.shipstream.io~1last-failover-replica-session
   syncPolicy:
     syncOptions: [RespectIgnoreDifferences=true]

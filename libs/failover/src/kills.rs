@@ -6,13 +6,22 @@
 
 use std::time::Duration;
 
-use bloodraven_types::SiteName;
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::NamedSession;
+use bloodraven_types::group::FailoverRecord;
+use bloodraven_types::{Group, SiteName, Timestamp};
 
 use crate::checks::preflight::format_name_list;
+use crate::status::history;
 
 /// If a lock's holder is unknown, administrators are killed only if the lock outlives the other sessions by this long.
 pub const ESCALATION_DELAY: Duration = Duration::from_secs(1);
+
+/// How long after a promotion a new process still begins to watch for locks. Later, a lock of a pooled session that
+/// predates the promotion is far more likely to be new.
+const WATCH_RESUME_LIMIT: Duration = Duration::from_secs(300);
+/// The time of a promotion and a server's uptime are both rounded to seconds.
+const ROUNDING_ALLOWANCE: Duration = Duration::from_secs(2);
 
 /// The users of replication threads, the event scheduler and the guard.
 const SERVER_USERS: [&str; 3] = ["system user", "event_scheduler", "bloodraven_guard"];
@@ -68,8 +77,8 @@ pub struct Obstacle {
 pub struct ReplicaReaders {
     /// The connection IDs of its application sessions.
     pub sessions: Vec<u64>,
-    /// Its `gtid_executed`.
-    pub gtid_executed: String,
+    /// Its `gtid_executed`, if that is recorded.
+    executed: Option<GtidSet>,
 }
 
 impl KillReason {
@@ -149,12 +158,41 @@ impl Obstacle {
     }
 }
 
+/// The last failover, if sessions that predate it may be blocking writes on the primary.
+pub fn promotion_to_watch(group: &Group, now: Timestamp) -> Option<FailoverRecord> {
+    history::failover_record(group).ok()?.filter(|record| {
+        record.last_replica_session.is_some()
+            && group.status.active_site.as_ref() == Some(&record.target)
+            && now.since(record.time) < WATCH_RESUME_LIMIT
+    })
+}
+
 impl ReplicaReaders {
+    /// Those of a server's `connected` sessions that predate its promotion. None does if it has restarted since.
+    pub fn new(
+        record: &FailoverRecord,
+        connected: impl Iterator<Item = u64>,
+        uptime: Duration,
+        now: Timestamp,
+    ) -> Self {
+        let last = record
+            .last_replica_session
+            .filter(|_| uptime + ROUNDING_ALLOWANCE >= now.since(record.time));
+        Self {
+            sessions: connected.filter(|id| Some(*id) <= last).collect(),
+            executed: record
+                .promotion_gtid_executed
+                .as_deref()
+                .and_then(|set| set.parse().ok()),
+        }
+    }
+
     /// Spares the applications of the new primary, which may take any lock: every session that connected after the
     /// promotion, and the holder of a global read lock that was taken after it. A commit since the promotion proves the
     /// latter, because that lock allows none.
     pub fn narrow(&self, mut suspects: Suspects, is_global_lock: bool, gtid_executed: &str) -> Suspects {
-        let is_new_lock = is_global_lock && gtid_executed != self.gtid_executed;
+        let sets = self.executed.as_ref().zip(gtid_executed.parse().ok());
+        let is_new_lock = is_global_lock && sets.is_some_and(|(then, now)| !then.contains(&now));
         suspects
             .sessions
             .retain(|session| !is_new_lock && self.sessions.contains(&session.id));
@@ -189,6 +227,19 @@ mod tests {
     use super::*;
 
     const GRACE_END: Duration = Duration::from_secs(2);
+
+    const BEFORE: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1";
+    const AFTER: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-2";
+
+    fn readers_after_a_minute(uptime: Duration) -> ReplicaReaders {
+        let record = FailoverRecord {
+            time: "2026-01-01T00:00:00Z".parse().unwrap(),
+            target: "pdx".into(),
+            promotion_gtid_executed: Some(BEFORE.to_owned()),
+            last_replica_session: Some(1),
+        };
+        ReplicaReaders::new(&record, 1..=2, uptime, record.time.after(Duration::from_secs(60)))
+    }
 
     fn suspects(users: &[&str], is_proven: bool) -> Suspects {
         let sessions = users.iter().zip(1..).map(|(user, id)| NamedSession {
@@ -245,16 +296,19 @@ mod tests {
         assert_eq!(obstacle.decide(suspects(&SERVER_USERS, true), GRACE_END), None);
     }
 
+    /// Connection IDs that a restarted server has reused are spared. spec: X-KILL-01
+    #[test]
+    fn a_restart_ends_the_watch() {
+        assert!(readers_after_a_minute(Duration::from_secs(30)).sessions.is_empty());
+    }
+
     /// Sessions and global read locks that are newer than the promotion are spared. spec: X-KILL-01
     #[test]
     fn the_new_primary_keeps_its_applications() {
-        let readers = ReplicaReaders {
-            sessions: vec![1],
-            gtid_executed: "before".to_owned(),
-        };
+        let readers = readers_after_a_minute(Duration::from_secs(3600));
         let narrow = |is_global, executed| readers.narrow(suspects(&["dump", "app"], true), is_global, executed);
-        assert_eq!(narrow(true, "before"), suspects(&["dump"], true));
-        assert_eq!(narrow(false, "after"), suspects(&["dump"], true));
-        assert_eq!(narrow(true, "after"), suspects(&[], true));
+        assert_eq!(narrow(true, BEFORE), suspects(&["dump"], true));
+        assert_eq!(narrow(false, AFTER), suspects(&["dump"], true));
+        assert_eq!(narrow(true, AFTER), suspects(&[], true));
     }
 }

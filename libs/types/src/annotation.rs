@@ -53,6 +53,8 @@ pub const LAST_FAILOVER: &str = "bloodraven.shipstream.io/last-failover";
 pub const LAST_FAILOVER_TARGET: &str = "bloodraven.shipstream.io/last-failover-target";
 /// The out-of-band failover record: the GTID set that the promoted site had at its promotion.
 pub const LAST_FAILOVER_WATERMARK: &str = "bloodraven.shipstream.io/last-failover-watermark";
+/// The out-of-band failover record: the highest connection ID among the sessions that the site had as a replica.
+pub const LAST_FAILOVER_REPLICA_SESSION: &str = "bloodraven.shipstream.io/last-failover-replica-session";
 /// An administrator's choice of the site to promote when the candidates have diverged or data loss is certain:
 /// `<runID>:site=<site>` (report B11).
 pub const EMERGENCY_CHOICE: &str = "bloodraven.shipstream.io/emergency-choice";

@@ -289,6 +289,9 @@ pub struct Promoted {
     pub confirmation_time: Timestamp,
     /// Sites that did not respond at a step that tolerates this.
     pub unreachable_peers: Vec<SiteName>,
+    /// The highest connection ID among the sessions that the server had as a replica. Absent if it had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_replica_session: Option<u64>,
 }
 
 /// The promotion was not performed, or could not be verified.

@@ -187,6 +187,7 @@ impl Cluster {
             time: now(),
             target: SiteName::new(target),
             promotion_gtid_executed: None,
+            last_replica_session: None,
         });
     }
 

@@ -41,11 +41,6 @@ pub trait CommandHandler: Send + Sync + 'static {
         async {}
     }
 
-    /// Watches for late consequences of a completed command. Shutdown does not wait for it.
-    fn watch_after_completion(&self, _about: RunRef, _fact: Fact) -> impl Future<Output = ()> + Send {
-        async {}
-    }
-
     /// Opens the connections that a live run's commands will need, so that no handshake adds to the write outage.
     fn warm_connections(&self, group: &GroupKey) -> impl Future<Output = ()> + Send;
 }
@@ -184,18 +179,15 @@ pub async fn serve<W: CommandHandler, B: Bus, R: Receipt>(
     let commands = CommandLoop { work, bus, count };
     let mut slot = CommandSlot::default();
     let mut running = FuturesUnordered::<RunningCommand<'_>>::new();
-    let mut watching = FuturesUnordered::new();
     let mut input = std::pin::pin!(input.fuse());
     loop {
         let next = select_biased! {
             ended = running.select_next_some() => {
                 if let Some((about, name, fact)) = ended {
-                    watching.extend(fact.clone().map(|fact| work.watch_after_completion(about.clone(), fact).boxed()));
                     slot.record_result(&about, name, fact);
                 }
                 continue;
             }
-            () = watching.select_next_some() => continue,
             next = input.next() => next,
         };
         match next {

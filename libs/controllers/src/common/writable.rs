@@ -11,9 +11,9 @@ use std::time::Duration;
 use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::durability;
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_failover::kills::ReplicaReaders;
 use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, GuardObservation, ServerAddress, ServerObservation,
+    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, GuardObservation, ServerAddress,
+    ServerObservation,
 };
 use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName};
 
@@ -58,8 +58,6 @@ pub(crate) struct Progress {
     pub(crate) is_sent: bool,
     /// Whether the statement was sent and not refused.
     pub(crate) may_be_writable: bool,
-    /// The server's sessions just before it became writable.
-    pub(crate) readers: Option<ReplicaReaders>,
 }
 
 /// A server that is confirmed to accept writes.
@@ -69,6 +67,8 @@ pub(crate) struct Writable<T> {
     pub(crate) confirmed: ServerObservation,
     /// The results for [`MakeWritable::recheck_peers`].
     pub(crate) peers: ProbeResults,
+    /// The newest session that the server had when it was made writable, or was found to be.
+    pub(crate) last_replica_session: Option<u64>,
 }
 
 /// Why a server was not made writable, or is not known to be.
@@ -141,7 +141,7 @@ impl MakeWritable<'_> {
         }
 
         let holder = HolderIdentity::new(site.clone(), server.server_uuid);
-        if !server.serves_writes() {
+        let sessions = if !server.serves_writes() {
             start_guard(session, group, guard).await?;
             let window = match self.former_writer {
                 FormerWriter::Fenced => lease::grant_to_server(&ctx.store, &ctx.clock, group, lease, &holder).await?,
@@ -160,11 +160,14 @@ impl MakeWritable<'_> {
                 passed = gate(group, &server, &answers).map_err(NotWritable::Gate)?;
             }
             window.check(&ctx.clock)?;
-            send(session, group, &server, progress).await?;
-        } else if let FormerWriter::Revoked { epoch, .. } = self.former_writer {
+            send(session, group, progress).await?
+        } else {
             // An administrator may have made the server writable, without the lease.
-            lease::grant_revoked(ctx, group, lease, &holder, epoch).await?;
-        }
+            if let FormerWriter::Revoked { epoch, .. } = self.former_writer {
+                lease::grant_revoked(ctx, group, lease, &holder, epoch).await?;
+            }
+            session.application_sessions().await?
+        };
 
         let peers = async {
             match self.recheck_peers {
@@ -182,6 +185,7 @@ impl MakeWritable<'_> {
             passed,
             confirmed,
             peers,
+            last_replica_session: sessions.iter().map(|session| session.id).max(),
         })
     }
 
@@ -262,9 +266,8 @@ async fn start_guard<E, R>(
 async fn send(
     session: &mut impl DatabaseSession,
     group: &Group,
-    server: &ServerObservation,
     progress: &mut Progress,
-) -> Result<(), DatabaseError> {
+) -> Result<Vec<ApplicationSession>, DatabaseError> {
     progress.is_sent = true;
     let sent = async {
         if let Some(wait_count) = durability::wait_count(&group.spec) {
@@ -277,9 +280,5 @@ async fn send(
         .as_ref()
         .err()
         .is_none_or(|error| error.may_have_taken_effect() || error.is_unresponsive());
-    progress.readers = Some(ReplicaReaders {
-        sessions: sent?.iter().map(|session| session.id).collect(),
-        gtid_executed: server.gtid_executed.clone(),
-    });
-    Ok(())
+    sent
 }

@@ -4,7 +4,6 @@
 mod other_ackers;
 mod promote;
 mod promote_candidate;
-mod reader_locks;
 mod receivers;
 pub mod restore;
 
@@ -14,14 +13,12 @@ use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 use crate::common::commands::CommandHandler;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::promoter::other_ackers::OtherAckers;
-use crate::promoter::reader_locks::ReaderLocks;
 use crate::topology_manager::converge;
 
 /// Executes the promoter's commands.
 pub struct Promoter<D: Database, S: GroupStore, C: Clock> {
     other_ackers: OtherAckers<D, S, C>,
     ctx: StepContext<D, S, C>,
-    readers: ReaderLocks,
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
@@ -30,7 +27,6 @@ impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
         Self {
             other_ackers: OtherAckers::new(&ctx),
             ctx,
-            readers: ReaderLocks::default(),
         }
     }
 }
@@ -43,12 +39,12 @@ impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> 
         // The inbox is filtered by these names, so no other command arrives.
         if let Command::Promote(command) = command {
             let given = given.with_command(command);
-            let promotion = promote::promote(&self.ctx, &self.readers, &given, &cancel);
+            let promotion = promote::promote(&self.ctx, &given, &cancel);
             self.other_ackers.stop_during(&given.about, promotion).await
         } else if let Command::RestoreTarget(command) = command {
             restore::restore_target(&self.ctx, &given.with_command(command), &cancel).await
         } else if let Command::PromoteCandidate(command) = command {
-            promote_candidate::promote_candidate(&self.ctx, &self.readers, &given.with_command(command), &cancel).await
+            promote_candidate::promote_candidate(&self.ctx, &given.with_command(command), &cancel).await
         } else {
             Err(Refused::Cancelled)
         }
@@ -63,12 +59,6 @@ impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> 
             );
         } else {
             self.other_ackers.resume_for_rollback(about, fact).await;
-        }
-    }
-
-    async fn watch_after_completion(&self, about: RunRef, fact: Fact) {
-        if fact.is_promotion() {
-            self.readers.release(&self.ctx, &about).await;
         }
     }
 

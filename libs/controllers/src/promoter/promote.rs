@@ -20,7 +20,6 @@ use crate::common::role_lock::{LockedSession, StepError};
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 use crate::common::time::timeout;
 use crate::common::writable::{MakeWritable, NotWritable, Progress};
-use crate::promoter::reader_locks::ReaderLocks;
 
 /// Delay before retrying an attempt that failed while the target was reachable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -40,7 +39,6 @@ const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
 
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
-    readers: &'a ReaderLocks,
     given: &'a ReceivedCommand<PromoteTarget>,
     cancel: &'a CancelFlag,
     fenced: GtidSet,
@@ -62,7 +60,6 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 /// [`Refused`] if the record no longer requests the promotion.
 pub(super) async fn promote<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    readers: &ReaderLocks,
     given: &ReceivedCommand<PromoteTarget>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -77,7 +74,6 @@ pub(super) async fn promote<D: Database, S: GroupStore, C: Clock>(
     };
     let mut promotion = Promotion {
         ctx,
-        readers,
         given,
         cancel,
         fenced,
@@ -234,12 +230,17 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             self.reached = PromotionReach::MayBeWritable;
         }
         self.sent |= progress.is_sent;
-        self.readers.record(about, &command.target, progress.readers);
         match outcome {
             Ok(writable) => {
                 let silent = writable.passed.unresponsive_readers;
-                self.confirm(&locked.group, &writable.confirmed, &writable.peers, silent)
-                    .await
+                self.confirm(
+                    &locked.group,
+                    &writable.confirmed,
+                    &writable.peers,
+                    silent,
+                    writable.last_replica_session,
+                )
+                .await
             }
             Err(NotWritable::Gate(refusal)) => {
                 if self.prove_harmless(&locked.group, &refusal).await {
@@ -292,6 +293,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         opened: &ServerObservation,
         answers: &ProbeResults,
         silent_at_the_gate: Vec<SiteName>,
+        last_replica_session: Option<u64>,
     ) -> Result<Fact, StepError> {
         let command = &self.given.command;
         match judge::classify_target(opened, self.binding()) {
@@ -311,6 +313,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                             target_server_uuid: opened.server_uuid,
                             confirmation_time: self.ctx.clock.now(),
                             unreachable_peers: unreachable_peers.into_iter().collect(),
+                            last_replica_session,
                         }))
                     }
                     Err(refusal) => {
@@ -404,11 +407,12 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
             }
             TargetState::Writable | TargetState::Changed { .. } | TargetState::UnexpectedlyWritable { .. } => {
                 let except = [&self.given.command.target];
+                let last_session = session.application_sessions().await?.iter().map(|one| one.id).max();
                 let (opened, answers) = futures::join!(
                     session.observe_and_release_role_lock(),
                     probe::probe_sites_within(self.ctx, group, &except, CONFIRM_PROBE_TIMEOUT)
                 );
-                self.confirm(group, &opened?, &answers, Vec::new()).await
+                self.confirm(group, &opened?, &answers, Vec::new(), last_session).await
             }
         }
     }

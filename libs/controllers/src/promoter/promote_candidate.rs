@@ -20,7 +20,6 @@ use crate::common::role_lock::{LockedSession, StepError};
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
 use crate::common::writable::{FormerWriter, MakeWritable, NotWritable, Progress};
 use crate::common::{partial_transaction, role};
-use crate::promoter::reader_locks::ReaderLocks;
 use crate::promoter::receivers;
 
 /// Delay between attempts.
@@ -35,7 +34,6 @@ const READ_ONLY_TARGET_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
     ctx: &'a StepContext<D, S, C>,
-    readers: &'a ReaderLocks,
     given: &'a ReceivedCommand<PromoteCandidate>,
     cancel: &'a CancelFlag,
     goal: GtidSet,
@@ -52,7 +50,6 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 /// [`Refused`] if the record no longer requests the promotion.
 pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
-    readers: &ReaderLocks,
     given: &ReceivedCommand<PromoteCandidate>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -66,7 +63,6 @@ pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     };
     let mut promotion = Promotion {
         ctx,
-        readers,
         given,
         cancel,
         goal,
@@ -191,10 +187,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if progress.is_sent {
             self.lease_refused_since = None;
         }
-        self.readers
-            .record(&self.given.about, &command.target, progress.readers);
         match outcome {
-            Ok(_) => Ok(self.promoted(target)),
+            Ok(writable) => Ok(self.promoted(target, writable.last_replica_session)),
             Err(NotWritable::Claim(error)) => Err(error),
             Err(NotWritable::Gate((reason, detail))) => Ok(self.failed(reason, detail)),
             Err(NotWritable::Guard(detail)) => Ok(self.failed(EmergencyWaitReason::TargetChanged, detail)),
@@ -230,11 +224,12 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         self.failed(EmergencyWaitReason::LeaseNotGranted, detail).into()
     }
 
-    fn promoted(&self, gated: &ServerObservation) -> Fact {
+    fn promoted(&self, gated: &ServerObservation, last_replica_session: Option<u64>) -> Fact {
         Fact::CandidatePromoted(CandidatePromoted {
             target_server_uuid: gated.server_uuid,
             gtid_executed: gated.gtid_executed.clone(),
             confirmation_time: self.ctx.clock.now(),
+            last_replica_session,
         })
     }
 

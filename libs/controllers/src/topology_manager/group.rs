@@ -25,6 +25,7 @@ use super::latest_probes::LatestProbes;
 use super::loss_detector::{LossDetector, RunIdGenerator};
 use super::maintenance::Maintenance;
 use super::observations::ObservationWriter;
+use super::reader_locks;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
 use super::routine::{ProbeSignal, Routine};
@@ -132,6 +133,8 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
             .run_event_reconciler(watch(), pace.clone(), cancel.clone())
             .boxed(),
     ));
+    let locks = reader_locks::watch_promotions(ctx.clone(), watch(), cancel.clone());
+    tasks.push((format!("locks {key}"), locks.boxed()));
     let asked = sidecars::poll_sidecars(
         ctx.clone(),
         context.sidecars.clone(),

@@ -17,6 +17,7 @@ pub mod loss_detector;
 mod maintenance;
 mod observations;
 pub mod preflight;
+mod reader_locks;
 pub mod repair;
 mod repairer;
 pub mod report;

@@ -111,6 +111,7 @@ fn a_deferred_request_is_cancelled() {
             time: recorded,
             target: SiteName::new(SOURCE),
             promotion_gtid_executed: None,
+            last_replica_session: None,
         });
     });
     let group = run_until_settled(&world, async {

@@ -67,6 +67,7 @@ fn record_recent_failover(world: &World) {
             time,
             target: SiteName::new(SOURCE),
             promotion_gtid_executed: None,
+            last_replica_session: None,
         });
     });
 }

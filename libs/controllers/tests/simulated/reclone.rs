@@ -177,6 +177,7 @@ fn a_site_promoted_before_its_clone_stays_writable() {
                     time: group.status.reclone.as_ref().unwrap().start_time,
                     target: SiteName::new(PEER),
                     promotion_gtid_executed: None,
+                    last_replica_session: None,
                 });
             },
             ReclonePhase::Failed,

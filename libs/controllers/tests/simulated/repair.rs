@@ -45,6 +45,7 @@ fn record_promotion(world: &World, site: &str) {
             time,
             target: SiteName::new(site),
             promotion_gtid_executed: None,
+            last_replica_session: None,
         });
     });
 }

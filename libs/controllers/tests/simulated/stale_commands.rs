@@ -103,6 +103,7 @@ fn record_a_failover(group: &mut Group) {
         time: group.run().unwrap().start_time.after(Duration::from_secs(1)),
         target: SiteName::new(SOURCE),
         promotion_gtid_executed: None,
+        last_replica_session: None,
     });
 }
 

@@ -122,6 +122,7 @@ pub(super) fn handle_promoted(
         target: target.clone(),
         // A site that was only seen to accept writes has not reported its GTID set at promotion.
         promotion_gtid_executed: Some(promoted.gtid_executed.clone()).filter(|set| !set.is_empty()),
+        last_replica_session: promoted.last_replica_session,
     };
     let loss = record_loss(group, &mut next, promoted);
     let has_moved = !History::of_lost_primary(group).is_primary(promoted.target_server_uuid);
@@ -169,6 +170,7 @@ pub(super) fn confirm_late_promotion(group: &Group, run: &EmergencyFailover, now
         target_server_uuid,
         gtid_executed: String::new(),
         confirmation_time: now,
+        last_replica_session: None,
     };
     handle_promoted(group, &promoted, &confirmed, now)
 }

@@ -240,6 +240,7 @@ pub(super) fn end_succeeded_with(group: &Group, run: &PlannedFailover, mut endin
             time,
             target: run.target_site.clone(),
             promotion_gtid_executed: run.fence.as_ref().and_then(|fence| fence.gtid_set.clone()),
+            last_replica_session: history::annotated_replica_session(group),
         });
     let mut step = end_run(group, run.clone(), ending, now);
     if let (Write::Status(status), Some(record)) = (&mut step.write, record) {

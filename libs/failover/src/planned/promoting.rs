@@ -116,6 +116,10 @@ fn record_failover(run: &PlannedFailover, promotion: &Promotion, promoted: Promo
             annotation::LAST_FAILOVER_WATERMARK.to_owned(),
             history::watermark(fenced),
         ),
+        (
+            annotation::LAST_FAILOVER_REPLICA_SESSION.to_owned(),
+            promoted.last_replica_session.map(|id| id.to_string()),
+        ),
     ];
     Step {
         write: Write::Annotations(changes.into_iter().collect()),

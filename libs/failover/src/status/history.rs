@@ -48,6 +48,7 @@ pub fn failover_record(group: &Group) -> Result<Option<FailoverRecord>, InvalidF
                 time: parsed,
                 target: SiteName::new(site),
                 promotion_gtid_executed: group.annotation(annotation::LAST_FAILOVER_WATERMARK).map(str::to_owned),
+                last_replica_session: annotated_replica_session(group),
             };
             Ok(match in_status {
                 Some(status) if status.time >= record.time => Some(status),
@@ -60,6 +61,14 @@ pub fn failover_record(group: &Group) -> Result<Option<FailoverRecord>, InvalidF
             target: target.map(str::to_owned),
         }),
     }
+}
+
+/// `lastReplicaSession` of the record in the annotations.
+pub(crate) fn annotated_replica_session(group: &Group) -> Option<u64> {
+    group
+        .annotation(annotation::LAST_FAILOVER_REPLICA_SESSION)?
+        .parse()
+        .ok()
 }
 
 /// Whether the site's last successful probe came after the event at `time`. For the failover in the status, this

@@ -350,6 +350,7 @@ fn a_topology_change_revokes_the_holds_before_it() {
         time: at(seconds),
         target: site(target),
         promotion_gtid_executed: None,
+        last_replica_session: None,
     };
     history::store_failover_record(&mut group.status, failover(9, PDX));
     assert_eq!(group.status.topology_generation, 4);

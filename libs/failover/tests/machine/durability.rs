@@ -265,6 +265,7 @@ fn a_site_that_could_not_keep_the_lease_ranks_lower() {
             time: opened,
             target: site(IAD),
             promotion_gtid_executed: None,
+            last_replica_session: None,
         });
         assert_eq!(choose_site(&group, &surveyed, None), Ok(site(expected)), "{opened}");
     }

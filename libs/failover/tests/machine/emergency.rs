@@ -403,6 +403,7 @@ fn a_record_of_a_removed_site_does_not_block() {
         time: at(0),
         target: site("gone"),
         promotion_gtid_executed: None,
+        last_replica_session: None,
     });
     fixture.deliver(lost());
     assert_eq!(fixture.phase(), EmergencyPhase::Revoking);

@@ -70,6 +70,7 @@ fn a_record_is_identified_by_its_content() {
         time: at(5),
         target: site(PDX),
         promotion_gtid_executed: Some(facts::fenced_set()),
+        last_replica_session: None,
     };
     assert!(is_own_record(world.run(), &own));
     let others = [

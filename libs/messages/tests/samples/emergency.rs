@@ -68,6 +68,7 @@ pub(crate) fn facts() -> Vec<Fact> {
             target_server_uuid: target_uuid(),
             gtid_executed: SET.to_owned(),
             confirmation_time: at(16),
+            last_replica_session: None,
         }),
         Fact::CandidateNotPromoted(CandidateNotPromoted {
             reason: EmergencyWaitReason::LeaseNotGranted,

@@ -167,6 +167,7 @@ fn facts() -> Vec<Fact> {
             target_server_uuid: target_uuid(),
             confirmation_time: at(12),
             unreachable_peers: Vec::new(),
+            last_replica_session: None,
         }),
         Fact::PromotionFailed(PromotionFailed {
             reason: Reason::TargetLost,
@@ -311,6 +312,7 @@ pub(crate) fn group(phase: Phase) -> Group {
                 time: at(12),
                 target: "pdx".into(),
                 promotion_gtid_executed: Some(SET.to_owned()),
+                last_replica_session: None,
             }),
             claim: Some(ClaimStatus {
                 epoch: Epoch::new(7),

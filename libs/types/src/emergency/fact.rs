@@ -247,4 +247,7 @@ pub struct CandidatePromoted {
     pub gtid_executed: String,
     /// When the target was verified writable.
     pub confirmation_time: Timestamp,
+    /// The highest connection ID among the sessions that the server had as a replica. Absent if it had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_replica_session: Option<u64>,
 }

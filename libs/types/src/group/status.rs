@@ -211,6 +211,9 @@ pub struct FailoverRecord {
     /// The GTID set that the promoted site had at its promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion_gtid_executed: Option<String>,
+    /// The highest connection ID among the sessions that the server had as a replica. Absent if it had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_replica_session: Option<u64>,
 }
 
 /// `status.claim`: the exclusive right to change site roles. Each group has one.

@@ -330,6 +330,7 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
         time: world.wall_clock(),
         target: TARGET.into(),
         promotion_gtid_executed: None,
+        last_replica_session: None,
     });
     assert_eq!(told_after(&group, 2), 1);
     assert_eq!(told_after(&group, 30), 2);

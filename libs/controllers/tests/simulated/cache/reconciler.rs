@@ -126,6 +126,7 @@ fn the_cache_follows_an_emergency_failover() {
                 time: now,
                 target: SiteName::new(TARGET),
                 promotion_gtid_executed: None,
+                last_replica_session: None,
             });
         });
         if !lives {

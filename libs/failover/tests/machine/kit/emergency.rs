@@ -186,6 +186,7 @@ pub(crate) fn promoted() -> Input {
         target_server_uuid: server(PDX),
         gtid_executed: gtids(IAD, "1-100"),
         confirmation_time: at(3),
+        last_replica_session: None,
     })
 }
 

@@ -154,6 +154,7 @@ pub(crate) fn promoted_with_change(change: impl FnOnce(&mut Promoted)) -> Fact {
         target_server_uuid: server(PDX),
         confirmation_time: at(9),
         unreachable_peers: Vec::new(),
+        last_replica_session: None,
     };
     change(&mut promotion);
     Fact::Promoted(promotion)

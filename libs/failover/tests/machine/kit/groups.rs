@@ -157,6 +157,7 @@ pub(crate) fn record_failover(group: &mut Group, target: &str, seconds: i64) {
         time: at(seconds),
         target: site(target),
         promotion_gtid_executed: None,
+        last_replica_session: None,
     });
 }
 
@@ -236,5 +237,6 @@ pub(crate) fn failover_to(target: &str) -> bloodraven_types::group::FailoverReco
         time: at(0),
         target: target.into(),
         promotion_gtid_executed: None,
+        last_replica_session: None,
     }
 }

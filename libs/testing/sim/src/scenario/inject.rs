@@ -322,6 +322,7 @@ impl WorldState {
                 time,
                 target,
                 promotion_gtid_executed: None,
+                last_replica_session: None,
             });
         });
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{Stack, StackOptions};
+use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::Outcome;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
@@ -81,6 +81,20 @@ async fn a_global_read_lock_does_not_outlast_a_planned_failover() -> TestResult 
         assert!(is_open(&mut later).await);
     }
     Ok(())
+}
+
+/// A dump's lock is removed although the controllers restart before the first write. spec: X-KILL-01
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_does_not_outlast_a_restart_of_the_controllers() -> TestResult {
+    let stack = start(with_performance_schema(options("lock-restart"), true)).await?;
+    let mut dump = lock_as_root(&stack, PDX, TABLE_LOCK).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    stack.wait_for_emergency(None, SCENARIO_TIMEOUT).await?;
+    for controller in [Component::Promoter, Component::TopologyManager] {
+        stack.restart(controller).await?;
+    }
+    insert(&stack, PDX, 1).await?;
+    assert_killed(&stack, &mut dump).await
 }
 
 /// Locks that are taken after the promotion block writes for as long as their holders want. spec: X-KILL-01
