@@ -294,6 +294,10 @@ fn render_step(number: u32, step: &Step) -> String {
             ", briefly offline: the replica's clients are disconnected once".to_owned(),
             enclose_statements(&OFFLINE_STATEMENTS, statements, &ONLINE_STATEMENTS),
         ),
+        Action::RunStopped { statements, .. } => (
+            ", once its relay log is no longer needed".to_owned(),
+            enclose_statements(&["STOP REPLICA"], statements, &["START REPLICA"]),
+        ),
         Action::WatchViolations => (
             ": watch for statements that violate GTID consistency".to_owned(),
             Vec::new(),

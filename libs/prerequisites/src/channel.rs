@@ -12,7 +12,6 @@ use crate::plan::{Action, Need, Stage, Step};
 use crate::role::Role;
 use crate::sql::Sql;
 use crate::survey::View;
-use crate::variables::run;
 
 /// The maximum heartbeat period. Heartbeats distinguish a lost primary from an idle one.
 const MAX_HEARTBEAT_SECONDS: u64 = 5;
@@ -76,33 +75,37 @@ fn check_channel(view: &View<'_>, site: &SiteName, channel: &ChannelSettings) ->
             &change,
             "START REPLICA",
         ];
-        let steps = replication_steps(site, statements.map(Sql::new).to_vec());
+        let steps = replication_steps(site, Action::Run(statements.map(Sql::new).to_vec()));
         // A failover sets the heartbeat when it re-points the replica, so a slow one does not stop it.
         return vec![view.automatic(Finding::warning(detail).at_site(site), steps)];
     }
     if channel.runs {
         return Vec::new();
     }
-    let steps = replication_steps(site, vec![Sql::new("START REPLICA")]);
+    let steps = replication_steps(site, Action::Run(vec![Sql::new("START REPLICA")]));
     vec![view.automatic(Finding::error("replication is not running").at_site(site), steps)]
 }
 
 /// The steps that switch a replica to auto-positioning, unless its replication has another problem to fix first.
 pub(crate) fn auto_position_steps(view: &View<'_>, site: &SiteName, server: &Server) -> Option<Vec<Step>> {
-    view.survey.servers.get(view.primary.as_ref()?)?;
+    let (source, _) = view.survey.servers.get_key_value(view.primary.as_ref()?)?;
     let is_managed = matches!(server.settings.channels.as_slice(), [channel] if channel.until.is_none());
     let is_sound = is_managed && find_needs(view, site, server).is_empty();
     let change = format!("CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, {TIMING_OPTIONS}");
-    is_sound.then(|| replication_steps(site, ["STOP REPLICA", &change, "START REPLICA"].map(Sql::new).to_vec()))
+    let switch = Action::RunStopped {
+        statements: vec![Sql::new(change)],
+        source: source.clone(),
+    };
+    is_sound.then(|| replication_steps(site, switch))
 }
 
-fn replication_steps(site: &SiteName, statements: Vec<Sql>) -> Vec<Step> {
-    let wait = Step {
+fn replication_steps(site: &SiteName, change: Action) -> Vec<Step> {
+    let step = |act| Step {
         stage: Stage::Channels,
         site: site.clone(),
-        act: Action::AwaitReplication,
+        act,
     };
-    vec![run(Stage::Channels, site, statements), wait]
+    vec![step(change), step(Action::AwaitReplication)]
 }
 
 /// The need for a site that lacks data that replication cannot deliver.
@@ -181,7 +184,7 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
     ));
     view.automatic(
         finding(""),
-        replication_steps(site, vec![change, Sql::new("START REPLICA")]),
+        replication_steps(site, Action::Run(vec![change, Sql::new("START REPLICA")])),
     )
 }
 

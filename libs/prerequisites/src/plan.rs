@@ -60,6 +60,14 @@ pub enum Action {
     RunOffline(Vec<Sql>),
     /// Executes statements with binary logging, so that the replicas apply them too.
     RunLogged(Vec<Sql>),
+    /// Stops replication, executes statements that delete the relay log, and starts it again. The relay log must be
+    /// applied, unless it has no acknowledged commit and the source can send it again.
+    RunStopped {
+        /// The statements.
+        statements: Vec<Sql>,
+        /// The site's replication source.
+        source: SiteName,
+    },
     /// Watches for statements that violate GTID consistency.
     WatchViolations,
     /// Waits until no transaction without a GTID is running.

@@ -16,6 +16,8 @@ use super::connections::value;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for replication to start.
 const REPLICATION_START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a replica may take to apply its relay log. Commits may be waiting for its stopped receiver.
+const RELAY_LOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of attempts for a statement when a topology manager keeps fencing the server.
@@ -77,6 +79,7 @@ impl StepExecutor<'_> {
             }
             Action::RunUnfenced(statements) => self.run_unfenced(site, statements).await,
             Action::RunOffline(statements) => self.run_offline(site, statements).await,
+            Action::RunStopped { statements, source } => self.run_stopped(site, source, statements).await,
             Action::WatchViolations => self.watch_violations(site).await,
             Action::AwaitNoAnonymous => self.await_no_anonymous_transactions(site).await,
             Action::AwaitApplied { source, channel } => self.await_applied(site, source, channel).await,
@@ -186,6 +189,56 @@ impl StepExecutor<'_> {
             }
         }
         self.run(site, sql).await.map_err(|failed| failed.error)
+    }
+
+    /// Executes statements that delete the relay log. Replication is started again even if they are refused.
+    async fn run_stopped(&mut self, site: &SiteName, source: &SiteName, statements: &[Sql]) -> anyhow::Result<()> {
+        let changed = async {
+            self.query(site, DISABLE_BINLOG).await?;
+            self.query(site, "START REPLICA SQL_THREAD").await?;
+            self.query(site, "STOP REPLICA IO_THREAD").await?;
+            self.check_relay_log_expendable(site, source).await?;
+            self.query(site, "STOP REPLICA").await?;
+            self.run_all(site, statements).await
+        };
+        let changed = changed.await;
+        let started = self.query(site, "START REPLICA").await;
+        changed.and(started.map(drop))
+    }
+
+    /// Waits briefly for the applier, and fails if the rest of the relay log may be needed.
+    async fn check_relay_log_expendable(&mut self, site: &SiteName, source: &SiteName) -> anyhow::Result<()> {
+        let status = self.query(site, "SHOW REPLICA STATUS").await?;
+        let set = |name| {
+            value(&status, name)
+                .map(|set| quoted(&set))
+                .with_context(|| format!("{site} is no longer a replica"))
+        };
+        let (received, executed) = (set("retrieved_gtid_set")?, set("executed_gtid_set")?);
+        let wait = format!(
+            "SELECT WAIT_FOR_EXECUTED_GTID_SET({received}, {}) AS timed_out",
+            RELAY_LOG_TIMEOUT.as_secs()
+        );
+        if value(&self.query(site, &wait).await?, "timed_out").as_deref() == Some("0") {
+            return Ok(());
+        }
+        let acknowledges = "SHOW GLOBAL VARIABLES WHERE value = 'ON' \
+                            AND variable_name IN ('rpl_semi_sync_replica_enabled', 'rpl_semi_sync_slave_enabled')";
+        let can_resend = format!(
+            "SELECT GTID_SUBSET(GTID_SUBTRACT({received}, {executed}), \
+             GTID_SUBTRACT(@@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged)) AS can_resend"
+        );
+        let risk = if value(&self.query(site, acknowledges).await?, "value").is_some() {
+            "it may have acknowledged".to_owned()
+        } else if value(&self.query(source, &can_resend).await?, "can_resend").as_deref() != Some("1") {
+            format!("are not in the binary logs of {source}")
+        } else {
+            return Ok(());
+        };
+        bail!(
+            "this would delete the relay log of {site}, with unapplied transactions that {risk}; run prepare again when \
+             it has caught up"
+        )
     }
 
     async fn watch_violations(&mut self, site: &SiteName) -> anyhow::Result<()> {

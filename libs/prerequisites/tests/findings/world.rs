@@ -149,6 +149,7 @@ impl World {
                 Action::RunUnfenced(statements) => ("opened", statements.as_slice()),
                 Action::RunOffline(statements) => ("offline", statements.as_slice()),
                 Action::RunLogged(statements) => ("logged", statements.as_slice()),
+                Action::RunStopped { statements, .. } => ("stopped", statements.as_slice()),
                 Action::WatchViolations => ("watch", &[][..]),
                 Action::AwaitNoAnonymous => ("no anonymous", &[][..]),
                 Action::AwaitApplied { .. } => ("applied", &[][..]),

@@ -1,9 +1,11 @@
 //! Settings that every tool must see, and whose effects outlast a change of role.
 
 use bloodraven_stack::Stack;
+use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
 use crate::fleet::fixture::*;
+use crate::support::executed_gtids;
 
 const FILTER: &str = "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ('app.ord%')";
 
@@ -91,6 +93,46 @@ async fn the_status_and_the_plugin_apply_the_same_rules() -> TestResult {
     }
     stack.lab().kill(&mysqld(IAD)).await?;
     wait_for_promotion(&stack, PDX).await.map(drop)
+}
+
+/// `prepare` switches a replica to auto-positioning only when it has applied the transactions that its source has purged.
+#[tokio::test(flavor = "multi_thread")]
+async fn prepare_keeps_a_relay_log_that_is_needed() -> TestResult {
+    let stack = start(options("keep-relay")).await?;
+    create_administrator(&stack).await?;
+    reconfigure(
+        &stack,
+        ORD,
+        "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_DELAY = 3600",
+    )
+    .await?;
+    insert(&stack, IAD, 5).await?;
+    eventually("a connected receiver", WAIT_TIMEOUT, async || {
+        Ok(Some(replica_status(&stack, ORD, "Retrieved_Gtid_Set").await?).filter(|set| !set.is_empty()))
+    })
+    .await?;
+    let written = executed_gtids(&stack, IAD).await?;
+    eventually("the purge", WAIT_TIMEOUT, async || {
+        as_root(&stack, IAD, &["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW()"]).await?;
+        let is_purged = format!("SELECT 1 WHERE GTID_SUBSET('{written}', @@GLOBAL.gtid_purged)");
+        Ok(stack.lab().mysql(IAD).await?.query_first::<u8, _>(is_purged).await?)
+    })
+    .await?;
+    let prepare = ["prepare", "orders", "--secret", "administrator", "--yes"];
+    let (_, output) = plugin(&stack, &prepare).await?;
+    assert!(output.contains("would delete the relay log of ord"), "{output}");
+    assert_eq!(replica_status(&stack, ORD, "Auto_Position").await?, "0");
+
+    let end_delay = [
+        "STOP REPLICA SQL_THREAD",
+        "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0",
+        "START REPLICA",
+    ];
+    execute_with_retries(&stack, ORD, &end_delay).await?;
+    catch_up(&stack, ORD, IAD).await?;
+    let (_, output) = plugin(&stack, &prepare).await?;
+    assert_eq!(replica_status(&stack, ORD, "Auto_Position").await?, "1", "{output}");
+    Ok(())
 }
 
 /// An `init_connect` that writes does not block a failover, except under `SemiSync`, where the refusal names a privilege
