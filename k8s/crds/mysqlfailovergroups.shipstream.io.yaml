@@ -1352,6 +1352,13 @@ spec:
               lastFailover:
                 description: The last failover.
                 properties:
+                  lastReplicaSession:
+                    description: >-
+                      The highest connection ID among the sessions that the server had as a replica.
+                      Absent if it had none.
+                    format: int64
+                    minimum: 0
+                    type: integer
                   promotionGtidExecuted:
                     description: The GTID set that the promoted site had at its promotion.
                     type: string
@@ -2203,6 +2210,11 @@ spec:
                       - unreachable
                       - saturated
                       type: string
+                    tablesVerified:
+                      description: >-
+                        Whether a server without `fullCopy` was found to have all of the primary's
+                        tables, or was accepted without them.
+                      type: boolean
                     topologyGeneration:
                       description: "`status.topologyGeneration` when the last successful probe began."
                       format: int64

@@ -1,5 +1,6 @@
 //! The MySQL server port: replication and fencing operations on a pinned session.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
@@ -233,6 +234,9 @@ pub trait DatabaseSession: Send + 'static {
 
     /// Whether the server has any application tables.
     fn has_tables(&mut self) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
+
+    /// The application tables as `schema.table`, each with its creation time. `None` if the account cannot list them.
+    fn list_tables(&mut self) -> impl Future<Output = Result<Option<BTreeMap<String, String>>, DatabaseError>> + Send;
 
     /// Checks that the server responds promptly on this session, which may have been idle for a long time. An adapter
     /// can detect a hung server sooner by giving this call a shorter timeout than a statement.

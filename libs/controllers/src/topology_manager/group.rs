@@ -314,6 +314,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 self.fitness
                     .record_inspection(&group, &news.site, *inspection, clock.now(), clock.monotonic());
             }
+            SiteChange::TablesCompared(compared) => {
+                let group = self.group.borrow().clone();
+                self.fitness
+                    .record_tables(&group, &news.site, &compared, self.ctx.clock.now());
+            }
             // Divergence from a site that is no longer the primary means nothing. Keep the previous result until the
             // replica has been compared with the new primary.
             SiteChange::Converged(primary, converged) => {

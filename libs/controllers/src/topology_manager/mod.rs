@@ -27,6 +27,7 @@ mod sidecars;
 mod site;
 pub mod steps;
 pub mod survey;
+mod table_comparison;
 mod target_locks;
 
 use bloodraven_types::Group;

@@ -14,10 +14,12 @@ use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::proxy::RegisteredProxy;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
 use bloodraven_types::enums::Check;
+use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, RunId, SiteName};
 
+use super::table_comparison::TableComparison;
 use crate::common::step_context::StepContext;
 use crate::common::{inspection, lease, proxies};
 
@@ -193,14 +195,15 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
         .sites
         .iter()
         .filter(|site| answers.get(&site.name).is_some_and(Result::is_ok));
-    let (settings, slow_api, on_source, on_target, login, unguarded, role_locks) = futures::join!(
+    let (settings, slow_api, on_source, on_target, login, unguarded, role_locks, tables) = futures::join!(
         inspection::read_sites_settings(ctx, group, responding, SETTINGS_TIMEOUT),
         lease::check_api_server_latency(&ctx.store, &ctx.clock, group),
         examine(ctx, group, source),
         examine(ctx, group, target),
         check_replication_login(ctx, group, target),
         check_source_guard(ctx, group, source),
-        check_role_locks(ctx, group, sites, answers)
+        check_role_locks(ctx, group, sites, answers),
+        check_tables(ctx, group, target)
     );
     let ((mut on_source, _, reports), (mut on_target, tls, _)) = (on_source?, on_target?);
     let login = match login {
@@ -231,6 +234,7 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
     );
     findings.extend(unguarded);
     findings.extend(role_locks);
+    findings.extend(tables);
     findings.extend(proxies::pinned_session_findings(
         source,
         &reports,
@@ -257,6 +261,20 @@ async fn check_source_guard<D: Database, S: GroupStore, C: Clock>(
 ) -> Option<Finding> {
     let problem = lease::describe_guard_problem(ctx, group, group.site(source)?).await?;
     Some(Finding::warns(Check::Claim, problem).at(source))
+}
+
+/// Compares the tables of a target that has only just caught up for the first time, so that the status has no result yet.
+async fn check_tables<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    target: &SiteName,
+) -> Option<Finding> {
+    let site = group
+        .site(target)
+        .filter(|_| fitness::is_fit(group, target, SiteJob::Target))?;
+    let compared = TableComparison::default().advance(ctx, group, site).await.ok()??;
+    let missing = compared.missing.filter(|missing| !missing.is_empty())?;
+    Some(Finding::blocks(Check::FollowersNeedReclone, fitness::tables::describe_missing(&missing)).at(target))
 }
 
 /// Finds role locks that the run could not take over. Writes do not resume without those of the source, the target and

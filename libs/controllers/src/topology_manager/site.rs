@@ -8,9 +8,11 @@ use std::time::Duration;
 use super::converge::{self, ConvergenceResult};
 use super::routine::{ChangeCounter, ProbeSignal, Routine};
 use super::semi_sync::{self, SemiSyncError};
+use super::table_comparison::TableComparison;
 use crate::common::pace::{BackgroundSlot, Pace};
 use crate::common::{inspection, probe};
 use bloodraven_failover::durability;
+use bloodraven_failover::fitness::tables::ComparedTables;
 use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
@@ -48,6 +50,8 @@ pub(crate) enum SiteChange {
     Probed(ProbeOutcome, u64),
     /// The site's commit activity and settings.
     Inspected(Box<Inspection>),
+    /// The result of comparing the site's tables with the primary's.
+    TablesCompared(ComparedTables),
     /// The result of converging the site on the named primary.
     Converged(SiteName, Box<ConvergenceResult>),
     /// The problem that keeps the site from meeting `spec.durability`, if any.
@@ -155,6 +159,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     /// that hangs delays neither the probes nor the repairs.
     pub(super) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
         let mut routine = Routine::new(self.pace.clone());
+        let mut tables = TableComparison::default();
         while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
             let inspection = Box::pin(inspection::inspect_for_status(&self.ctx, &known, &self.site));
             match slot.run(&self.ctx.clock, inspection).await {
@@ -173,6 +178,13 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                 }
                 Err(error) => {
                     tracing::debug!(group = %known.key, site = %self.site.name, %error, "could not read the site's settings")
+                }
+            }
+            match Box::pin(tables.advance(&self.ctx, &known, &self.site)).await {
+                Ok(Some(compared)) => _ = self.send_update(SiteChange::TablesCompared(compared)).await,
+                Ok(None) => {}
+                Err(error) => {
+                    tracing::debug!(group = %known.key, site = %self.site.name, %error, "could not compare the site's tables");
                 }
             }
         }

@@ -8,6 +8,7 @@ use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Sou
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
 
+use super::tables::describe_missing;
 use super::{annotations, code, has_problem, is_persistent, skips_changes};
 use crate::status::roles::published_primary;
 
@@ -133,6 +134,15 @@ impl ProblemHistory {
         );
         let problem = SiteProblem::new(code::DATA_MAY_DIFFER, &[Target, Acknowledger, Donor], message);
         self.remember(subject, problem, None);
+    }
+
+    /// Records the primary's tables that the site lacks, if any.
+    pub(super) fn record_missing_tables(&mut self, subject: Subject<'_>, missing: &[String]) {
+        if missing.is_empty() {
+            return self.problems.retain(|problem| problem.code != code::TABLES_MISSING);
+        }
+        let message = format!("{}; {}", describe_missing(missing), subject.suggested_fix());
+        self.remember(subject, SiteProblem::new(code::TABLES_MISSING, &[Donor], message), None);
     }
 
     /// Records that the site has a new server, whose predecessor had executed `count` transactions. While it replays the

@@ -19,6 +19,7 @@ mod reuse;
 pub mod rules;
 pub mod settings;
 mod stall;
+pub mod tables;
 mod tracker;
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
@@ -70,6 +71,8 @@ pub mod code {
     pub const SOURCE_HISTORY_SHRANK: &str = "SourceHistoryShrank";
     /// The site has a new server, which has not caught up with its predecessor.
     pub const SERVER_REPLACED: &str = "ServerReplaced";
+    /// The replica lacks tables of the primary that replication does not deliver.
+    pub const TABLES_MISSING: &str = "TablesMissing";
     /// Commits hang.
     pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
     /// The replica receives nothing although the primary commits.
@@ -176,6 +179,7 @@ pub fn is_persistent(problem: &SiteProblem) -> bool {
         code::HISTORY_SHRANK,
         code::SOURCE_HISTORY_SHRANK,
         code::SERVER_REPLACED,
+        code::TABLES_MISSING,
     ]
     .contains(&problem.code.as_str())
 }

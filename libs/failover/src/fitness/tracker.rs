@@ -1,5 +1,7 @@
 //! Tracks the probes of all sites over time, and derives `status.sites[].problems` from them.
 
+mod comparisons;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,8 +9,8 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
-use bloodraven_types::observation::{Channel, ServerObservation};
-use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::full_copy::FullCopies;
 use super::memory::{ProblemHistory, Subject};
@@ -16,9 +18,9 @@ use super::receive_lag::PrimaryHistory;
 use super::reuse::{GtidsAheadOfPrimary, LogIdentity};
 use super::settings::{Settings, assess};
 use super::stall::Stall;
+use super::tables::TableCheck;
 use super::{annotations, apply_role, code, find_problem, has_problem, is_persistent, skips_changes, status_of};
 use crate::checks::gtids;
-use crate::lineage::{Defect, History, SiteData, Standing};
 use crate::repair::reclone;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
@@ -53,6 +55,7 @@ struct Site {
     /// The recorded problems, which stay in effect until this process has read the settings itself.
     inherited: Vec<SiteProblem>,
     stall: Option<Stall>,
+    tables: TableCheck,
     unguarded_probes: u32,
     /// From the last inspection, if the server was a primary without a channel then.
     log: Option<LogIdentity>,
@@ -234,20 +237,6 @@ impl Tracker {
         self.update_group_state(group, now);
     }
 
-    /// A replica may have applied a commit that is still in progress on the primary, so those count as assigned.
-    fn compare_replicas(&mut self, primary: ServerUuid, commits: &CommitActivity) {
-        let (Ok(executed), Ok(in_progress)) = (commits.gtid_executed.parse::<GtidSet>(), commits.in_progress.parse())
-        else {
-            return;
-        };
-        let assigned = executed.union(&in_progress);
-        for site in self.sites.values_mut() {
-            let replica = site.sample.as_ref().filter(|sample| sample.server_uuid != primary);
-            let ahead = replica.map(|sample| sample.executed.only_from(primary.as_uuid()).subtract(&assigned));
-            site.lead.record_comparison(ahead.unwrap_or_default());
-        }
-    }
-
     /// The site whose commits hang although it is writable, and the stall.
     pub fn stalled_primary(&self) -> Option<(&SiteName, &Stall)> {
         let (name, site) = self.sites.get_key_value(self.primary.as_ref()?)?;
@@ -292,6 +281,7 @@ impl Tracker {
         apply_role(&mut problems, spec.role);
         status.problems = problems;
         status.full_copy = self.full_copies.get(&spec.name);
+        status.tables_verified = site.tables == TableCheck::Verified;
     }
 
     fn check_idle_guard(&self, name: &SiteName, site: &Site) -> Option<SiteProblem> {
@@ -314,90 +304,6 @@ impl Tracker {
         Some(if sample.is_writable { Duration::ZERO } else { lag })
     }
 
-    /// Marks the primary, and the other sites that are affected or whose sets are unknown.
-    fn record_primary_history_shrank(&mut self, primary: Subject<'_>, is_affected: impl Fn(&Sample) -> bool) {
-        for (name, site) in &mut self.sites {
-            if name == primary.site {
-                site.memory.record_history_shrank(primary, true);
-            } else if site.sample.as_ref().is_none_or(&is_affected) {
-                site.memory
-                    .record_source_history_shrank(Subject { site: name, ..primary }, primary.site);
-            }
-        }
-    }
-
-    /// Records what a replica's standing in the group's history shows about its data.
-    fn compare_with_history(&mut self, replica: Subject<'_>) {
-        let history = self.primary.as_ref().and_then(|name| {
-            let sample = self
-                .sites
-                .get(name)?
-                .sample
-                .as_ref()
-                .filter(|sample| sample.is_writable)?;
-            let primary = HolderIdentity::new(name.clone(), sample.server_uuid);
-            Some(History::of_primary(replica.group, primary, &sample.executed))
-        });
-        let Some(Site {
-            sample: Some(sample),
-            memory,
-            ..
-        }) = self.sites.get_mut(replica.site)
-        else {
-            return;
-        };
-        let data = SiteData {
-            server_uuid: sample.server_uuid,
-            transactions: &sample.received,
-            problems: &[],
-        };
-        let standing = history.map(|history| history.classify(data));
-        memory.record_progress(
-            reclone::count_transactions(&sample.received),
-            standing == Some(Standing::Current),
-        );
-        if let Some(Standing::Incomplete(Defect::Skipped(skipped))) = standing
-            && !was_recloned(replica.group, replica.site, sample)
-        {
-            memory.record_skipped(replica, skipped.count());
-        }
-    }
-
-    /// A primary rejects a replica that has more of the primary's own GTIDs. The rejection reveals a reset that no
-    /// process observed.
-    fn check_rejection(&mut self, replica: Subject<'_>, channels: &[Channel]) {
-        let Some(primary) = self.primary.clone().filter(|primary| primary != replica.site) else {
-            return;
-        };
-        let sample = |name: &SiteName| self.sites.get(name).and_then(|site| site.sample.as_ref());
-        let (Some(source), Some(own)) = (
-            sample(&primary).filter(|sample| sample.is_writable),
-            sample(replica.site),
-        ) else {
-            return;
-        };
-        let is_rejected = channels.iter().any(|channel| {
-            channel.source_uuid == Some(source.server_uuid)
-                && channel
-                    .io_error
-                    .as_deref()
-                    .is_some_and(|error| error.contains("has more GTIDs than the"))
-        });
-        let is_ahead = !source
-            .executed
-            .contains(&own.received.only_from(source.server_uuid.as_uuid()));
-        if is_rejected && is_ahead {
-            let (server, primary) = (
-                own.server_uuid,
-                Subject {
-                    site: &primary,
-                    ..replica
-                },
-            );
-            self.record_primary_history_shrank(primary, |sample| sample.server_uuid == server);
-        }
-    }
-
     /// Updates the state that depends on several sites or on the group.
     fn update_group_state(&mut self, group: &Group, now: Timestamp) {
         let limit = group
@@ -408,7 +314,12 @@ impl Tracker {
         let lags: Vec<Option<Duration>> = self.sites.values().map(|site| self.lag(site)).collect();
         for ((name, site), lag) in self.sites.iter_mut().zip(lags) {
             let subject = Subject { group, site: name, now };
+            let lacked_tables = has_problem(&site.memory.problems, code::TABLES_MISSING);
             site.memory.drop_cleared_problems(subject);
+            // Another comparison would undo an administrator's acceptance.
+            if lacked_tables && !has_problem(&site.memory.problems, code::TABLES_MISSING) {
+                site.tables = TableCheck::Verified;
+            }
             site.memory
                 .record_reclone(subject, site.sample.as_ref().map(|sample| sample.server_uuid));
             // A new process keeps the recorded state until it has measured the lag itself.
@@ -455,6 +366,11 @@ impl Site {
         };
         Self {
             sample: sample(),
+            tables: if status.tables_verified {
+                TableCheck::Verified
+            } else {
+                TableCheck::Pending
+            },
             memory: ProblemHistory::from_status(&status.problems),
             inherited: status.problems.iter().filter(is_inherited).cloned().collect(),
             stale_since: find_problem(&status.problems, code::STALE).and_then(|problem| problem.since),

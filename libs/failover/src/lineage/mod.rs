@@ -286,7 +286,8 @@ pub fn shows_different_data(problem: &SiteProblem) -> bool {
 /// Whether the problem only says that a replica's data may differ from the primary's. It does not count against the
 /// last primary, whose data is the group's.
 pub fn is_relative_to_primary(problem: &SiteProblem) -> bool {
-    problem.code == fitness::code::DATA_MAY_DIFFER || fitness::skips_changes(problem)
+    [fitness::code::DATA_MAY_DIFFER, fitness::code::TABLES_MISSING].contains(&problem.code.as_str())
+        || fitness::skips_changes(problem)
 }
 
 fn status_of_server(group: &Group, server: ServerUuid) -> Option<&SiteStatus> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::fitness::settings::{Settings, assess};
+use bloodraven_failover::fitness::tables::ComparedTables;
 use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
 use bloodraven_failover::repair::reclone::{self, RequestDecision};
 use bloodraven_types::annotation::ACCEPTED_DATA;
@@ -11,7 +12,7 @@ use bloodraven_types::fitness::{FullCopy, SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
 use bloodraven_types::{Group, RecloneRequest, SiteRole};
 
-use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, servers, site};
+use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 
 /// A topology manager that polls one group.
 struct Monitor {
@@ -207,6 +208,33 @@ fn replicas_of_an_empty_primary_are_full_copies() {
             found,
             [Some(FullCopy::Original), has_no_tables.then_some(FullCopy::Replicated)]
         );
+    }
+}
+
+/// A new server that has caught up stays unfit until its tables are compared, and then for as long as some are missing.
+#[test]
+fn a_new_server_needs_all_tables() {
+    let mut monitor = Monitor::new();
+    let before = groups::status_of(&mut monitor.group, PDX);
+    (before.server_uuid, before.last_seen) = (Some(server(AMS)), Some(at(0)));
+    before.gtid_executed = Some(gtids(IAD, "1-5"));
+    monitor.restart();
+    monitor.poll_healthy(IAD, 5);
+    for (of, missing, expected) in [
+        (AMS, vec![], vec![code::SERVER_REPLACED]),
+        (PDX, vec!["app.legacy".to_owned()], vec![code::TABLES_MISSING]),
+        (PDX, vec![], vec![]),
+    ] {
+        let compared = ComparedTables {
+            server: server(of),
+            missing: Some(missing),
+        };
+        monitor.poll_healthy(PDX, 5);
+        monitor
+            .tracker
+            .record_tables(&monitor.group, &site(PDX), &compared, at(0));
+        monitor.poll_healthy(PDX, 5);
+        assert_eq!(monitor.problem_codes(PDX), expected);
     }
 }
 

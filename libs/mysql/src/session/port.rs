@@ -1,5 +1,6 @@
 //! Implements [`DatabaseSession`]: maps each call to SQL statements and converts the results to the port's types.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
@@ -71,6 +72,10 @@ impl DatabaseSession for MysqlSession {
             column::<u8>(only_row(answer, 0)?, "has_tables").map(|found| found == 1)
         })
         .await
+    }
+
+    async fn list_tables(&mut self) -> Result<Option<BTreeMap<String, String>>, DatabaseError> {
+        self.read_table_list().await
     }
 
     async fn ping(&mut self) -> Result<(), DatabaseError> {

@@ -1,5 +1,6 @@
 //! Lists a server's tables, and finds those whose rows a clone does not copy.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_ports::DatabaseError;
@@ -43,7 +44,25 @@ const EMPTIED_QUERY: &str = "SELECT SUBSTRING_INDEX(SUBSTRING_INDEX(data, 'table
 const IS_HIDDEN_QUERY: &str = "SELECT NOT (@@GLOBAL.read_only OR @@GLOBAL.performance_schema AND @@GLOBAL.log_error_verbosity > 1 \
      OR EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema = 'mysql' AND table_name = 'user')) AS is_hidden";
 
+/// Unlike [`INNODB_QUERY`], this omits a table whose creation is not committed. It opens no table. `mysql.user` is listed
+/// to show that the account sees all of them.
+const TABLE_LIST_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) AS name, CAST(create_time AS CHAR) AS created \
+     FROM information_schema.tables WHERE table_type = 'BASE TABLE' \
+     AND (table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'bloodraven') OR table_schema = 'mysql' AND table_name = 'user')";
+
 impl MysqlSession {
+    pub(super) async fn read_table_list(&self) -> Result<Option<BTreeMap<String, String>>, DatabaseError> {
+        let statement = Statement::read_only(TABLE_LIST_QUERY).with_display_text("SELECT the names of the tables");
+        self.read(statement, INVENTORY_TIMEOUT, |answer| {
+            let mut tables = BTreeMap::new();
+            for row in rows(answer, 0) {
+                tables.insert(display_column(row, "name")?, display_column(row, "created")?);
+            }
+            Ok(tables.remove("mysql.user").map(|_| tables))
+        })
+        .await
+    }
+
     pub(super) async fn read_table_inventory(&self) -> Result<TableInventory, DatabaseError> {
         let statement = Statement::read_only(format!(
             "SET SESSION information_schema_stats_expiry = 0; {INNODB_QUERY}; {OTHER_ENGINES_QUERY}; {OPENED_FILES_QUERY}; {EMPTIED_QUERY}; \

@@ -128,6 +128,9 @@ pub struct SiteStatus {
     /// Why the server is known to have any data that predates GTIDs. A replica without this is never a clone donor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_copy: Option<FullCopy>,
+    /// Whether a server without `fullCopy` was found to have all of the primary's tables, or was accepted without them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tables_verified: bool,
     /// Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
     /// running and its lag within the limit (PF-TOP-05).
     #[serde(default)]

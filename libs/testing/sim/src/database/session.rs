@@ -1,5 +1,6 @@
 //! The statements of the database port, on a simulated session.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
@@ -416,6 +417,11 @@ impl DatabaseSession for SimSession {
 
     async fn enable_event(&mut self, event: &ScheduledEvent) -> Result<(), DatabaseError> {
         self.execute(Statement::EnableEvent(event.clone())).await
+    }
+
+    async fn list_tables(&mut self) -> Result<Option<BTreeMap<String, String>>, DatabaseError> {
+        let names = self.table_inventory().await?.innodb.into_iter();
+        Ok(Some(names.map(|name| (name, String::new())).collect()))
     }
 
     async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {

@@ -115,6 +115,8 @@ impl Session {
             row([("has_proxies", text("0"))])
         } else if statement.ends_with("AS has_tables") {
             row([("has_tables", text("1"))])
+        } else if begins("SELECT CONCAT(table_schema") {
+            row([("name", text("mysql.user")), ("created", text(""))])
         } else if WITHOUT_RESULT.into_iter().any(begins) {
             ResultSet::default()
         } else {

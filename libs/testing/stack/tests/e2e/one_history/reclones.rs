@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_stack::{HoldPoint, Stack};
+use bloodraven_stack::{Component, HoldPoint, Stack};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone};
 use mysql_async::prelude::Queryable as _;
@@ -194,6 +194,35 @@ async fn rows_that_predate_gtids_survive_reclones() -> TestResult {
     assert_cloned_from(&stack, ORD, IAD).await?;
     assert_eq!(count_legacy_rows(&stack, ORD).await?, Some(2));
     Ok(())
+}
+
+/// A replica that lacks a table which predates GTIDs is not promoted until it is recloned, and an acceptance outlasts
+/// a restart.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_lacks_a_table_is_not_promoted() -> TestResult {
+    let stack = Box::pin(Stack::provision(options("lacks-table"))).await?;
+    for site in [IAD, PDX, ORD] {
+        write_without_gtids(&stack, site, &["CREATE TABLE app.shared (id INT PRIMARY KEY)"]).await?;
+    }
+    let legacy = [
+        "CREATE TABLE app.legacy (id INT PRIMARY KEY)",
+        "INSERT INTO app.legacy VALUES (1), (2)",
+    ];
+    write_without_gtids(&stack, IAD, &legacy).await?;
+    stack.start_components().await?;
+    prepare(&stack).await?;
+    for site in [PDX, ORD] {
+        wait_for_problem(&stack, site, "TablesMissing").await?;
+    }
+    assert_refused(&stack, PDX, "app.legacy").await?;
+    run(&stack, "accept-data orders ord").await?;
+    wait_for_no_problem(&stack, ORD).await?;
+    stack.restart(Component::TopologyManager).await?;
+
+    assert_cloned_from(&stack, PDX, IAD).await?;
+    fail_over_to(&stack, PDX).await?;
+    assert_eq!(count_legacy_rows(&stack, PDX).await?, Some(2));
+    wait_for_no_problem(&stack, ORD).await
 }
 
 /// The only site that has a table which was never replicated is not overwritten.

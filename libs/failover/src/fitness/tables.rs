@@ -1,0 +1,52 @@
+//! Decides when a replica's tables are compared with the primary's: once for each server that is not a known full copy.
+
+use bloodraven_types::group::SiteSpec;
+use bloodraven_types::{Group, ServerUuid, SiteName, SiteState};
+
+use super::{skips_changes, status_of};
+use crate::checks::preflight::format_name_list;
+use crate::ownership::claim::{self, Claim};
+
+/// The result of a comparison.
+#[derive(Clone, Debug)]
+pub struct ComparedTables {
+    /// The replica's server.
+    pub server: ServerUuid,
+    /// The primary's tables that it lacks. `None` if the controllers may not list tables.
+    pub missing: Option<Vec<String>>,
+}
+
+/// How far a server's tables have been compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum TableCheck {
+    #[default]
+    Pending,
+    /// Tables are missing, or cannot be listed.
+    Failed,
+    Verified,
+}
+
+/// If the replica has to be compared now: its primary, and the servers of the replica and the primary. A filtered
+/// replica may lack tables on purpose, and is unfit anyway.
+pub fn due_comparison<'a>(group: &'a Group, replica: &SiteName) -> Option<(&'a SiteSpec, [ServerUuid; 2])> {
+    let status = status_of(group, replica).filter(|status| {
+        status.state == SiteState::ReadOnly
+            && status.full_copy.is_none()
+            && !status.tables_verified
+            && !status.problems.iter().any(skips_changes)
+            && claim::holder(group) == Claim::Free
+    })?;
+    let primary = group.site(group.status.active_site.as_ref()?)?;
+    Some((
+        primary,
+        [status.server_uuid?, status_of(group, &primary.name)?.server_uuid?],
+    ))
+}
+
+/// The evidence against a replica that lacks these tables.
+pub fn describe_missing(tables: &[String]) -> String {
+    format!(
+        "it lacks tables of the primary that predate GTIDs or were created with sql_log_bin=0: {}",
+        format_name_list(tables)
+    )
+}
