@@ -32,6 +32,8 @@ pub struct ServerSettings {
     pub guard: Option<GuardObservation>,
     /// Whether the server was found to have no application tables. Only a primary is checked.
     pub has_no_tables: bool,
+    /// Whether the replication account's login was found to write, through `init_connect`. Only a replica is checked.
+    pub replication_login_writes: bool,
 }
 
 /// The application tables of a server.

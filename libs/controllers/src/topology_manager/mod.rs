@@ -13,6 +13,7 @@ pub mod grant;
 pub mod group;
 pub mod latest_probes;
 mod lease_watch;
+mod login_check;
 pub mod loss_detector;
 mod maintenance;
 mod observations;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::converge::{self, ConvergenceResult};
+use super::login_check::LoginCheck;
 use super::routine::{ChangeCounter, ProbeSignal, Routine};
 use super::semi_sync::{self, SemiSyncError};
 use super::table_comparison::TableComparison;
@@ -159,11 +160,14 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     /// that hangs delays neither the probes nor the repairs.
     pub(super) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
         let mut routine = Routine::new(self.pace.clone());
-        let mut tables = TableComparison::default();
+        let (mut tables, mut login) = (TableComparison::default(), LoginCheck::default());
         while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
             let inspection = Box::pin(inspection::inspect_for_status(&self.ctx, &known, &self.site));
             match slot.run(&self.ctx.clock, inspection).await {
-                Ok(found) => {
+                Ok(mut found) => {
+                    if let Some(settings) = &mut found.settings {
+                        Box::pin(login.apply(&self.ctx, &known, &self.site, settings)).await;
+                    }
                     if is_unremarkable(&found)
                         && fitness::recorded_problems(&known, &self.site.name)
                             .iter()

@@ -37,6 +37,16 @@ pub(super) fn check_binlog_filters(server: &Server<'_>) -> Option<Evidence> {
     })
 }
 
+pub(super) fn check_replication_login(server: &Server<'_>) -> Option<Evidence> {
+    server.settings.replication_login_writes.then(|| {
+        Evidence::new(
+            "init_connect writes when a replica logs in, so after a failover to this site that login would wait for its own \
+             acknowledgement, and no commit would complete",
+            format!("grant CONNECTION_ADMIN to the replication account, or {}", server.prepare_command()),
+        )
+    })
+}
+
 pub(super) fn check_server_id(server: &Server<'_>) -> Option<Evidence> {
     let id = server.settings.variables.get("server_id")?;
     let detail = if id == "0" {

@@ -132,6 +132,11 @@ pub(super) const RULES: &[Rule] = &[
         remedy: Remedy::Manual,
     },
     Rule {
+        problem: Some((code::UNUSABLE_CREDENTIALS, PreventsCandidate(&[]))),
+        check: With(server::check_replication_login),
+        remedy: Remedy::Manual,
+    },
+    Rule {
         problem: Some((code::SETTINGS_CONFLICT, Prevents(&[Target, Replica]))),
         check: With(server::check_server_id),
         remedy: Remedy::NewServerId,

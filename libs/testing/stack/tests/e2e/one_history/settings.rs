@@ -135,8 +135,8 @@ async fn prepare_keeps_a_relay_log_that_is_needed() -> TestResult {
     Ok(())
 }
 
-/// An `init_connect` that writes does not block a failover, except under `SemiSync`, where the refusal names a privilege
-/// that resolves it.
+/// An `init_connect` that writes does not block a failover, except under `SemiSync`, where the status and the refusal
+/// name a privilege that resolves it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
     let stack = start(options("init-connect")).await?;
@@ -172,6 +172,7 @@ async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
     };
     stack.wait_until("semi-sync", SCENARIO_TIMEOUT, is_in_force).await?;
     stack.wait_until_settled().await?;
+    wait_for_problem(&stack, IAD, "UnusableCredentials").await?;
     assert_refused(&stack, IAD, "CONNECTION_ADMIN").await?;
     as_root(&stack, PDX, &[&format!("GRANT CONNECTION_ADMIN ON *.* TO '{user}'")]).await?;
     fail_over_to(&stack, IAD).await
