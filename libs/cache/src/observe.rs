@@ -34,11 +34,12 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, 
     probe
         .add_command(section("server"))
         .add_command(section("replication"))
-        .add_command(section("keyspace"));
+        .add_command(section("keyspace"))
+        .add_command(section("persistence"));
     probe.cmd("PUBSUB").arg("NUMSUB").arg(SENTINEL_CHANNEL);
     let answers = connection.query_each(&probe, "INFO").await?;
-    let Ok([server, replication, keyspace, sentinels]) = <[_; 4]>::try_from(answers) else {
-        return Err(malformed(connection, "INFO", "expected four replies".to_owned()));
+    let Ok([server, replication, keyspace, persistence, sentinels]) = <[_; 5]>::try_from(answers) else {
+        return Err(malformed(connection, "INFO", "expected five replies".to_owned()));
     };
     let (server, replication) = (info(connection, &server?)?, info(connection, &replication?)?);
     let (engine, version) = server.engine().ok_or_else(|| {
@@ -65,6 +66,8 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, 
     }
     let mut report = CacheReport::from(seen);
     report.uptime = server.number("uptime_in_seconds").map(Duration::from_secs);
+    report.lacks_append_only_file =
+        engine != CacheEngine::Dragonfly && info(connection, &persistence?)?.number("aof_enabled") == Some(0);
     // An ACL may forbid this command. The only consequence is that Sentinel goes undetected.
     let sentinels = sentinels.ok().and_then(|answer| number(answer.as_sequence()?.get(1)?));
     report.manager = sentinels.is_some_and(|count| count > 0).then(|| "Sentinel".to_owned());

@@ -59,6 +59,8 @@ pub struct CacheReport {
     pub pod_uid: Option<String>,
     /// For a restarted master: whether it has the keys that were sampled from its most current replica.
     pub has_replica_keys: Option<bool>,
+    /// Whether it is a Valkey or Redis server without an append-only file.
+    pub lacks_append_only_file: bool,
 }
 
 impl From<CacheObservation> for CacheReport {
@@ -70,6 +72,7 @@ impl From<CacheObservation> for CacheReport {
             manager: None,
             pod_uid: None,
             has_replica_keys: None,
+            lacks_append_only_file: false,
         }
     }
 }

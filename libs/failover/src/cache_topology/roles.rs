@@ -9,7 +9,7 @@ use super::completeness::{is_behind, may_be_ahead};
 use super::holdings::best_replica;
 use super::leader::MasterState;
 use super::plan::{CacheAction, CachePlan, CacheProbe, is_empty, is_ready_replica};
-use super::support::describe_unsupported_version;
+use super::support::describe_problem;
 use super::view::View;
 
 /// The status of every site that has a cache.
@@ -62,7 +62,7 @@ fn with_report(status: CacheSiteStatus, role: CacheSiteRole, seen: &CacheReport)
         link_status: link.map(|link| if link.up { "up" } else { "down" }.to_owned()),
         sync_in_progress: link.is_some_and(|link| link.syncing),
         ready: role == CacheSiteRole::Master || (role == CacheSiteRole::Replica && is_ready_replica(seen)),
-        message: describe_unsupported_version(seen.engine, &seen.version),
+        message: describe_problem(seen),
         pod_uid: seen.pod_uid.clone(),
         ..status
     }

@@ -1,7 +1,7 @@
 //! Detects unsupported setups: an engine that is too old, mixed engines, or another tool that manages the caches.
 
 use bloodraven_types::SiteName;
-use bloodraven_types::cache::{CacheEngine, CachePhase, DragonflyStatus};
+use bloodraven_types::cache::{CacheEngine, CachePhase, CacheReport, DragonflyStatus};
 
 use super::plan::CacheProbes;
 
@@ -21,6 +21,17 @@ pub(super) fn describe_unsupported_version(engine: CacheEngine, version: &str) -
             "{} {version} is too old: {consequence}; upgrade to {major}.{minor} or later",
             engine.as_str()
         )
+    })
+}
+
+/// Describes why a cache cannot be relied on to keep the sessions.
+pub(super) fn describe_problem(seen: &CacheReport) -> Option<String> {
+    describe_unsupported_version(seen.engine, &seen.version).or_else(|| {
+        seen.lacks_append_only_file.then(|| {
+            "appendonly is off: if it restarts as the master, its replicas copy it and lose their data too; run CONFIG SET \
+             appendonly yes, and add the setting to its configuration"
+                .to_owned()
+        })
     })
 }
 

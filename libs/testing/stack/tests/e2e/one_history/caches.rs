@@ -206,3 +206,25 @@ async fn wait_for_any_event(stack: &Stack, reasons: &[&str]) -> TestResult {
     };
     eventually(&reasons.join(" or "), WAIT_TIMEOUT, is_emitted).await
 }
+
+/// A Valkey server without an append-only file is named until it has one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cache_that_would_restart_empty_is_reported() -> TestResult {
+    let stack = start(CacheImplementation::Valkey).await?;
+    for (setting, expected) in [("no", true), ("yes", false)] {
+        stack
+            .query_cache::<()>("iad", &["CONFIG", "SET", "appendonly", setting])
+            .await?;
+        let is_as_expected = |group: &Group| {
+            let mut sites = group.status.dragonfly.iter().flat_map(|status| &status.sites);
+            let message = sites
+                .find(|site| site.name == "iad")
+                .and_then(|site| site.message.as_deref());
+            message.is_some_and(|message| message.contains("appendonly is off")) == expected
+        };
+        stack
+            .wait_until("the cache's status", WAIT_TIMEOUT, is_as_expected)
+            .await?;
+    }
+    Ok(stack.down().await?)
+}
