@@ -44,6 +44,9 @@ pub(crate) struct ProxySection {
     /// How long a login or a statement may wait for a writable primary.
     #[serde(with = "duration")]
     hold_timeout: Duration,
+    /// A planned failover closes the pinned sessions that have been idle for this long. With `0s`, it waits for them.
+    #[serde(with = "duration")]
+    close_pinned_after: Duration,
 }
 
 impl Default for ProxySection {
@@ -58,6 +61,7 @@ impl Default for ProxySection {
             max_packet_bytes: 64 << 20,
             login_timeout: Duration::from_secs(10),
             hold_timeout: Duration::from_secs(30),
+            close_pinned_after: Duration::ZERO,
         }
     }
 }
@@ -65,6 +69,7 @@ impl Default for ProxySection {
 impl ProxyConfig {
     pub(crate) fn options(&self) -> Result<Options, InvalidPattern> {
         let (mysql, own) = (&self.common.mysql, &self.proxy);
+        let grace = self.common.shutdown_grace;
         let files = own.cert_file.clone().zip(own.key_file.clone());
         Ok(Options {
             user: mysql.user.clone(),
@@ -80,10 +85,11 @@ impl ProxyConfig {
             max_packet_bytes: own.max_packet_bytes,
             login_timeout: own.login_timeout,
             hold_timeout: own.hold_timeout,
+            close_pinned_after: Some(own.close_pinned_after).filter(|time| !time.is_zero()),
             connect_timeout: mysql.connect_timeout,
             statement_timeout: mysql.statement_timeout,
             // The process fails if a task outlasts the grace period.
-            drain_timeout: self.common.shutdown_grace * 9 / 10,
+            drain_timeout: grace - Duration::from_secs(1).min(grace / 10),
         })
     }
 }
@@ -107,6 +113,10 @@ impl Config for ProxyConfig {
             ("proxy.hold-timeout", own.hold_timeout),
         ] {
             problems.check_duration_range(key, value, Duration::from_secs(1), Duration::from_secs(3600));
+        }
+        if !own.close_pinned_after.is_zero() {
+            let (min, max) = (Duration::from_secs(1), Duration::from_secs(86_400));
+            problems.check_duration_range("proxy.close-pinned-after", own.close_pinned_after, min, max);
         }
         for (key, value, min, max) in [
             ("proxy.max-connections", own.max_connections, 1, 100_000),

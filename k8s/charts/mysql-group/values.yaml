@@ -182,7 +182,7 @@ proxy:
       memory: 64Mi
     limits:
       memory: 1Gi
-  # How long the sessions of a terminating pod get to finish their transactions.
+  # How long pools get to replace their connections to a terminating pod; see k8s/docs/proxy-clients.md.
   terminationGracePeriodSeconds: 30
   # Like the top-level values of the same names, for the proxies' pods.
   topologySpreadConstraints: []

@@ -13,9 +13,14 @@ pub fn parse_header(bytes: &[u8]) -> Option<(usize, u8)> {
 
 /// Appends one frame, whose payload must not exceed [`MAX_PAYLOAD`], and advances the sequence number.
 pub fn put_frame(out: &mut Vec<u8>, sequence: &mut u8, payload: &[u8]) {
-    let [a, b, c, ..] = payload.len().to_le_bytes();
-    out.extend_from_slice(&[a, b, c, *sequence]);
+    put_header(out, sequence, payload.len());
     out.extend_from_slice(payload);
+}
+
+/// Appends the header of a frame, and advances the sequence number.
+pub fn put_header(out: &mut Vec<u8>, sequence: &mut u8, length: usize) {
+    let [a, b, c, ..] = length.to_le_bytes();
+    out.extend_from_slice(&[a, b, c, *sequence]);
     *sequence = sequence.wrapping_add(1);
 }
 

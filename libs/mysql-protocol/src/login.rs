@@ -1,5 +1,6 @@
 //! The packets of the connection phase.
 
+use mysql_common::constants::Command;
 use mysql_common::io::BufMutExt as _;
 use mysql_common::packets::HandshakePacket;
 use mysql_common::proto::MySerialize as _;
@@ -167,6 +168,18 @@ impl Login {
         attributes.put_lenenc_str(name.as_bytes());
         attributes.put_lenenc_str(value.as_bytes());
         self.attributes.splice(..0, attributes);
+    }
+
+    /// The `COM_CHANGE_USER` packet for this login, on a connection that began with [`Self::encode`].
+    pub fn encode_change_user(&self) -> Vec<u8> {
+        let mut out = vec![Command::COM_CHANGE_USER as u8];
+        out.extend(self.user.iter().chain(&[0]));
+        out.put_u8_str(&self.scramble);
+        out.extend(self.schema.iter().chain(&[0]));
+        out.extend(self.collation.to_le_bytes());
+        out.extend(self.plugin.iter().chain(&[0]));
+        out.put_lenenc_str(&self.attributes);
+        out
     }
 
     /// The fixed part of the packet.

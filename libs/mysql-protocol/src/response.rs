@@ -38,6 +38,8 @@ pub enum Part<'a> {
         id: u32,
         /// The number of its parameters.
         parameters: u16,
+        /// The number of warnings.
+        warnings: u16,
     },
     /// The request of `LOAD DATA LOCAL`. The client now sends packets, up to an empty one.
     LocalFile,
@@ -83,6 +85,16 @@ impl Response {
     /// Whether the last frame has been read.
     pub fn is_done(&self) -> bool {
         self.state == State::Done && !self.is_continued
+    }
+
+    /// Passes over a frame of `length` bytes if its first byte shows that it belongs to a row, so that it can be streamed.
+    pub fn skip_row(&mut self, first: u8, length: usize) -> bool {
+        let starts_row = first < 0xfe || (first == 0xfe && length == MAX_PAYLOAD);
+        let is_row = self.is_continued || (self.state == State::Start(Shape::Rows) && starts_row);
+        if is_row {
+            self.is_continued = length == MAX_PAYLOAD;
+        }
+        is_row
     }
 
     /// Classifies the next frame.
@@ -139,7 +151,15 @@ impl Response {
             0 => State::Done,
             left => State::Definitions(left),
         };
-        Ok((state, Part::Prepared { id, parameters }))
+        let warnings = reader.u8().and_then(|_filler| reader.u16()).unwrap_or_default();
+        Ok((
+            state,
+            Part::Prepared {
+                id,
+                parameters,
+                warnings,
+            },
+        ))
     }
 }
 

@@ -4,7 +4,7 @@ use bloodraven_mysql_protocol::CapabilityFlags;
 use bloodraven_mysql_protocol::execute::{insert_parameter_types, parameter_types};
 use bloodraven_mysql_protocol::frame::{HEADER_BYTES, MAX_PAYLOAD, parse_header, put_packet};
 use bloodraven_mysql_protocol::response::{Part, Response, Shape};
-use bloodraven_mysql_protocol::sql::{Effects, Kill, assigned_variables, parse_kill, scan};
+use bloodraven_mysql_protocol::sql::{Dialect, Encoding, Kill, assigned_variables, parse_kill, scan};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -62,8 +62,9 @@ proptest! {
     fn data_is_not_scanned(data in r#"(@a|ROW_COUNT\(\)|;CALL p|'|"|\\|`|#|-- | ){0,8}"#, escapes: bool) {
         let quoted = if escapes { data.replace('\\', "\\\\").replace('\'', "\\'") } else { data.replace('\'', "''") };
         let text = format!("SELECT '{quoted}' /* {data} */ -- {data}\n");
-        prop_assert_eq!(scan(text.as_bytes(), escapes), Effects::default());
-        prop_assert!(scan((text + ", FOUND_ROWS()").as_bytes(), escapes).reads.found_rows);
+        let dialect = Dialect { no_backslash_escapes: !escapes, ..Dialect::default() };
+        prop_assert_eq!(scan(text.as_bytes(), dialect), scan(b"SELECT 1", dialect));
+        prop_assert!(scan((text + ", FOUND_ROWS()").as_bytes(), dialect).reads.found_rows);
     }
 }
 
@@ -85,7 +86,7 @@ fn large_rows_span_frames() {
     }
 }
 
-/// Only a first statement's use of a function or variable reads the history of the session.
+/// A function or variable reads the history of the session unless an earlier statement of the batch has replaced it.
 #[test]
 fn reads_of_history_are_found() {
     for (text, expected) in [
@@ -96,25 +97,43 @@ fn reads_of_history_are_found() {
         ("UPDATE t SET n = 1; SELECT ROW_COUNT()", None),
         ("CREATE PROCEDURE p() SELECT FOUND_ROWS()", None),
         ("SHOW CREATE TABLE errors", None),
+        ("SET @a = 1; SELECT `found_rows`()", Some("FOUND_ROWS()")),
+        ("SELECT 1; SELECT FOUND_ROWS()", None),
     ] {
-        let reads = scan(text.as_bytes(), true).reads;
+        let reads = scan(text.as_bytes(), Dialect::default()).reads;
         assert_eq!(reads.common_with(reads), expected, "{text}");
     }
 }
 
-/// Only the engine clause of a temporary table counts as a BLACKHOLE table, in each of its notations.
+/// A byte that only looks like an escape does not hide the rest of the text.
 #[test]
-fn blackhole_tables_are_found() {
-    for (text, expected) in [
-        ("CREATE TEMPORARY TABLE t (n INT) ENGINE=BLACKHOLE", true),
-        ("DO 1; create temporary table t engine 'blackhole' select 1", true),
-        ("CREATE TEMPORARY TABLE blackhole (n INT) ENGINE=InnoDB", false),
+fn strings_end_as_the_dialect_says() {
+    let plain = Dialect::default();
+    for (text, dialect) in [
         (
-            "CREATE TEMPORARY TABLE t (n INT); CREATE TABLE u (n INT) ENGINE=BLACKHOLE",
-            false,
+            &b"SELECT '\x95\\', @@identity"[..],
+            Dialect {
+                encoding: Encoding::of(b"sjis"),
+                ..plain
+            },
         ),
+        (
+            b"SELECT 1 AS \xb0`, @@identity",
+            Dialect {
+                encoding: Encoding::of(b"gbk"),
+                ..plain
+            },
+        ),
+        (
+            br#"SELECT "\", @@identity"#,
+            Dialect {
+                ansi_quotes: true,
+                ..plain
+            },
+        ),
+        (br"SET sql_mode = @mode; SELECT '\', @@identity", plain),
     ] {
-        assert_eq!(scan(text.as_bytes(), true).creates_blackhole_table, expected, "{text}");
+        assert!(scan(text, dialect).reads.last_insert_id, "{}", text.escape_ascii());
     }
 }
 
@@ -122,7 +141,7 @@ fn blackhole_tables_are_found() {
 #[test]
 fn assigned_variables_are_found() {
     let text = b"SET a = 1, @b = 2, @@C := 3, @@session.d = 'e = 1', SESSION f = 4; UPDATE t SET g = 1";
-    assert_eq!(assigned_variables(text, true), ["a", "c", "d", "f"]);
+    assert_eq!(assigned_variables(text, Dialect::default()), ["a", "c", "d", "f"]);
 }
 
 /// Only a text that is exactly one `KILL` of a literal ID is recognised.

@@ -14,6 +14,7 @@ pub(crate) const BAD_HANDSHAKE: Code = Code(1043, b"08S01");
 pub(crate) const ACCESS_DENIED: Code = Code(1045, b"28000");
 pub(crate) const UNKNOWN_COMMAND: Code = Code(1047, b"08S01");
 pub(crate) const SERVER_SHUTDOWN: Code = Code(1053, b"08S01");
+pub(crate) const NO_SUCH_THREAD: Code = Code(1094, b"HY000");
 pub(crate) const UNKNOWN_ERROR: Code = Code(1105, b"HY000");
 const ABORTED_CONNECTION: Code = Code(1152, b"08S01");
 const PACKET_TOO_LARGE: Code = Code(1153, b"08S01");
@@ -56,6 +57,10 @@ pub(crate) enum Error {
     NotRestored(ServerError),
     #[error("the primary was lost while the session had {0}")]
     Cut(&'static str),
+    #[error("{0} was lost in a failover; the statement was not sent")]
+    StateLost(&'static str),
+    #[error("the session was idle and pinned in a planned failover (proxy.close-pinned-after)")]
+    Evicted,
 }
 
 impl Error {
@@ -73,7 +78,12 @@ impl Error {
                 USER_LIMIT_REACHED.0,
             ]
             .contains(&error.code),
-            Self::Malformed(_) | Self::TooLarge(_) | Self::HoldExpired { .. } | Self::Cut(_) => false,
+            Self::Malformed(_)
+            | Self::TooLarge(_)
+            | Self::HoldExpired { .. }
+            | Self::Cut(_)
+            | Self::StateLost(_)
+            | Self::Evicted => false,
         }
     }
 
@@ -86,8 +96,13 @@ impl Error {
                 ..error.clone()
             }),
             Self::TooLarge(_) => Some(PACKET_TOO_LARGE.with(self)),
-            Self::HoldExpired { .. } | Self::NotRestored(_) => Some(ABORTED_CONNECTION.with(self)),
-            Self::Io(_) | Self::Malformed(_) | Self::TimedOut(_) | Self::UnusableServer(_) | Self::Cut(_) => None,
+            Self::HoldExpired { .. } | Self::NotRestored(_) | Self::StateLost(_) => Some(ABORTED_CONNECTION.with(self)),
+            Self::Io(_)
+            | Self::Malformed(_)
+            | Self::TimedOut(_)
+            | Self::UnusableServer(_)
+            | Self::Cut(_)
+            | Self::Evicted => None,
         }
     }
 }

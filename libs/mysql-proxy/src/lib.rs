@@ -10,8 +10,11 @@
 //! connection is closed. A session is *pinned* while it has state that cannot move, and *detached* while it has no
 //! server connection. [`bloodraven_ports::proxy`] describes how the fencer waits for the proxy.
 
+mod budget;
 mod client_login;
 mod error;
+mod former_ids;
+mod instruments;
 mod metric;
 mod monitor;
 mod nested;

@@ -29,9 +29,19 @@ pub fn describe_metrics() {
     metrics::describe_counter!(MOVES, "Sessions that were restored on a new server connection.");
     metrics::describe_counter!(
         DROPPED,
-        "Client connections that the proxy closed, by reason: connection-limit, hold-timeout, not-restored or primary-lost."
+        "Client connections that the proxy closed, by reason: connection-limit, hold-timeout, idle-pinned, not-restored or primary-lost."
     );
     metrics::counter!(MOVES).increment(0);
+    // `increase()` misses the first value of a new series.
+    for reason in [
+        "connection-limit",
+        "hold-timeout",
+        "idle-pinned",
+        "not-restored",
+        "primary-lost",
+    ] {
+        metrics::counter!(DROPPED, "reason" => reason).increment(0);
+    }
 }
 
 pub(crate) fn add_sessions(count: f64) {

@@ -14,11 +14,11 @@ use secrecy::ExposeSecret as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
-use crate::metric;
 use crate::options::Primary;
 use crate::shared::{Attachment, Shared, lock, superseded};
-use crate::survey::Survey;
+use crate::survey::{Subject, Survey};
 use crate::upstream::{Credentials, Upstream, literal, query};
+use crate::{former_ids, metric};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const HOLDING_REPORT_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,6 +34,8 @@ const SETTINGS: &str = "SET NAMES utf8mb4, SESSION wait_timeout = 5, autocommit 
 /// Keeps the proxy registered on each primary in turn. Never returns.
 pub(crate) async fn run(shared: &Shared) {
     let (mut views, mut last_problem) = (shared.view.subscribe(), None);
+    // Kept across registrations, because it knows the past gaps in the server's instrumentation.
+    let mut previous = Arc::new(Survey::empty(0));
     loop {
         // Connecting to the source of a failover would only prolong its drain.
         let view = views.borrow_and_update().clone();
@@ -41,8 +43,11 @@ pub(crate) async fn run(shared: &Shared) {
             let _ = views.changed().await;
             continue;
         };
+        if previous.generation != view.generation {
+            previous = Arc::new(Survey::empty(view.generation));
+        }
         let outcome = tokio::select! {
-            outcome = serve(shared, primary, view.generation) => outcome,
+            outcome = serve(shared, primary, &mut previous) => outcome,
             () = superseded(&mut views, view.generation) => Ok(()),
         };
         if shared.survey.send_replace(None).is_some() {
@@ -61,8 +66,9 @@ pub(crate) async fn run(shared: &Shared) {
 }
 
 /// Stays registered until a hold is complete.
-async fn serve(shared: &Shared, primary: &Primary, generation: u64) -> Result<(), Error> {
-    let (mut server, mut previous) = register(shared, primary, generation).await?;
+async fn serve(shared: &Shared, primary: &Primary, previous: &mut Arc<Survey>) -> Result<(), Error> {
+    let (generation, mut published_ids) = (previous.generation, Vec::new());
+    let mut server = register(shared, primary, previous, &mut published_ids).await?;
     let mut reported: Option<Instant> = None;
     // Registering has just surveyed the server, which is busy with the sessions that return after a failover.
     let mut survey_due = Instant::now() + REPORT_INTERVAL;
@@ -77,20 +83,19 @@ async fn serve(shared: &Shared, primary: &Primary, generation: u64) -> Result<()
         }
         if survey.started >= survey_due {
             survey
-                .read(&mut server, primary, &suspects(&attachments), &previous)
+                .read(&mut server, primary, &subjects(&attachments), previous)
                 .await?;
-            for attachment in &attachments {
-                if survey.sessions.contains_key(&lock(&attachment.status).server_id) {
-                    attachment.has_hidden_state.store(true, SeqCst);
-                }
-            }
+            record_survey(&attachments, &survey);
             survey_due = survey.started + MAX_SURVEY_INTERVAL.min(survey.started.elapsed() * SURVEY_SPACING);
-            previous = Arc::new(survey);
-            shared.survey.send_replace(Some(Arc::clone(&previous)));
+            *previous = Arc::new(survey);
+            shared.survey.send_replace(Some(Arc::clone(previous)));
         }
         if reported.is_none_or(|at| at.elapsed() >= HOLDING_REPORT_INTERVAL) {
             reported = Some(Instant::now());
-            publish(&mut server, &report(&attachments, &previous, is_holding)).await?;
+            publish(&mut server, &report(shared, &attachments, previous, is_holding)).await?;
+            if !is_holding {
+                publish_former_ids(shared, &mut server, &mut published_ids).await?;
+            }
         }
         tokio::select! {
             () = shared.wake_monitor.notified() => survey_due = Instant::now(),
@@ -100,8 +105,13 @@ async fn serve(shared: &Shared, primary: &Primary, generation: u64) -> Result<()
     }
 }
 
-async fn register(shared: &Shared, primary: &Primary, generation: u64) -> Result<(Upstream, Arc<Survey>), Error> {
-    let options = &shared.options;
+async fn register(
+    shared: &Shared,
+    primary: &Primary,
+    previous: &mut Arc<Survey>,
+    published_ids: &mut Vec<u32>,
+) -> Result<Upstream, Error> {
+    let (options, generation) = (&shared.options, previous.generation);
     let mut login = Login {
         capabilities: CapabilityFlags::CLIENT_DEPRECATE_EOF | CapabilityFlags::CLIENT_SSL,
         max_packet: 1 << 24,
@@ -117,13 +127,16 @@ async fn register(shared: &Shared, primary: &Primary, generation: u64) -> Result
     let connector = lock(&shared.tls).connector.clone();
     let (mut server, _) = Upstream::connect(options, connector, primary, &Credentials { login, password }).await?;
     server.run(query(SETTINGS)).await?;
-    // With a suspect, every query runs, so that a missing privilege shows now and not during a failover.
+    publish_former_ids(shared, &mut server, published_ids).await?;
+    // With a hint, every query runs, so that a missing privilege shows now and not during a failover.
     let (mut survey, own_id) = (Survey::empty(generation), server.greeting.connection_id);
-    let mut ids = suspects(&shared.attachments(generation));
-    ids.push(own_id);
-    survey
-        .read(&mut server, primary, &ids, &Survey::empty(generation))
-        .await?;
+    let mut subjects = subjects(&shared.attachments(generation));
+    subjects.push(Subject {
+        server_id: own_id,
+        has_hint: true,
+        suspect_since: None,
+    });
+    survey.read(&mut server, primary, &subjects, previous).await?;
     let attempts: String = lock_names()
         .map(|name| format!("WHEN GET_LOCK('{name}', 0) THEN 1 "))
         .collect();
@@ -133,26 +146,59 @@ async fn register(shared: &Shared, primary: &Primary, generation: u64) -> Result
             "{MAX_PROXIES} proxies are registered already, which is the limit"
         )));
     }
-    let survey = Arc::new(survey);
-    shared.survey.send_replace(Some(Arc::clone(&survey)));
+    *previous = Arc::new(survey);
+    shared.survey.send_replace(Some(Arc::clone(previous)));
     shared.greeting.send_replace(Some(server.greeting.clone()));
     // If a hold has begun meanwhile, its sessions found no survey and have to try again.
     shared.view.send_if_modified(|view| view.is_holding);
     metric::set_registered(true);
     tracing::info!(site = %primary.address.site, "the proxy is registered on the primary");
-    Ok((server, survey))
+    Ok(server)
 }
 
-/// The server's IDs of the sessions that may have hidden state.
-fn suspects(attachments: &[Arc<Attachment>]) -> Vec<u32> {
-    let suspects = attachments.iter().filter(|one| one.has_hidden_state.load(SeqCst));
-    suspects.map(|one| lock(&one.status).server_id).collect()
+fn subjects(attachments: &[Arc<Attachment>]) -> Vec<Subject> {
+    let subject = |attachment: &Arc<Attachment>| {
+        let status = *lock(&attachment.status);
+        Subject {
+            server_id: status.server_id,
+            has_hint: status.suspect_since.is_some() || attachment.has_hidden_state.load(SeqCst),
+            suspect_since: status.suspect_since,
+        }
+    };
+    attachments.iter().map(subject).collect()
+}
+
+fn record_survey(attachments: &[Arc<Attachment>], survey: &Survey) {
+    for attachment in attachments {
+        let mut status = lock(&attachment.status);
+        if survey.sessions.contains_key(&status.server_id) {
+            attachment.has_hidden_state.store(true, SeqCst);
+        }
+        status.surveyed_at = Some(survey.started);
+    }
+}
+
+async fn publish_former_ids(shared: &Shared, server: &mut Upstream, published: &mut Vec<u32>) -> Result<(), Error> {
+    let ids = shared.former_ids.prune(Instant::now());
+    if ids != *published {
+        let list: Vec<String> = ids.iter().map(u32::to_string).collect();
+        server
+            .run(query(format!("SET @{} = '{}'", former_ids::VARIABLE, list.join(","))))
+            .await?;
+        *published = ids;
+    }
+    Ok(())
 }
 
 /// Names each pinned session by its oldest obstacle. During a hold, every session that is still attached is named.
-fn report(attachments: &[Arc<Attachment>], survey: &Survey, is_holding: bool) -> ProxyReport {
+fn report(shared: &Shared, attachments: &[Arc<Attachment>], survey: &Survey, is_holding: bool) -> ProxyReport {
     let describe = |attachment: &Arc<Attachment>| {
         let status = *lock(&attachment.status);
+        // A hold would close this session, so admission need not wait for it.
+        let idle = status.activity.finished.zip(shared.options.close_pinned_after);
+        if !is_holding && idle.is_some_and(|(since, limit)| since.elapsed() >= limit) {
+            return None;
+        }
         let hidden = survey
             .sessions
             .get(&status.server_id)
@@ -165,7 +211,7 @@ fn report(attachments: &[Arc<Attachment>], survey: &Survey, is_holding: bool) ->
         let (what, age) = oldest.or(is_holding.then_some(("state that is still being saved", Duration::ZERO)))?;
         Some(PinnedSession {
             id: status.server_id.into(),
-            user: attachment.user.clone(),
+            user: lock(&attachment.user).clone(),
             what: what.to_owned(),
             seconds: age.as_secs(),
         })

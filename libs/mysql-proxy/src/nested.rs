@@ -156,15 +156,10 @@ fn idle_pinned_sessions(shared: &Shared) -> HashMap<IpAddr, Vec<(Arc<Attachment>
     };
     for attachment in shared.attachments(survey.generation) {
         let status = *lock(&attachment.status);
-        let has_obstacle = || {
-            survey
-                .sessions
-                .get(&status.server_id)
-                .is_some_and(|state| !state.obstacles.is_empty())
-        };
         if !status.activity.is_quiet() {
             busy_hosts.push(attachment.host);
-        } else if status.activity.finished.is_some() && (status.pin.is_some() || has_obstacle()) {
+        } else if status.activity.finished.is_some() && (status.pin.is_some() || survey.has_obstacle(status.server_id))
+        {
             pinned
                 .entry(attachment.host)
                 .or_default()

@@ -26,6 +26,8 @@ pub struct Options {
     pub login_timeout: Duration,
     /// How long a login or a command may wait for a writable primary.
     pub hold_timeout: Duration,
+    /// A planned failover closes the pinned sessions that have been idle for this long, instead of waiting for them.
+    pub close_pinned_after: Option<Duration>,
     /// The timeout for logging in to a server.
     pub connect_timeout: Duration,
     /// The timeout for the proxy's own statements.

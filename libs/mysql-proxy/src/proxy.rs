@@ -23,6 +23,8 @@ const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long clients are still accepted at shutdown, because a Service routes to a terminating pod for a moment.
 const ENDPOINT_REMOVAL_DELAY: Duration = Duration::from_secs(2);
+/// The end of a shutdown, in which the remaining sessions are closed between transactions.
+const FINAL_DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// A proxy for one group. Cheap to clone.
 #[derive(Clone)]
@@ -77,12 +79,10 @@ impl Proxy {
                 () = self.accept(listener, &mut sessions) => {}
                 () = async { shutdown.await; sleep(delay).await } => {}
             }
-            for drain in [Drain::Idle, Drain::All] {
+            let last = FINAL_DRAIN_TIME.min(limit / 10);
+            for (drain, time) in [(Drain::Returned, limit - delay - last), (Drain::All, last)] {
                 self.shared.view.send_modify(|view| view.drain = drain);
-                let _ = timeout((limit - delay) / 2, async {
-                    while sessions.join_next().await.is_some() {}
-                })
-                .await;
+                let _ = timeout(time, async { while sessions.join_next().await.is_some() {} }).await;
             }
             if !sessions.is_empty() {
                 tracing::warn!(

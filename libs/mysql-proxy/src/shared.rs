@@ -9,6 +9,8 @@ use bloodraven_mysql_protocol::login::Greeting;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
+use crate::budget::Budget;
+use crate::former_ids::FormerIds;
 use crate::nested::{Activity, HeldSessions};
 use crate::options::{Options, Primary};
 use crate::rsa::RsaKey;
@@ -49,8 +51,8 @@ impl View {
 pub(crate) enum Drain {
     #[default]
     None,
-    /// Those that have been idle for a while. Connection pools validate those before their next use.
-    Idle,
+    /// Those that a pool validates or resets. The pool then replaces the connection without an error.
+    Returned,
     /// Every session that is between transactions.
     All,
 }
@@ -59,7 +61,7 @@ pub(crate) enum Drain {
 pub(crate) struct Attachment {
     /// The client's address.
     pub(crate) host: IpAddr,
-    pub(crate) user: String,
+    pub(crate) user: Mutex<String>,
     pub(crate) generation: u64,
     pub(crate) status: Mutex<AttachmentStatus>,
     /// Whether the session may have state that only its server knows, and so cannot survive the loss of that server.
@@ -73,6 +75,10 @@ pub(crate) struct AttachmentStatus {
     pub(crate) server_id: u32,
     /// Why the session cannot move, and since when it could not.
     pub(crate) pin: Option<(&'static str, Instant)>,
+    /// From when on the session may have had a lock, a temporary table or an SQL `PREPARE`.
+    pub(crate) suspect_since: Option<Instant>,
+    /// The start of the latest survey that `has_hidden_state` reflects.
+    pub(crate) surveyed_at: Option<Instant>,
 }
 
 pub(crate) struct Shared {
@@ -89,6 +95,8 @@ pub(crate) struct Shared {
     pub(crate) idle_logins: Semaphore,
     pub(crate) saves: Semaphore,
     pub(crate) held: HeldSessions,
+    pub(crate) budget: Budget,
+    pub(crate) former_ids: FormerIds,
     /// Keyed by the connection ID that the client knows.
     attachments: Mutex<HashMap<u32, Arc<Attachment>>>,
 }
@@ -98,6 +106,8 @@ impl Shared {
         Ok(Self {
             tls: Mutex::new(Tls::load(&options.tls)?),
             rsa: RsaKey::generate().map_err(|_| TlsError::Generate)?,
+            budget: Budget::new(options.max_packet_bytes),
+            former_ids: FormerIds::default(),
             options,
             view: watch::Sender::default(),
             greeting: watch::Sender::default(),
@@ -127,12 +137,14 @@ impl Shared {
         let primary = view.primary.clone().filter(|_| may_attach)?;
         let attachment = Arc::new(Attachment {
             host,
-            user: String::from_utf8_lossy(user).into_owned(),
+            user: Mutex::new(String::from_utf8_lossy(user).into_owned()),
             generation: view.generation,
             status: Mutex::new(AttachmentStatus {
                 activity: Activity::start(),
                 server_id: 0,
                 pin: None,
+                suspect_since: None,
+                surveyed_at: None,
             }),
             has_hidden_state: AtomicBool::new(false),
         });

@@ -6,6 +6,8 @@ use bloodraven_mysql_protocol::Malformed;
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::former_ids;
+use crate::instruments::{self, Gaps, Reading, TABLE_INSTRUMENTS};
 use crate::options::Primary;
 use crate::upstream::{PRIMARY_COLUMNS, Reply, Upstream, query, verify_primary};
 
@@ -13,12 +15,15 @@ use crate::upstream::{PRIMARY_COLUMNS, Reply, Upstream, query, verify_primary};
 const MAX_VARIABLE_BYTES: usize = 1 << 20;
 const MAX_VARIABLES: usize = 500;
 
-/// Without this instrument, locks are invisible. The table is empty if the Performance Schema is off.
-const IS_INSTRUMENTED: &str = "(SELECT COUNT(*) FROM performance_schema.setup_instruments \
-     WHERE name = 'wait/lock/metadata/sql/mdl' AND enabled = 'YES')";
-
-const VARIABLES_QUERY: &str = "SELECT t.processlist_id, v.variable_name, COALESCE(LENGTH(v.variable_value), 0) \
-     FROM performance_schema.user_variables_by_thread v STRAIGHT_JOIN performance_schema.threads t ON t.thread_id = v.thread_id";
+/// The user variables with their sizes, and the former IDs that the proxies have published.
+fn variables_query() -> String {
+    format!(
+        "SELECT t.processlist_id, v.variable_name, COALESCE(LENGTH(v.variable_value), 0), \
+         IF(v.variable_name = '{}' AND t.processlist_user = SUBSTRING_INDEX(USER(), '@', 1), v.variable_value, NULL) \
+         FROM performance_schema.user_variables_by_thread v STRAIGHT_JOIN performance_schema.threads t ON t.thread_id = v.thread_id",
+        former_ids::VARIABLE
+    )
+}
 
 /// Locks that outlast a transaction. Like the following queries, it returns a connection ID and an [`Obstacle`].
 const LOCKS_QUERY: &str = "SELECT t.processlist_id, CASE m.object_type \
@@ -36,23 +41,28 @@ const SQL_STATEMENTS_QUERY: &str = "SELECT t.processlist_id, CONCAT('the SQL sta
 const INNODB_TABLES_QUERY: &str = "SELECT s.id, 'a temporary table', i.table_id FROM information_schema.innodb_session_temp_tablespaces s \
      JOIN information_schema.innodb_temp_table_info i ON i.space = s.space WHERE s.purpose = 'USER'";
 
-/// The memory instruments of an open table, for each other engine that has one per session. The log tables are CSV tables too, and are
-/// charged to whichever session writes to them first.
-const TABLE_INSTRUMENTS: &str = "'memory/memory/HP_SHARE', 'memory/myisam/MI_INFO', 'memory/myisammrg/MYRG_INFO', \
-     'memory/archive/record_buffer', IF(FIND_IN_SET('TABLE', @@log_output), '', 'memory/csv/Transparent_file')";
+/// Sessions in a resource group, and suspects whose statements and memory the server does not record.
+fn threads_query(suspects: &str) -> String {
+    format!(
+        "SELECT processlist_id, IF(resource_group <> 'USR_default', 'SET RESOURCE GROUP', \
+         'unknown state, because performance_schema.setup_actors excludes it'), '' FROM performance_schema.threads \
+         WHERE resource_group <> 'USR_default' OR (instrumented = 'NO' AND processlist_id IN ({suspects}))"
+    )
+}
 
 /// No table lists the temporary tables of other engines, but their memory is charged to the session. Reading that
-/// costs 0.2 ms per session, which the subquery saves on a server that has no such table open.
-fn other_tables_query(sessions: &[u32]) -> String {
-    let ids: Vec<String> = sessions.iter().map(u32::to_string).collect();
+/// costs 0.2 ms per session, which the subquery saves on a server that has no such table open. Permanent tables look
+/// the same, so only suspects count, and sessions that have run a stored program.
+fn other_tables_query(suspects: &str) -> String {
     format!(
         "SELECT t.processlist_id, 'a temporary table that is not InnoDB', m.count_alloc FROM performance_schema.threads t \
          STRAIGHT_JOIN performance_schema.memory_summary_by_thread_by_event_name m ON m.thread_id = t.thread_id \
          WHERE m.event_name IN ({TABLE_INSTRUMENTS}) AND m.current_count_used > 0 \
          AND (SELECT COUNT(*) FROM performance_schema.memory_summary_global_by_event_name g \
          WHERE g.event_name IN ({TABLE_INSTRUMENTS}) AND g.current_count_used > 0) > 0 \
-         AND t.processlist_id IN ({})",
-        ids.join(", ")
+         AND (t.processlist_id IN ({suspects}) OR (SELECT SUM(s.count_star) FROM \
+         performance_schema.events_statements_summary_by_thread_by_event_name s \
+         WHERE s.thread_id = t.thread_id AND s.event_name = 'statement/sp/stmt') > 0)"
     )
 }
 
@@ -62,6 +72,17 @@ pub(crate) struct Survey {
     pub(crate) generation: u64,
     /// Keyed by the connection ID on the server. Sessions without hidden state are absent.
     pub(crate) sessions: HashMap<u32, HiddenState>,
+    gaps: Gaps,
+    /// Each proxy's list.
+    former_ids: Vec<String>,
+}
+
+/// A session of this proxy.
+pub(crate) struct Subject {
+    pub(crate) server_id: u32,
+    /// Whether its statements or trackers have hinted at hidden state of any kind.
+    pub(crate) has_hint: bool,
+    pub(crate) suspect_since: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -86,39 +107,79 @@ impl Survey {
             started: Instant::now(),
             generation,
             sessions: HashMap::new(),
+            gaps: Gaps::default(),
+            former_ids: Vec::new(),
         }
     }
 
-    /// Fills a new survey in one round trip. The costlier queries run only if there are `suspects`: sessions whose
-    /// statements or trackers have hinted at hidden state.
+    pub(crate) fn has_obstacle(&self, id: u32) -> bool {
+        self.sessions.get(&id).is_some_and(|state| !state.obstacles.is_empty())
+    }
+
+    /// Whether a session of any proxy had this ID before a move. `None` stands for any ID.
+    pub(crate) fn has_former_id(&self, id: Option<u32>) -> bool {
+        let mut ids = self
+            .former_ids
+            .iter()
+            .flat_map(|list| list.split(','))
+            .filter_map(|id| id.parse::<u32>().ok());
+        ids.any(|former| id.is_none_or(|id| id == former))
+    }
+
+    /// Fills a new survey in one round trip. The costlier queries run only if a session has given a hint.
     pub(crate) async fn read(
         &mut self,
         server: &mut Upstream,
         primary: &Primary,
-        suspects: &[u32],
+        subjects: &[Subject],
         previous: &Self,
     ) -> Result<(), Error> {
-        let check = format!("SELECT {}, {IS_INSTRUMENTED}", PRIMARY_COLUMNS.join(", "));
-        let mut queries = Vec::from([&check, VARIABLES_QUERY, LOCKS_QUERY].map(query));
-        if !suspects.is_empty() {
-            let other_tables = other_tables_query(suspects);
-            queries.extend([SQL_STATEMENTS_QUERY, INNODB_TABLES_QUERY, &other_tables].map(query));
+        let check = format!("SELECT {}, @@performance_schema", PRIMARY_COLUMNS.join(", "));
+        let suspects = subjects.iter().filter(|subject| subject.suspect_since.is_some());
+        // No session has the ID 0, which keeps the list from being empty.
+        let suspects = suspects
+            .map(|subject| format!("{}, ", subject.server_id))
+            .collect::<String>()
+            + "0";
+        let mut queries = Vec::from(
+            [
+                &check,
+                &instruments::query(),
+                &variables_query(),
+                LOCKS_QUERY,
+                INNODB_TABLES_QUERY,
+                &other_tables_query(&suspects),
+            ]
+            .map(query),
+        );
+        if subjects.iter().any(|subject| subject.has_hint) {
+            queries.extend([SQL_STATEMENTS_QUERY, &threads_query(&suspects)].map(query));
         }
         let replies = server.run_all(&queries).await?;
-        let [check, variables, obstacles @ ..] = replies.as_slice() else {
+        let [check, readings, variables, obstacles @ ..] = replies.as_slice() else {
             return Err(Malformed.into());
         };
         verify_primary(primary, check.first_row()?)?;
         if check.first_row()?.number::<u8>(2)? == 0 {
-            return Err(Error::UnusableServer(
-                "set performance_schema=ON, and enable its instrument wait/lock/metadata/sql/mdl".to_owned(),
-            ));
+            return Err(Error::UnusableServer("set performance_schema=ON".to_owned()));
         }
         self.add_variables(variables, previous)?;
         for row in obstacles.iter().flat_map(|reply| &reply.rows) {
             // The server's background threads have no connection ID.
             if let Ok(id) = row.number(0) {
                 self.add_obstacle(id, row.text(1), row.text(2), previous);
+            }
+        }
+        self.gaps = previous.gaps.clone();
+        self.gaps.record(
+            readings.rows.iter().map(Reading::parse).collect::<Result<_, _>>()?,
+            Instant::now(),
+        );
+        for subject in subjects {
+            if !self.has_obstacle(subject.server_id)
+                && let Some(what) = self.gaps.obstacle(subject.suspect_since)
+            {
+                self.add_obstacle(subject.server_id, what, String::new(), previous);
             }
         }
         Ok(())
@@ -129,6 +190,7 @@ impl Survey {
             let (Ok(id), name) = (row.number(0), row.text(1)) else {
                 continue;
             };
+            self.former_ids.extend(row.bytes(3).map(|_| row.text(3)));
             let state = self.sessions.entry(id).or_default();
             state.variable_bytes += row.number::<usize>(2)?;
             let what = if !name.is_ascii() {

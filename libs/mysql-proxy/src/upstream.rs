@@ -25,6 +25,9 @@ pub(crate) const REQUEST_PUBLIC_KEY: u8 = 2;
 const FAST_AUTHENTICATION: u8 = 3;
 pub(crate) const FULL_AUTHENTICATION: u8 = 4;
 
+/// How long a server gets to close a connection that has ended.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The columns for [`verify_primary`].
 pub(crate) const PRIMARY_COLUMNS: [&str; 2] = ["@@server_uuid", "@@read_only + @@offline_mode"];
 
@@ -120,18 +123,39 @@ impl Upstream {
                 capabilities: login.capabilities,
                 statement_timeout: options.statement_timeout,
             };
-            let ok = upstream.authenticate(login, &credentials.password).await?;
-            Ok((upstream, ok))
+            match upstream.authenticate(login, &credentials.password, Login::encode).await {
+                Ok(ok) => Ok((upstream, ok)),
+                Err(error) => {
+                    upstream.close_after_server();
+                    Err(error)
+                }
+            }
         };
         timeout(options.connect_timeout, Box::pin(attempt)).await?
     }
 
-    async fn authenticate(&mut self, mut login: Login, password: &[u8]) -> Result<Vec<u8>, Error> {
+    /// Resets the session and logs it in again. Returns the server's OK packet.
+    pub(crate) async fn change_user(&mut self, credentials: &Credentials) -> Result<Vec<u8>, Error> {
+        self.wire.start_exchange();
+        self.authenticate(
+            credentials.login.clone(),
+            &credentials.password,
+            Login::encode_change_user,
+        )
+        .await
+    }
+
+    async fn authenticate(
+        &mut self,
+        mut login: Login,
+        password: &[u8],
+        encode: fn(&Login) -> Vec<u8>,
+    ) -> Result<Vec<u8>, Error> {
         let mut nonce = self.greeting.nonce;
         let terminated = Secret::new([password, &[0]].concat());
         login.plugin = CACHING_SHA2.to_vec();
         login.scramble = scramble(CACHING_SHA2, &nonce, password)?;
-        self.wire.send(&login.encode()).await?;
+        self.wire.send(&encode(&login)).await?;
         loop {
             let packet = self.wire.read_frame().await?.to_vec();
             match packet.as_slice() {
@@ -140,6 +164,7 @@ impl Upstream {
                 [0xfe, ..] => {
                     let (plugin, challenge) = parse_auth_switch(&packet)?;
                     nonce = challenge.unwrap_or(nonce);
+                    self.greeting.nonce = nonce;
                     // The server picks a random plugin for an unknown user, so even this deprecated one must work.
                     if plugin == b"sha256_password" {
                         self.send_password(&terminated, 1).await?;
@@ -216,6 +241,12 @@ impl Upstream {
         self.wire.queue_command(&command(Command::COM_QUIT, ""));
         // Dropping the socket ends the session in any case.
         let _ = timeout(self.statement_timeout, self.wire.flush()).await;
+        self.close_after_server();
+    }
+
+    /// The side that closes first keeps the connection in `TIME_WAIT`, which would use up the proxy's source ports.
+    fn close_after_server(mut self) {
+        tokio::spawn(async move { timeout(CLOSE_TIMEOUT, self.wire.closed()).await });
     }
 }
 

@@ -8,6 +8,7 @@ use bloodraven_mysql_protocol::frame::{self, HEADER_BYTES, MAX_PAYLOAD};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use zeroize::Zeroize as _;
 
 use crate::error::Error;
@@ -16,6 +17,10 @@ use crate::error::Error;
 const MIN_BUFFER_BYTES: usize = 2048;
 /// Only a larger frame grows a buffer beyond this size, and only until its command is complete.
 const MAX_BUFFER_BYTES: usize = 32 * 1024;
+/// A larger frame is streamed or counts towards the [budget](crate::budget), and bypasses the buffers.
+const LARGE_FRAME_BYTES: usize = 64 * 1024;
+/// How long a client may stall in the middle of a large packet, like `net_read_timeout`.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Without keepalive probes, the session of a vanished client would keep its locks until `wait_timeout`.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
@@ -35,6 +40,8 @@ pub(crate) struct Wire {
     sequence: u8,
     /// The largest packet to accept.
     pub(crate) limit: usize,
+    /// Whether a read or a write has failed.
+    pub(crate) is_broken: bool,
 }
 
 impl Wire {
@@ -47,6 +54,7 @@ impl Wire {
             consumed: 0,
             output: Vec::new(),
             sequence: 0,
+            is_broken: false,
             limit,
         })
     }
@@ -95,13 +103,21 @@ impl Wire {
         if self.input.len() == capacity || (was_full && capacity < MAX_BUFFER_BYTES) {
             self.input.reserve_exact(2 * capacity - self.input.len());
         }
-        match self.stream.read_buf(&mut self.input).await? {
+        let outcome = self.stream.read_buf(&mut self.input).await;
+        self.is_broken |= !matches!(outcome, Ok(1..));
+        match outcome? {
             0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed")),
             _ => Ok(()),
         }
     }
 
-    /// Waits for a complete frame. Cancel-safe.
+    /// The first byte and the length of the next frame, if it is large and has begun to arrive.
+    pub(crate) fn large_frame(&self) -> Option<(u8, usize)> {
+        let (length, _) = frame::parse_header(self.unread()).filter(|(length, _)| *length > LARGE_FRAME_BYTES)?;
+        Some((*self.unread().get(HEADER_BYTES)?, length))
+    }
+
+    /// Waits for a complete frame, or for the beginning of a large one. Cancel-safe.
     pub(crate) async fn wait_for_frame(&mut self) -> Result<(), Error> {
         loop {
             if let Some((length, sequence)) = frame::parse_header(self.unread())
@@ -110,7 +126,7 @@ impl Wire {
                 self.sequence = sequence.wrapping_add(1);
                 return Err(Error::TooLarge(self.limit));
             }
-            if self.has_frame() {
+            if self.has_frame() || self.large_frame().is_some() {
                 return Ok(());
             }
             self.fill().await?;
@@ -130,25 +146,72 @@ impl Wire {
     /// Reads one frame's payload. Cancel-safe.
     pub(crate) async fn read_frame(&mut self) -> Result<&[u8], Error> {
         self.wait_for_frame().await?;
-        let (length, sequence) = frame::parse_header(self.unread()).ok_or(Malformed)?;
-        let start = self.consumed + HEADER_BYTES;
-        self.consumed = start + length;
+        while !self.has_frame() {
+            self.fill().await?;
+        }
+        let length = self.take_header()?;
+        Ok(self.take(length))
+    }
+
+    /// Returns the length of the payload.
+    fn take_header(&mut self) -> Result<usize, Malformed> {
+        let (length, sequence) = frame::parse_header(self.take(HEADER_BYTES)).ok_or(Malformed)?;
         self.sequence = sequence.wrapping_add(1);
-        Ok(self.input.get(start..self.consumed).ok_or(Malformed)?)
+        Ok(length)
+    }
+
+    /// Up to `count` of the bytes that have been received.
+    fn take(&mut self, count: usize) -> &[u8] {
+        let start = self.consumed;
+        self.consumed = self.input.len().min(start + count);
+        self.input.get(start..self.consumed).unwrap_or_default()
+    }
+
+    /// Streams the frame that has begun to arrive, and returns its length.
+    pub(crate) async fn copy_frame(&mut self, to: &mut Self) -> Result<usize, Error> {
+        let length = self.take_header()?;
+        frame::put_header(&mut to.output, &mut to.sequence, length);
+        let mut left = length;
+        loop {
+            let piece = self.take(left);
+            left -= piece.len();
+            to.output.extend_from_slice(piece);
+            to.flush().await?;
+            if left == 0 {
+                return Ok(length);
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// The most bytes that a packet can have whose first frame has `length` bytes.
+    pub(crate) fn packet_bound(&self, length: usize) -> usize {
+        if length < MAX_PAYLOAD { length } else { self.limit }
     }
 
     /// Reads all frames of a packet.
     pub(crate) async fn read_packet(&mut self) -> Result<Vec<u8>, Error> {
-        let (mut packet, limit) = (Vec::new(), self.limit);
+        let mut packet = Vec::new();
+        self.wait_for_frame().await?;
         loop {
-            let frame = self.read_frame().await?;
-            if packet.len() + frame.len() > limit {
-                return Err(Error::TooLarge(limit));
+            let length = self.take_header()?;
+            let end = packet.len() + length;
+            if end > self.limit {
+                return Err(Error::TooLarge(self.limit));
             }
-            packet.extend_from_slice(frame);
-            if frame.len() < MAX_PAYLOAD {
+            if packet.is_empty() {
+                // Growing it later would copy it.
+                packet.reserve_exact(self.packet_bound(length));
+            }
+            packet.extend_from_slice(self.take(length));
+            while packet.len() < end {
+                timeout(STALL_TIMEOUT, self.fill()).await??;
+                packet.extend_from_slice(self.take(end - packet.len()));
+            }
+            if length < MAX_PAYLOAD {
                 return Ok(packet);
             }
+            timeout(STALL_TIMEOUT, self.wait_for_frame()).await??;
         }
     }
 
@@ -156,10 +219,30 @@ impl Wire {
         frame::put_frame(&mut self.output, &mut self.sequence, payload);
     }
 
+    pub(crate) fn start_exchange(&mut self) {
+        self.sequence = 0;
+    }
+
     /// Queues the first packet of an exchange.
     pub(crate) fn queue_command(&mut self, packet: &[u8]) {
-        self.sequence = 0;
+        self.start_exchange();
         frame::put_packet(&mut self.output, &mut self.sequence, packet);
+    }
+
+    /// Sends the first packet of an exchange, without a second copy of it in memory.
+    pub(crate) async fn send_command(&mut self, mut packet: &[u8]) -> io::Result<()> {
+        self.start_exchange();
+        loop {
+            let payload = packet.split_off(..packet.len().min(MAX_PAYLOAD)).unwrap_or_default();
+            frame::put_header(&mut self.output, &mut self.sequence, payload.len());
+            for piece in payload.chunks(LARGE_FRAME_BYTES) {
+                self.output.extend_from_slice(piece);
+                self.flush().await?;
+            }
+            if payload.len() < MAX_PAYLOAD {
+                return self.flush().await;
+            }
+        }
     }
 
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
@@ -168,10 +251,13 @@ impl Wire {
         }
         // Taken out, so that no byte is sent twice after a failure or a cancellation.
         let mut output = std::mem::take(&mut self.output);
-        self.stream.write_all(&output).await?;
+        self.stream
+            .write_all(&output)
+            .await
+            .inspect_err(|_| self.is_broken = true)?;
         output.clear();
         self.output = output;
-        self.stream.flush().await
+        self.stream.flush().await.inspect_err(|_| self.is_broken = true)
     }
 
     pub(crate) async fn send(&mut self, packet: &[u8]) -> io::Result<()> {

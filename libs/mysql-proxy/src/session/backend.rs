@@ -4,20 +4,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_mysql_protocol::StatusFlags;
 use tokio::time::{Instant, timeout};
 
 use super::early_login::{self, EarlyLogin};
 use super::link::Link;
-use super::state::{Ending, State};
+use super::state::{Ending, HIDDEN_STATE, State};
 use super::statements::Statements;
 use crate::error::Error;
+use crate::former_ids::Claim;
 use crate::metric;
 use crate::nested::Pass;
 use crate::options::Primary;
 use crate::shared::{Registration, Shared, lock, superseded};
 use crate::upstream::{Credentials, Upstream};
 
+pub(super) const RUNNING_STATEMENT: &str = "a running statement";
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -35,6 +36,9 @@ pub(super) struct Backend {
     is_established: bool,
     /// When the state may last have changed. Any later survey is valid for this session.
     changed: Instant,
+    /// When the first command began whose changes the trackers have yet to report.
+    unreported_since: Instant,
+    former_ids: Vec<Claim>,
 }
 
 impl Backend {
@@ -50,13 +54,91 @@ impl Backend {
             link: None,
             is_established: false,
             changed: Instant::now(),
+            unreported_since: Instant::now(),
+            former_ids: Vec::new(),
         }
     }
 
-    /// Starts over as another user.
-    pub(super) fn change_user(&mut self, credentials: Credentials) {
+    /// Starts over as another user. Returns the server's OK packet, or `None` if the session needs a new connection.
+    pub(super) async fn change_user(&mut self, credentials: Credentials) -> Result<Option<Vec<u8>>, Error> {
         (self.credentials, self.state, self.is_established) = (credentials, State::default(), false);
         self.statements.clear();
+        let Some(link) = &mut self.link else { return Ok(None) };
+        let (generation, mut views) = (link.generation(), self.shared.view.subscribe());
+        link.set_user(&self.credentials.login.user);
+        let change = async {
+            let ok = link.server.change_user(&self.credentials).await?;
+            link.initialize(&mut self.state, None).await.map(|()| ok)
+        };
+        let outcome = tokio::select! {
+            biased;
+            () = superseded(&mut views, generation) => None,
+            outcome = timeout(self.shared.options.connect_timeout, change) => outcome.ok(),
+        };
+        match outcome {
+            Some(Ok(ok)) => {
+                self.establish();
+                self.publish();
+                Ok(Some(ok))
+            }
+            Some(Err(error)) if !error.is_transient() => Err(error),
+            Some(Err(_)) | None => {
+                self.leave_server();
+                Ok(None)
+            }
+        }
+    }
+
+    fn establish(&mut self) {
+        // The session may leave this schema, which may then be dropped.
+        self.credentials.login.schema.clear();
+        self.is_established = true;
+    }
+
+    /// Takes the connection from a session whose client may still know its ID.
+    pub(super) fn leave_server(&mut self) -> Option<Link> {
+        let link = self.link.take()?;
+        self.former_ids.push(
+            self.shared
+                .former_ids
+                .insert(link.server.greeting.connection_id, Instant::now()),
+        );
+        Some(link)
+    }
+
+    /// Whether the session cannot move, as far as the proxy and the latest survey know.
+    pub(super) fn is_pinned(&self) -> bool {
+        let has_obstacle = |link: &Link| {
+            let id = link.server.greeting.connection_id;
+            link.has_hidden_state()
+                && self
+                    .shared
+                    .survey
+                    .borrow()
+                    .as_ref()
+                    .is_some_and(|survey| survey.has_obstacle(id))
+        };
+        self.pin().is_some() || self.link.as_ref().is_some_and(has_obstacle)
+    }
+
+    /// Waits for a survey that covers the last command, if the session may have hidden state.
+    pub(super) async fn wait_for_survey(&self) {
+        if let Some(link) = self.link.as_ref().filter(|link| link.has_hidden_state()) {
+            self.shared.survey_since(self.changed, link.generation()).await;
+        }
+    }
+
+    /// Updates the monitor's information before a command that arrived at `now`.
+    pub(super) fn start_command(&mut self, now: Instant) {
+        let Some(link) = &self.link else { return };
+        link.start_command();
+        link.set_pin(self.pin().or(Some(RUNNING_STATEMENT)));
+        if link.is_surveyed_since(self.changed) {
+            self.state.record_survey();
+        }
+        if self.state.ending == Ending::Ok {
+            self.unreported_since = now;
+        }
     }
 
     /// Why the session cannot move now, as far as the proxy knows without a survey.
@@ -71,6 +153,9 @@ impl Backend {
             link.finish_command();
             if std::mem::take(&mut self.state.may_hide_state) {
                 link.set_hidden_state(true);
+            }
+            if std::mem::take(&mut self.state.is_suspect) {
+                link.set_suspect(self.unreported_since);
             }
         }
         self.changed = Instant::now();
@@ -160,9 +245,7 @@ impl Backend {
             metric::count_move();
         } else {
             link.initialize(&mut self.state, Some(primary)).await?;
-            // The session may leave this schema, which may then be dropped.
-            self.credentials.login.schema.clear();
-            self.is_established = true;
+            self.establish();
         }
         self.link = Some(link);
         self.publish();
@@ -188,11 +271,14 @@ impl Backend {
             }
             Ok::<(), Error>(())
         };
-        let is_lost = tokio::select! {
-            outcome = steps => outcome.is_err(),
-            () = superseded(&mut views, generation) => true,
+        let outcome = tokio::select! {
+            outcome = steps => Some(outcome),
+            () = superseded(&mut views, generation) => None,
         };
-        if is_lost { self.abandon() } else { Ok(()) }
+        match outcome {
+            Some(outcome @ (Ok(()) | Err(Error::NotRestored(_)))) => outcome,
+            Some(Err(_)) | None => self.abandon(),
+        }
     }
 
     async fn detach(&mut self) -> Result<(), Error> {
@@ -206,33 +292,57 @@ impl Backend {
         }
         let permit = self.shared.saves.acquire().await;
         if !self.state.unreported.is_empty() {
+            self.state.lose_diagnostics();
             link.refresh(&mut self.state).await?;
         }
         link.capture(&mut self.state, hidden.map_or(&[], |hidden| &hidden.variables))
             .await?;
         drop(permit);
-        self.publish();
-        if self.pin().is_none() {
-            self.quit().await;
+        if !self.statements.can_be_prepared(&self.state.settings) {
+            self.state.save_failure = Some("a prepared statement, and a default schema that was dropped");
+        }
+        if self.state.pin().is_some() {
+            link.clear_warnings().await?;
+            self.publish();
+        } else if let Some(link) = self.leave_server() {
+            link.server.quit().await;
         }
         Ok(())
     }
 
     /// Gives up a server that can no longer be queried. The session survives only if the proxy knows all its state.
     pub(super) fn abandon(&mut self) -> Result<(), Error> {
-        let Some(link) = self.link.take() else { return Ok(()) };
-        let state = &self.state;
-        let may_be_in_transaction =
-            state.ending == Ending::Error && !state.status.contains(StatusFlags::SERVER_STATUS_AUTOCOMMIT);
-        if let Some(what) = self.pin().or(may_be_in_transaction.then_some("an open transaction")) {
+        let Some(link) = self.leave_server() else { return Ok(()) };
+        if link.is_surveyed_since(self.changed) {
+            self.state.record_survey();
+        }
+        if let Some(what) = self.pin().or(link.has_hidden_state().then_some(HIDDEN_STATE)) {
             return Err(Error::Cut(what));
         }
-        if link.has_hidden_state() || !state.unreported.is_empty() {
-            return Err(Error::Cut("state that only the server knew"));
+        self.state.lose_server().map_err(Error::Cut)
+    }
+
+    /// Closes the connection of a command that has failed with `error`, and returns the cause to report.
+    pub(super) async fn fail_command(&mut self, error: Error) -> Error {
+        let is_lost = match &self.link {
+            // If the primary is healthy, the cause is `KILL`.
+            Some(link) if link.server.wire.is_broken || matches!(error, Error::TimedOut(_) | Error::Cut(_)) => {
+                matches!(error, Error::Cut(_))
+                    || self
+                        .shared
+                        .survey_since(Instant::now(), link.generation())
+                        .await
+                        .is_none()
+            }
+            Some(_) | None => false,
+        };
+        if is_lost {
+            self.leave_server();
+            return Error::Cut(RUNNING_STATEMENT);
         }
-        self.state.lose_diagnostics();
-        self.state.lost.last_insert_id |= self.state.has_new_insert_id;
-        Ok(())
+        // The server may be in the middle of a packet or a file, so `COM_QUIT` could pass as data.
+        self.link = None;
+        error
     }
 
     pub(super) async fn quit(&mut self) {

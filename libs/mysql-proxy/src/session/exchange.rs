@@ -11,9 +11,12 @@ use bloodraven_mysql_protocol::{CapabilityFlags, StatusFlags};
 use tokio::time::Instant;
 
 use super::link::Link;
-use super::state::{BASELINE_VARIABLES, Ending, State};
-use super::statements::{Statement, Statements};
-use crate::error::{Error, UNKNOWN_ERROR};
+use super::settings::BASELINE_VARIABLES;
+use super::state::{Ending, Refusal, State};
+use super::statements::{MAX_KEPT_BYTES, Statement, Statements};
+use crate::budget::Packet;
+use crate::error::{Error, NO_SUCH_THREAD, UNKNOWN_ERROR};
+use crate::shared::Shared;
 use crate::wire::Wire;
 
 /// The proxy's connection IDs range from this value to twice as much: far above a server's, and within a Java `int`.
@@ -94,6 +97,7 @@ impl Reports {
 }
 
 pub(super) struct Exchange<'a> {
+    pub(super) shared: &'a Shared,
     pub(super) client: &'a mut Client,
     pub(super) link: &'a mut Link,
     pub(super) state: &'a mut State,
@@ -103,47 +107,50 @@ pub(super) struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    pub(super) async fn run(&mut self, kind: Kind, packet: Vec<u8>, effects: Effects) -> Result<(), Error> {
-        let had_warnings = self.state.has_warnings;
-        // A refresh clears the warnings and `ROW_COUNT()`, so it follows a statement that has neither, or precedes one
-        // that would clear them anyway.
-        let is_statement = matches!(kind, Kind::Query | Kind::Execute | Kind::Prepare);
-        if is_statement && !self.state.unreported.is_empty() && !effects.reads.has_diagnostics() {
+    pub(super) async fn run(&mut self, kind: Kind, packet: Packet, effects: &Effects) -> Result<(), Error> {
+        let (had_warnings, is_statement) = (self.state.has_warnings, matches!(kind, Kind::Query | Kind::Execute));
+        self.state.save_failure = None;
+        let needs_preparing = self.needs_preparing(kind, &packet);
+        // The responses to the proxy's own statements would take the outstanding reports with them.
+        if needs_preparing && self.state.ending != Ending::Ok {
+            Box::pin(self.link.ping(self.state)).await?;
+        }
+        // Preparing depends on the settings, so they must be current.
+        let needs_settings = (needs_preparing || kind == Kind::Prepare) && !self.state.unreported.is_empty();
+        if (is_statement && self.state.prepare_refresh(effects)) || needs_settings {
+            self.state.lose_diagnostics();
             Box::pin(self.link.refresh(self.state)).await?;
         }
+        let mut has_run = false;
         match kind {
-            Kind::Query => match sql::parse_kill(text(&packet)) {
+            Kind::Query => match effects.kills.then(|| sql::parse_kill(text(&packet.bytes))).flatten() {
                 Some(kill) => Box::pin(self.kill(kill, packet)).await?,
-                None => self.query(&packet, effects).await?,
+                None => has_run = self.query(packet, effects).await?,
             },
             Kind::ProcessKill => {
-                let id = statement_id(&packet).unwrap_or_default();
+                let id = statement_id(&packet.bytes).unwrap_or_default();
                 Box::pin(self.kill(Kill { id, is_query: false }, packet)).await?;
             }
             Kind::Prepare => self.prepare(packet, effects).await?,
             Kind::Execute | Kind::SendLongData | Kind::ResetStatement | Kind::Fetch => {
-                self.use_statement(kind, packet, effects).await?;
+                has_run = self.use_statement(kind, packet, effects).await?;
             }
             Kind::CloseStatement => self.close_statement(packet).await?,
             Kind::SetOption => {
-                self.relay(&packet, Shape::Results).await?;
+                let is_on = text(&packet.bytes).starts_with(&[0, 0]);
+                self.relay(packet, Shape::Results).await?;
                 if self.state.ending != Ending::Error {
-                    self.capabilities.set(
-                        CapabilityFlags::CLIENT_MULTI_STATEMENTS,
-                        text(&packet).starts_with(&[0, 0]),
-                    );
+                    self.capabilities.set(CapabilityFlags::CLIENT_MULTI_STATEMENTS, is_on);
                 }
             }
-            Kind::ResetConnection => Box::pin(self.reset(&packet)).await?,
-            Kind::Plain(shape) => self.relay(&packet, shape).await?,
+            Kind::ResetConnection => return Box::pin(self.reset(packet)).await,
+            Kind::Plain(shape) => self.relay(packet, shape).await?,
         }
-        // A ping and `SHOW WARNINGS` keep the warnings, but do not count them.
-        self.state.has_warnings |= had_warnings && (effects.reads.warnings || matches!(kind, Kind::Plain(_)));
-        if is_statement
-            && !self.state.unreported.is_empty()
-            && !self.state.has_warnings
-            && !self.state.has_affected_rows
-        {
+        // `SHOW WARNINGS` and commands such as a ping keep the warnings, but do not count them.
+        self.state.has_warnings |= had_warnings && (effects.reads.warnings || !is_statement);
+        // `COM_FIELD_LIST` does not count its deprecation warning.
+        self.state.has_warnings |= kind == Kind::Plain(Shape::Rows);
+        if has_run && !self.state.unreported.is_empty() && self.state.has_blank_diagnostics() {
             Box::pin(self.link.refresh(self.state)).await?;
         }
         // The end of the response goes out last, so the client never learns of a change before the proxy does.
@@ -153,83 +160,105 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    async fn query(&mut self, packet: &[u8], effects: Effects) -> Result<(), Error> {
-        if let Some(error) = self.refusal(effects) {
-            self.client.wire.queue_frame(&error.encode());
-            return Ok(());
-        }
-        if effects.sets_trackers {
-            self.record_tracker_change(packet);
-        }
-        self.relay(packet, Shape::Results).await?;
-        self.record_effects(effects);
-        Ok(())
+    fn needs_preparing(&self, kind: Kind, packet: &Packet) -> bool {
+        let uses_statement = matches!(
+            kind,
+            Kind::Execute | Kind::SendLongData | Kind::ResetStatement | Kind::Fetch
+        );
+        let statement = statement_id(&packet.bytes)
+            .filter(|_| uses_statement)
+            .and_then(|id| self.statements.by_id.get(&id));
+        statement.is_some_and(|statement| statement.server_id.is_none())
     }
 
-    /// The error for a statement that would read a value that a move has destroyed.
-    fn refusal(&self, effects: Effects) -> Option<ServerError> {
-        let value = effects.reads.common_with(self.state.lost)?;
-        Some(UNKNOWN_ERROR.with(format_args!(
-            "{value} was lost in a failover; the statement was not sent"
-        )))
+    /// Returns whether the statement was sent.
+    async fn query(&mut self, packet: Packet, effects: &Effects) -> Result<bool, Error> {
+        if let Some(error) = self.refusal(effects).await? {
+            self.client.wire.queue_frame(&error.encode());
+            return Ok(false);
+        }
+        if effects.sets_trackers {
+            self.record_tracker_change(&packet.bytes);
+        }
+        self.state.start_statement(effects);
+        self.relay(packet, Shape::Results).await?;
+        self.state.finish_statement(effects);
+        Ok(true)
+    }
+
+    /// The error for a statement that depends on a value that a move has destroyed.
+    async fn refusal(&self, effects: &Effects) -> Result<Option<ServerError>, Error> {
+        match self.state.refusal(effects) {
+            Some(Refusal::MayReadInsertId) => Err(Error::StateLost("LAST_INSERT_ID(), which this statement may read,")),
+            Some(Refusal::Reads(value)) => Ok(Some(UNKNOWN_ERROR.with(format_args!(
+                "{value} was lost in a failover; the statement was not sent"
+            )))),
+            None if effects.kills => Ok(Box::pin(self.kill_refusal(None)).await),
+            None => Ok(None),
+        }
+    }
+
+    /// The error for a `KILL` that could hit another session than the one that had the ID before a move.
+    async fn kill_refusal(&self, id: Option<u32>) -> Option<ServerError> {
+        let survey = self.shared.survey_since(Instant::now(), self.link.generation()).await;
+        let is_safe = survey.is_some_and(|survey| !survey.has_former_id(id)) && !self.shared.former_ids.contains(id);
+        let message = "this ID may date from before a failover; send KILL by itself with the ID that the driver received at login, \
+             or connect to the primary directly";
+        (!is_safe).then(|| NO_SUCH_THREAD.with(message))
     }
 
     /// A statement that reconfigures the trackers hides its other assignments from them.
     fn record_tracker_change(&mut self, packet: &[u8]) {
-        let names = sql::assigned_variables(text(packet), self.state.has_backslash_escapes());
+        let names = sql::assigned_variables(text(packet), self.state.dialect);
         let reports = &mut self.client.reports;
         reports.state_changes |= names.iter().any(|name| name == "session_track_state_change");
         reports.transactions |= names.iter().any(|name| name == "session_track_transaction_info");
-        self.state
-            .unreported
-            .extend(names.into_iter().chain(BASELINE_VARIABLES.map(str::to_owned)));
-    }
-
-    fn record_effects(&mut self, effects: Effects) {
-        let state = &mut *self.state;
-        let has_succeeded = state.ending != Ending::Error;
-        (state.lost.row_count, state.lost.warnings) = (false, false);
-        state.may_hide_state |= effects.may_hide_state;
-        state.has_prepared_xa = effects.prepares_xa && has_succeeded;
-        if effects.sets_last_insert_id {
-            state.record_insert_id();
-        }
-        if effects.creates_blackhole_table && has_succeeded {
-            state.permanent_pin = Some("a temporary table with ENGINE = BLACKHOLE");
-        }
-        if effects.sets_resource_group && has_succeeded {
-            state.permanent_pin = Some("SET RESOURCE GROUP");
+        for name in names.iter().map(String::as_str).chain(BASELINE_VARIABLES) {
+            self.state.record_unreported(name);
         }
     }
 
     /// Drivers cancel a statement with the ID of the greeting, which only the proxy's connection attribute has.
-    async fn kill(&mut self, kill: Kill, packet: Vec<u8>) -> Result<(), Error> {
-        let translated = if kill.id >= FIRST_ID {
-            self.link.translate_kill(kill).await?
-        } else {
-            None
-        };
-        self.query(&translated.unwrap_or(packet), Effects::default()).await
-    }
-
-    async fn reset(&mut self, packet: &[u8]) -> Result<(), Error> {
-        self.relay(packet, Shape::Results).await?;
-        if self.state.ending == Ending::Error {
-            return Ok(());
+    async fn kill(&mut self, kill: Kill, mut packet: Packet) -> Result<(), Error> {
+        if kill.id >= FIRST_ID {
+            self.state.lost.found_rows = true;
+            if let Some(translated) = self.link.translate_kill(kill, self.state).await? {
+                packet.bytes = translated;
+                return self.query(packet, &Effects::default()).await.map(drop);
+            }
         }
-        *self.state = State::default();
-        self.statements.clear();
-        self.client.reports = Reports::new(*self.capabilities);
-        self.link.set_hidden_state(false);
-        self.link.initialize(self.state, None).await
+        match self.kill_refusal(Some(kill.id)).await {
+            Some(error) => {
+                self.state.lose_diagnostics();
+                self.client.wire.queue_frame(&error.encode());
+                Ok(())
+            }
+            None => self.query(packet, &Effects::default()).await.map(drop),
+        }
     }
 
-    async fn prepare(&mut self, packet: Vec<u8>, effects: Effects) -> Result<(), Error> {
+    async fn reset(&mut self, packet: Packet) -> Result<(), Error> {
+        self.relay(packet, Shape::Results).await?;
+        if self.state.ending != Ending::Error {
+            // A reset keeps the active roles.
+            self.state.captured.has_set_role = std::mem::take(self.state).captured.has_set_role;
+            self.statements.clear();
+            self.client.reports = Reports::new(*self.capabilities);
+            self.link.initialize(self.state, None).await?;
+        }
+        Ok(self.client.wire.flush().await?)
+    }
+
+    async fn prepare(&mut self, packet: Packet, effects: &Effects) -> Result<(), Error> {
         let id = self.statements.next_id();
-        if let Some((server_id, parameters)) = self.relay_as(&packet, Shape::Prepared, id).await? {
+        let kept = (packet.bytes.len() <= MAX_KEPT_BYTES).then(|| packet.bytes.clone());
+        if let Some((server_id, parameters)) = self.relay_as(packet, Shape::Prepared, id).await? {
+            if kept.is_none() {
+                self.statements.without_text.insert(id);
+            }
             let statement = Statement {
-                packet,
-                effects,
+                packet: kept.unwrap_or_default(),
+                effects: *effects,
                 settings: Arc::clone(&self.state.settings),
                 parameters,
                 types: Vec::new(),
@@ -242,18 +271,23 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    async fn close_statement(&mut self, mut packet: Vec<u8>) -> Result<(), Error> {
-        let id = statement_id(&packet).unwrap_or_default();
+    async fn close_statement(&mut self, mut packet: Packet) -> Result<(), Error> {
+        let id = statement_id(&packet.bytes).unwrap_or_default();
         self.statements.unpin(id);
+        self.statements.without_text.remove(&id);
         if let Some(server_id) = self.statements.by_id.remove(&id).and_then(|closed| closed.server_id) {
-            set_statement_id(&mut packet, server_id);
-            self.send(&packet).await?;
+            set_statement_id(&mut packet.bytes, server_id);
+            self.send(packet).await?;
         }
         Ok(())
     }
 
-    async fn use_statement(&mut self, kind: Kind, mut packet: Vec<u8>, effects: Effects) -> Result<(), Error> {
-        let (id, refusal) = (statement_id(&packet).unwrap_or_default(), self.refusal(effects));
+    /// Returns whether the statement was executed.
+    async fn use_statement(&mut self, kind: Kind, mut packet: Packet, effects: &Effects) -> Result<bool, Error> {
+        let (id, refusal) = (
+            statement_id(&packet.bytes).unwrap_or_default(),
+            self.refusal(effects).await?,
+        );
         let shape = if kind == Kind::Fetch {
             Shape::Rows
         } else {
@@ -261,72 +295,84 @@ impl Exchange<'_> {
         };
         let Some(statement) = self.statements.by_id.get_mut(&id) else {
             // No statement has the ID 0, so the server responds as it does to any unknown ID.
-            set_statement_id(&mut packet, 0);
-            return if kind == Kind::SendLongData {
-                Ok(())
-            } else {
-                self.relay(&packet, shape).await
-            };
+            set_statement_id(&mut packet.bytes, 0);
+            if kind != Kind::SendLongData {
+                self.relay(packet, shape).await?;
+            }
+            return Ok(false);
         };
         if kind == Kind::Execute {
-            statement.record_types(&packet);
+            statement.record_types(&packet.bytes);
         }
         let prepared = match refusal {
+            // The server would keep the data, and add it to that of the next execution.
+            Some(error) if self.statements.with_long_data.contains(&id) => return Err(Error::NotRestored(error)),
             Some(error) => Err(error),
             None => {
+                if statement.server_id.is_none() {
+                    self.state.lose_diagnostics();
+                }
                 statement
                     .ensure_prepared(&mut self.link.server, &self.state.settings)
                     .await?
             }
         };
         match prepared {
-            Ok(server_id) => set_statement_id(&mut packet, server_id),
+            Ok(server_id) => set_statement_id(&mut packet.bytes, server_id),
             // This command has no response, and the statement must not run without its data.
             Err(error) if kind == Kind::SendLongData => return Err(Error::NotRestored(error)),
             Err(error) => {
-                self.state.ending = Ending::Error;
+                self.state.record_part(&Part::Error);
                 self.client.wire.queue_frame(&error.encode());
-                return Ok(());
+                return Ok(false);
             }
         }
         if kind == Kind::SendLongData {
             self.statements.with_long_data.insert(id);
-            return Ok(self.send(&packet).await?);
+            self.send(packet).await?;
+            return Ok(false);
         }
         if kind == Kind::Execute {
-            statement.supply_types(&mut packet);
+            statement.supply_types(&mut packet.bytes);
             statement.executed_at = Some(Instant::now());
         }
         if effects.sets_trackers {
             let prepare = statement.packet.clone();
             self.record_tracker_change(&prepare);
         }
-        self.relay(&packet, shape).await?;
         if kind == Kind::Execute {
-            self.record_effects(effects);
+            self.state.start_statement(effects);
         }
-        self.statements.unpin(id);
+        self.relay(packet, shape).await?;
+        if kind == Kind::Execute {
+            self.state.finish_statement(effects);
+        }
+        if kind == Kind::Fetch {
+            self.statements.with_cursor.remove(&id);
+        } else {
+            self.statements.unpin(id);
+        }
         let cursor = StatusFlags::SERVER_STATUS_CURSOR_EXISTS;
         if self.state.ending != Ending::Error
             && self.state.status & (cursor | StatusFlags::SERVER_STATUS_LAST_ROW_SENT) == cursor
         {
             self.statements.with_cursor.insert(id);
         }
-        Ok(())
+        Ok(kind == Kind::Execute)
     }
 
-    async fn send(&mut self, packet: &[u8]) -> std::io::Result<()> {
-        self.link.server.wire.queue_command(packet);
-        self.link.server.wire.flush().await
+    /// Frees the packet before the server executes it, since the statement may wait for a session that needs the memory.
+    async fn send(&mut self, packet: Packet) -> std::io::Result<()> {
+        self.link.server.wire.send_command(&packet.bytes).await
     }
 
-    async fn relay(&mut self, packet: &[u8], shape: Shape) -> Result<(), Error> {
+    async fn relay(&mut self, packet: Packet, shape: Shape) -> Result<(), Error> {
         self.relay_as(packet, shape, 0).await.map(drop)
     }
 
     /// Sends a command and streams its response to the client. A statement that it prepares gets the ID `own_id`, and
     /// its server's ID and parameter count are returned.
-    async fn relay_as(&mut self, packet: &[u8], shape: Shape, own_id: u32) -> Result<Option<(u32, u16)>, Error> {
+    async fn relay_as(&mut self, packet: Packet, shape: Shape, own_id: u32) -> Result<Option<(u32, u16)>, Error> {
         // A server that rejects an oversized packet sends its error and disconnects. Any other failure shows below.
         let _ = self.send(packet).await;
         let (server, state) = (&mut self.link.server, &mut *self.state);
@@ -340,35 +386,32 @@ impl Exchange<'_> {
                     received = server.wire.wait_for_frame() => received?,
                     error = client.closed() => return Err(error),
                 }
-            }
-            let frame = server.wire.read_frame().await?;
-            match response.advance(frame)? {
-                Part::Ok(ok) => {
-                    state.record_ok(&ok);
-                    state.has_warnings = ok.warnings > 0;
-                    client.queue_frame(&ok.encode(|change| reports.includes(change)));
+                if server
+                    .wire
+                    .large_frame()
+                    .is_some_and(|(first, length)| response.skip_row(first, length))
+                {
+                    Box::pin(server.wire.copy_frame(client)).await?;
                     continue;
                 }
-                Part::Prepared { id, parameters } => {
+            }
+            let frame = server.wire.read_frame().await?;
+            let part = response.advance(frame)?;
+            state.record_part(&part);
+            match part {
+                Part::Ok(ok) => client.queue_frame(&ok.encode(|change| reports.includes(change))),
+                Part::Prepared { id, parameters, .. } => {
                     prepared = Some((id, parameters));
                     let mut header = frame.to_vec();
                     set_statement_id(&mut header, own_id);
                     client.queue_frame(&header);
-                    continue;
                 }
                 Part::LocalFile => {
                     client.send(frame).await?;
                     Box::pin(relay_file(client, &mut server.wire)).await?;
-                    continue;
                 }
-                Part::Eof { status, warnings } => {
-                    (state.status, state.ending, state.has_warnings) = (status, Ending::Eof, warnings > 0)
-                }
-                Part::Error => (state.ending, state.has_warnings) = (Ending::Error, true),
-                Part::Column => state.lost.found_rows = false,
-                Part::Row | Part::Other => {}
+                Part::Eof { .. } | Part::Error | Part::Column | Part::Row | Part::Other => client.queue_frame(frame),
             }
-            client.queue_frame(frame);
         }
         Ok(prepared)
     }
@@ -378,16 +421,15 @@ impl Exchange<'_> {
 async fn relay_file(client: &mut Wire, server: &mut Wire) -> Result<(), Error> {
     let mut is_continued = false;
     loop {
-        let frame = tokio::select! {
-            frame = client.read_frame() => frame?,
+        tokio::select! {
+            received = client.wait_for_frame() => received?,
             error = server.closed() => return Err(error),
-        };
-        server.queue_frame(frame);
-        server.flush().await?;
-        if frame.is_empty() && !is_continued {
+        }
+        let length = client.copy_frame(server).await?;
+        if length == 0 && !is_continued {
             return Ok(());
         }
-        is_continued = frame.len() == MAX_PAYLOAD;
+        is_continued = length == MAX_PAYLOAD;
     }
 }
 

@@ -8,9 +8,11 @@
 //! ```
 
 mod backend;
+mod captured;
 mod early_login;
 mod exchange;
 mod link;
+mod settings;
 mod state;
 mod statements;
 
@@ -27,10 +29,11 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::backend::Backend;
+use self::backend::{Backend, RUNNING_STATEMENT};
 pub(crate) use self::exchange::FIRST_ID;
 use self::exchange::{Client, Exchange, Kind, Reports, text};
 use self::state::Ending;
+use crate::budget::{Packet, Reservation};
 use crate::client_login::{self, MAX_LOGIN_BYTES};
 use crate::error::{Error, UNKNOWN_COMMAND};
 use crate::metric;
@@ -41,15 +44,16 @@ use crate::wire::Wire;
 const LINGER: Duration = Duration::from_millis(10);
 /// The same, if such a statement is likely.
 const EXPECTANT_LINGER: Duration = Duration::from_millis(200);
-/// A session counts as idle after this time. HikariCP validates connections that were idle for half as long.
+/// A session counts as idle after this time.
 const IDLE_TIME: Duration = Duration::from_secs(1);
+/// A shutdown serves the pings of a younger session, since some drivers treat the first one as part of connecting.
+const SETUP_TIME: Duration = Duration::from_secs(1);
 /// Idle sessions attach this long after a failover, when the clients that were waiting have resumed.
 const IDLE_LOGIN_DELAY: Duration = Duration::from_millis(500);
 /// The timeout for the remaining frames of a large packet.
 const PACKET_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a client gets to read its final error.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-const RUNNING_STATEMENT: &str = "a running statement";
 
 /// Serves one client connection, which the client knows by `id`.
 pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, id: u32) {
@@ -65,7 +69,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAd
         let reason = match &error {
             Error::HoldExpired { .. } => Some("hold-timeout"),
             Error::NotRestored(_) => Some("not-restored"),
-            Error::Cut(_) => Some("primary-lost"),
+            Error::Cut(_) | Error::StateLost(_) => Some("primary-lost"),
+            Error::Evicted => Some("idle-pinned"),
             Error::Io(_)
             | Error::Malformed(_)
             | Error::TimedOut(_)
@@ -102,15 +107,16 @@ async fn run(shared: &Arc<Shared>, client: &mut Client, id: u32, host: IpAddr) -
         client,
         backend: Backend::new(Arc::clone(shared), id, host, credentials),
         views: shared.view.subscribe(),
+        started: Instant::now(),
         idle_since: Instant::now(),
         has_tried_to_detach: false,
         reads_diagnostics: false,
         next_idle_login: Some(Instant::now()),
     };
-    session.log_in().await?;
-    while session.wait_for_command().await? && session.handle_command().await? {}
+    session.log_in(None).await?;
+    let outcome = session.serve_commands().await;
     session.backend.quit().await;
-    Ok(())
+    outcome
 }
 
 struct Session<'a> {
@@ -119,6 +125,7 @@ struct Session<'a> {
     client: &'a mut Client,
     backend: Backend,
     views: watch::Receiver<View>,
+    started: Instant,
     idle_since: Instant,
     /// Whether the session was found pinned in this hold, and has run no command since.
     has_tried_to_detach: bool,
@@ -134,12 +141,24 @@ enum Chore {
     Detach,
     Ping,
     Attach,
+    Evict,
     Close,
 }
 
 impl Session<'_> {
-    async fn log_in(&mut self) -> Result<(), Error> {
-        let ok = self.attach(Instant::now()).await?;
+    async fn serve_commands(&mut self) -> Result<(), Error> {
+        while let Some(reservation) = self.wait_for_command().await?
+            && self.handle_command(reservation).await?
+        {}
+        Ok(())
+    }
+
+    /// Completes the client's login. `ok` is the server's response, if it has accepted the credentials already.
+    async fn log_in(&mut self, ok: Option<Vec<u8>>) -> Result<(), Error> {
+        let ok = match ok {
+            Some(ok) => ok,
+            None => self.attach(Instant::now()).await?,
+        };
         let reports = Reports::new(self.backend.credentials.login.capabilities);
         self.client.reports = reports;
         self.client.wire.limit = self.shared.options.max_packet_bytes;
@@ -184,8 +203,11 @@ impl Session<'_> {
             after(IDLE_TIME, Chore::Ping)
         } else if !is_pinned && view.drain == Drain::All {
             after(Duration::ZERO, Chore::Close)
-        } else if !is_pinned && view.drain == Drain::Idle && !link.is_some_and(link::Link::has_hidden_state) {
-            after(IDLE_TIME, Chore::Close)
+        } else if let Some(limit) = self.shared.options.close_pinned_after
+            && view.is_holding
+            && self.backend.is_pinned()
+        {
+            after(limit, Chore::Evict)
         } else if link.is_none() && view.open_primary().is_some() {
             // An attached session is subject to `wait_timeout` and `KILL`, and outlives a change of its password.
             self.next_idle_login.map(|at| (at, Chore::Attach))
@@ -194,13 +216,13 @@ impl Session<'_> {
         }
     }
 
-    /// Returns whether a command has arrived, as opposed to the session having ended.
-    async fn wait_for_command(&mut self) -> Result<bool, Error> {
+    /// Returns `None` if the session has ended instead.
+    async fn wait_for_command(&mut self) -> Result<Option<Reservation>, Error> {
         loop {
             self.follow_view()?;
             let (chore, shared) = (self.next_chore(), self.shared);
             if chore.is_some_and(|(at, chore)| chore == Chore::Close && at <= Instant::now()) {
-                return Ok(false);
+                return Ok(None);
             }
             let due = async {
                 let (at, chore) = chore?;
@@ -212,6 +234,7 @@ impl Session<'_> {
                 };
                 Some((chore, permit))
             };
+            let is_pinned = self.backend.is_pinned();
             let link = self.backend.link.as_mut();
             // A server sends nothing unrequested, except an error just before it disconnects.
             let server_closed = async { Some(link?.server.wire.read_frame().await.map(<[u8]>::to_vec).ok()) };
@@ -219,10 +242,10 @@ impl Session<'_> {
                 biased;
                 Some(farewell) = server_closed => {
                     if !Box::pin(self.survive_disconnect(farewell)).await? {
-                        return Ok(false);
+                        return Ok(None);
                     }
                 }
-                received = self.client.wire.wait_for_frame() => return received.map(|()| true),
+                received = shared.budget.wait_for_command(&mut self.client.wire, is_pinned) => return received.map(Some),
                 _ = self.views.changed() => {
                     self.has_tried_to_detach = false;
                     self.next_idle_login = self.next_idle_login.map(|_| Instant::now() + IDLE_LOGIN_DELAY);
@@ -243,6 +266,12 @@ impl Session<'_> {
                     self.next_idle_login = error.is_transient().then(|| Instant::now() + IDLE_TIME);
                 }
             }
+            Chore::Evict => {
+                if let Some(link) = self.backend.leave_server() {
+                    link.server.quit().await;
+                }
+                return Err(Error::Evicted);
+            }
             Chore::Close => {}
         }
         Ok(())
@@ -252,10 +281,10 @@ impl Session<'_> {
     /// `wait_timeout`, and the client is disconnected too.
     async fn survive_disconnect(&mut self, farewell: Option<Vec<u8>>) -> Result<bool, Error> {
         let generation = self.backend.link.as_ref().map_or(0, link::Link::generation);
-        let survival = self.backend.abandon();
         if self.shared.survey_since(Instant::now(), generation).await.is_none() {
-            return survival.map(|()| true);
+            return self.backend.abandon().map(|()| true);
         }
+        self.backend.link = None;
         if let Some(packet) = farewell {
             self.client.wire.queue_command(&packet);
             timeout(CLOSE_TIMEOUT, self.client.wire.flush()).await??;
@@ -264,13 +293,14 @@ impl Session<'_> {
     }
 
     /// Returns whether the session continues.
-    async fn handle_command(&mut self) -> Result<bool, Error> {
-        let packet = timeout(PACKET_TIMEOUT, self.client.wire.read_packet()).await??;
-        let code = *packet.first().ok_or(Malformed)?;
-        if code == Command::COM_QUIT as u8 {
+    async fn handle_command(&mut self, reservation: Reservation) -> Result<bool, Error> {
+        let packet = timeout(PACKET_TIMEOUT, reservation.read(&mut self.client.wire)).await??;
+        let code = *packet.bytes.first().ok_or(Malformed)?;
+        let is_draining = self.views.borrow().drain != Drain::None;
+        if code == Command::COM_QUIT as u8 || (is_draining && Box::pin(self.is_pool_boundary(code)).await) {
             return Ok(false);
         } else if code == Command::COM_CHANGE_USER as u8 {
-            Box::pin(self.change_user(&packet)).await?;
+            Box::pin(self.change_user(&packet.bytes)).await?;
         } else if let Some(kind) = Kind::of(code) {
             self.forward(kind, packet).await?;
         } else {
@@ -283,31 +313,44 @@ impl Session<'_> {
         Ok(true)
     }
 
-    /// A new server connection has the same effect as `COM_CHANGE_USER`.
+    /// Whether a pool expects that the connection may turn out to be closed at this command, and nothing is lost by that.
+    async fn is_pool_boundary(&self, code: u8) -> bool {
+        if code == Command::COM_PING as u8 {
+            self.backend.wait_for_survey().await;
+            return self.started.elapsed() >= SETUP_TIME && !self.backend.is_pinned();
+        }
+        code == Command::COM_RESET_CONNECTION as u8 || code == Command::COM_CHANGE_USER as u8
+    }
+
     async fn change_user(&mut self, packet: &[u8]) -> Result<(), Error> {
         if packet.len() > MAX_LOGIN_BYTES {
             return Err(Error::TooLarge(MAX_LOGIN_BYTES));
         }
         self.client.wire.limit = MAX_LOGIN_BYTES;
         let login = self.backend.credentials.login.parse_change_user(packet)?;
-        self.backend.quit().await;
+        // A new connection has the same effect, so a hold need not wait for this session.
+        let is_holding = self.views.borrow().is_holding;
+        if is_holding && let Some(link) = self.backend.leave_server() {
+            link.server.quit().await;
+        }
+        self.backend.start_command(Instant::now());
         let credentials = client_login::change_user(self.shared, &mut self.client.wire, self.id, login);
         let credentials = timeout(self.shared.options.login_timeout, credentials).await??;
-        self.backend.change_user(credentials);
-        self.log_in().await
+        let ok = self.backend.change_user(credentials).await?;
+        self.log_in(ok).await
     }
 
     fn effects_of(&self, kind: Kind, packet: &[u8]) -> Effects {
         if kind == Kind::Query || kind == Kind::Prepare {
-            return sql::scan(text(packet), self.backend.state.has_backslash_escapes());
+            return sql::scan(text(packet), self.backend.state.dialect);
         }
         let executed = statement_id(packet).filter(|_| kind == Kind::Execute);
         let statement = executed.and_then(|id| self.backend.statements.by_id.get(&id));
         statement.map(|statement| statement.effects).unwrap_or_default()
     }
 
-    async fn forward(&mut self, kind: Kind, packet: Vec<u8>) -> Result<(), Error> {
-        let effects = self.effects_of(kind, &packet);
+    async fn forward(&mut self, kind: Kind, packet: Packet) -> Result<(), Error> {
+        let effects = self.effects_of(kind, &packet.bytes);
         self.reads_diagnostics |= effects.reads.has_diagnostics() || effects.counts_found_rows;
         // Drivers close a statement between its execution and the query for its diagnostics.
         let is_follow_up = effects.reads.has_diagnostics() || kind == Kind::CloseStatement;
@@ -320,7 +363,7 @@ impl Session<'_> {
             Box::pin(self.attach(arrived)).await?;
             metric::record_hold(arrived.elapsed());
         }
-        let pin = self.backend.pin();
+        self.backend.start_command(arrived);
         let Backend {
             link,
             state,
@@ -329,20 +372,22 @@ impl Session<'_> {
             ..
         } = &mut self.backend;
         let link = link.as_mut().ok_or(Error::Cut(RUNNING_STATEMENT))?;
-        link.start_command();
-        link.set_pin(pin.or(Some(RUNNING_STATEMENT)));
         let generation = link.generation();
         let mut exchange = Exchange {
+            shared: self.shared,
             client: self.client,
             link,
             state,
             statements,
             capabilities: &mut credentials.login.capabilities,
         };
-        tokio::select! {
+        let outcome = tokio::select! {
             biased;
-            outcome = exchange.run(kind, packet, effects) => outcome?,
-            () = superseded(&mut self.views, generation) => return Err(Error::Cut(RUNNING_STATEMENT)),
+            outcome = exchange.run(kind, packet, &effects) => outcome,
+            () = superseded(&mut self.views, generation) => Err(Error::Cut(RUNNING_STATEMENT)),
+        };
+        if let Err(error) = outcome {
+            return Err(Box::pin(self.backend.fail_command(error)).await);
         }
         self.backend.publish();
         Ok(())

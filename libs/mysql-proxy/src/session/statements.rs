@@ -11,8 +11,8 @@ use bloodraven_mysql_protocol::response::Shape;
 use bloodraven_mysql_protocol::sql::Effects;
 use tokio::time::Instant;
 
-use super::state::Settings;
-use crate::error::Error;
+use super::settings::{CLEAR_WARNINGS, Settings};
+use crate::error::{Error, UNKNOWN_ERROR};
 use crate::upstream::{Upstream, query};
 
 /// A move prepares the statements that the session executed this shortly before its last one.
@@ -21,8 +21,11 @@ const RECENT_USE: Duration = Duration::from_secs(1);
 const MAX_BATCH_STATEMENTS: usize = 32;
 const MAX_BATCH_STATEMENT_BYTES: usize = 2 << 10;
 
+/// The text of a larger statement is not kept, since that memory would have no bound.
+pub(super) const MAX_KEPT_BYTES: usize = 1 << 20;
+
 pub(super) struct Statement {
-    /// The `COM_STMT_PREPARE` packet.
+    /// The `COM_STMT_PREPARE` packet, unless it is too large.
     pub(super) packet: Vec<u8>,
     pub(super) effects: Effects,
     pub(super) settings: Arc<Settings>,
@@ -46,6 +49,11 @@ impl Statement {
     ) -> Result<Result<u32, ServerError>, Error> {
         if let Some(id) = self.server_id {
             return Ok(Ok(id));
+        }
+        if !current.can_return_from(&self.settings) {
+            return Ok(Err(UNKNOWN_ERROR.with(
+                "the prepared statement was lost in a failover; select a default schema first",
+            )));
         }
         let differs = !self.settings.parses_like(current);
         let mut outcome = Ok(());
@@ -93,6 +101,7 @@ pub(super) struct Statements {
     last_id: u32,
     pub(super) with_cursor: HashSet<u32>,
     pub(super) with_long_data: HashSet<u32>,
+    pub(super) without_text: HashSet<u32>,
 }
 
 impl Statements {
@@ -115,7 +124,17 @@ impl Statements {
 
     pub(super) fn pin(&self) -> Option<&'static str> {
         let long_data = (!self.with_long_data.is_empty()).then_some("parameter data that awaits its statement");
-        (!self.with_cursor.is_empty()).then_some("an open cursor").or(long_data)
+        let large = (!self.without_text.is_empty()).then_some("a prepared statement of more than 1 MiB");
+        (!self.with_cursor.is_empty())
+            .then_some("an open cursor")
+            .or(long_data)
+            .or(large)
+    }
+
+    pub(super) fn can_be_prepared(&self, current: &Settings) -> bool {
+        self.by_id
+            .values()
+            .all(|statement| current.can_return_from(&statement.settings))
     }
 
     /// Forgets all statements. Their IDs are not reused, so that a stale one cannot run another statement.
@@ -139,9 +158,10 @@ impl Statements {
         }
         self.prepare_recent(server, current, lock_wait_timeout).await?;
         for statement in self.by_id.values_mut() {
-            if statement.effects.reads.has_diagnostics() {
+            if statement.effects.reads.has_diagnostics() && statement.server_id.is_none() {
                 // The client gets the error when it uses the statement.
                 let _ = statement.ensure_prepared(server, current).await?;
+                server.run(query(CLEAR_WARNINGS)).await?;
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ use bloodraven_lab::{Lab, LabOptions, MysqlAccount};
 use bloodraven_mysql::{MysqlDatabase, MysqlOptions, MysqlSession};
 use bloodraven_mysql_proxy::{Options, Primary, Proxy, Route, TlsOptions};
 use bloodraven_ports::{AllowedHosts, Database as _, DatabaseSession as _, ServerAddress};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use tokio::net::TcpListener;
@@ -31,6 +32,30 @@ pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     pub(crate) stop: oneshot::Sender<()>,
     pub(crate) task: JoinHandle<()>,
+}
+
+/// The metrics of the proxies on this thread, so the test needs a single-threaded runtime.
+pub(crate) struct Metrics {
+    handle: PrometheusHandle,
+    _guard: metrics::LocalRecorderGuard<'static>,
+}
+
+impl Metrics {
+    pub(crate) fn record() -> Self {
+        let recorder = Box::leak(Box::new(PrometheusBuilder::new().build_recorder()));
+        Self {
+            handle: recorder.handle(),
+            _guard: metrics::set_default_local_recorder(recorder),
+        }
+    }
+
+    pub(crate) fn value(&self, series: &str) -> u64 {
+        let text = self.handle.render();
+        let value = text
+            .lines()
+            .find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
+        value.unwrap_or_default()
+    }
 }
 
 impl Fixture {
@@ -86,6 +111,13 @@ impl Fixture {
         let mut client = Conn::new(self.options(&self.proxy)).await.unwrap();
         run(&mut client, statements).await;
         client
+    }
+
+    /// The same, with its connection ID on the server.
+    pub(crate) async fn client_with_id(&self, statements: &str) -> (Conn, u64) {
+        let mut client = self.client(statements).await;
+        let id = value(&mut client, "SELECT CONNECTION_ID()").await;
+        (client, id)
     }
 
     /// The controllers' session on the primary.
@@ -202,6 +234,7 @@ pub(crate) fn proxy_options(lab: &Lab) -> Options {
         max_packet_bytes: 64 << 20,
         login_timeout: TIMEOUT,
         hold_timeout: 2 * TIMEOUT,
+        close_pinned_after: None,
         connect_timeout: TIMEOUT,
         statement_timeout: TIMEOUT,
         drain_timeout: TIMEOUT,
@@ -211,16 +244,22 @@ pub(crate) fn proxy_options(lab: &Lab) -> Options {
 async fn start_proxy(lab: &Lab, route: &watch::Sender<Route>, change: impl FnOnce(&mut Options)) -> Running {
     let mut options = proxy_options(lab);
     change(&mut options);
-    let running = spawn_proxy(options, route).await;
+    let running = spawn_proxy(options, route);
     tokio::time::timeout(TIMEOUT, running.handle.ready()).await.unwrap();
     running
 }
 
-pub(crate) async fn spawn_proxy(options: Options, route: &watch::Sender<Route>) -> Running {
-    let (proxy, listener) = (
-        Proxy::new(options).unwrap(),
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+pub(crate) fn spawn_proxy(options: Options, route: &watch::Sender<Route>) -> Running {
+    spawn_proxy_on(std::net::TcpListener::bind("127.0.0.1:0").unwrap(), options, route)
+}
+
+pub(crate) fn spawn_proxy_on(
+    listener: std::net::TcpListener,
+    options: Options,
+    route: &watch::Sender<Route>,
+) -> Running {
+    listener.set_nonblocking(true).unwrap();
+    let (proxy, listener) = (Proxy::new(options).unwrap(), TcpListener::from_std(listener).unwrap());
     let (address, (stop, stopped)) = (listener.local_addr().unwrap(), oneshot::channel());
     let shutdown = Box::pin(async { stopped.await.unwrap_or_default() });
     let task = tokio::spawn(proxy.clone().serve(listener, route.subscribe(), shutdown));

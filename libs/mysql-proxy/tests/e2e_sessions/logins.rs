@@ -135,7 +135,7 @@ async fn certificates_are_verified(fixture: &Fixture) {
         (options.tls.server_mode, options.tls.server_ca_file) = (mode, Some(ca.clone()));
         options.allowed_hosts = AllowedHosts::parse(&[allowed.to_owned()]).unwrap();
         options.hold_timeout = Duration::from_millis(500);
-        let proxy = spawn_proxy(options, &fixture.route).await;
+        let proxy = spawn_proxy(options, &fixture.route);
         assert_error(
             Conn::new(fixture.options(&proxy)).await,
             1152,

@@ -1,4 +1,4 @@
-//! Holds that do not end well, shutdown, and the loss of the primary.
+//! Holds that do not end well, and the loss of the primary.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::fixture::{Fixture, assert_disconnected, assert_error, route_to, run, value};
+use crate::fixture::{Fixture, Metrics, assert_disconnected, assert_error, route_to, run, value};
 use crate::raw::Raw;
 
 /// Every hold ends, and no statement runs twice or after its client was told otherwise.
@@ -17,7 +17,8 @@ async fn holds_end_and_nothing_is_repeated() {
     let mut fixture = Fixture::start("proxy-losses").await;
     an_abandoned_command_does_not_run(&fixture).await;
     holds_have_a_limit(&fixture).await;
-    shutdown_lets_transactions_finish(&fixture).await;
+    an_old_insert_id_is_not_returned(&mut fixture).await;
+
     only_sessions_with_known_state_survive(&mut fixture, false).await;
     only_sessions_with_known_state_survive(&mut fixture, true).await;
 }
@@ -63,19 +64,6 @@ async fn holds_have_a_limit(fixture: &Fixture) {
     assert_eq!(count(fixture, 2).await, 1);
 }
 
-/// A shutdown closes idle sessions, waits for an open transaction, and then completes.
-async fn shutdown_lets_transactions_finish(fixture: &Fixture) {
-    let proxy = fixture.add_proxy(|_| {}).await;
-    let mut busy = Conn::new(fixture.options(&proxy)).await.unwrap();
-    run(&mut busy, "BEGIN; INSERT INTO t (n) VALUES (3)").await;
-    let mut idle = Raw::connect(proxy.address, 0).await;
-    drop(proxy.stop);
-    assert_eq!(idle.0.read(&mut [0]).await.unwrap(), 0);
-    run(&mut busy, "COMMIT").await;
-    proxy.task.await.unwrap();
-    assert_eq!(count(fixture, 3).await, 1);
-}
-
 /// When the primary hangs or crashes, idle sessions move, and those with work in flight or unknown state are closed.
 async fn only_sessions_with_known_state_survive(fixture: &mut Fixture, crashes: bool) {
     let mut idle = fixture.client("SET NAMES latin1 COLLATE latin1_bin; SET TRANSACTION READ WRITE; BEGIN; INSERT INTO t (n) VALUES (4); COMMIT").await;
@@ -115,4 +103,54 @@ async fn only_sessions_with_known_state_survive(fixture: &mut Fixture, crashes: 
     if !crashes {
         fixture.lab.resume(&server).await.unwrap();
     }
+}
+
+/// Each session that a crash of the primary closes is counted, whether it was idle or running, and a killed one is not.
+#[tokio::test]
+async fn lost_sessions_are_counted() {
+    let metrics = Metrics::record();
+    let fixture = Fixture::start("proxy-count").await;
+    let mut clients = Vec::new();
+    for command in ["\x03DO SLEEP(100)", "\x03DO SLEEP(100)", "\x03BEGIN"] {
+        let mut client = Raw::connect(fixture.proxy.address, 0).await;
+        let id = client.server_id().await;
+        client.write(0, command.as_bytes()).await;
+        clients.push((client, id));
+    }
+    clients[2].0.read().await;
+    fixture.wait_for_sessions(2, "state = 'User sleep'").await;
+    fixture.as_root(&format!("KILL {}", clients[0].1)).await;
+    clients[0].0.wait_until_closed().await;
+    fixture.lab.kill(&ProcessName::mysql(fixture.sites[0])).await.unwrap();
+    for (client, _) in &mut clients {
+        client.wait_until_closed().await;
+    }
+    assert_eq!(
+        metrics.value(r#"bloodraven_proxy_dropped_sessions_total{reason="primary-lost"}"#),
+        2
+    );
+}
+
+/// After an emergency failover, neither a batch nor an upsert reads the insert ID that an earlier move has saved.
+async fn an_old_insert_id_is_not_returned(fixture: &mut Fixture) {
+    let mut client = fixture.client("INSERT INTO t (n) VALUES (6)").await;
+    fixture.switch().await;
+    run(&mut client, "INSERT INTO t (n) VALUES (6)").await;
+    let id = client.last_insert_id().unwrap();
+    fixture.route.send_replace(Route::Lost);
+    fixture.wait_for_sessions(0, "user = 'app'").await;
+    fixture.release().await;
+    assert_error(
+        client.query_drop("DO 1; SELECT LAST_INSERT_ID()").await,
+        1105,
+        "was lost",
+    );
+    let upsert = format!("INSERT INTO t VALUES ({id}, 6) ON DUPLICATE KEY UPDATE n = n + 1");
+    run(&mut client, &upsert).await;
+    assert_error(client.query_drop("SELECT LAST_INSERT_ID()").await, 1105, "was lost");
+    assert_error(
+        client.query_drop(upsert + "; SELECT LAST_INSERT_ID()").await,
+        1152,
+        "was lost",
+    );
 }

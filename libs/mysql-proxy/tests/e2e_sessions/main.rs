@@ -7,11 +7,16 @@
     reason = "helpers of tests may panic as tests may"
 )]
 
+mod accounts;
 mod early_logins;
 mod fixture;
+mod instruments;
+mod kills;
 mod logins;
 mod losses;
 mod moves;
 mod nested;
+mod pools;
 mod raw;
 mod relay;
+mod resources;

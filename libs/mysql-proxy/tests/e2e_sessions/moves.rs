@@ -90,6 +90,7 @@ const MOVABLE: &[(&str, &str)] = &[
         "SELECT LAST_INSERT_ID()",
     ),
     ("DO LAST_INSERT_ID(18446744073709551615)", "SELECT LAST_INSERT_ID()"),
+    ("SET timestamp = 1700000000.123457", "SELECT NOW(6)"),
     ("SET ROLE reader; USE private", "SELECT CURRENT_ROLE(), DATABASE()"),
 ];
 
@@ -131,6 +132,7 @@ const PINNING: &[(&str, &str, &str)] = &[
         "temporary table",
         "DROP TABLE a",
     ),
+    ("SET autocommit = 0; SAVEPOINT s", "savepoint", "ROLLBACK TO s; COMMIT"),
     ("CALL creates()", "temporary table", "DROP TABLE a"),
     ("DO GET_LOCK('job', 0)", "GET_LOCK('job')", "DO RELEASE_LOCK('job')"),
     ("DO locks_inside()", "GET_LOCK('inside')", "DO RELEASE_ALL_LOCKS()"),
@@ -323,27 +325,29 @@ async fn recent_statements_are_prepared_by_the_move(fixture: &mut Fixture) {
 
 /// Diagnostics that a move has destroyed give an error instead of a wrong value, and the session continues.
 async fn lost_diagnostics_are_an_error(fixture: &mut Fixture) {
-    let mut client = fixture.client("SELECT SQL_CALC_FOUND_ROWS 1 / 0 FROM t LIMIT 1").await;
+    let mut client = fixture
+        .client("SELECT SQL_CALC_FOUND_ROWS 1 / 0 FROM (VALUES ROW(1), ROW(2)) two LIMIT 1")
+        .await;
     let mut without_warnings = fixture.client("DO 1").await;
     fixture.switch().await;
-    for query in ["SELECT FOUND_ROWS()", "SELECT ROW_COUNT()", "SHOW WARNINGS"] {
+    for query in ["SELECT ROW_COUNT()", "SHOW WARNINGS"] {
         assert_error(client.query_drop(query).await, 1105, "was lost in a failover");
     }
-    run(&mut client, "SELECT id FROM t LIMIT 2").await;
+
     assert_eq!(value::<u8>(&mut client, "SELECT FOUND_ROWS()").await, 2);
     run(&mut without_warnings, "SHOW WARNINGS").await;
 }
 
 /// `COM_RESET_CONNECTION` ends even a permanent pin, and later changes still move.
 async fn a_reset_session_is_tracked_again(fixture: &mut Fixture) {
-    let mut client = fixture.client("SET timestamp = 1000, unique_checks = 0, @a = 1").await;
+    let mut client = fixture.client("SET insert_id = 1000, unique_checks = 0, @a = 1").await;
     let id = value(&mut client, "SELECT CONNECTION_ID()").await;
     let mut blackhole = fixture
-        .client("CREATE TEMPORARY TABLE a (n INT) engine blackhole")
+        .client("SET default_tmp_storage_engine = BLACKHOLE; CALL creates()")
         .await;
     let blackhole_id = value(&mut blackhole, "SELECT CONNECTION_ID()").await;
     fixture.route.send_replace(SWITCHING);
-    fixture.wait_until_named(id, "SET timestamp").await;
+    fixture.wait_until_named(id, "SET insert_id").await;
     fixture.wait_until_named(blackhole_id, "BLACKHOLE").await;
     fixture.release().await;
     assert!(client.reset().await.unwrap() && blackhole.reset().await.unwrap());

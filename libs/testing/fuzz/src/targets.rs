@@ -64,8 +64,15 @@ pub fn mysql(bytes: &[u8]) {
         reply::parse_text_row(bytes),
     );
     let _ = (
-        sql::scan(bytes, true),
-        sql::assigned_variables(bytes, false),
+        sql::scan(bytes, sql::Dialect::default()),
+        sql::assigned_variables(
+            bytes,
+            sql::Dialect {
+                no_backslash_escapes: true,
+                ansi_quotes: true,
+                encoding: sql::Encoding::ShiftJis,
+            },
+        ),
         sql::parse_kill(bytes),
     );
     execute::insert_parameter_types(

@@ -20,11 +20,10 @@ impl StackOptions {
         self.programs.extend(std::iter::repeat_n(Component::Proxy, count));
         self.lab.performance_schema = true;
         let group = self.group.clone();
-        self.with_setting(Component::Proxy, "proxy.group", &group).with_setting(
-            Component::Proxy,
-            "proxy.listen",
-            "127.0.0.1:0",
-        )
+        self.with_setting(Component::Proxy, "proxy.group", &group)
+            .with_setting(Component::Proxy, "proxy.listen", "127.0.0.1:0")
+            // An idle session uses up the grace period, which must end before the stack gives up on the process.
+            .with_setting(Component::Proxy, "shutdown-grace", "10s")
     }
 }
 

@@ -1,0 +1,38 @@
+//! Accounts that change while they have sessions.
+
+use crate::fixture::{Fixture, SWITCHING, run, value};
+
+/// A session moves with the roles that are still granted, and is pinned by a setting that it could not restore.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_account_keeps_its_sessions() {
+    let mut fixture = Fixture::start("proxy-accounts").await;
+    let without_roles = fixture.client("").await;
+    fixture.as_root("CREATE ROLE old, kept, new; GRANT old, kept, new TO app; SET DEFAULT ROLE old TO app; CREATE DATABASE revoked; \
+             GRANT ALL ON revoked.* TO app; GRANT SESSION_VARIABLES_ADMIN ON *.* TO app").await;
+    let sessions = [
+        (without_roles, "`new`@`%`"),
+        (fixture.client("").await, "`new`@`%`"),
+        (fixture.client("SET ROLE old, kept").await, "`kept`@`%`"),
+        (fixture.client("SET ROLE NONE").await, "NONE"),
+    ];
+    fixture.as_root("DROP ROLE old; SET DEFAULT ROLE new TO app").await;
+    fixture.switch().await;
+    for (mut client, roles) in sessions {
+        assert_eq!(value::<String>(&mut client, "SELECT CURRENT_ROLE()").await, roles);
+    }
+
+    let (mut schema, schema_id) = fixture.client_with_id("USE revoked").await;
+    let (mut variable, variable_id) = fixture.client_with_id("SET sql_log_bin = 0").await;
+    fixture
+        .as_root("REVOKE ALL ON revoked.* FROM app; REVOKE SESSION_VARIABLES_ADMIN ON *.* FROM app")
+        .await;
+    fixture.route.send_replace(SWITCHING);
+    fixture.wait_until_named(schema_id, "default schema").await;
+    fixture.wait_until_named(variable_id, "may no longer set").await;
+    run(&mut schema, "USE app").await;
+    assert!(variable.reset().await.unwrap());
+    fixture.switch().await;
+    for mut client in [schema, variable] {
+        run(&mut client, "INSERT INTO t (n) VALUES (1)").await;
+    }
+}
