@@ -8,6 +8,7 @@
 )]
 
 mod accounts;
+mod differential;
 mod early_logins;
 mod fixture;
 mod instruments;
