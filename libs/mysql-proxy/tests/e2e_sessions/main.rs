@@ -15,6 +15,7 @@ mod instruments;
 mod kills;
 mod logins;
 mod losses;
+mod manual;
 mod moves;
 mod nested;
 mod pools;
