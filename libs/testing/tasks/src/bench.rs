@@ -30,10 +30,11 @@ pub enum BenchKind {
     /// Measure what many groups cost the controllers: at rest, when half of them lose their primary, and when no site
     /// responds. MySQL and the sidecars are simulated; the controllers, NATS and the API server are real.
     Fleet(Fleet),
-    /// Count the errors that sysbench, SQLAlchemy, HikariCP and `mysql_async` get in planned failovers, through two
-    /// proxies and through the Service. It names the Debian packages that it needs.
+    /// Count the errors that sysbench, SQLAlchemy, Django, HikariCP and `mysql_async` get in planned failovers, through
+    /// two proxies and through the Service, and in a rolling restart of the proxies. It names the Debian packages that
+    /// it needs.
     Clients(Clients),
-    /// Measure the proxy's latency, throughput and memory, and print them as JSON. It needs sysbench.
+    /// Measure the proxy's latency, connection rate, throughput and memory, and print them as JSON. It needs sysbench.
     Proxy(ProxyOverhead),
 }
 

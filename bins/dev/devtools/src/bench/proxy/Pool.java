@@ -5,6 +5,9 @@ import java.util.concurrent.locks.LockSupport;
 /** Commits through HikariCP, without retries. drivers.rs describes the arguments and the output. */
 public class Pool {
     public static void main(String[] arguments) {
+        if (System.getenv("POOLING").equals("Validating")) {
+            System.setProperty("com.zaxxer.hikari.aliveBypassWindowMs", "-1");
+        }
         var ports = arguments[0].split(",");
         for (var port : ports) {
             var pool = new HikariDataSource();

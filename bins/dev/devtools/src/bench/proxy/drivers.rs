@@ -1,7 +1,8 @@
 //! Applications on real drivers and pools. Each has four threads, spread over a list of ports on 127.0.0.1.
 //!
 //! The scripts take the ports as their last argument, and sleep for `THINK_MS` between transactions. They print
-//! `error <text>` for each failed transaction, and `commit <thread> [<row id>]` for each other one.
+//! `error <text>` for each failed transaction, and `commit <thread> [<row id>]` for each other one. `POOLING` is
+//! the name of a [`Pooling`].
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader};
@@ -18,8 +19,8 @@ use mysql_async::{Pool, TxOpts};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-const PACKAGES: &str =
-    "sysbench python3-sqlalchemy python3-pymysql python3-mysqldb default-jdk-headless libhikaricp-java libmariadb-java";
+const PACKAGES: &str = "sysbench python3-sqlalchemy python3-pymysql python3-mysqldb python3-django \
+     default-jdk-headless libhikaricp-java libmariadb-java";
 const JARS: [&str; 4] = ["HikariCP", "mariadb-java-client", "slf4j-api", "slf4j-nop"];
 const THREADS: usize = 4;
 /// Long enough that the clients do not saturate two cores, which would add to every pause.
@@ -31,24 +32,35 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum Driver {
     Sysbench,
     SqlAlchemy(&'static str),
+    Django,
     Hikari,
     MysqlAsync,
 }
 
-pub(super) const DRIVERS: [(&str, Driver); 5] = [
+/// How a pool treats its connections.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Pooling {
+    /// It keeps them, so that every failover has to move them.
+    Keeping,
+    /// It validates or recycles them.
+    Validating,
+}
+
+pub(super) const DRIVERS: [(&str, Driver); 6] = [
     ("sysbench", Driver::Sysbench),
     ("SQLAlchemy, PyMySQL", Driver::SqlAlchemy("pymysql")),
     ("SQLAlchemy, mysqlclient", Driver::SqlAlchemy("mysqldb")),
+    ("Django, nested transactions", Driver::Django),
     ("HikariCP, MariaDB Connector/J", Driver::Hikari),
     ("mysql_async", Driver::MysqlAsync),
 ];
 
 #[derive(Default)]
-pub(super) struct Tally {
-    pub(super) errors: u64,
-    pub(super) last_error: String,
+struct Tally {
+    errors: u64,
+    last_error: String,
     /// The IDs of the acknowledged rows.
-    pub(super) rows: Vec<u64>,
+    rows: Vec<u64>,
     last_commits: HashMap<String, Instant>,
     longest_pause: Duration,
 }
@@ -82,7 +94,7 @@ impl Tally {
 /// A running application. Dropping it stops the application.
 pub(super) struct Application {
     pub(super) name: &'static str,
-    pub(super) tally: watch::Sender<Tally>,
+    tally: watch::Sender<Tally>,
     _tasks: JoinSet<()>,
 }
 
@@ -91,6 +103,7 @@ impl Application {
         lab: &Lab,
         (name, driver): (&'static str, Driver),
         addresses: &[SocketAddr],
+        pooling: Pooling,
     ) -> anyhow::Result<Self> {
         let (tally, mut tasks) = (watch::Sender::default(), JoinSet::new());
         let ports = join_ports(addresses);
@@ -114,6 +127,9 @@ impl Application {
             Driver::SqlAlchemy(module) => ["/usr/bin/python3", "-c", include_str!("pool.py"), module, &ports]
                 .map(str::to_owned)
                 .into(),
+            Driver::Django => ["/usr/bin/python3", "-c", include_str!("atomic.py"), &ports]
+                .map(str::to_owned)
+                .into(),
             Driver::Hikari => {
                 let source = lab.dir().join("Pool.java");
                 std::fs::write(&source, include_str!("Pool.java"))?;
@@ -134,6 +150,7 @@ impl Application {
             tasks.spawn(supervise(
                 arguments,
                 lab.credentials().app.password.clone(),
+                pooling,
                 tally.clone(),
             ));
         }
@@ -142,6 +159,16 @@ impl Application {
             tally,
             _tasks: tasks,
         })
+    }
+
+    /// Stops the application, adds its rows to `acknowledged`, and returns the number of its errors.
+    pub(super) fn finish(self, acknowledged: &mut Vec<u64>) -> u64 {
+        let tally = self.tally.borrow();
+        if tally.errors > 0 {
+            eprintln!("the last error of {}: {}", self.name, tally.last_error);
+        }
+        acknowledged.extend(&tally.rows);
+        tally.errors
     }
 
     /// Waits until every thread has committed again, and returns the longest pause since the previous call.
@@ -167,11 +194,12 @@ impl Application {
 }
 
 /// Runs a process, and starts it again whenever it exits, which counts as an error.
-async fn supervise(arguments: Vec<String>, password: String, tally: watch::Sender<Tally>) {
+async fn supervise(arguments: Vec<String>, password: String, pooling: Pooling, tally: watch::Sender<Tally>) {
     loop {
         let mut command = line_buffered(&arguments);
         command
             .env("MYSQL_PWD", &password)
+            .env("POOLING", format!("{pooling:?}"))
             .env("THINK_MS", THINK_TIME.as_millis().to_string())
             .stdout(Stdio::piped());
         if let Ok(mut process) = Spawned::start(command)

@@ -1,8 +1,10 @@
-//! `cargo xtask bench clients` counts the errors that applications get in planned failovers, with and without the proxy.
+//! `cargo xtask bench clients` counts the errors that applications get in planned failovers, with and without the proxy,
+//! and in a rolling restart of the proxies.
 //! `cargo xtask bench proxy` measures what the proxy costs them the rest of the time.
 
 mod drivers;
 pub(crate) mod overhead;
+mod restarts;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,7 +20,7 @@ use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 use serde::Serialize;
 
-use self::drivers::{Application, DRIVERS, run_sysbench};
+use self::drivers::{Application, DRIVERS, Pooling, run_sysbench};
 use super::clients::{Probe, create_probe_table};
 use super::switchover::{HOME, REMOTE};
 use crate::demo::interruption;
@@ -42,15 +44,20 @@ struct ClientResult {
 
 /// Runs `bench clients`. Fails if a client of the proxy got an error, or an acknowledged row is missing.
 pub(crate) fn run(workspace: &Workspace, options: &Clients) -> anyhow::Result<()> {
-    let results = block_on(async {
+    let (results, restart) = block_on(async {
         let stack = start(stack_options(workspace, 2)).await?;
         let mut results = measure(&stack, "proxy", &stack.proxy_addresses(), options.failovers).await?;
         results.extend(measure(&stack, "service", &[stack.service()], options.failovers).await?);
+        let (restart, rows) = restarts::measure(&stack).await?;
+        verify_rows(&stack, &rows).await?;
         stack.down().await?;
-        Ok(results)
+        Ok((results, restart))
     })?;
     if options.json {
-        println!("{:#}", serde_json::json!({ "clients": results }));
+        println!(
+            "{:#}",
+            serde_json::json!({ "clients": results, "rolling_restart": restart })
+        );
     } else {
         println!(
             "{:<30} {:<8} errors  median outage  median pause  longest pause",
@@ -62,9 +69,13 @@ pub(crate) fn run(workspace: &Workspace, options: &Clients) -> anyhow::Result<()
                 one.name, one.via, one.errors, one.median_outage_ms, one.median_pause_ms, one.longest_pause_ms
             );
         }
+        println!("\n{:<39} errors", "in a rolling restart of the proxies");
+        for one in &restart {
+            println!("{:<39} {:>6}", one.name, one.errors);
+        }
     }
     ensure!(
-        results.iter().all(|one| one.via != "proxy" || one.errors == 0),
+        results.iter().all(|one| one.via != "proxy" || one.errors == 0) && restart.iter().all(|one| one.errors == 0),
         "a client of the proxy got an error"
     );
     Ok(())
@@ -131,7 +142,7 @@ async fn measure(
             ..stack.proxied_ledger_options()
         })
         .await?;
-    let applications = DRIVERS.map(|driver| Application::start(lab, driver, addresses));
+    let applications = DRIVERS.map(|driver| Application::start(lab, driver, addresses, Pooling::Keeping));
     let applications = applications.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
     let take_pauses = || try_join_all(applications.iter().map(Application::take_longest_pause_ms));
     // The first round waits until all have started, and the second discards the pauses that this caused.
@@ -147,32 +158,32 @@ async fn measure(
     }
     let (mut results, mut acknowledged) = (Vec::new(), Vec::<u64>::new());
     for (application, pauses) in applications.into_iter().zip(pauses) {
-        let tally = application.tally.borrow();
-        if tally.errors > 0 {
-            eprintln!("the last error of {}: {}", application.name, tally.last_error);
-        }
-        acknowledged.extend(&tally.rows);
         let excesses = pauses.iter().zip(&outages).map(|(pause, outage)| pause - outage);
         results.push(ClientResult {
             name: application.name,
             via,
             failovers,
-            errors: tally.errors,
+            errors: application.finish(&mut acknowledged),
             longest_pause_ms: pauses.iter().copied().fold(0.0, f64::max).round(),
             longest_excess_ms: excesses.fold(0.0, f64::max).round(),
             median_pause_ms: median(pauses).round(),
             median_outage_ms: median(outages.clone()).round(),
         });
     }
-    let mut primary = lab.mysql(&stack.wait_until_settled().await?).await?;
+    verify_rows(stack, &acknowledged).await?;
+    let report = stack.verify_ledger(ledger).await?;
+    ensure!(report.is_clean(), "the ledger is not clean: {:?}", report.reasons);
+    Ok(results)
+}
+
+async fn verify_rows(stack: &Stack, acknowledged: &[u64]) -> anyhow::Result<()> {
+    let mut primary = stack.lab().mysql(&stack.wait_until_settled().await?).await?;
     let mut stored = BTreeSet::from_iter(primary.query::<u64, _>("SELECT id FROM app.probe").await?);
     ensure!(
         acknowledged.iter().all(|row| stored.remove(row)),
         "an acknowledged row is missing, or two have one ID"
     );
-    let report = stack.verify_ledger(ledger).await?;
-    ensure!(report.is_clean(), "the ledger is not clean: {:?}", report.reasons);
-    Ok(results)
+    Ok(())
 }
 
 fn median(mut values: Vec<f64>) -> f64 {

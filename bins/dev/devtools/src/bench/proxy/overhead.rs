@@ -1,9 +1,9 @@
-//! Compares the latency, throughput and memory of the proxy with a direct connection, HAProxy and MySQL Router.
+//! Compares the latency, connection rate, throughput and memory of the proxy with a direct connection, HAProxy and MySQL Router.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bloodraven_lab::MysqlAccount;
@@ -27,6 +27,8 @@ const SPARE_CONNECTIONS: u32 = 25;
 const RESERVED_FILES: u64 = 150;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
 const LATENCY_ROUNDS: usize = 5;
+/// The sessions of one round. All rounds together stay far below the number of source ports.
+const SHORT_SESSIONS: u32 = 400;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A way to reach the primary.
@@ -152,18 +154,37 @@ async fn queries_per_second(stack: &Stack, target: &Target, threads: u32, second
     Ok(number_after(&output, "total number of events:").context(output)? / f64::from(seconds))
 }
 
+/// The rate of sessions that log in, run one query and disconnect, as in PHP.
+async fn connections_per_second(stack: &Stack, target: &Target) -> anyhow::Result<f64> {
+    let (options, start) = (
+        stack.lab().mysql_opts_at(target.address, MysqlAccount::App),
+        Instant::now(),
+    );
+    let sessions = stream::iter(0..SHORT_SESSIONS).map(|_| async {
+        let mut session = Conn::new(options.clone()).await?;
+        session.query_drop("SELECT 1").await?;
+        session.disconnect().await
+    });
+    tokio::time::timeout(LOAD_TIMEOUT, sessions.buffer_unordered(8).try_collect::<()>()).await??;
+    Ok(f64::from(SHORT_SESSIONS) / start.elapsed().as_secs_f64())
+}
+
 /// The targets take turns, so that a slow period of the machine affects them all.
 async fn measure_latency(stack: &Stack, targets: &[Target]) -> anyhow::Result<Vec<Value>> {
-    let mut rates = vec![Vec::new(); targets.len()];
+    let mut rates = vec![(Vec::new(), Vec::new()); targets.len()];
     for _ in 0..LATENCY_ROUNDS {
-        for (target, rates) in targets.iter().zip(&mut rates) {
-            rates.push(queries_per_second(stack, target, 1, 1).await?);
+        for (target, (queries, connections)) in targets.iter().zip(&mut rates) {
+            queries.push(queries_per_second(stack, target, 1, 1).await?);
+            connections.push(connections_per_second(stack, target).await?);
         }
     }
-    let results = targets
-        .iter()
-        .zip(rates)
-        .map(|(target, rates)| json!({ "via": target.name, "query_us": (1e6 / median(rates)).round() }));
+    let results = targets.iter().zip(rates).map(|(target, (queries, connections))| {
+        json!({
+            "via": target.name,
+            "query_us": (1e6 / median(queries)).round(),
+            "connections_per_s": median(connections).round(),
+        })
+    });
     Ok(results.inspect(|result| eprintln!("{result}")).collect())
 }
 

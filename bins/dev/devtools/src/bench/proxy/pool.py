@@ -23,6 +23,7 @@ def work(engine):
 
 driver, ports = sys.argv[1], sys.argv[2].split(",")
 for port in ports:
-    pool = sqlalchemy.create_engine(f"mysql+{driver}://app:{os.environ['MYSQL_PWD']}@127.0.0.1:{port}/app")
+    url = f"mysql+{driver}://app:{os.environ['MYSQL_PWD']}@127.0.0.1:{port}/app"
+    pool = sqlalchemy.create_engine(url, pool_pre_ping=os.environ["POOLING"] == "Validating")
     for _ in range(4 // len(ports)):
         threading.Thread(target=work, args=[pool]).start()
