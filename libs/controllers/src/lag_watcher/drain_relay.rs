@@ -335,9 +335,14 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
 
     fn stall_timeout(&self) -> Duration {
         let group = self.group.as_ref().filter(|_| self.fetching);
-        match group.map(|group| durability::wait_count(&group.spec)) {
-            Some(None) => ASYNC_FETCH_STALL_TIMEOUT,
-            Some(Some(_)) | None => APPLIER_STALL_TIMEOUT,
+        let promised_nothing = group.is_some_and(|group| {
+            let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
+            durability::wait_count(&group.spec).is_none() && in_force.is_none()
+        });
+        if promised_nothing {
+            ASYNC_FETCH_STALL_TIMEOUT
+        } else {
+            APPLIER_STALL_TIMEOUT
         }
     }
 }

@@ -112,7 +112,19 @@ fn intact_primary<'a>(survey: &'a Survey<'a>) -> Option<&'a Assessment<'a>> {
 /// The transactions that only an administrator may give up: those from before the last promotion, and under `SemiSync`
 /// all that may have been acknowledged.
 pub(super) fn required_transactions(survey: &Survey<'_>) -> GtidSet {
-    let ackers = quorum(survey).map(|quorum| quorum.ackers).unwrap_or_default();
+    // A change to `Async` ends the wait for sites that are down. The others still have to pass on what they acknowledged.
+    let before_change = || {
+        let in_force = survey.group.status.semi_sync.as_ref()?.in_force?;
+        let primary = survey
+            .history
+            .primary()
+            .filter(|primary| primary.server_uuid == in_force.server_uuid)?;
+        Some(durability::possible_ackers(survey.group, &primary.site))
+    };
+    let ackers = quorum(survey)
+        .map(|quorum| quorum.ackers)
+        .or_else(before_change)
+        .unwrap_or_default();
     let ackers = ackers.iter().filter_map(|name| survey.site(name));
     // An unsound site may have GTIDs that the primary never assigned.
     let acknowledged = ackers.map(|site| match intact_primary(survey).filter(|_| !site.is_sound()) {

@@ -8,7 +8,7 @@ use bloodraven_types::{Group, SiteName};
 use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::known;
 use crate::fitness;
-use crate::lineage::History;
+use crate::lineage::{History, shows_different_data};
 use crate::repair::reclone::count_transactions;
 
 /// The text for an Event about a site that an administrator chose although it may lack rows whose GTIDs it has.
@@ -16,9 +16,26 @@ pub(super) fn describe_hidden_loss(group: &Group, target: &SiteName) -> Option<S
     let problems = fitness::recorded_problems(group, target);
     let problem = problems.iter().find(|problem| {
         problem.prevents(SiteJob::Target) && (fitness::is_persistent(problem) || fitness::skips_changes(problem))
-    })?;
+    });
+    let history = History::of_lost_primary(group);
+    let has_moved = history.primary().is_some_and(|primary| primary.site != *target);
+    problem
+        .map(|problem| {
+            format!(
+                "\"{target}\" was promoted despite {}, so it may lack rows that no GTID set shows",
+                problem.code
+            )
+        })
+        .or_else(|| describe_unlogged_changes(group, &history).filter(|_| has_moved))
+}
+
+/// Describes a lost primary that kept changes out of its binary log.
+pub(super) fn describe_unlogged_changes(group: &Group, history: &History<'_>) -> Option<String> {
+    let primary = &history.primary()?.site;
+    let mut problems = fitness::recorded_problems(group, primary).into_iter();
+    let problem = problems.find(|problem| problem.prevents(SiteJob::Source) && shows_different_data(problem))?;
     Some(format!(
-        "\"{target}\" was promoted despite {}, so it may lack rows that no GTID set shows",
+        "\"{primary}\" kept changes out of its binary log ({}), so it may have the only copy of some rows",
         problem.code
     ))
 }

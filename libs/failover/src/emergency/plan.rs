@@ -6,6 +6,7 @@ use bloodraven_types::fitness::SiteJob;
 
 use super::assessment::{Assessment, Survey, describe_transactions};
 use super::known;
+use super::loss::describe_unlogged_changes;
 use crate::durability;
 use crate::fitness::{self, code};
 use crate::lineage::{Defect, Standing};
@@ -124,6 +125,13 @@ impl<'a> Plan<'a> {
         let others = sites.filter(|other| other.site.site != target.site.site && other.site.role.may_acknowledge());
         let obstacle = |other: &Assessment<'_>| {
             let site = group.site(&other.site.site)?;
+            // Only a delayed replica drops what it has not applied, and it must then fetch all of its relay log again.
+            let can_discard = other.site.source_delay_seconds.is_some() && other.executed.contains(&target.purged);
+            let kept = if can_discard {
+                &other.data.intersect(&other.executed)
+            } else {
+                &other.data
+            };
             let cause = match (&other.received_or_executed, &target.site.replication_login_error) {
                 (None, _) => "is unreachable",
                 (Some(_), Some(error)) => error,
@@ -131,9 +139,7 @@ impl<'a> Plan<'a> {
                     "lacks transactions that the candidate has purged from its binary logs"
                 }
                 _ if self.survey.is_blocked_source(other) => "could not commit",
-                _ if !self.goal.contains(&other.data.intersect(&other.executed)) || other.is_diverged() => {
-                    "has transactions that the candidate lacks"
-                }
+                _ if !self.goal.contains(kept) || other.is_diverged() => "has transactions that the candidate lacks",
                 _ if durability::could_acknowledge(group, site, &other.problems) => return None,
                 _ => fitness::blocking_problem(&other.problems, SiteJob::Replica)
                     .map_or("needs a reclone", |problem| &problem.message),
@@ -170,6 +176,9 @@ impl<'a> Plan<'a> {
     /// Describes a loss that is more than the last moments of the lost primary.
     pub(super) fn describe_excess_loss(&self) -> Option<String> {
         let (group, history, name) = (self.survey.group, &self.survey.history, &self.target.site.site);
+        if let Some(unlogged) = describe_unlogged_changes(group, history).filter(|_| !self.target.is_last_primary) {
+            return Some(unlogged);
+        }
         let undone = history.inherited().subtract(&self.goal);
         if !undone.is_empty() {
             return Some(format!(

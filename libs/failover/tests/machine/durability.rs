@@ -141,7 +141,7 @@ fn the_target_fetches_transactions_from_another_acker() {
 fn surviving_transactions_are_fetched_from_any_site() {
     let fetched = |change: &dyn Fn(&mut Group, &mut Surveyed)| {
         let (mut group, mut surveyed) = survey(1, &[(PDX, 90), (FRA, 90)]);
-        group.spec.durability = Durability::Async;
+        (group.spec.durability, group.status.semi_sync) = (Durability::Async, None);
         set_executed(&mut surveyed, FRA, &gtids(IAD, "1-92"));
         change(&mut group, &mut surveyed);
         match choose_target(&group, &surveyed, true, None).choice {

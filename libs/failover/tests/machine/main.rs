@@ -57,6 +57,7 @@ mod roles;
 mod rollback;
 mod run_history;
 mod scheduled;
+mod second_faults;
 mod small_worlds;
 mod summary;
 mod termination;
