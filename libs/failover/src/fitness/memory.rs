@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
@@ -52,7 +53,8 @@ impl ProblemHistory {
             std::mem::take(&mut self.problems).into_iter().partition(skips_changes);
         self.problems = remembered;
         for removed in settings.iter().filter(|before| !has_problem(live, &before.code)) {
-            if removed.transaction_count.is_some_and(|before| before != count) {
+            // A write that the primary does not log gets no GTID, so the count does not show it.
+            if removed.prevents(Source) || removed.transaction_count.is_some_and(|before| before != count) {
                 self.remember(subject, data_may_differ_problem(subject, removed), removed.since);
             }
         }
@@ -172,6 +174,69 @@ impl ProblemHistory {
             .retain(|problem| !is_persistent(problem) || problem.unfit_for.is_empty() || problem.prevents(Source));
     }
 
+    /// Whether an administrator had the site promoted although it may lack rows. It has executed `count` transactions.
+    pub(super) fn was_chosen_without_rows(&self, subject: Subject<'_>, count: u64) -> bool {
+        let Some(run) = subject.group.status.emergency.as_deref() else {
+            return false;
+        };
+        let end = run.result.as_ref().map_or(subject.now, |result| result.completion_time);
+        let lacks_rows = |problem: &SiteProblem| {
+            let has_skipped = skips_changes(problem) && problem.transaction_count.is_some_and(|before| before != count);
+            let differs = [code::DATA_MAY_DIFFER, code::TABLES_MISSING].contains(&problem.code.as_str());
+            (has_skipped || differs) && !problem.prevents(Source) && problem.since <= Some(end)
+        };
+        run.target_site.as_ref() == Some(subject.site)
+            && run.source_site != run.target_site
+            && self.problems.iter().any(lacks_rows)
+    }
+
+    /// Records that the site may have rows that the primary lacks, although their GTID sets agree.
+    pub(super) fn record_incomplete_primary(&mut self, subject: Subject<'_>, primary: &SiteName) {
+        let message = format!(
+            "\"{primary}\" was promoted although it may lack rows. This site may have their only copy, so copy them to the \
+             primary first; then {}",
+            subject.suggested_fix()
+        );
+        self.remember(
+            subject,
+            SiteProblem::new(code::DATA_MAY_DIFFER, &[Donor], message),
+            None,
+        );
+    }
+
+    /// Compares a replica with the transactions that the latest reclone discards. `received` is `None` if it does not
+    /// respond. A recloned server keeps its UUID and assigns their GTIDs again, after which no set shows the divergence.
+    pub(super) fn record_discarded(&mut self, subject: Subject<'_>, received: Option<&GtidSet>) {
+        let reclone = subject
+            .group
+            .status
+            .reclone
+            .as_deref()
+            .filter(|reclone| reclone.site != *subject.site);
+        let Some((reclone, Ok(discarded))) =
+            reclone.and_then(|reclone| Some((reclone, reclone.discarded_gtid.as_ref()?.parse::<GtidSet>())))
+        else {
+            return;
+        };
+        let reusable = discarded.only_from(reclone.server_uuid.as_uuid());
+        if received.unwrap_or(&reusable).intersect(&reusable).is_empty() {
+            let start = Some(reclone.start_time.whole_seconds());
+            self.problems
+                .retain(|problem| problem.code != code::DISCARDED_TRANSACTIONS || problem.since < start);
+        } else if !reclone.phase.is_terminal() {
+            let message = format!(
+                "it may have transactions that the reclone of \"{}\" discarded, and whose GTIDs that server will use again; \
+                 if this problem remains while the site responds, reclone it too",
+                reclone.site
+            );
+            self.remember(
+                subject,
+                SiteProblem::new(code::DISCARDED_TRANSACTIONS, &[Donor], message),
+                Some(subject.now.max(reclone.start_time)),
+            );
+        }
+    }
+
     /// Remembers an incomplete clone of this server, because the next reclone replaces the record of it.
     pub(super) fn record_reclone(&mut self, subject: Subject<'_>, server: Option<ServerUuid>) {
         if let Some(problem) = incomplete_clone_problem(subject.group, subject.site, server) {
@@ -276,7 +341,7 @@ fn data_may_differ_problem(subject: Subject<'_>, removed: &SiteProblem) -> SiteP
         .collect();
     let message = if removed.prevents(Source) {
         format!(
-            "it committed transactions while a setting kept changes out of its binary log, so its replicas may lack them; reclone the replicas \
+            "it accepted writes while a setting kept changes out of its binary log, so its replicas may lack them; reclone the replicas \
              or compare their data, then run: {}",
             subject.accept_command()
         )

@@ -73,6 +73,8 @@ pub mod code {
     pub const SERVER_REPLACED: &str = "ServerReplaced";
     /// The replica lacks tables of the primary that replication does not deliver.
     pub const TABLES_MISSING: &str = "TablesMissing";
+    /// The site may have transactions that a reclone discarded on their origin, which will use their GTIDs again.
+    pub const DISCARDED_TRANSACTIONS: &str = "DiscardedTransactions";
     /// Commits hang.
     pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
     /// The replica receives nothing although the primary commits.
@@ -180,6 +182,7 @@ pub fn is_persistent(problem: &SiteProblem) -> bool {
         code::SOURCE_HISTORY_SHRANK,
         code::SERVER_REPLACED,
         code::TABLES_MISSING,
+        code::DISCARDED_TRANSACTIONS,
     ]
     .contains(&problem.code.as_str())
 }

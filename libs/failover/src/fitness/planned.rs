@@ -80,9 +80,11 @@ fn check_for_problem(problem: &SiteProblem) -> Check {
     match problem.code.as_str() {
         code::BINLOG_FILTER | code::BINLOG_UNUSABLE => Check::BinaryLogUnusable,
         code::UNUSABLE_CREDENTIALS => Check::ReplicationLoginFails,
-        code::DATA_MAY_DIFFER | code::TABLES_MISSING | code::HISTORY_SHRANK | code::SOURCE_HISTORY_SHRANK => {
-            Check::FollowersNeedReclone
-        }
+        code::DATA_MAY_DIFFER
+        | code::TABLES_MISSING
+        | code::DISCARDED_TRANSACTIONS
+        | code::HISTORY_SHRANK
+        | code::SOURCE_HISTORY_SHRANK => Check::FollowersNeedReclone,
         _ => Check::Claim,
     }
 }

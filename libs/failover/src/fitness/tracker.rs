@@ -54,6 +54,8 @@ struct Site {
     memory: ProblemHistory,
     /// The recorded problems, which stay in effect until this process has read the settings itself.
     inherited: Vec<SiteProblem>,
+    /// Whether the latest probe succeeded.
+    responds: bool,
     stall: Option<Stall>,
     tables: TableCheck,
     unguarded_probes: u32,
@@ -98,7 +100,7 @@ impl Tracker {
     /// Records a failed probe.
     pub fn record_failed_probe(&mut self, name: &SiteName, monotonic: Duration) {
         let Some(site) = self.sites.get_mut(name) else { return };
-        site.stall = None;
+        (site.responds, site.stall) = (false, None);
         if let Some(sample) = &mut site.sample {
             sample.probed = monotonic;
         }
@@ -145,6 +147,11 @@ impl Tracker {
         let is_primary = is_writable && subject.is_recorded_primary();
         self.full_copies
             .record_probe(group, name, observation.server_uuid, is_primary);
+        site.responds = true;
+        let lacks_rows = is_primary
+            && site
+                .memory
+                .was_chosen_without_rows(subject, reclone::count_transactions(&executed));
         if is_primary {
             site.memory.record_promotion();
         }
@@ -172,6 +179,9 @@ impl Tracker {
             time: now,
             probed: monotonic,
         });
+        if lacks_rows {
+            self.record_incomplete_primary(subject);
+        }
         if has_shrunk && is_writable {
             self.record_primary_history_shrank(subject, |_| true);
         } else if let Some(before) = before.filter(|_| became_writable && was_marked) {
@@ -322,6 +332,11 @@ impl Tracker {
             }
             site.memory
                 .record_reclone(subject, site.sample.as_ref().map(|sample| sample.server_uuid));
+            if self.primary.as_ref() != Some(name) {
+                let current = site.sample.as_ref().filter(|_| site.responds);
+                site.memory
+                    .record_discarded(subject, current.map(|sample| &sample.received));
+            }
             // A new process keeps the recorded state until it has measured the lag itself.
             let is_stale = limit.is_some_and(|limit| lag.map_or(site.stale_since.is_some(), |lag| lag > limit));
             site.stale_since = is_stale.then(|| site.stale_since.unwrap_or(now));

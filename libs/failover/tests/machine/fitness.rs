@@ -238,6 +238,37 @@ fn a_new_server_needs_all_tables() {
     }
 }
 
+/// A primary's binary log filter is remembered even if it let no transaction through.
+#[test]
+fn unlogged_writes_are_remembered() {
+    let mut monitor = Monitor::new();
+    let mut settings = ServerSettings::default();
+    settings.binlog_filters.push("binlog-ignore-db=app".to_owned());
+    monitor.poll_healthy(IAD, 5);
+    monitor.poll(IAD, 5, settings, None);
+    monitor.poll_healthy(IAD, 5);
+    assert_eq!(monitor.problem_codes(IAD), [code::DATA_MAY_DIFFER]);
+}
+
+/// A site that was down while a reclone discarded GTIDs is fit again only if it returns without them.
+#[test]
+fn discarded_gtids_are_remembered_after_their_reuse() {
+    for (count, expected) in [(5, vec![]), (7, vec![code::DISCARDED_TRANSACTIONS])] {
+        let mut monitor = Monitor::new();
+        for (phase, primary) in [("Cloning", 5), ("Succeeded", 20)] {
+            let reclone = serde_json::json!({
+                "site": IAD, "serverUUID": server(IAD), "phase": phase, "startTime": at(0), "discardedGtid": gtids(IAD, "6-7"),
+            });
+            monitor.group.status.reclone = serde_json::from_value(reclone).unwrap();
+            monitor.poll_healthy(IAD, primary);
+            monitor.restart();
+        }
+        monitor.poll_healthy(FRA, count);
+        monitor.poll_healthy(FRA, 20);
+        assert_eq!(monitor.problem_codes(FRA), expected);
+    }
+}
+
 /// A filter under which no transaction was applied is forgotten once it is removed.
 #[test]
 fn an_unused_filter_is_forgotten() {

@@ -46,6 +46,14 @@ impl Tracker {
         }
     }
 
+    /// The primary's data is the group's, so it is now the other sites that differ.
+    pub(super) fn record_incomplete_primary(&mut self, primary: Subject<'_>) {
+        for (name, site) in self.sites.iter_mut().filter(|(name, _)| *name != primary.site) {
+            site.memory
+                .record_incomplete_primary(Subject { site: name, ..primary }, primary.site);
+        }
+    }
+
     /// Marks the primary, and the other sites that are affected or whose sets are unknown.
     pub(super) fn record_primary_history_shrank(
         &mut self,

@@ -119,7 +119,15 @@ async fn settings_that_lose_changes_are_refused_by_name() -> TestResult {
         apply(change).await?;
         stack.wait_until_settled().await?;
         assert_refused(&stack, PDX, evidence).await?;
-        apply(undo).await?;
+        if evidence == "init_connect" {
+            // Nothing shows whether the primary has accepted a write that it did not log.
+            wait_for_problem(&stack, site, "BinlogFilter").await?;
+            apply(undo).await?;
+            wait_for_problem(&stack, site, "DataMayDiffer").await?;
+            run(&stack, "accept-data orders iad").await?;
+        } else {
+            apply(undo).await?;
+        }
         wait_for_site(&stack, site, "without problems", |status| status.problems.is_empty()).await?;
     }
     prepare(&stack).await?;

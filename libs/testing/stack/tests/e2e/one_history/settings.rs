@@ -1,6 +1,7 @@
 //! Settings that every tool must see, and whose effects outlast a change of role.
 
 use bloodraven_stack::Stack;
+use bloodraven_types::enums::EmergencyWaitReason::IncomparableCandidates;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
@@ -176,4 +177,27 @@ async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
     assert_refused(&stack, IAD, "CONNECTION_ADMIN").await?;
     as_root(&stack, PDX, &[&format!("GRANT CONNECTION_ADMIN ON *.* TO '{user}'")]).await?;
     fail_over_to(&stack, IAD).await
+}
+
+/// After an administrator has chosen a site that lacks rows, the sites that have them are reported as different.
+#[tokio::test(flavor = "multi_thread")]
+async fn choosing_an_incomplete_site_marks_the_others() -> TestResult {
+    let stack = start(options("chosen-filter")).await?;
+    reconfigure(&stack, PDX, FILTER).await?;
+    wait_for_problem(&stack, PDX, "ReplicationFilter").await?;
+    insert(&stack, IAD, 7).await?;
+    catch_up(&stack, PDX, IAD).await?;
+    reconfigure(
+        &stack,
+        PDX,
+        "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ()",
+    )
+    .await?;
+    wait_for_problem(&stack, PDX, "DataMayDiffer").await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    wait_for_emergency_wait_reason(&stack, IncomparableCandidates, "DataMayDiffer").await?;
+    run(&stack, "choose orders pdx --accept-loss").await?;
+    wait_for_promotion(&stack, PDX).await?;
+    wait_for_problem(&stack, IAD, "DataMayDiffer").await?;
+    wait_for_problem(&stack, ORD, "DataMayDiffer").await
 }
