@@ -2002,6 +2002,11 @@ spec:
                   site:
                     description: The site whose data is replaced.
                     type: string
+                  sourceDelaySeconds:
+                    description: The site's `SOURCE_DELAY` before the reclone, which is restored afterwards.
+                    format: int64
+                    minimum: 0
+                    type: integer
                   startTime:
                     description: When the reclone was requested.
                     format: date-time

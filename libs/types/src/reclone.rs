@@ -80,6 +80,9 @@ pub struct Reclone {
     /// The number of discarded transactions.
     #[serde(default)]
     pub discarded_transaction_count: u64,
+    /// The site's `SOURCE_DELAY` before the reclone, which is restored afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_delay_seconds: Option<u64>,
     /// Whether the clone finished without the rows of some tables, which the message names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,

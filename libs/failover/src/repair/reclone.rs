@@ -70,6 +70,8 @@ pub struct Survey {
     pub primary: GtidSet,
     /// The possible donors, best first.
     pub donors: Vec<SiteName>,
+    /// The recipient's `SOURCE_DELAY`.
+    pub delay_seconds: u64,
 }
 
 /// The progress of a clone, derived from a probe of the site.
@@ -262,6 +264,7 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         errant: own,
         donors: donors::rank(group, site, answers, primary.server_uuid, &primary_set),
         primary: primary_set,
+        delay_seconds: recipient.channels.first().map_or(0, |channel| channel.delay_seconds),
     })
 }
 
@@ -308,6 +311,7 @@ pub fn new_reclone(request: &RecloneRequest, survey: &Survey, now: Timestamp) ->
         least_transaction_count: 0,
         discarded_gtid: (!own.is_empty() && own.len() <= MAX_GTID_SET_BYTES).then_some(own),
         discarded_transaction_count: count_transactions(&survey.errant),
+        source_delay_seconds: Some(survey.delay_seconds),
         incomplete: false,
         message: "taking the site offline and discarding its data".to_owned(),
     }

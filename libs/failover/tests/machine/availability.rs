@@ -87,6 +87,7 @@ fn a_site_is_unavailable_during_its_reclone() {
             least_transaction_count: 0,
             discarded_gtid: None,
             discarded_transaction_count: 0,
+            source_delay_seconds: None,
             incomplete: false,
             message: String::new(),
         }));

@@ -85,13 +85,9 @@ pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
     let judged = match decide_convergence(&standing, follows, running) {
         Convergence::Repoint => {
             let purged = source.read_gtid_purged().await?;
-            missing_purged_transactions(&executed, &purged).map(|lost| {
-                purged_gap_result(
-                    primary,
-                    &lost,
-                    missing_purged_transactions(&all, &purged).is_none() && is_applying(replica),
-                )
-            })
+            // While the applier runs, the relay log is kept and its transactions are not requested again.
+            let kept = if is_applying(replica) { &all } else { &executed };
+            missing_purged_transactions(kept, &purged).map(|lost| purged_gap_result(primary, &lost))
         }
         Convergence::Done(ConvergenceState::Converged, _) if !reference.subtract(&all).is_empty() => {
             Some(check_purged_gap(primary, &mut source, session).await?)
@@ -134,7 +130,7 @@ async fn check_purged_gap<S: DatabaseSession>(
             divergent: None,
             detail: None,
         },
-        |lost| purged_gap_result(primary, &lost, false),
+        |lost| purged_gap_result(primary, &lost),
     ))
 }
 
@@ -169,25 +165,14 @@ fn is_applying(replica: &ServerObservation) -> bool {
     replica.channels.iter().all(|channel| channel.sql_running)
 }
 
-/// The result for a replica that lacks transactions which the primary has purged: permanently, or until it has applied
-/// its relay log.
-fn purged_gap_result(primary: &SiteSpec, lost: &GtidSet, has_received_it: bool) -> ConvergenceResult {
-    let (state, reason, what) = if has_received_it {
-        let what = "the replica will be repointed once it has applied";
-        (ConvergenceState::Pending, ConvergenceReason::SourceMismatch, what)
-    } else {
-        (
-            ConvergenceState::Blocked,
-            ConvergenceReason::TransactionsPurged,
-            "the replica lacks",
-        )
-    };
+/// The result for a replica that lacks transactions which the primary has purged.
+fn purged_gap_result(primary: &SiteSpec, lost: &GtidSet) -> ConvergenceResult {
     ConvergenceResult {
-        state,
-        reason,
+        state: ConvergenceState::Blocked,
+        reason: ConvergenceReason::TransactionsPurged,
         divergent: None,
         detail: Some(format!(
-            "{what} {} transactions that \"{}\" has purged from its binary logs: {lost}",
+            "the replica lacks {} transactions that \"{}\" has purged from its binary logs: {lost}",
             lost.count(),
             primary.name
         )),

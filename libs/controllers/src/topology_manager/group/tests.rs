@@ -252,6 +252,7 @@ fn ongoing_conditions_are_reported() {
     });
     let request = RecloneRequest::parse(&format!("{PEER}:confirm=orders")).unwrap();
     let survey = reclone::Survey {
+        delay_seconds: 0,
         server_uuid: uuid_of(PEER),
         errant: GtidSet::default(),
         primary: GtidSet::default(),

@@ -36,6 +36,12 @@ pub enum DataLoss {
         format_name_list(.0)
     )]
     OnlyCopyOfTables(Vec<String>),
+    /// The recipient has these tables, on which a clone fails after it has dropped others.
+    #[error(
+        "a clone cannot drop a table that has a backtick in its name: {}; rename it, or start the site with an empty data directory",
+        format_name_list(.0)
+    )]
+    UndroppableTables(Vec<String>),
     /// The recipient has these errant transactions, which the request did not cover.
     #[error(
         "the site's errant transactions have changed since the request, and it may have their only copy: {}; to discard them, \
@@ -73,6 +79,15 @@ pub fn check_tables(
         return Err(DataLoss::UncloneableTables(
             wanted.uncloneable.iter().cloned().collect(),
         ));
+    }
+    // `@0060` is a backtick in the file name encoding.
+    let names = tables.get(recipient).into_iter().flat_map(|own| &own.innodb);
+    let undroppable: Vec<String> = names
+        .map(|name| name.replace("@0060", "`"))
+        .filter(|name| name.contains('`'))
+        .collect();
+    if !undroppable.is_empty() {
+        return Err(DataLoss::UndroppableTables(undroppable));
     }
     // A recipient that does not replicate may only have missed a DROP TABLE, or have an errant CREATE TABLE. That
     // explanation is trusted unless nothing shows that the primary is a full copy.

@@ -12,7 +12,7 @@ use super::evidence::read_tables;
 use super::{RecloneProgress, write_reclone_status};
 use crate::common::probe;
 use crate::common::step_context::StepContext;
-use crate::topology_manager::repair::{Blocked, take_claim};
+use crate::topology_manager::repair::{Blocked, address, take_claim};
 
 /// Completes the reclone of a site that has become the primary. Its server is only probed, never changed.
 pub(super) async fn complete_as_primary<D: Database, S: GroupStore, C: Clock>(
@@ -104,12 +104,40 @@ pub(super) async fn complete_when_replicating<D: Database, S: GroupStore, C: Clo
         let why = "the site was cloned but does not replicate from the primary";
         return fail_reclone(ctx, group, owner, reclone, why).await;
     }
+    let delay = answer(&reclone.site).and_then(|site| Some(site.channels.first()?.delay_seconds));
+    if let Some(wanted) = reclone.source_delay_seconds.filter(|wanted| delay != Some(*wanted)) {
+        restore_delay(ctx, group, owner, &reclone.site, wanted).await?;
+        return Ok(RecloneProgress::Waiting);
+    }
     let message = format!(
         "site \"{}\" was cloned from \"{}\" and replicates from the primary",
         reclone.site,
         donor_name(&reclone)
     );
     end_reclone(ctx, group, reclone, ReclonePhase::Succeeded, message).await
+}
+
+/// A clone has its donor's replication channel, and so its donor's delay.
+async fn restore_delay<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    owner: &str,
+    site: &SiteName,
+    seconds: u64,
+) -> Result<(), Blocked> {
+    let taken = take_claim(ctx, group, owner, site, |status| status).await?;
+    let restored = async {
+        let mut session = ctx.sessions.take_verified(&address(group, site)?).await?;
+        session.acquire_role_lock().await?;
+        taken.read_claimed_group(ctx).await?;
+        session.set_source_delay(seconds).await?;
+        session.apply_relay_log(false).await?;
+        ctx.release_role_lock(session).await;
+        Ok(())
+    };
+    let restored = restored.await;
+    taken.release(ctx, |_| {}).await;
+    restored
 }
 
 /// Fails the reclone: cancels a running clone and leaves the site fenced. This takes the claim, because a run may be

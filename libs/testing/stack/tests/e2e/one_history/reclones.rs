@@ -287,3 +287,30 @@ async fn the_only_second_copy_is_not_overwritten() -> TestResult {
     wait_for_no_problem(&stack, ORD).await?;
     assert_cloned_from(&stack, PDX, IAD).await
 }
+
+/// A reclone that would fail halfway because of a table's name is refused.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_a_clone_cannot_drop_is_refused() -> TestResult {
+    let stack = start(options("backtick")).await?;
+    as_root(&stack, IAD, &["CREATE TABLE app.`a``b` (id INT PRIMARY KEY)"]).await?;
+    catch_up(&stack, PDX, IAD).await?;
+    assert_rejected(&stack, PDX, "app.a`b").await
+}
+
+/// A delayed replica keeps its delay across a reclone, and acknowledges for a primary that was cloned within that delay.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_replica_survives_reclones() -> TestResult {
+    let stack = start(options("clone-delay").with_semi_sync()).await?;
+    reconfigure(&stack, ORD, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 3600").await?;
+    for (site, delay) in [(ORD, "3600"), (PDX, "0")] {
+        assert_eq!(reclone(&stack, site).await?.phase, ReclonePhase::Succeeded);
+        assert_eq!(replica_status(&stack, site, "SQL_Delay").await?, delay);
+        wait_for_no_problem(&stack, site).await?;
+        insert(&stack, IAD, 5).await?;
+    }
+    catch_up(&stack, PDX, IAD).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    wait_for_promotion(&stack, PDX).await?;
+    assert_eq!(count_rows(&stack, PDX).await?, 10);
+    Ok(())
+}
