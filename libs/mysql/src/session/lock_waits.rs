@@ -30,8 +30,10 @@ const ROW_LOCK_HOLDERS: &str = "SELECT holder.processlist_id FROM performance_sc
      JOIN performance_schema.threads holder ON holder.thread_id = blocking_thread_id WHERE holder.processlist_id IS NOT NULL";
 
 const IS_APPLIER: &str = "waiter.name REGEXP '/(replica|slave)_(sql|worker)$'";
-/// Leaves out schema changes, which also wait for every open transaction.
-const IS_WRITE: &str = "w.lock_type IN ('SHARED_WRITE', 'INTENTION_EXCLUSIVE') AND w.object_type <> 'BACKUP LOCK'";
+/// Leaves out schema changes, which also wait for every open transaction, and write locks, which no session can have
+/// taken on a replica.
+const IS_WRITE: &str = "w.lock_type IN ('SHARED_WRITE', 'INTENTION_EXCLUSIVE') AND w.object_type <> 'BACKUP LOCK' \
+     AND h.lock_type NOT IN ('SHARED_WRITE', 'SHARED_NO_WRITE', 'SHARED_NO_READ_WRITE', 'EXCLUSIVE')";
 
 /// Returns a row if metadata locks are instrumented, because the query holds one itself.
 const SEES_LOCKS: &str = "SELECT 1 FROM performance_schema.metadata_locks LIMIT 1";

@@ -102,10 +102,15 @@ async fn a_lock_does_not_outlast_a_restart_of_the_controllers() -> TestResult {
 async fn locks_taken_on_the_new_primary_are_spared() -> TestResult {
     let stack = start(with_performance_schema(options("new-locks"), true)).await?;
     let earlier = stack.lab().mysql(PDX).await?;
+    let pooled = application(&stack, PDX).await?;
     fail_over_to(&stack, PDX).await?;
     let later = application(&stack, PDX).await?;
 
-    for (mut holder, lock) in [(later, TABLE_LOCK), (earlier, GLOBAL_READ_LOCK)] {
+    for (mut holder, lock) in [
+        (pooled, "LOCK TABLES app.orders WRITE"),
+        (later, TABLE_LOCK),
+        (earlier, GLOBAL_READ_LOCK),
+    ] {
         holder.query_drop(lock).await?;
         let write = insert_in_background(&stack, PDX).await?;
         assert_holds_for("the write waits", Duration::from_secs(5), async || {
