@@ -1,5 +1,6 @@
 //! Checks the replication topology: each replica needs one GTID-based channel to the primary.
 
+use bloodraven_failover::fitness;
 use bloodraven_types::SiteName;
 use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::sql::quoted;
@@ -28,6 +29,11 @@ pub(crate) fn find_needs(view: &View<'_>, site: &SiteName, server: &Server) -> V
     };
     if site == primary {
         return check_primary(site, server).into_iter().collect();
+    }
+    // An administrator may have stopped the applier before a statement that must not be applied.
+    if fitness::is_paused(view.survey.group, site) {
+        let note = Finding::note("the site is paused, so its replication is left as it is");
+        return vec![Need::manual(note.at_site(site))];
     }
     match server.settings.channels.as_slice() {
         [] => vec![check_new_replica(view, site, server, source)],

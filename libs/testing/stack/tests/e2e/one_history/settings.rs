@@ -96,7 +96,8 @@ async fn the_status_and_the_plugin_apply_the_same_rules() -> TestResult {
     wait_for_promotion(&stack, PDX).await.map(drop)
 }
 
-/// `prepare` switches a replica to auto-positioning only when it has applied the transactions that its source has purged.
+/// `prepare` switches a replica to auto-positioning only when it has applied the transactions that its source has purged,
+/// and does not start a paused one.
 #[tokio::test(flavor = "multi_thread")]
 async fn prepare_keeps_a_relay_log_that_is_needed() -> TestResult {
     let stack = start(options("keep-relay")).await?;
@@ -133,6 +134,15 @@ async fn prepare_keeps_a_relay_log_that_is_needed() -> TestResult {
     catch_up(&stack, ORD, IAD).await?;
     let (_, output) = plugin(&stack, &prepare).await?;
     assert_eq!(replica_status(&stack, ORD, "Auto_Position").await?, "1", "{output}");
+
+    run(&stack, "pause orders ord").await?;
+    as_root(&stack, ORD, &["STOP REPLICA SQL_THREAD"]).await?;
+    let (_, output) = plugin(&stack, &prepare).await?;
+    assert_eq!(
+        replica_status(&stack, ORD, "Replica_SQL_Running").await?,
+        "No",
+        "{output}"
+    );
     Ok(())
 }
 
