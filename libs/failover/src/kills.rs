@@ -11,7 +11,7 @@ use bloodraven_types::fact::NamedSession;
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::{Group, SiteName, Timestamp};
 
-use crate::checks::preflight::format_name_list;
+use crate::names::format_name_list;
 use crate::status::history;
 
 /// If a lock's holder is unknown, administrators are killed only if the lock outlives the other sessions by this long.

@@ -19,6 +19,7 @@ pub mod health;
 pub mod kills;
 pub mod lease;
 pub mod lineage;
+pub mod names;
 pub mod ownership;
 pub mod planned;
 pub mod repair;

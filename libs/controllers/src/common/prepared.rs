@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::checks::preflight;
+use bloodraven_failover::names::format_name_list;
 use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, SiteName};
@@ -45,7 +45,7 @@ pub(crate) async fn report_left_behind<D: Database, S: GroupStore, C: Clock>(
     let message = format!(
         "XA transactions are prepared on the former primary \"{site}\", and a fence cannot block their XA COMMIT there: {}; have their coordinator resolve \
          them on the writable site, because a commit on a fenced site reaches no other site",
-        preflight::format_name_list(ids)
+        format_name_list(ids)
     );
     tracing::warn!(group = %group.key, %site, prepared = ids.len(), "failover left prepared XA transactions on the former primary");
     ctx.store

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::judge::{self, Grant, Peers};
-use bloodraven_failover::checks::preflight;
 use bloodraven_failover::deadlines;
+use bloodraven_failover::names::format_name_list;
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, ServerObservation};
 use bloodraven_types::command::FenceSource;
@@ -143,7 +143,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         let detail = format!(
             "proxied sessions did not pause within fenceGrace ({}): {}; retry, raise spec.plannedFailover.fenceGrace, or use --end-blockers",
             self.given.command.grace,
-            preflight::format_name_list(&names)
+            format_name_list(&names)
         );
         Err(self.failed(Reason::FenceFailed, detail).into())
     }
@@ -285,7 +285,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
                 return Ok(Some(format!(
                     "XA transactions are prepared on \"{}\", and a fence cannot block their XA COMMIT; commit or roll them back first: {}",
                     command.source,
-                    preflight::format_name_list(&prepared)
+                    format_name_list(&prepared)
                 )));
             }
             self.ctx.clock.sleep(XA_POLL_INTERVAL).await;

@@ -274,7 +274,7 @@ async fn check_tables<D: Database, S: GroupStore, C: Clock>(
         .filter(|_| fitness::is_fit(group, target, SiteJob::Target))?;
     let compared = TableComparison::default().advance(ctx, group, site).await.ok()??;
     let missing = compared.missing.filter(|missing| !missing.is_empty())?;
-    Some(Finding::blocks(Check::FollowersNeedReclone, fitness::tables::describe_missing(&missing)).at(target))
+    Some(Finding::blocks(Check::FollowersNeedReclone, fitness::describe_missing_tables(&missing)).at(target))
 }
 
 /// Finds role locks that the run could not take over. Writes do not resume without those of the source, the target and

@@ -17,10 +17,16 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 /// How long one call waits for the replica. A healthy one needs only milliseconds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// In how many comparisons in a row a table must be missing, if the replica may have it under another name. `RENAME TABLE`
+/// keeps the creation time, so a table that is renamed back and forth looks unchanged on the primary.
+const RENAME_CONFIRMATIONS: u32 = 10;
+
 /// The comparison of one replica with its primary. It spans several calls if the replica lags.
 #[derive(Default)]
 pub(super) struct TableComparison {
     pending: Option<PrimaryTables>,
+    /// The tables that were missing in each of the latest comparisons, and the number of those.
+    suspects: Option<(Vec<String>, u32)>,
     /// The replica's server and the primary's at the last attempt, and its monotonic time.
     last: Option<([ServerUuid; 2], Duration)>,
 }
@@ -44,9 +50,11 @@ impl TableComparison {
         };
         let now = ctx.clock.monotonic();
         match self.last.filter(|(last, _)| *last == servers) {
-            Some((_, at)) if self.pending.is_none() && now < at + REPEAT_INTERVAL => return Ok(None),
+            Some((_, at)) if self.pending.is_none() && self.suspects.is_none() && now < at + REPEAT_INTERVAL => {
+                return Ok(None);
+            }
             Some(_) => {}
-            None => self.pending = None,
+            None => *self = Self::default(),
         }
         self.last = Some((servers, now));
         let [primary, replica] = [primary, replica].map(|site| ServerAddress::administrative(group, site));
@@ -56,7 +64,7 @@ impl TableComparison {
         };
         let mut session = ctx.sessions.take_verified(&replica).await?;
         let (server, executed) = session.read_gtid_executed().await?;
-        let mut missing = None;
+        let (mut missing, mut has_other_names) = (None, false);
         if let Some(mut before) = before {
             let has_caught_up = executed.contains(&before.executed)
                 || session
@@ -65,6 +73,7 @@ impl TableComparison {
             if !has_caught_up {
                 self.pending = Some(before);
             } else if let Some(own) = session.list_tables().await? {
+                has_other_names = own.keys().any(|name| !before.tables.contains_key(name));
                 before.tables.retain(|name, _| !own.contains_key(name));
                 missing = Some(before.tables);
             }
@@ -76,7 +85,15 @@ impl TableComparison {
         {
             missing.retain(|name, created| after.tables.get(name) == Some(created));
         }
-        let missing = missing.map(|missing| missing.into_keys().collect());
+        let mut missing: Option<Vec<String>> = missing.map(|missing| missing.into_keys().collect());
+        if let Some(missing) = &mut missing {
+            let (earlier, count) = self.suspects.take().unwrap_or_else(|| (missing.clone(), 0));
+            missing.retain(|name| earlier.binary_search(name).is_ok());
+            if has_other_names && !missing.is_empty() && count + 1 < RENAME_CONFIRMATIONS {
+                self.suspects = Some((missing.clone(), count + 1));
+                return Ok(None);
+            }
+        }
         Ok(self.pending.is_none().then_some(ComparedTables { server, missing }))
     }
 }

@@ -16,11 +16,10 @@ use bloodraven_types::{Group, SiteName, WaitReason, Warning};
 use crate::checks::SitePair;
 use crate::checks::channel_tls;
 use crate::checks::judge::ProbeResults;
+use crate::names::format_name_list;
 
 /// The age in seconds from which an open transaction is reported.
 const LONG_TRANSACTION_SECONDS: u64 = 1;
-/// The maximum number of names listed in a finding. The rest are only counted.
-const MAX_LISTED_NAMES: usize = 10;
 /// The maximum number of findings per check and site listed in a wait detail. The rest are only counted.
 const MAX_LISTED_FINDINGS: usize = 3;
 
@@ -387,17 +386,6 @@ impl Privileges {
     fn contains(&self, privilege: &str) -> bool {
         self.all || self.granted.contains(privilege) || (privilege.contains("_ADMIN") && self.granted.contains("SUPER"))
     }
-}
-
-/// Joins the first few names and counts the rest.
-pub fn format_name_list(names: &[String]) -> String {
-    let mut shown: Vec<&str> = names.iter().take(MAX_LISTED_NAMES).map(String::as_str).collect();
-    let more = names.len().saturating_sub(MAX_LISTED_NAMES);
-    let rest = format!("{more} more");
-    if more > 0 {
-        shown.push(&rest);
-    }
-    shown.join(", ")
 }
 
 /// Converts each component's report of its Kubernetes permissions to findings (report B62).

@@ -82,7 +82,7 @@ pub(super) fn handle_drained(
     let sessions: Vec<String> = drained.killed_sessions.iter().map(ToString::to_string).collect();
     let message = format!(
         "killed sessions that blocked the replication applier: {}",
-        crate::checks::preflight::format_name_list(&sessions)
+        crate::names::format_name_list(&sessions)
     );
     Verdict::Write(add_event(step, EventReason::EmergencyFailoverWaiting, message))
 }

@@ -9,8 +9,8 @@ use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Sou
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
 
-use super::tables::describe_missing;
 use super::{annotations, code, has_problem, is_persistent, skips_changes};
+use crate::names::format_name_list;
 use crate::status::roles::published_primary;
 
 /// The remembered problems of one site.
@@ -143,7 +143,7 @@ impl ProblemHistory {
         if missing.is_empty() {
             return self.problems.retain(|problem| problem.code != code::TABLES_MISSING);
         }
-        let message = format!("{}; {}", describe_missing(missing), subject.suggested_fix());
+        let message = format!("{}; {}", describe_missing_tables(missing), subject.suggested_fix());
         self.remember(subject, SiteProblem::new(code::TABLES_MISSING, &[Donor], message), None);
     }
 
@@ -353,4 +353,12 @@ fn data_may_differ_problem(subject: Subject<'_>, removed: &SiteProblem) -> SiteP
         )
     };
     SiteProblem::new(code::DATA_MAY_DIFFER, &jobs, message)
+}
+
+/// The evidence against a replica that lacks these tables.
+pub fn describe_missing_tables(tables: &[String]) -> String {
+    format!(
+        "it lacks tables of the primary that predate GTIDs or were created with sql_log_bin=0: {}",
+        format_name_list(tables)
+    )
 }

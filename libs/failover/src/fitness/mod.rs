@@ -27,6 +27,7 @@ use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::{Group, SiteName, SiteRole};
 
 pub use annotations::is_paused;
+pub use memory::describe_missing_tables;
 pub use stall::Stall;
 pub use tracker::{Inspection, Tracker};
 

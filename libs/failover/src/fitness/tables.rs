@@ -4,7 +4,6 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteState};
 
 use super::{skips_changes, status_of};
-use crate::checks::preflight::format_name_list;
 use crate::ownership::claim::{self, Claim};
 
 /// The result of a comparison.
@@ -41,12 +40,4 @@ pub fn due_comparison<'a>(group: &'a Group, replica: &SiteName) -> Option<(&'a S
         primary,
         [status.server_uuid?, status_of(group, &primary.name)?.server_uuid?],
     ))
-}
-
-/// The evidence against a replica that lacks these tables.
-pub fn describe_missing(tables: &[String]) -> String {
-    format!(
-        "it lacks tables of the primary that predate GTIDs or were created with sql_log_bin=0: {}",
-        format_name_list(tables)
-    )
 }

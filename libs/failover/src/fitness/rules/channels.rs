@@ -6,7 +6,7 @@ use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::sql::quoted;
 
 use super::{Evidence, Server};
-use crate::checks::preflight::format_name_list;
+use crate::names::format_name_list;
 
 pub(crate) fn find_until_condition(channels: &[ChannelSettings]) -> Option<Evidence> {
     let condition = channels.iter().find_map(|channel| channel.until.as_deref())?;

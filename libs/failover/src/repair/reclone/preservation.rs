@@ -11,8 +11,8 @@ use bloodraven_types::{Group, Reclone, SiteName};
 use super::donors::full_copy;
 use super::{Survey, abbreviate, count_transactions, has_discarded_data};
 use crate::checks::gtids;
-use crate::checks::preflight::format_name_list;
 use crate::checks::probe_results::{ProbeResults, observation_of};
+use crate::names::format_name_list;
 use crate::{durability, fitness};
 
 const CONVERSION_ADVICE: &str = "convert them on the primary with ALTER TABLE … ENGINE=InnoDB, or drop them";
