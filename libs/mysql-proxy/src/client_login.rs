@@ -8,8 +8,9 @@ use bloodraven_mysql_protocol::login::{CACHING_SHA2, Greeting, Login, Nonce, TLS
 use bloodraven_types::tls::TlsMode;
 
 use crate::error::{ACCESS_DENIED, BAD_HANDSHAKE, Error, SECURE_TRANSPORT_REQUIRED, UNSUPPORTED_AUTH};
+use crate::mutex::lock;
 use crate::rsa::Secret;
-use crate::shared::{Shared, lock};
+use crate::shared::Shared;
 use crate::upstream::{Credentials, FULL_AUTHENTICATION, MORE_DATA, REQUEST_PUBLIC_KEY};
 use crate::wire::Wire;
 

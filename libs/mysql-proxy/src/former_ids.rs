@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::shared::lock;
+use crate::mutex::lock;
 
 /// The monitor's user variable with the IDs, which commas separate.
 pub(crate) const VARIABLE: &str = "former_connection_ids";
 /// How long an ID is kept after its session has ended, since a watchdog may not have noticed that yet.
 const RETENTION: Duration = Duration::from_secs(600);
+/// A proxy that is missing for this long is assumed to have stopped.
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A session keeps one for each of its former IDs.
 pub(crate) type Claim = Arc<()>;
@@ -48,9 +50,51 @@ impl FormerIds {
     }
 }
 
+/// Tracks whether all proxies have followed a move. The former IDs of one that has not are still unknown.
+#[derive(Default)]
+pub(crate) struct Peers {
+    /// The largest recent number of proxies, and when it was last seen.
+    expected: Option<(usize, Instant)>,
+    pub(crate) are_missing: bool,
+}
+
+impl Peers {
+    /// Records that this proxy has registered.
+    pub(crate) fn record_arrival(&mut self, now: Instant) {
+        self.expected = self.expected.map(|(count, _)| (count, now));
+        self.are_missing = true;
+    }
+
+    pub(crate) fn record_count(&mut self, count: usize, now: Instant) {
+        if self
+            .expected
+            .is_none_or(|(expected, at)| count >= expected || now >= at + PEER_TIMEOUT)
+        {
+            (self.expected, self.are_missing) = (Some((count, now)), false);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// After a move, a proxy that left the old primary first is awaited until it arrives or the timeout expires.
+    #[test]
+    fn a_late_proxy_is_awaited() {
+        let start = Instant::now();
+        for (count, delay) in [(2, Duration::ZERO), (1, PEER_TIMEOUT)] {
+            let mut peers = Peers::default();
+            peers.record_count(2, start);
+            peers.record_count(1, start);
+            assert!(!peers.are_missing);
+            peers.record_arrival(start + RETENTION);
+            peers.record_count(1, start + RETENTION);
+            assert!(peers.are_missing);
+            peers.record_count(count, start + RETENTION + delay);
+            assert!(!peers.are_missing);
+        }
+    }
 
     /// An ID that two sessions had on different servers expires only some time after both have ended.
     #[test]

@@ -11,12 +11,15 @@
 //! server connection. [`bloodraven_ports::proxy`] describes how the fencer waits for the proxy.
 
 mod budget;
+mod catalog;
 mod client_login;
 mod error;
 mod former_ids;
 mod instruments;
+mod login_checks;
 mod metric;
 mod monitor;
+mod mutex;
 mod nested;
 mod options;
 mod proxy;

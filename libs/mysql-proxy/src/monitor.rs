@@ -13,9 +13,11 @@ use mysql_common::collations::CollationId;
 use secrecy::ExposeSecret as _;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::catalog::Catalog;
 use crate::error::Error;
+use crate::mutex::lock;
 use crate::options::Primary;
-use crate::shared::{Attachment, Shared, lock, superseded};
+use crate::shared::{Attachment, Shared, superseded};
 use crate::survey::{Subject, Survey};
 use crate::upstream::{Credentials, Upstream, literal, query};
 use crate::{former_ids, metric};
@@ -67,7 +69,7 @@ pub(crate) async fn run(shared: &Shared) {
 
 /// Stays registered until a hold is complete.
 async fn serve(shared: &Shared, primary: &Primary, previous: &mut Arc<Survey>) -> Result<(), Error> {
-    let (generation, mut published_ids) = (previous.generation, Vec::new());
+    let (generation, mut published_ids) = (previous.generation, None);
     let mut server = register(shared, primary, previous, &mut published_ids).await?;
     let mut reported: Option<Instant> = None;
     // Registering has just surveyed the server, which is busy with the sessions that return after a failover.
@@ -85,7 +87,11 @@ async fn serve(shared: &Shared, primary: &Primary, previous: &mut Arc<Survey>) -
             survey
                 .read(&mut server, primary, &subjects(&attachments), previous)
                 .await?;
+            if survey.catalog_version != previous.catalog_version {
+                update_catalog(shared, &mut server, generation).await?;
+            }
             record_survey(&attachments, &survey);
+            lock(&shared.peers).record_count(survey.proxies(), Instant::now());
             survey_due = survey.started + MAX_SURVEY_INTERVAL.min(survey.started.elapsed() * SURVEY_SPACING);
             *previous = Arc::new(survey);
             shared.survey.send_replace(Some(Arc::clone(previous)));
@@ -109,7 +115,7 @@ async fn register(
     shared: &Shared,
     primary: &Primary,
     previous: &mut Arc<Survey>,
-    published_ids: &mut Vec<u32>,
+    published_ids: &mut Option<Vec<u32>>,
 ) -> Result<Upstream, Error> {
     let (options, generation) = (&shared.options, previous.generation);
     let mut login = Login {
@@ -137,6 +143,7 @@ async fn register(
         suspect_since: None,
     });
     survey.read(&mut server, primary, &subjects, previous).await?;
+    update_catalog(shared, &mut server, generation).await?;
     let attempts: String = lock_names()
         .map(|name| format!("WHEN GET_LOCK('{name}', 0) THEN 1 "))
         .collect();
@@ -146,6 +153,8 @@ async fn register(
             "{MAX_PROXIES} proxies are registered already, which is the limit"
         )));
     }
+    lock(&shared.peers).record_arrival(Instant::now());
+    lock(&shared.peers).record_count(survey.proxies(), Instant::now());
     *previous = Arc::new(survey);
     shared.survey.send_replace(Some(Arc::clone(previous)));
     shared.greeting.send_replace(Some(server.greeting.clone()));
@@ -154,6 +163,15 @@ async fn register(
     metric::set_registered(true);
     tracing::info!(site = %primary.address.site, "the proxy is registered on the primary");
     Ok(server)
+}
+
+async fn update_catalog(shared: &Shared, server: &mut Upstream, generation: u64) -> Result<(), Error> {
+    let catalog = Arc::new(Catalog::read(server, generation).await?);
+    let previous = shared.catalog.send_replace(Arc::clone(&catalog));
+    if let Some(error) = catalog.problem.as_ref().filter(|_| catalog.problem != previous.problem) {
+        tracing::warn!(%error, "cannot read all stored programs, so an emergency failover may close more sessions");
+    }
+    Ok(())
 }
 
 fn subjects(attachments: &[Arc<Attachment>]) -> Vec<Subject> {
@@ -178,14 +196,19 @@ fn record_survey(attachments: &[Arc<Attachment>], survey: &Survey) {
     }
 }
 
-async fn publish_former_ids(shared: &Shared, server: &mut Upstream, published: &mut Vec<u32>) -> Result<(), Error> {
+async fn publish_former_ids(
+    shared: &Shared,
+    server: &mut Upstream,
+    published: &mut Option<Vec<u32>>,
+) -> Result<(), Error> {
     let ids = shared.former_ids.prune(Instant::now());
-    if ids != *published {
+    if published.as_ref() != Some(&ids) {
         let list: Vec<String> = ids.iter().map(u32::to_string).collect();
+        // The comma keeps an empty list visible, so that the others can count this proxy.
         server
-            .run(query(format!("SET @{} = '{}'", former_ids::VARIABLE, list.join(","))))
+            .run(query(format!("SET @{} = ',{}'", former_ids::VARIABLE, list.join(","))))
             .await?;
-        *published = ids;
+        *published = Some(ids);
     }
     Ok(())
 }

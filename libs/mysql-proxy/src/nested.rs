@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::shared::{Attachment, Shared, lock};
+use crate::mutex::lock;
+use crate::shared::{Attachment, Shared};
 
 /// A hold has stalled once a pinned session has sent nothing for this long. Most holds are complete much earlier.
 const STALL_TIME: Duration = Duration::from_millis(200);

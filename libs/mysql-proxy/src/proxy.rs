@@ -11,9 +11,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::client_login::MAX_LOGIN_BYTES;
 use crate::error::TOO_MANY_CONNECTIONS;
+use crate::mutex::lock;
 use crate::options::{Options, Primary, Route};
 use crate::session::{self, FIRST_ID};
-use crate::shared::{Drain, Shared, View, lock};
+use crate::shared::{Drain, Shared, View};
 use crate::tls::TlsError;
 use crate::wire::Wire;
 use crate::{metric, monitor, nested};
@@ -139,6 +140,7 @@ async fn refuse(stream: TcpStream) {
 async fn follow_routes(shared: Arc<Shared>, mut routes: watch::Receiver<Route>) {
     loop {
         let route = routes.borrow_and_update().clone();
+        shared.login_checks.clear();
         shared.view.send_modify(|view| apply_route(view, &route));
         metric::set_holding(shared.view.borrow().open_primary().is_none());
         shared.wake_monitor.notify_one();

@@ -3,14 +3,17 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bloodraven_mysql_protocol::login::Greeting;
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::budget::Budget;
-use crate::former_ids::FormerIds;
+use crate::catalog::Catalog;
+use crate::former_ids::{FormerIds, Peers};
+use crate::login_checks::LoginChecks;
+use crate::mutex::lock;
 use crate::nested::{Activity, HeldSessions};
 use crate::options::{Options, Primary};
 use crate::rsa::RsaKey;
@@ -90,6 +93,9 @@ pub(crate) struct Shared {
     pub(crate) greeting: watch::Sender<Option<Greeting>>,
     /// The latest survey. `None` while the monitor is not registered.
     pub(crate) survey: watch::Sender<Option<Arc<Survey>>>,
+    /// The stored programs of the latest server that the monitor registered on.
+    pub(crate) catalog: watch::Sender<Arc<Catalog>>,
+    pub(crate) login_checks: LoginChecks,
     pub(crate) wake_monitor: Notify,
     pub(crate) logins: Semaphore,
     pub(crate) idle_logins: Semaphore,
@@ -97,6 +103,7 @@ pub(crate) struct Shared {
     pub(crate) held: HeldSessions,
     pub(crate) budget: Budget,
     pub(crate) former_ids: FormerIds,
+    pub(crate) peers: Mutex<Peers>,
     /// Keyed by the connection ID that the client knows.
     attachments: Mutex<HashMap<u32, Arc<Attachment>>>,
 }
@@ -108,10 +115,13 @@ impl Shared {
             rsa: RsaKey::generate().map_err(|_| TlsError::Generate)?,
             budget: Budget::new(options.max_packet_bytes),
             former_ids: FormerIds::default(),
+            peers: Mutex::default(),
             options,
             view: watch::Sender::default(),
             greeting: watch::Sender::default(),
             survey: watch::Sender::default(),
+            catalog: watch::Sender::default(),
+            login_checks: LoginChecks::default(),
             wake_monitor: Notify::new(),
             logins: Semaphore::new(MAX_LOGINS),
             idle_logins: Semaphore::new(MAX_IDLE_LOGINS),
@@ -161,6 +171,13 @@ impl Shared {
             .collect()
     }
 
+    /// The catalog of that generation's server, unless the monitor takes too long to read it.
+    pub(crate) async fn wait_for_catalog(&self, generation: u64) -> Option<Arc<Catalog>> {
+        let mut catalogs = self.catalog.subscribe();
+        let current = catalogs.wait_for(|catalog| catalog.generation == generation);
+        Some(timeout(self.options.connect_timeout, current).await.ok()?.ok()?.clone())
+    }
+
     /// A survey that started after `since`, or `None` if the monitor has no writable server of that generation.
     /// Concurrent callers share one survey.
     pub(crate) async fn survey_since(&self, since: Instant, generation: u64) -> Option<Arc<Survey>> {
@@ -185,6 +202,12 @@ pub(crate) struct Registration {
     pub(crate) attachment: Arc<Attachment>,
 }
 
+impl Registration {
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+}
+
 impl Drop for Registration {
     fn drop(&mut self) {
         let was_last = {
@@ -202,9 +225,4 @@ impl Drop for Registration {
 pub(crate) async fn superseded(views: &mut watch::Receiver<View>, generation: u64) {
     // The sender outlives every session.
     let _ = views.wait_for(|view| view.generation != generation).await;
-}
-
-/// A panic ends the process, so no lock is ever poisoned.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,10 +6,10 @@ use bloodraven_mysql_protocol::Malformed;
 use tokio::time::Instant;
 
 use crate::error::Error;
-use crate::former_ids;
 use crate::instruments::{self, Gaps, Reading, TABLE_INSTRUMENTS};
 use crate::options::Primary;
 use crate::upstream::{PRIMARY_COLUMNS, Reply, Upstream, query, verify_primary};
+use crate::{catalog, former_ids};
 
 /// The limits on the user variables that move with one session.
 const MAX_VARIABLE_BYTES: usize = 1 << 20;
@@ -72,6 +72,8 @@ pub(crate) struct Survey {
     pub(crate) generation: u64,
     /// Keyed by the connection ID on the server. Sessions without hidden state are absent.
     pub(crate) sessions: HashMap<u32, HiddenState>,
+    /// Changes when a stored program is created or dropped.
+    pub(crate) catalog_version: u64,
     gaps: Gaps,
     /// Each proxy's list.
     former_ids: Vec<String>,
@@ -107,6 +109,7 @@ impl Survey {
             started: Instant::now(),
             generation,
             sessions: HashMap::new(),
+            catalog_version: 0,
             gaps: Gaps::default(),
             former_ids: Vec::new(),
         }
@@ -114,6 +117,11 @@ impl Survey {
 
     pub(crate) fn has_obstacle(&self, id: u32) -> bool {
         self.sessions.get(&id).is_some_and(|state| !state.obstacles.is_empty())
+    }
+
+    /// How many proxies have published their former IDs on this server.
+    pub(crate) fn proxies(&self) -> usize {
+        self.former_ids.len()
     }
 
     /// Whether a session of any proxy had this ID before a move. `None` stands for any ID.
@@ -144,6 +152,7 @@ impl Survey {
         let mut queries = Vec::from(
             [
                 &check,
+                catalog::VERSION_QUERY,
                 &instruments::query(),
                 &variables_query(),
                 LOCKS_QUERY,
@@ -156,13 +165,18 @@ impl Survey {
             queries.extend([SQL_STATEMENTS_QUERY, &threads_query(&suspects)].map(query));
         }
         let replies = server.run_all(&queries).await?;
-        let [check, readings, variables, obstacles @ ..] = replies.as_slice() else {
+        let [check, counters, readings, variables, obstacles @ ..] = replies.as_slice() else {
             return Err(Malformed.into());
         };
         verify_primary(primary, check.first_row()?)?;
         if check.first_row()?.number::<u8>(2)? == 0 {
             return Err(Error::UnusableServer("set performance_schema=ON".to_owned()));
         }
+        self.catalog_version = counters
+            .rows
+            .iter()
+            .map(|row| row.number::<u64>(1))
+            .sum::<Result<_, _>>()?;
         self.add_variables(variables, previous)?;
         for row in obstacles.iter().flat_map(|reply| &reply.rows) {
             // The server's background threads have no connection ID.

@@ -32,6 +32,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const PRIMARY_COLUMNS: [&str; 2] = ["@@server_uuid", "@@read_only + @@offline_mode"];
 
 /// Everything that is needed to log in again.
+#[derive(Clone)]
 pub(crate) struct Credentials {
     pub(crate) login: Login,
     pub(crate) password: Secret,

@@ -108,7 +108,7 @@ done
     say "GRANT SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN, SERVICE_CONNECTION_ADMIN ON *.* TO 'fence'@'localhost';"
     if [ -n "${PROXY_USER:-}" ]; then
         account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset
-        say "GRANT PROCESS ON *.* TO $(quoted "$PROXY_USER")@'%';"
+        say "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO $(quoted "$PROXY_USER")@'%';"
         say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
     fi
     cat /etc/mysql-start/guard.sql

@@ -1,12 +1,16 @@
-//! Scans SQL text for the effects that no session tracker reports. This is a lexer and not a parser, and it cannot see
-//! into stored programs.
+//! Scans SQL text for the effects that no session tracker reports. This is a lexer and not a parser.
 
 mod lexer;
+mod programs;
 mod words;
 
 pub use self::lexer::{Dialect, Encoding};
 use self::lexer::{Token, Tokens};
+pub use self::programs::{Program, ProgramKind, Programs};
 pub use self::words::Words;
+
+/// The keywords of the statements that activate triggers. They are among a statement's [`Words`].
+pub const WRITE_VERBS: [&str; 5] = ["INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD"];
 
 /// Values that describe a session's earlier statements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +49,8 @@ impl History {
 pub struct Effects {
     /// The values of earlier commands that it reads.
     pub reads: History,
+    /// The values of earlier commands that its stored programs read, according to [`Programs::add_effects`].
+    pub programs_read: History,
     /// It may read an earlier command's `LAST_INSERT_ID()`, depending on a stored program or on its own inserts.
     pub may_read_insert_id: bool,
     /// It may change `LAST_INSERT_ID()`, even if it fails or its OK packet has no ID.
@@ -73,6 +79,10 @@ pub struct Effects {
     pub sets_role: bool,
     /// `KILL`, other than of the session itself.
     pub kills: bool,
+    /// It has a string from which dynamic SQL can build a `KILL`.
+    pub quotes_kill: bool,
+    /// It prepares the text of a variable.
+    pub prepares_unknown_text: bool,
     /// The last statement is `XA PREPARE`.
     pub prepares_xa: bool,
     /// Its keywords and identifiers.
@@ -154,6 +164,10 @@ fn scan_statement<'a>(effects: &mut Effects, verb: Token<'a>, tokens: &mut Token
     effects.may_select |= is_opaque || verb.is("WITH");
     effects.may_read_insert_id |= is_opaque;
     effects.may_set_insert_id |= is_opaque || verb.is_any(&["INSERT", "REPLACE", "LOAD", "CREATE", "ALTER"]);
+    let writes = verb.is_any(&WRITE_VERBS);
+    if writes {
+        effects.words.insert(verb.text);
+    }
     if verb.is("KILL") {
         let mut rest = tokens.clone().take_while(|token| !token.is(";"));
         effects.kills |= !rest.all(|token| token.is_any(&["QUERY", "CONNECTION", "CONNECTION_ID", "(", ")"]));
@@ -181,6 +195,7 @@ fn scan_statement<'a>(effects: &mut Effects, verb: Token<'a>, tokens: &mut Token
         }
         effects.counts_found_rows |= token.is("SQL_CALC_FOUND_ROWS");
         effects.may_hide_state |= token.is("@");
+        effects.quotes_kill |= !writes && is_quoted_kill(token);
         if has_clauses {
             scan_clause(effects, &mut statement, verb, previous, token);
         }
@@ -220,12 +235,23 @@ fn scan_clause(
         // The session cannot move between here and `EXECUTE`. A variable may have any text.
         let mut inner = Tokens::new(token.unquoted(), Dialect::default());
         effects.kills |= inner.clone().next().is_some_and(|verb| verb.is("KILL"));
+        effects.prepares_unknown_text |= token.is("@");
         statement.reads.found_rows |= token.is("@") || inner.any(|token| token.name().is("FOUND_ROWS"));
     } else {
         effects.prepares_xa |= verb.is("XA") && token.is("PREPARE");
         effects.may_pin |= previous.is("LOCK") && token.is("INSTANCE");
         statement.ends_transaction &= !token.is("TO");
     }
+}
+
+/// Whether the token is a string with a `KILL` statement, or with its beginning.
+fn is_quoted_kill(token: Token<'_>) -> bool {
+    let mut inner = Tokens::new(token.unquoted(), Dialect::default());
+    let is_argument =
+        |next: Token<'_>| next.is_any(&["QUERY", "CONNECTION"]) || !next.text.iter().any(u8::is_ascii_alphabetic);
+    token.unquoted().len() < token.text.len()
+        && inner.next().is_some_and(|verb| verb.is("KILL"))
+        && inner.next().is_none_or(is_argument)
 }
 
 /// The names, in lowercase, that the `SET` statements in `text` assign to, other than those of user variables.

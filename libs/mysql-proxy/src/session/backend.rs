@@ -12,10 +12,12 @@ use super::state::{Ending, HIDDEN_STATE, State};
 use super::statements::Statements;
 use crate::error::Error;
 use crate::former_ids::Claim;
+use crate::login_checks::Verdict;
 use crate::metric;
+use crate::mutex::lock;
 use crate::nested::Pass;
 use crate::options::Primary;
-use crate::shared::{Registration, Shared, lock, superseded};
+use crate::shared::{Registration, Shared, superseded};
 use crate::upstream::{Credentials, Upstream};
 
 pub(super) const RUNNING_STATEMENT: &str = "a running statement";
@@ -281,7 +283,35 @@ impl Backend {
         }
     }
 
+    /// Tries the session's credentials on the source of the current hold.
+    pub(super) fn check_login(&self) -> Verdict {
+        let shared = Arc::clone(&self.shared);
+        self.shared
+            .login_checks
+            .start(&self.credentials, |credentials| async move {
+                let _permit = shared.logins.acquire().await;
+                let (source, connector) = (
+                    shared.view.borrow().primary.clone(),
+                    lock(&shared.tls).connector.clone(),
+                );
+                let source = source.ok_or_else(|| Error::UnusableServer("the primary was lost".to_owned()))?;
+                Ok(Upstream::connect(&shared.options, connector, &source, &credentials)
+                    .await?
+                    .0)
+            })
+    }
+
     async fn detach(&mut self) -> Result<(), Error> {
+        let mut verdict = self.check_login();
+        if verdict
+            .wait_for(Option::is_some)
+            .await
+            .is_ok_and(|is_refused| *is_refused == Some(true))
+        {
+            self.state.save_failure = Some("an account or password with which it can no longer log in");
+            self.publish();
+            return Ok(());
+        }
         let Some(link) = &mut self.link else { return Ok(()) };
         let Some(survey) = self.shared.survey_since(self.changed, link.generation()).await else {
             return Ok(());

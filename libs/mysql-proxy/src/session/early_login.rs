@@ -3,8 +3,9 @@
 
 use bloodraven_ports::ServerAddress;
 
+use crate::mutex::lock;
 use crate::options::Primary;
-use crate::shared::{Shared, View, lock};
+use crate::shared::{Shared, View};
 use crate::upstream::{Credentials, Upstream};
 
 /// A connection on which nothing has been sent since the login.

@@ -16,6 +16,7 @@ use super::state::{Ending, Refusal, State};
 use super::statements::{MAX_KEPT_BYTES, Statement, Statements};
 use crate::budget::Packet;
 use crate::error::{Error, NO_SUCH_THREAD, UNKNOWN_ERROR};
+use crate::mutex::lock;
 use crate::shared::Shared;
 use crate::wire::Wire;
 
@@ -190,10 +191,11 @@ impl Exchange<'_> {
     async fn refusal(&self, effects: &Effects) -> Result<Option<ServerError>, Error> {
         match self.state.refusal(effects) {
             Some(Refusal::MayReadInsertId) => Err(Error::StateLost("LAST_INSERT_ID(), which this statement may read,")),
+            Some(Refusal::ProgramReads(value)) => Err(Error::StateLost(value)),
             Some(Refusal::Reads(value)) => Ok(Some(UNKNOWN_ERROR.with(format_args!(
                 "{value} was lost in a failover; the statement was not sent"
             )))),
-            None if effects.kills => Ok(Box::pin(self.kill_refusal(None)).await),
+            None if self.state.may_kill(effects) => Ok(Box::pin(self.kill_refusal(None)).await),
             None => Ok(None),
         }
     }
@@ -201,9 +203,11 @@ impl Exchange<'_> {
     /// The error for a `KILL` that could hit another session than the one that had the ID before a move.
     async fn kill_refusal(&self, id: Option<u32>) -> Option<ServerError> {
         let survey = self.shared.survey_since(Instant::now(), self.link.generation()).await;
-        let is_safe = survey.is_some_and(|survey| !survey.has_former_id(id)) && !self.shared.former_ids.contains(id);
-        let message = "this ID may date from before a failover; send KILL by itself with the ID that the driver received at login, \
-             or connect to the primary directly";
+        let is_safe = survey.is_some_and(|survey| !survey.has_former_id(id))
+            && !self.shared.former_ids.contains(id)
+            && !lock(&self.shared.peers).are_missing;
+        let message = "KILL was not sent, because its ID may date from before a failover and now belong to another session; send KILL \
+             by itself with the ID that the driver received at login, or look the session up on the primary and kill it there";
         (!is_safe).then(|| NO_SUCH_THREAD.with(message))
     }
 

@@ -4,18 +4,20 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use bloodraven_mysql_protocol::Malformed;
 use bloodraven_mysql_protocol::reply::OkPacket;
-use bloodraven_mysql_protocol::sql::{Kill, Words};
+use bloodraven_mysql_protocol::sql::{Kill, WRITE_VERBS, Words};
 use mysql_common::constants::Command;
 use tokio::time::Instant;
 
 use super::captured::{NO_ROLES, split_roles, typed_value};
 use super::settings::{BASELINE_VARIABLES, CLEAR_WARNINGS, SCHEMA_COLLATION, quote_identifier};
 use super::state::{Ending, State};
+use crate::catalog::sees_own_triggers;
 use crate::client_login::ID_ATTRIBUTE;
 use crate::error::{Error, MUST_CHANGE_PASSWORD, UNKNOWN_ERROR};
+use crate::mutex::lock;
 use crate::nested::Activity;
 use crate::options::Primary;
-use crate::shared::{Registration, lock};
+use crate::shared::Registration;
 use crate::upstream::{PRIMARY_COLUMNS, Reply, Upstream, command, query, text_columns, verify_primary};
 
 const ENABLE_TRACKERS: &str = "SET SESSION session_track_system_variables = '*', session_track_schema = ON, \
@@ -160,7 +162,7 @@ impl Link {
         let mut first = Vec::from_iter(set_role.iter().map(query));
         if needs_programs {
             // The server's default may be `autocommit = 0`.
-            first.extend([PROGRAMS_QUERY, "ROLLBACK AND NO CHAIN NO RELEASE"].map(query));
+            first.extend([PROGRAMS_QUERY, "SHOW GRANTS", "ROLLBACK AND NO CHAIN NO RELEASE"].map(query));
         }
         first.push(query(format!("{ENABLE_TRACKERS}, {}", state.captured.assignments())));
         let mut commands = state.settings.commands(first, |_| true);
@@ -185,9 +187,16 @@ impl Link {
         }
         (0..check).try_for_each(|index| reply(index).map(drop))?;
         if needs_programs {
-            let rows = &reply(1 + usize::from(set_role.is_some()))?.rows;
-            let names = rows.iter().filter_map(|row| row.bytes(0).map(<[u8]>::to_vec));
-            state.record_programs(names.collect()).map_err(Error::StateLost)?;
+            let index = 1 + usize::from(set_role.is_some());
+            let names = reply(index)?
+                .rows
+                .iter()
+                .filter_map(|row| row.bytes(0).map(<[u8]>::to_vec));
+            let mut names: Vec<_> = names.collect();
+            if !sees_own_triggers(reply(index + 1)?) {
+                names.extend(trigger_words(&self.registration).await);
+            }
+            state.record_programs(names).map_err(Error::StateLost)?;
         }
         state.lost.found_rows = state.captured.found_rows.is_none() || reply(check + 1).is_err();
         (state.captured.roles, state.ending) = (row.text(3), Ending::Ok);
@@ -224,7 +233,6 @@ impl Link {
             record(state, reply)?;
         }
         state.unreported.clear();
-
         Ok(())
     }
 
@@ -335,6 +343,18 @@ impl Link {
             [only] => Some(query(format!("KILL {scope} {}", only.number::<u32>(0)?))),
             _ => None,
         })
+    }
+}
+
+/// The words of which a statement needs one to activate a trigger. Unless the monitor knows the tables, any write may do so.
+async fn trigger_words(registration: &Registration) -> Vec<Vec<u8>> {
+    let catalog = registration
+        .shared()
+        .wait_for_catalog(registration.attachment.generation)
+        .await;
+    match catalog.as_ref().and_then(|catalog| catalog.triggered_tables.as_ref()) {
+        Some(tables) => tables.iter().cloned().collect(),
+        None => WRITE_VERBS.map(Vec::from).into(),
     }
 }
 

@@ -248,6 +248,9 @@ impl Session<'_> {
                 received = shared.budget.wait_for_command(&mut self.client.wire, is_pinned) => return received.map(Some),
                 _ = self.views.changed() => {
                     self.has_tried_to_detach = false;
+                    if self.backend.state.save_failure.take().is_some() {
+                        self.backend.publish();
+                    }
                     self.next_idle_login = self.next_idle_login.map(|_| Instant::now() + IDLE_LOGIN_DELAY);
                 }
                 Some((chore, _permit)) = due => Box::pin(self.do_chore(chore)).await?,
@@ -341,23 +344,36 @@ impl Session<'_> {
     }
 
     fn effects_of(&self, kind: Kind, packet: &[u8]) -> Effects {
-        if kind == Kind::Query || kind == Kind::Prepare {
-            return sql::scan(text(packet), self.backend.state.dialect);
-        }
-        let executed = statement_id(packet).filter(|_| kind == Kind::Execute);
-        let statement = executed.and_then(|id| self.backend.statements.by_id.get(&id));
-        statement.map(|statement| statement.effects).unwrap_or_default()
+        let (dialect, executed) = (
+            self.backend.state.dialect,
+            statement_id(packet).filter(|_| kind == Kind::Execute),
+        );
+        let (mut effects, packet) = match executed.and_then(|id| self.backend.statements.by_id.get(&id)) {
+            Some(statement) => (statement.effects, statement.packet.as_slice()),
+            None if kind == Kind::Query || kind == Kind::Prepare => (sql::scan(text(packet), dialect), packet),
+            None => return Effects::default(),
+        };
+        self.shared
+            .catalog
+            .borrow()
+            .programs
+            .add_effects(text(packet), dialect, &mut effects);
+        effects
     }
 
     async fn forward(&mut self, kind: Kind, packet: Packet) -> Result<(), Error> {
         let effects = self.effects_of(kind, &packet.bytes);
-        self.reads_diagnostics |= effects.reads.has_diagnostics() || effects.counts_found_rows;
+        let reads_diagnostics = effects.reads.has_diagnostics() || effects.programs_read.has_diagnostics();
+        self.reads_diagnostics |= reads_diagnostics || effects.counts_found_rows;
         // Drivers close a statement between its execution and the query for its diagnostics.
-        let is_follow_up = effects.reads.has_diagnostics() || kind == Kind::CloseStatement;
+        let is_follow_up = reads_diagnostics || kind == Kind::CloseStatement;
         let arrived = Instant::now();
         if self.follow_view()? && !is_follow_up {
             let is_released = self.backend.pin().is_none() && self.backend.pass.redeem();
-            Box::pin(self.backend.settle(!is_released)).await?;
+            // The session keeps working until its login has been checked, so that the check does not add to its pause.
+            let may_detach =
+                !is_released && self.backend.link.is_some() && self.backend.check_login().borrow().is_some();
+            Box::pin(self.backend.settle(may_detach)).await?;
         }
         if self.backend.link.is_none() {
             Box::pin(self.attach(arrived)).await?;

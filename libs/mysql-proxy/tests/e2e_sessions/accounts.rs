@@ -1,5 +1,7 @@
 //! Accounts that change while they have sessions.
 
+use mysql_async::Conn;
+
 use crate::fixture::{Fixture, SWITCHING, run, value};
 
 /// A session moves with the roles that are still granted, and is pinned by a setting that it could not restore.
@@ -34,5 +36,44 @@ async fn a_changed_account_keeps_its_sessions() {
     fixture.switch().await;
     for mut client in [schema, variable] {
         run(&mut client, "INSERT INTO t (n) VALUES (1)").await;
+    }
+}
+
+/// A session that could not log in again is pinned and keeps working, and moves once its account is usable.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_login_pins_its_sessions() {
+    let mut fixture = Fixture::start("proxy-refused").await;
+    let mut sessions = Vec::new();
+    for (user, change) in [
+        ("changed", "IDENTIFIED BY 'new'"),
+        ("locked", "ACCOUNT LOCK"),
+        ("expired", "PASSWORD EXPIRE"),
+        ("encrypted", "REQUIRE SSL"),
+    ] {
+        // A failed login for each of the sessions would lock the account.
+        let create = format!("CREATE USER {user} IDENTIFIED BY 'old' FAILED_LOGIN_ATTEMPTS 2 PASSWORD_LOCK_TIME 1");
+        fixture.as_root(&create).await;
+        for _ in 0..3 {
+            let options = fixture.options(&fixture.proxy).db_name(None::<&str>);
+            let mut client = Conn::new(options.user(Some(user)).pass(Some("old"))).await.unwrap();
+            sessions.push((value(&mut client, "SELECT CONNECTION_ID()").await, client));
+        }
+        fixture.as_root(&format!("ALTER USER {user} {change}")).await;
+    }
+    fixture.route.send_replace(SWITCHING);
+    for (id, client) in &mut sessions {
+        fixture.wait_until_named(*id, "can no longer log in").await;
+        run(client, "DO 1").await;
+    }
+    fixture.release().await;
+    fixture
+        .as_root(
+            "ALTER USER changed IDENTIFIED BY 'old', expired IDENTIFIED BY 'old', encrypted REQUIRE NONE; \
+             ALTER USER locked ACCOUNT UNLOCK",
+        )
+        .await;
+    fixture.switch().await;
+    for (_, client) in &mut sessions {
+        assert_eq!(value::<u8>(client, "SELECT @@read_only").await, 0);
     }
 }

@@ -33,15 +33,19 @@ async fn hold_statement(fixture: &Fixture) -> (HeldStatement, u32, u64) {
 }
 
 /// The statement runs, with the session's state, on the connection that was opened before the promotion.
-pub(crate) async fn the_session_continues_on_its_early_login(fixture: &mut Fixture) {
-    let (held, _, id) = hold_statement(fixture).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn the_session_continues_on_its_early_login() {
+    let mut fixture = Fixture::start("proxy-early").await;
+    let (held, _, id) = hold_statement(&fixture).await;
     fixture.promote().await;
     assert_eq!(held.await.unwrap(), (id, 0, 3));
 }
 
 /// The client gets no error if the target has closed that connection.
-pub(crate) async fn a_killed_login_is_replaced(fixture: &mut Fixture) {
-    let (held, _, id) = hold_statement(fixture).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_login_is_replaced() {
+    let mut fixture = Fixture::start("proxy-early").await;
+    let (held, _, id) = hold_statement(&fixture).await;
     let mut target = fixture.lab.mysql(fixture.sites[1]).await.unwrap();
     run(&mut target, &format!("KILL {id}")).await;
     fixture.promote().await;
@@ -50,14 +54,16 @@ pub(crate) async fn a_killed_login_is_replaced(fixture: &mut Fixture) {
 }
 
 /// After a rollback, the statement runs on the source, and no connection is left on the target.
-pub(crate) async fn a_rollback_closes_the_login(fixture: &Fixture) {
-    let (held, client_id, _) = hold_statement(fixture).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_closes_the_login() {
+    let fixture = Fixture::start("proxy-early").await;
+    let (held, client_id, _) = hold_statement(&fixture).await;
     fixture.as_root("SET GLOBAL read_only = OFF").await;
     fixture.release().await;
     let (_, read_only, variable) = held.await.unwrap();
     assert_eq!((read_only, variable), (0, 3));
     eventually(async || {
-        let ids = logins_on_target(fixture, client_id).await;
+        let ids = logins_on_target(&fixture, client_id).await;
         ids.is_empty().then_some(()).ok_or_else(|| format!("{ids:?}"))
     })
     .await;

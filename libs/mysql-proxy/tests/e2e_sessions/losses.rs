@@ -11,18 +11,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::fixture::{Fixture, Metrics, assert_disconnected, assert_error, route_to, run, value};
 use crate::raw::Raw;
 
-/// Every hold ends, and no statement runs twice or after its client was told otherwise.
-#[tokio::test(flavor = "multi_thread")]
-async fn holds_end_and_nothing_is_repeated() {
-    let mut fixture = Fixture::start("proxy-losses").await;
-    an_abandoned_command_does_not_run(&fixture).await;
-    holds_have_a_limit(&fixture).await;
-    an_old_insert_id_is_not_returned(&mut fixture).await;
-
-    only_sessions_with_known_state_survive(&mut fixture, false).await;
-    only_sessions_with_known_state_survive(&mut fixture, true).await;
-}
-
 async fn count(fixture: &Fixture, n: u8) -> u8 {
     value(
         &mut fixture.root().await,
@@ -32,7 +20,9 @@ async fn count(fixture: &Fixture, n: u8) -> u8 {
 }
 
 /// A held statement is dropped if its client disconnects, even with the `COM_QUIT` that drivers send after a timeout.
-async fn an_abandoned_command_does_not_run(fixture: &Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_command_does_not_run() {
+    let fixture = Fixture::start("proxy-losses").await;
     let mut client = Raw::connect(fixture.proxy.address, 0).await;
     fixture.hold().await;
     client.write(0, b"\x03INSERT INTO t (n) VALUES (1)").await;
@@ -40,11 +30,13 @@ async fn an_abandoned_command_does_not_run(fixture: &Fixture) {
     client.0.shutdown().await.unwrap();
     assert_eq!(client.0.read(&mut [0]).await.unwrap(), 0);
     fixture.release().await;
-    assert_eq!(count(fixture, 1).await, 0);
+    assert_eq!(count(&fixture, 1).await, 0);
 }
 
 /// A stalled run returns sessions to its writable source, and a route to a read-only server ends in an error.
-async fn holds_have_a_limit(fixture: &Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn holds_have_a_limit() {
+    let fixture = Fixture::start("proxy-losses").await;
     let proxy = fixture
         .add_proxy(|options| options.hold_timeout = Duration::from_secs(4))
         .await;
@@ -61,11 +53,22 @@ async fn holds_have_a_limit(fixture: &Fixture) {
         "is read-only",
     );
     fixture.release().await;
-    assert_eq!(count(fixture, 2).await, 1);
+    assert_eq!(count(&fixture, 2).await, 1);
 }
 
-/// When the primary hangs or crashes, idle sessions move, and those with work in flight or unknown state are closed.
-async fn only_sessions_with_known_state_survive(fixture: &mut Fixture, crashes: bool) {
+/// When the primary hangs, idle sessions move, and those with work in flight or unknown state are closed.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_known_state_survives_a_hang() {
+    lose_primary(&mut Fixture::start("proxy-hang").await, false).await;
+}
+
+/// When the primary crashes, idle sessions move, and those with work in flight or unknown state are closed.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_known_state_survives_a_crash() {
+    lose_primary(&mut Fixture::start("proxy-crash").await, true).await;
+}
+
+async fn lose_primary(fixture: &mut Fixture, crashes: bool) {
     let mut idle = fixture.client("SET NAMES latin1 COLLATE latin1_bin; SET TRANSACTION READ WRITE; BEGIN; INSERT INTO t (n) VALUES (4); COMMIT").await;
     let prepared = idle.prep("SELECT @@collation_connection").await.unwrap();
     let mut doomed = Vec::new();
@@ -132,7 +135,9 @@ async fn lost_sessions_are_counted() {
 }
 
 /// After an emergency failover, neither a batch nor an upsert reads the insert ID that an earlier move has saved.
-async fn an_old_insert_id_is_not_returned(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_insert_id_is_not_returned() {
+    let mut fixture = Fixture::start("proxy-losses").await;
     let mut client = fixture.client("INSERT INTO t (n) VALUES (6)").await;
     fixture.switch().await;
     run(&mut client, "INSERT INTO t (n) VALUES (6)").await;

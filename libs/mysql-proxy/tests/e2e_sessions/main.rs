@@ -1,5 +1,4 @@
 //! The proxy between real clients and two real MySQL servers. The tests play the controllers' part in a failover.
-//! Starting servers takes most of the time, so each test runs several cases on one pair.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -19,6 +18,7 @@ mod manual;
 mod moves;
 mod nested;
 mod pools;
+mod programs;
 mod raw;
 mod relay;
 mod resources;

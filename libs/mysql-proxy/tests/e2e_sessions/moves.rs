@@ -5,7 +5,6 @@ use mysql_async::{Conn, Row};
 
 use crate::fixture::{Fixture, SWITCHING, assert_error, run, value};
 use crate::raw::Raw;
-use crate::{early_logins, nested};
 
 /// Statements that create state, and a query whose types and values must not change in a failover.
 const MOVABLE: &[(&str, &str)] = &[
@@ -86,7 +85,7 @@ const MOVABLE: &[(&str, &str)] = &[
         "SELECT @@collation_database",
     ),
     (
-        "INSERT INTO t (n) VALUES (1); INSERT INTO t VALUES (900, 1)",
+        "INSERT INTO t (n) VALUES (1); INSERT INTO t VALUES (800, 1)",
         "SELECT LAST_INSERT_ID()",
     ),
     ("DO LAST_INSERT_ID(18446744073709551615)", "SELECT LAST_INSERT_ID()"),
@@ -141,36 +140,21 @@ const PINNING: &[(&str, &str, &str)] = &[
     ("SET @a = REPEAT('x', 2000000)", "user variables", "SET @a = NULL"),
 ];
 
-/// No kind of session state changes silently in a planned failover.
-#[tokio::test(flavor = "multi_thread")]
-async fn state_survives_or_pins_its_session() {
-    let mut fixture = Fixture::start("proxy-moves").await;
+async fn start() -> Fixture {
+    let fixture = Fixture::start("proxy-moves").await;
     fixture
         .as_root(
             "CREATE DATABASE `öther`; CREATE TABLE `öther`.t (n INT); GRANT ALL ON `öther`.* TO app; \
              CREATE DATABASE altered; GRANT ALL ON altered.* TO app; \
              CREATE DATABASE private; CREATE ROLE reader; GRANT SELECT ON private.* TO reader; GRANT reader TO app; USE app; \
+             INSERT INTO t VALUES (899, 1), (900, 1); \
              CREATE PROCEDURE sets(OUT n INT) BEGIN SET n = 4, @inner = 6, div_precision_increment = 9, sql_mode = 'ANSI';SELECT 1;END; \
              CREATE PROCEDURE creates() CREATE TEMPORARY TABLE a (n INT); \
              CREATE FUNCTION assigns() RETURNS INT RETURN @hidden := 8; \
              CREATE FUNCTION locks_inside() RETURNS INT RETURN GET_LOCK('inside', 0)",
         )
         .await;
-    movable_state_survives(&mut fixture).await;
-    every_variable_survives(&mut fixture).await;
-    other_state_is_named(&mut fixture).await;
-    protocol_state_is_named(&mut fixture).await;
-    prepared_statements_keep_their_meaning(&mut fixture).await;
-    lost_diagnostics_are_an_error(&mut fixture).await;
-    a_reset_session_is_tracked_again(&mut fixture).await;
-    preparing_again_keeps_the_collation(&mut fixture).await;
-    recent_statements_are_prepared_by_the_move(&mut fixture).await;
-    early_logins::the_session_continues_on_its_early_login(&mut fixture).await;
-    early_logins::a_killed_login_is_replaced(&mut fixture).await;
-    early_logins::a_rollback_closes_the_login(&fixture).await;
-    nested::busy_threads_reach_a_boundary(&mut fixture).await;
-    nested::a_lock_holder_can_log_in_again(&mut fixture).await;
-    nested::releases_end_before_the_fence(&fixture).await;
+    fixture
 }
 
 async fn describe(client: &mut Conn, query: &str) -> impl PartialEq + std::fmt::Debug + use<> {
@@ -184,7 +168,9 @@ async fn describe(client: &mut Conn, query: &str) -> impl PartialEq + std::fmt::
 }
 
 /// Movable state is the same after two failovers, and the session is on the new primary.
-async fn movable_state_survives(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn movable_state_survives() {
+    let mut fixture = start().await;
     let mut sessions = Vec::new();
     for (setup, query) in MOVABLE {
         let mut client = fixture.client(setup).await;
@@ -200,7 +186,9 @@ async fn movable_state_survives(fixture: &mut Fixture) {
 }
 
 /// Every variable of this server version that an application can assign is restored, unless it pins the session.
-async fn every_variable_survives(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn every_variable_survives() {
+    let mut fixture = start().await;
     let mut client = fixture.client("").await;
     let movable = "SELECT variable_name FROM performance_schema.session_variables \
          WHERE variable_name NOT RLIKE '^(timestamp|insert_id|rand_seed.|pseudo_thread_id)$'";
@@ -218,7 +206,9 @@ async fn every_variable_survives(fixture: &mut Fixture) {
 }
 
 /// A pinned session is named, keeps working during the hold, and moves once the obstacle is gone.
-async fn other_state_is_named(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn other_state_is_named() {
+    let mut fixture = start().await;
     let mut sessions = Vec::new();
     for (setup, what, cleanup) in PINNING {
         let mut client = fixture.client("").await;
@@ -243,7 +233,9 @@ async fn other_state_is_named(fixture: &mut Fixture) {
 }
 
 /// Cursors and long data pin a session, and parameter types that were sent once reach the new primary.
-async fn protocol_state_is_named(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn protocol_state_is_named() {
+    let mut fixture = start().await;
     let (mut cursor, mut long) = (
         Raw::connect(fixture.proxy.address, 0).await,
         Raw::connect(fixture.proxy.address, 0).await,
@@ -268,7 +260,9 @@ async fn protocol_state_is_named(fixture: &mut Fixture) {
 }
 
 /// A statement is prepared again with its original schema and SQL mode, in any order, and a failure is its own error.
-async fn prepared_statements_keep_their_meaning(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn prepared_statements_keep_their_meaning() {
+    let mut fixture = start().await;
     let mut client = fixture.client("CREATE TABLE doomed (n INT)").await;
     let doomed = client.prep("SELECT * FROM doomed").await.unwrap();
     let row_count = client.prep("SELECT ROW_COUNT()").await.unwrap();
@@ -290,7 +284,9 @@ async fn prepared_statements_keep_their_meaning(fixture: &mut Fixture) {
 }
 
 /// Preparing a statement in its original SQL mode selects the schema again, which must not reset an assigned collation.
-async fn preparing_again_keeps_the_collation(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn preparing_again_keeps_the_collation() {
+    let mut fixture = start().await;
     let mut client = fixture.client("").await;
     let statement = client.prep("SELECT @@collation_database").await.unwrap();
     run(&mut client, "SET sql_mode = ANSI, collation_database = latin1_bin").await;
@@ -300,7 +296,9 @@ async fn preparing_again_keeps_the_collation(fixture: &mut Fixture) {
 }
 
 /// A move prepares the statements that were in use, leaves the others for later, and hides one that has become invalid.
-async fn recent_statements_are_prepared_by_the_move(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn recent_statements_are_prepared_by_the_move() {
+    let mut fixture = start().await;
     let mut client = fixture
         .client("CREATE TABLE dropped (n INT); SET lock_wait_timeout = 77")
         .await;
@@ -324,7 +322,9 @@ async fn recent_statements_are_prepared_by_the_move(fixture: &mut Fixture) {
 }
 
 /// Diagnostics that a move has destroyed give an error instead of a wrong value, and the session continues.
-async fn lost_diagnostics_are_an_error(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_diagnostics_are_an_error() {
+    let mut fixture = start().await;
     let mut client = fixture
         .client("SELECT SQL_CALC_FOUND_ROWS 1 / 0 FROM (VALUES ROW(1), ROW(2)) two LIMIT 1")
         .await;
@@ -339,7 +339,9 @@ async fn lost_diagnostics_are_an_error(fixture: &mut Fixture) {
 }
 
 /// `COM_RESET_CONNECTION` ends even a permanent pin, and later changes still move.
-async fn a_reset_session_is_tracked_again(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_session_is_tracked_again() {
+    let mut fixture = start().await;
     let mut client = fixture.client("SET insert_id = 1000, unique_checks = 0, @a = 1").await;
     let id = value(&mut client, "SELECT CONNECTION_ID()").await;
     let mut blackhole = fixture

@@ -11,7 +11,9 @@ use tokio::time::timeout;
 use crate::fixture::{Fixture, SWITCHING, run, value};
 
 /// Threads that use a second connection inside each of their back-to-back transactions all move without an error.
-pub(crate) async fn busy_threads_reach_a_boundary(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn busy_threads_reach_a_boundary() {
+    let mut fixture = Fixture::start("proxy-nested").await;
     let mut threads = Vec::new();
     for _ in 0..8 {
         threads.push((fixture.client("").await, fixture.client("").await));
@@ -43,8 +45,10 @@ pub(crate) async fn busy_threads_reach_a_boundary(fixture: &mut Fixture) {
 }
 
 /// A job that keeps a lock on one connection can open another during the hold, and finish.
-pub(crate) async fn a_lock_holder_can_log_in_again(fixture: &mut Fixture) {
-    let (mut holder, id) = lock_holder(fixture).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_holder_can_log_in_again() {
+    let mut fixture = Fixture::start("proxy-nested").await;
+    let (mut holder, id) = lock_holder(&fixture).await;
     fixture.route.send_replace(SWITCHING);
     fixture.wait_until_named(id, "GET_LOCK").await;
     let job = fixture.client("INSERT INTO t (n) VALUES (51)");
@@ -55,8 +59,10 @@ pub(crate) async fn a_lock_holder_can_log_in_again(fixture: &mut Fixture) {
 }
 
 /// No session is released in the second half of the grace period, when the fence could interrupt its transaction.
-pub(crate) async fn releases_end_before_the_fence(fixture: &Fixture) {
-    let (_holder, id) = lock_holder(fixture).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn releases_end_before_the_fence() {
+    let fixture = Fixture::start("proxy-nested").await;
+    let (_holder, id) = lock_holder(&fixture).await;
     let fence_grace = Duration::from_millis(500);
     fixture.route.send_replace(Route::Switching { fence_grace });
     fixture.wait_until_named(id, "GET_LOCK").await;

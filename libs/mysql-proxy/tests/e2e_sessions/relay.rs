@@ -9,7 +9,9 @@ use crate::fixture::{Fixture, assert_error, run, value};
 use crate::raw::{DEPRECATE_EOF, Raw};
 
 /// Every response has the same bytes as on a direct connection, with and without EOF packets.
-pub(crate) async fn responses_are_identical(fixture: &Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn responses_are_identical() {
+    let fixture = Fixture::start("proxy-relay").await;
     fixture.as_root("INSERT INTO app.t (n) VALUES (1), (NULL), (3); CREATE PROCEDURE app.p(OUT n INT) BEGIN SELECT 1;SET n = 2;END").await;
     let commands: &[&[u8]] = &[
         b"\x03SHOW WARNINGS",
@@ -50,7 +52,9 @@ pub(crate) async fn responses_are_identical(fixture: &Fixture) {
 }
 
 /// Statements and rows around and above 16 MiB pass in both directions, and `LOAD DATA LOCAL` works.
-pub(crate) async fn large_data_passes(fixture: &Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn large_data_passes() {
+    let fixture = Fixture::start("proxy-relay").await;
     let mut client = fixture.client("").await;
     // The first statement, and the second row, fill a frame exactly.
     for length in [MAX_PAYLOAD - 15, MAX_PAYLOAD - 4, MAX_PAYLOAD + 9] {
@@ -70,7 +74,9 @@ pub(crate) async fn large_data_passes(fixture: &Fixture) {
 }
 
 /// After a move, `KILL` with the greeting's ID through another proxy hits that session and no other.
-pub(crate) async fn kill_finds_its_session(fixture: &mut Fixture) {
+#[tokio::test(flavor = "multi_thread")]
+async fn kill_finds_its_session() {
+    let mut fixture = Fixture::start("proxy-relay").await;
     let (mut victim, mut bystander) = (fixture.client("").await, fixture.client("").await);
     fixture.switch().await;
     let other = fixture.add_proxy(|_| {}).await;

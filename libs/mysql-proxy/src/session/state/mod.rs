@@ -35,6 +35,8 @@ pub(super) enum Refusal {
     /// It may read a lost `LAST_INSERT_ID()`. The session ends, because a pool would otherwise keep a connection on which
     /// the statement always fails.
     MayReadInsertId,
+    /// One of its stored programs reads this lost value. The session ends for the same reason.
+    ProgramReads(&'static str),
 }
 
 #[derive(Default)]
@@ -50,7 +52,7 @@ pub(super) struct State {
     has_prepared_xa: bool,
     /// With `autocommit = 0`, a savepoint can precede the first table access, and the status then shows no transaction.
     may_have_savepoint: bool,
-    /// Why the last attempt to save the state failed. The next command may remove the cause.
+    /// Why the last attempt to save the state failed. The next command or an administrator may remove the cause.
     pub(super) save_failure: Option<&'static str>,
     pub(super) dialect: Dialect,
     pub(super) may_have_fixed_timestamp: bool,
@@ -59,6 +61,8 @@ pub(super) struct State {
     /// Whether the trackers' next reports may include changes by a stored program.
     may_have_run_programs: bool,
     has_result_set: bool,
+    /// Whether a user variable may have the text of a `KILL`.
+    may_have_kill_text: bool,
     /// The words of the statements that no survey has covered yet.
     pub(super) unsurveyed: Words,
     /// While `LAST_INSERT_ID()` is lost: the names through which a statement can run a stored program.
@@ -131,19 +135,28 @@ impl State {
             self.unreported.push("last_insert_id".to_owned());
             return true;
         }
-        !self.unreported.is_empty() && !effects.reads.row_count && !effects.reads.warnings
+        !self.unreported.is_empty()
+            && !effects.reads.row_count
+            && !effects.programs_read.row_count
+            && !effects.reads.warnings
     }
 
     pub(super) fn refusal(&self, effects: &Effects) -> Option<Refusal> {
         if self.lost.last_insert_id && !effects.reads.last_insert_id && self.may_read_insert_id(effects) {
             return Some(Refusal::MayReadInsertId);
         }
-        effects.reads.common_with(self.lost).map(Refusal::Reads)
+        let by_program = effects.programs_read.common_with(self.lost).map(Refusal::ProgramReads);
+        effects.reads.common_with(self.lost).map(Refusal::Reads).or(by_program)
+    }
+
+    pub(super) fn may_kill(&self, effects: &Effects) -> bool {
+        effects.kills || (effects.prepares_unknown_text && (effects.quotes_kill || self.may_have_kill_text))
     }
 
     /// Records a statement that is about to be sent.
     pub(super) fn start_statement(&mut self, effects: &Effects) {
         self.has_result_set = false;
+        self.may_have_kill_text |= effects.quotes_kill && effects.may_hide_state;
         self.may_have_run_programs =
             effects.may_run_programs || (self.may_have_run_programs && self.ending != Ending::Ok);
         if effects.may_run_programs {

@@ -246,7 +246,10 @@ fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
             "GRANT {REPLICATION_PRIVILEGES} ON *.* TO '{}'@'%'",
             credentials.replication.user
         ),
-        format!("GRANT PROCESS ON *.* TO '{}'@'%'", credentials.proxy.user),
+        format!(
+            "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO '{}'@'%'",
+            credentials.proxy.user
+        ),
         format!(
             "GRANT SELECT ON performance_schema.* TO '{}'@'%'",
             credentials.proxy.user

@@ -1,0 +1,71 @@
+//! Stored programs that read values which a failover has destroyed.
+
+use bloodraven_mysql_proxy::Route;
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable as _;
+
+use crate::fixture::{Fixture, assert_error, run, value};
+
+/// A program that reads its caller's lost `ROW_COUNT()` is refused, and one that reads its own runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_does_not_read_a_lost_row_count() {
+    let mut fixture = Fixture::start("proxy-programs").await;
+    fixture
+        .as_root(
+            "USE app; CREATE FUNCTION counted() RETURNS INT RETURN ROW_COUNT(); CREATE PROCEDURE reports() SELECT counted(); \
+             CREATE PROCEDURE own() BEGIN INSERT INTO t (n) VALUES (1);SELECT ROW_COUNT();END",
+        )
+        .await;
+    let insert = "INSERT INTO t (n) VALUES (1), (2)";
+    let mut readers = Vec::new();
+    for reader in ["SELECT counted()", "CALL reports"] {
+        let mut client = fixture.client(insert).await;
+        assert_eq!(value::<u8>(&mut client, reader).await, 2);
+        run(&mut client, insert).await;
+        readers.push((client, reader));
+    }
+    let mut other = fixture.client(insert).await;
+    fixture.switch().await;
+    for (mut client, reader) in readers {
+        assert_error(client.query::<i8, _>(reader).await, 1152, "ROW_COUNT() was lost");
+    }
+    assert_eq!(value::<u8>(&mut other, "CALL own()").await, 1);
+}
+
+/// A trigger that the client's account cannot see does not read a lost insert ID, whether or not the proxy's account can.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invisible_trigger_does_not_read_a_lost_insert_id() {
+    let fixture = Fixture::start("proxy-triggers").await;
+    fixture
+        .as_root(
+            "USE app; CREATE TABLE child (parent BIGINT UNSIGNED); CREATE USER plain; GRANT SELECT, INSERT ON app.* TO plain; \
+             CREATE TRIGGER links BEFORE INSERT ON child FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
+        )
+        .await;
+    let insert = "INSERT INTO t (n) VALUES (1)";
+    let connect = async || {
+        let options = fixture.options(&fixture.proxy).user(Some("plain")).pass(None::<&str>);
+        let mut client = Conn::new(options).await.unwrap();
+        run(&mut client, insert).await;
+        client
+    };
+    for proxy_sees_triggers in [true, false] {
+        let mut reader = connect().await;
+        let mut survivor = if proxy_sees_triggers {
+            connect().await
+        } else {
+            let proxy = &fixture.lab.credentials().proxy.user;
+            fixture.as_root(&format!("REVOKE TRIGGER ON *.* FROM {proxy}")).await;
+            fixture.client(insert).await
+        };
+        fixture.route.send_replace(Route::Lost);
+        fixture.wait_for_sessions(0, "user IN ('plain', 'app')").await;
+        fixture.release().await;
+        assert_error(
+            reader.query_drop("INSERT INTO child VALUES (0)").await,
+            1152,
+            "was lost",
+        );
+        run(&mut survivor, insert).await;
+    }
+}
