@@ -106,8 +106,15 @@ pub(super) async fn complete_when_replicating<D: Database, S: GroupStore, C: Clo
     }
     let delay = answer(&reclone.site).and_then(|site| Some(site.channels.first()?.delay_seconds));
     if let Some(wanted) = reclone.source_delay_seconds.filter(|wanted| delay != Some(*wanted)) {
-        restore_delay(ctx, group, owner, &reclone.site, wanted).await?;
-        return Ok(RecloneProgress::Waiting);
+        return match restore_delay(ctx, group, owner, &reclone.site, wanted).await {
+            Err(Blocked::Server(error)) if overdue => {
+                let why =
+                    format!("the site was cloned, but its SOURCE_DELAY could not be set back to {wanted}: {error}");
+                let group = ctx.store.get(&group.key).await?;
+                fail_reclone(ctx, &group, owner, reclone, &why).await
+            }
+            restored => restored.map(|()| RecloneProgress::Waiting),
+        };
     }
     let message = format!(
         "site \"{}\" was cloned from \"{}\" and replicates from the primary",
