@@ -85,7 +85,8 @@ pub(crate) fn explain(refusal: &ServerError, attempt: &LoginAttempt) -> String {
         }
         1130 => "no account may connect from this host",
         1184 => {
-            "MySQL skips init_connect for an account with CONNECTION_ADMIN: grant it, or run kubectl bloodraven prepare"
+            "MySQL skips init_connect for an account with CONNECTION_ADMIN: grant it, or run kubectl bloodraven prepare; \
+             while no site is writable, run SET GLOBAL init_connect = '' on this server"
         }
         1524 | UNKNOWN_PLUGIN => {
             return format!(

@@ -18,6 +18,7 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState};
 use futures::future::{Either, select};
 
+use super::preflight::INIT_CONNECT_FAILED;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{inspection, probe};
@@ -28,8 +29,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a site may take to read its errant transactions, once a survey has shown that no other site will do.
 const BINARY_LOG_TIMEOUT: Duration = Duration::from_secs(30);
-/// The errors for a locked account and for an expired password.
-const UNUSABLE_ACCOUNT_ERRORS: [u16; 3] = [3118, 1820, 1862];
+/// The errors for a locked account, an expired password, and an `init_connect` that fails. One that fails only because it
+/// writes would, after the promotion, wait for the acknowledgement of the replica that is logging in.
+const UNUSABLE_ACCOUNT_ERRORS: [u16; 4] = [3118, 1820, 1862, INIT_CONNECT_FAILED];
 /// The delay before repeating a survey that had no result.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 

@@ -1,7 +1,7 @@
 //! Settings that every tool must see, and whose effects outlast a change of role.
 
 use bloodraven_stack::Stack;
-use bloodraven_types::enums::EmergencyWaitReason::IncomparableCandidates;
+use bloodraven_types::enums::EmergencyWaitReason::{AckersSilent, IncomparableCandidates};
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
@@ -146,28 +146,42 @@ async fn prepare_keeps_a_relay_log_that_is_needed() -> TestResult {
     Ok(())
 }
 
+/// Makes every login without `CONNECTION_ADMIN` insert a row.
+async fn log_logins(stack: &Stack) -> TestResult {
+    let user = &stack.lab().credentials().replication.user;
+    let table = "CREATE TABLE app.logins (id INT AUTO_INCREMENT PRIMARY KEY)";
+    as_root(stack, IAD, &[table, &format!("GRANT INSERT ON app.logins TO '{user}'")]).await?;
+    for site in [IAD, PDX, ORD] {
+        catch_up(stack, site, IAD).await?;
+        as_root(
+            stack,
+            site,
+            &["SET GLOBAL init_connect = 'INSERT INTO app.logins () VALUES ()'"],
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// Under `SemiSync`, a site whose `init_connect` would block its acknowledgers is promoted only once that is cleared.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_init_connect_that_would_block_commits_is_named() -> TestResult {
+    let stack = start(options("init-blocks").with_semi_sync()).await?;
+    log_logins(&stack).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    wait_for_emergency_wait_reason(&stack, AckersSilent, "SET GLOBAL init_connect = ''").await?;
+    as_root(&stack, PDX, &["SET GLOBAL init_connect = ''"]).await?;
+    wait_for_promotion(&stack, PDX).await?;
+    insert(&stack, PDX, 1).await
+}
+
 /// An `init_connect` that writes does not block a failover, except under `SemiSync`, where the status and the refusal
 /// name a privilege that resolves it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_init_connect_that_writes_allows_a_failover() -> TestResult {
     let stack = start(options("init-connect")).await?;
     let user = &stack.lab().credentials().replication.user;
-    let table = "CREATE TABLE app.logins (id INT AUTO_INCREMENT PRIMARY KEY)";
-    as_root(
-        &stack,
-        IAD,
-        &[table, &format!("GRANT INSERT ON app.logins TO '{user}'")],
-    )
-    .await?;
-    for site in [IAD, PDX, ORD] {
-        catch_up(&stack, site, IAD).await?;
-        as_root(
-            &stack,
-            site,
-            &["SET GLOBAL init_connect = 'INSERT INTO app.logins () VALUES ()'"],
-        )
-        .await?;
-    }
+    log_logins(&stack).await?;
     run(&stack, "promote orders pdx --dry-run").await?;
     fail_over_to(&stack, PDX).await?;
     catch_up(&stack, IAD, PDX).await?;
