@@ -1,5 +1,5 @@
-# Permissions for `kubectl bloodraven hold`, `unhold` and `stability`. Bind this role to deployment pipelines that may
-# hold off failovers.
+# Permissions for `kubectl bloodraven hold`, `unhold`, `revoke-hold` and `stability`. Bind this role to deployment
+# pipelines that may hold off failovers.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

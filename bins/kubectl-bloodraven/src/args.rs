@@ -109,11 +109,15 @@ pub(crate) enum Verb {
     /// Block planned failovers, updates and restores during a deployment, or renew the hold.
     ///
     /// The hold lasts until it is released, or expires if it is not renewed within --ttl. It never delays an emergency
-    /// failover, and any change of primary revokes it. Exit codes: 0 held or renewed, 1 group not stable or held by
-    /// another owner, 64 usage error, 69 API server unreachable or request refused.
+    /// failover, and any change of primary revokes it. Exit codes: 0 held or renewed, 1 group not stable, hold
+    /// revoked or held by another owner, 64 usage error, 69 API server unreachable or request refused.
     Hold(Hold),
     /// Release a deployment hold. The owner must match that of the hold.
     Unhold(HoldName),
+    /// End any owner's deployment hold, so that urgent maintenance can start. The owner's next renewal fails.
+    ///
+    /// Exit codes: 0 revoked, 1 no such hold, 64 usage error, 69 API server unreachable or request refused.
+    RevokeHold(RevokeHold),
     /// Report whether a deployment may start (exit code 0) or not (1) and why, and list the active holds.
     Stability(Stability),
     /// Configure the group's MySQL servers for failover: accounts, plugins, settings, GTIDs, replication and, once the
@@ -386,6 +390,22 @@ pub(crate) struct Hold {
     /// Time after which the hold expires unless it is renewed, 5s to 2m.
     #[arg(long, value_parser = parse_config_duration, default_value = "60s", value_name = "DURATION")]
     pub(crate) ttl: ConfigDuration,
+    /// Fail if the hold has expired, instead of acquiring it again.
+    #[arg(long)]
+    pub(crate) renew: bool,
+}
+
+/// `revoke-hold`.
+#[derive(Debug, Args)]
+pub(crate) struct RevokeHold {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Operation of the hold, as `stability` lists it.
+    #[arg(long)]
+    pub(crate) operation: String,
+    /// Instance of the hold.
+    #[arg(long)]
+    pub(crate) instance: String,
 }
 
 /// Identifies a deployment hold.

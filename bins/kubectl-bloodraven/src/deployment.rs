@@ -1,4 +1,4 @@
-//! `hold`, `unhold` and `stability`: deployment holds, which delay planned failovers, updates and restores.
+//! `hold`, `unhold`, `revoke-hold` and `stability`: deployment holds, which delay planned failovers, updates and restores.
 //!
 //! ```text
 //! hold ─► read: stable? ─► write the Lease ─► read again: a run in flight? ─► delete the Lease, or done
@@ -9,14 +9,16 @@
 
 use anyhow::{Context, bail};
 use bloodraven_crd::{HoldError, HoldRequest, read_hold};
-use bloodraven_failover::ownership::hold::{check_stability, is_revoked};
+use bloodraven_failover::ownership::hold::{
+    REVOKED_PREFIX, check_stability, describe_revocation, is_revoked, owner_of,
+};
 use bloodraven_types::hold::DeploymentHold;
 use bloodraven_types::{ConfigDuration, Group};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};
 
 use crate::api::Server;
-use crate::args::{Hold, HoldName, Output, Stability};
+use crate::args::{Hold, HoldName, Output, RevokeHold, Stability};
 use crate::clock;
 use crate::exit::{self, report_error};
 use crate::leases::LeaseWriteOutcome;
@@ -43,7 +45,13 @@ pub(crate) async fn hold(server: &Server, options: &Hold) -> anyhow::Result<u8> 
     if let Err(problem) = request.lease(&group, clock::now()) {
         return Ok(report_error(exit::USAGE, &usage_message(&problem)));
     }
-    match acquire_hold(server, &options.name.group, &request).await? {
+    if request.holder.starts_with(REVOKED_PREFIX) {
+        return Ok(report_error(
+            exit::USAGE,
+            &format!("--owner must not start with {REVOKED_PREFIX}, which marks a revoked hold"),
+        ));
+    }
+    match acquire_hold(server, &options.name.group, &request, options.renew).await? {
         HoldResult::Held { renewed } => {
             println!("{}", hold_message(&group, &request, renewed));
             Ok(exit::SUCCESS)
@@ -75,6 +83,34 @@ pub(crate) async fn unhold(server: &Server, options: &HoldName) -> anyhow::Resul
     }
 }
 
+/// Revokes a hold. Deleting its Lease would not do, because the owner's next renewal would create another one.
+pub(crate) async fn revoke(server: &Server, options: &RevokeHold) -> anyhow::Result<u8> {
+    let group = server.group(&options.group).await?;
+    let is_named = |hold: &DeploymentHold| hold.operation == options.operation && hold.instance == options.instance;
+    for _ in 0..MAX_ATTEMPTS {
+        let Some(hold) = server.holds(&group).await?.into_iter().find(is_named) else {
+            let problem = format!(
+                "not revoked: no such hold is in effect; see: kubectl bloodraven stability {}",
+                options.group
+            );
+            return Ok(report_error(exit::NOT_STARTED, &problem));
+        };
+        let Some(mut lease) = server.lease(&hold.name).await? else {
+            continue;
+        };
+        lease.metadata.resource_version = Some(hold.resource_version.to_string());
+        lease.spec.get_or_insert_default().holder_identity = Some(format!("{REVOKED_PREFIX}{}", hold.holder));
+        if server.replace_lease(&lease).await? != LeaseWriteOutcome::Conflict {
+            println!(
+                "revoked the hold of {} on {}; its deployment may continue until its next renewal, within {}",
+                hold.holder, group.key, hold.duration
+            );
+            return Ok(exit::SUCCESS);
+        }
+    }
+    bail!("the Lease kept changing, so the state of the hold is unknown; try again")
+}
+
 /// Prints whether a deployment may start, and the group's holds.
 pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
@@ -95,7 +131,12 @@ pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyh
 }
 
 /// Acquires or renews the hold, retrying on conflicts.
-pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequest) -> anyhow::Result<HoldResult> {
+async fn acquire_hold(
+    server: &Server,
+    name: &str,
+    request: &HoldRequest,
+    must_exist: bool,
+) -> anyhow::Result<HoldResult> {
     for _ in 0..MAX_ATTEMPTS {
         let group = server.group(name).await?;
         if let Err(unstable) = check_stability(&group, clock::now()) {
@@ -103,7 +144,17 @@ pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequ
         }
         let lease_name = request.name(&group.key)?;
         let (wanted, renewed) = match server.lease(&lease_name).await? {
+            None if must_exist => {
+                return Ok(HoldResult::Refused(
+                    "the hold has expired or was released, so a failover may have happened".to_owned(),
+                ));
+            }
             None => (request.lease(&group, clock::now())?, false),
+            // The former owner's renewals fail as well while another one has the hold.
+            Some(found) if !must_exist && is_revoked_for_other(&found, request, &group) => {
+                server.delete_lease(&found).await?;
+                continue;
+            }
             Some(found) => match check_renewable(&found, request, &group) {
                 Ok(()) => (request.renewed(found, clock::now()), true),
                 Err(problem) => return Ok(HoldResult::Refused(problem.to_string())),
@@ -120,7 +171,10 @@ pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequ
         // A run that was admitted in the meantime may have listed the holds before this one existed.
         let after = server.group(name).await?;
         if let Err(unstable) = check_stability(&after, clock::now()) {
-            server.delete_lease(&lease).await?;
+            // A renewed hold has existed throughout, and must stay so that a failover can revoke it.
+            if !renewed {
+                server.delete_lease(&lease).await?;
+            }
             return Ok(HoldResult::Refused(unstable.to_string()));
         }
         return Ok(HoldResult::Held { renewed });
@@ -132,12 +186,10 @@ pub(crate) async fn acquire_hold(server: &Server, name: &str, request: &HoldRequ
 pub(crate) async fn release_hold(server: &Server, request: &HoldRequest, name: &str) -> anyhow::Result<Option<String>> {
     for _ in 0..MAX_ATTEMPTS {
         let Some(found) = server.lease(name).await? else {
-            return Ok(Some(
-                "no such hold (it was released, expired or was revoked)".to_owned(),
-            ));
+            return Ok(Some("no such hold (it was released or has expired)".to_owned()));
         };
         let hold = read_hold(&found).with_context(|| format!("Lease {name} is not a deployment hold"))?;
-        if hold.holder != request.holder {
+        if owner_of(&hold) != request.holder {
             return Ok(Some(held_by_other_message(&hold)));
         }
         if server.delete_lease(&found).await? {
@@ -153,7 +205,7 @@ pub(crate) fn check_renewable(found: &Lease, request: &HoldRequest, group: &Grou
         let name = found.metadata.name.clone().unwrap_or_default();
         bail!("Lease {name} exists but is not a deployment hold");
     };
-    if hold.holder != request.holder {
+    if owner_of(&hold) != request.holder {
         bail!(held_by_other_message(&hold));
     }
     if !hold.is_about(&group.key, &group.uid) {
@@ -162,15 +214,16 @@ pub(crate) fn check_renewable(found: &Lease, request: &HoldRequest, group: &Grou
             hold.name
         );
     }
-    if is_revoked(&hold, group) {
+    if let Some(cause) = describe_revocation(&hold, group) {
         bail!(
-            "the hold is revoked: the primary has changed since it was acquired (topology generation {}, now {}); \
-             stop the deployment, check which site is the primary, and acquire the hold again",
-            hold.topology_generation,
-            group.status.topology_generation
+            "the hold is revoked: {cause}; stop the deployment and check the group. To hold it again, first run unhold"
         );
     }
     Ok(())
+}
+
+fn is_revoked_for_other(found: &Lease, request: &HoldRequest, group: &Group) -> bool {
+    read_hold(found).is_some_and(|hold| owner_of(&hold) != request.holder && is_revoked(&hold, group))
 }
 
 fn held_by_other_message(hold: &DeploymentHold) -> String {
@@ -179,7 +232,9 @@ fn held_by_other_message(hold: &DeploymentHold) -> String {
         .map_or_else(|| "an unknown time".to_owned(), |since| since.to_string());
     format!(
         "operation \"{}\" on instance \"{}\" is held by {} since {since}",
-        hold.operation, hold.instance, hold.holder
+        hold.operation,
+        hold.instance,
+        owner_of(hold)
     )
 }
 

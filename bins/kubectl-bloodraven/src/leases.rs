@@ -2,7 +2,7 @@
 
 use anyhow::{Context, anyhow};
 use bloodraven_crd::{GROUP_LABEL, HOLD_KIND, HOLD_KIND_LABEL, read_hold};
-use bloodraven_failover::ownership::hold::HoldWatch;
+use bloodraven_failover::ownership::hold::{HoldWatch, is_revoked};
 use bloodraven_types::Group;
 use bloodraven_types::group::ClaimStatus;
 use bloodraven_types::hold::{DeploymentHold, StandingHold};
@@ -86,13 +86,15 @@ impl Server {
         }
     }
 
-    /// The deployment holds of the group.
+    /// The deployment holds of the group that are in effect.
     pub(crate) async fn holds(&self, group: &Group) -> anyhow::Result<Vec<DeploymentHold>> {
         let selector = format!("{HOLD_KIND_LABEL}={HOLD_KIND},{GROUP_LABEL}={}", group.key.name);
         let found = self.leases().list(&ListParams::default().labels(&selector)).await;
         let found = found.context("listing deployment holds")?;
         let holds = found.items.iter().filter_map(read_hold);
-        Ok(holds.filter(|hold| hold.is_about(&group.key, &group.uid)).collect())
+        Ok(holds
+            .filter(|hold| hold.is_about(&group.key, &group.uid) && !is_revoked(hold, group))
+            .collect())
     }
 
     /// The group's deployment holds, in the form that the claim logic needs.

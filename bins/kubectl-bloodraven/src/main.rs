@@ -123,6 +123,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Release(options) => claim::release(server, options).await,
         Verb::Hold(options) => deployment::hold(server, options).await,
         Verb::Unhold(options) => deployment::unhold(server, options).await,
+        Verb::RevokeHold(options) => deployment::revoke(server, options).await,
         Verb::Stability(options) => deployment::show_stability(server, options).await,
         Verb::Prepare(options) => prepare::run(server, options).await,
         Verb::Doctor(options) => doctor::run(server, options).await,

@@ -104,7 +104,7 @@ pub trait GroupStore: LeaseStore {
     /// Reads the object from the API server now.
     fn get(&self, key: &GroupKey) -> impl Future<Output = Result<Group, StoreError>> + Send;
 
-    /// Lists the existing deployment holds of this object from the API server, including expired ones (PF-ADM-07).
+    /// Lists the existing deployment holds of this object from the API server, including expired and revoked ones (PF-ADM-07).
     fn deployment_holds(&self, group: &Group) -> impl Future<Output = Result<Vec<DeploymentHold>, StoreError>> + Send;
 
     /// Replaces the whole status, conditional on `group`'s version and UID, and returns the object as committed

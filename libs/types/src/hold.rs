@@ -1,6 +1,6 @@
 //! Deployment holds, with which a deployment makes planned failovers, ordered updates and in-place restores wait.
 //!
-//! A hold is a `coordination.k8s.io/Lease`, and is in effect for as long as that object exists. The clocks of two
+//! A hold is a `coordination.k8s.io/Lease`, and is in effect for as long as that object exists and is not revoked. The clocks of two
 //! machines are never compared. The admission controller expires a hold after it has watched it stay unchanged for its
 //! whole duration on its own monotonic clock, and it deletes exactly the version that it watched (report B42).
 

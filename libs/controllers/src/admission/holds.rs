@@ -1,4 +1,4 @@
-//! Deletes deployment holds that have expired or were revoked by a topology change.
+//! Deletes deployment holds that have expired, and reports those that were revoked.
 //!
 //! A hold is in effect as long as its Lease exists, so the admission controller must delete expired Leases. It times
 //! each Lease on its own monotonic clock, and deletes exactly the version that stayed unchanged for the full duration.
@@ -14,6 +14,8 @@ use bloodraven_types::{EventReason, Group, GroupKey, ObjectUid};
 
 /// How often holds are checked for expiry.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the Lease of a revoked hold stays, so that its owner's renewals fail instead of creating a new hold.
+const REVOKED_RETENTION: Duration = Duration::from_secs(600);
 
 /// The active holds, as reported by the watch.
 pub struct Holds<H, S, C> {
@@ -22,6 +24,8 @@ pub struct Holds<H, S, C> {
     clock: C,
     watch: HoldWatch,
     active: BTreeMap<ObjectUid, DeploymentHold>,
+    /// When each revocation was reported, on the monotonic clock.
+    revoked: BTreeMap<ObjectUid, Duration>,
 }
 
 /// Why a hold ended.
@@ -40,6 +44,7 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
             clock,
             watch: HoldWatch::default(),
             active: BTreeMap::new(),
+            revoked: BTreeMap::new(),
         }
     }
 
@@ -63,6 +68,7 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
             }
         };
         self.watch.retain(self.active.keys());
+        self.revoked.retain(|uid, _| self.active.contains_key(uid));
         for hold in self.active.values() {
             // The expiry timer starts when a version is first seen.
             self.watch
@@ -71,24 +77,40 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
         lifted
     }
 
-    /// Deletes expired and revoked holds, and returns their groups.
+    /// Ends the expired and the revoked holds, and returns their groups.
     pub(super) async fn delete_expired(&mut self, groups: &BTreeMap<GroupKey, Group>) -> Vec<GroupKey> {
         let (monotonic, now) = (self.clock.monotonic(), self.clock.now());
-        let mut finished = Vec::new();
+        let (mut obsolete, mut lifted) = (Vec::new(), Vec::new());
         for hold in self.active.values() {
-            let group = groups.get(&hold.group);
-            if group.is_some_and(|group| hold::is_revoked(hold, group)) {
-                finished.push((hold.clone(), HoldEndReason::Revoked));
+            if let Some(group) = groups.get(&hold.group)
+                && let Some(cause) = hold::describe_revocation(hold, group)
+            {
+                if let Some(since) = self.revoked.get(&hold.uid) {
+                    obsolete.extend((monotonic >= *since + REVOKED_RETENTION).then(|| hold.clone()));
+                    continue;
+                }
+                self.revoked.insert(hold.uid.clone(), monotonic);
+                log_end(hold, HoldEndReason::Revoked);
+                let (operation, instance, owner) = (&hold.operation, &hold.instance, hold::owner_of(hold));
+                let message = format!(
+                    "deployment hold of operation \"{operation}\" on instance \"{instance}\", held by {owner}, revoked: {cause}"
+                );
+                self.store
+                    .emit_event(group, EventReason::DeploymentLeaseRevoked, &message)
+                    .await;
+                lifted.push(hold.group.clone());
             } else if self.watch.remaining_time(hold, monotonic, now).is_zero() {
-                finished.push((hold.clone(), HoldEndReason::Expired));
+                obsolete.push(hold.clone());
             }
         }
-        let mut lifted = Vec::new();
-        for (hold, why) in finished {
+        for hold in obsolete {
             match self.holds.delete_hold(&hold).await {
                 Ok(true) => {
-                    self.report_ended(&hold, why, groups.get(&hold.group)).await;
-                    lifted.push(hold.group);
+                    self.active.remove(&hold.uid);
+                    if self.revoked.remove(&hold.uid).is_none() {
+                        log_end(&hold, HoldEndReason::Expired);
+                        lifted.push(hold.group);
+                    }
                 }
                 // The hold was renewed or already deleted; the watch reports which.
                 Ok(false) => {}
@@ -99,21 +121,10 @@ impl<H: HoldStore, S: GroupStore, C: Clock> Holds<H, S, C> {
         }
         lifted
     }
+}
 
-    async fn report_ended(&mut self, hold: &DeploymentHold, why: HoldEndReason, group: Option<&Group>) {
-        self.active.remove(&hold.uid);
-        tracing::info!(group = %hold.group, hold = hold.name, operation = hold.operation, instance = hold.instance, holder = hold.holder, ?why, "deployment hold ended");
-        if let (HoldEndReason::Revoked, Some(group)) = (why, group) {
-            let message = format!(
-                "deployment hold of operation \"{}\" on instance \"{}\", held by {}, revoked: the primary has changed since \
-                 the hold was taken (topology generation {}, now {})",
-                hold.operation, hold.instance, hold.holder, hold.topology_generation, group.status.topology_generation
-            );
-            self.store
-                .emit_event(group, EventReason::DeploymentLeaseRevoked, &message)
-                .await;
-        }
-    }
+fn log_end(hold: &DeploymentHold, why: HoldEndReason) {
+    tracing::info!(group = %hold.group, hold = hold.name, operation = hold.operation, instance = hold.instance, holder = hold.holder, ?why, "deployment hold ended");
 }
 
 #[cfg(test)]
@@ -124,8 +135,8 @@ mod tests {
 
     use super::*;
 
-    /// A hold is deleted when it is not renewed for its full duration, and immediately when the primary has changed
-    /// since it was taken.
+    /// A hold ends when it is not renewed for its full duration, and at once when the primary changes, which keeps its
+    /// Lease for a while.
     /// spec: PF-TOP-07
     #[test]
     fn a_hold_ends_with_its_time_or_with_the_primary() {
@@ -157,6 +168,9 @@ mod tests {
                 );
                 world.time.sleep(Duration::from_secs(wait)).await;
                 assert_eq!(holds.delete_expired(&groups).await, [group.key.clone()]);
+                assert_eq!(world.state().api.holds.is_empty(), moved == 0);
+                world.time.sleep(REVOKED_RETENTION).await;
+                assert!(holds.delete_expired(&groups).await.is_empty());
                 assert!(world.state().api.holds.is_empty());
             };
             world.run(scenario).unwrap();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bloodraven_failover::ownership::hold::is_revoked;
 use bloodraven_failover::planned::triggers;
 use bloodraven_failover::status::roles::published_primary;
 use bloodraven_ports::{Clock, GroupStore, StoreError, TerminatingPod};
@@ -93,7 +94,7 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
             .store
             .deployment_holds(group)
             .await
-            .is_ok_and(|holds| holds.is_empty())
+            .is_ok_and(|holds| holds.iter().all(|hold| is_revoked(hold, group)))
     }
 
     fn back_off(&mut self, group: &Group) {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_failover::ownership::claimant::{self, ClaimWatch};
-use bloodraven_failover::ownership::hold::HoldWatch;
+use bloodraven_failover::ownership::hold::{HoldWatch, is_revoked};
 use bloodraven_failover::planned::absence::{ManagerLiveness, handle_manager_liveness};
 use bloodraven_failover::planned::{self, PromotionStage, promotion_stage};
 use bloodraven_failover::status::summary;
@@ -378,7 +378,8 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
             return Ok(group);
         }
         match self.record.store.deployment_holds(&group).await {
-            Ok(holds) => {
+            Ok(mut holds) => {
+                holds.retain(|hold| !is_revoked(hold, &group));
                 let (monotonic, now) = (self.record.clock.monotonic(), self.record.clock.now());
                 self.holds.retain(holds.iter().map(|hold| &hold.uid));
                 Arc::make_mut(&mut group).holds = holds

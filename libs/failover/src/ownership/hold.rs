@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Each side writes before it reads, and both reads are uncached, so in a race at least one side sees the other. A hold
-//! is active as long as its Lease exists. Decisions depend only on stored state, never on a clock.
+//! is active as long as its Lease exists and is not revoked. Decisions depend only on stored state, never on a clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +17,9 @@ use bloodraven_types::{Group, ObjectUid, Phase, ResourceVersion, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
 use crate::planned::settlement::{Settlement, evaluate_settlement};
+
+/// Precedes the owner in the holder of a hold that an administrator has revoked. Clients of every release then refuse to renew it.
+pub const REVOKED_PREFIX: &str = "revoked/";
 
 /// A summary of the group's active deployment holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,12 +112,31 @@ pub fn check_stability(group: &Group, now: Timestamp) -> Result<(), Unstable> {
     }
 }
 
-/// Whether a topology change has revoked the hold: the primary role moved since it was taken (PF-TOP-07).
+/// Whether an administrator has revoked the hold, or the primary role has moved since it was taken (PF-TOP-07).
 ///
 /// `group` may have been read before the hold. That is safe: the generation only increases, so an older read never
 /// revokes a newer hold.
 pub fn is_revoked(hold: &DeploymentHold, group: &Group) -> bool {
-    hold.is_about(&group.key, &group.uid) && hold.topology_generation < group.status.topology_generation
+    describe_revocation(hold, group).is_some()
+}
+
+/// Why the hold is [revoked](is_revoked).
+pub fn describe_revocation(hold: &DeploymentHold, group: &Group) -> Option<String> {
+    let (taken, now) = (hold.topology_generation, group.status.topology_generation);
+    if !hold.is_about(&group.key, &group.uid) {
+        None
+    } else if hold.holder.starts_with(REVOKED_PREFIX) {
+        Some("an administrator ran revoke-hold".to_owned())
+    } else {
+        (taken < now).then(|| {
+            format!("the primary has changed since the hold was taken (topology generation {taken}, now {now})")
+        })
+    }
+}
+
+/// Who took the hold, even if it has been revoked since.
+pub fn owner_of(hold: &DeploymentHold) -> &str {
+    hold.holder.strip_prefix(REVOKED_PREFIX).unwrap_or(&hold.holder)
 }
 
 impl HoldWatch {

@@ -48,7 +48,7 @@ vocabulary!(
         PlannedFailoverHoldAcknowledgmentIgnored,
         /// The automation hold was acknowledged and cleared.
         PlannedFailoverHoldAcknowledged,
-        /// A topology change revoked a deployment hold.
+        /// A topology change or an administrator revoked a deployment hold.
         DeploymentLeaseRevoked,
         /// A cache promotion is starting.
         DragonflyPromotionStarted,

@@ -180,8 +180,7 @@ async fn requests_complete_despite_holds_and_large_inputs() -> TestResult {
     Ok(())
 }
 
-/// A waiting planned failover starts automatically when the hold is released or expires, or the claim expires; a
-/// topology change revokes a hold and emits an Event.
+/// A waiting planned failover starts automatically when the hold is released or expires, or the claim expires.
 /// spec: PF-ADM-07, PF-ADM-09, PF-CLM-01, PF-TOP-07, PF-OBS-07
 async fn a_deferred_run_starts_once_it_is_unblocked(stack: &Stack) -> TestResult {
     // Case 1: the hold is released.
@@ -240,13 +239,50 @@ async fn a_deferred_run_starts_once_it_is_unblocked(stack: &Stack) -> TestResult
     let (code, output) = run_as_claimant(stack, &[&claim[..], &["3s"]].concat()).await?;
     assert_eq!(code, Some(0), "{output}");
     expect_success(stack, &asked).await?;
-
-    // Case 4: a topology change revokes the hold.
-    hold_when_stable(stack).await?;
-    patch_status(stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
-    wait_for_lease_deletion(stack, Duration::from_secs(15)).await?;
-    let (code, output) = run_as_deployer(stack, "unhold", &[]).await?;
-    assert_eq!(code, Some(1), "{output}");
-    wait_for_event(stack, "DeploymentLeaseRevoked", "").await?;
     Ok(())
+}
+
+async fn assert_not_renewed(stack: &Stack, arguments: &[&str], cause: &str) -> TestResult {
+    // A group that has just failed over refuses every hold for a moment.
+    eventually(cause, Duration::from_secs(30), async || {
+        let (code, output) = run_as_deployer(stack, "hold", arguments).await?;
+        assert_eq!(code, Some(1), "{output}");
+        Ok(output.contains(cause).then_some(()))
+    })
+    .await
+}
+
+/// A hold that a failover or an administrator has revoked delays nothing, and cannot be renewed until its owner releases it.
+/// spec: PF-ADM-07, PF-TOP-07
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_hold_is_not_renewed() -> TestResult {
+    let stack = Stack::up(StackOptions::for_test("revocation")).await?;
+    hold_when_stable(&stack).await?;
+    patch_status(&stack, serde_json::json!({ "topologyGeneration": 9 })).await?;
+    wait_for_event(&stack, "DeploymentLeaseRevoked", "the primary has changed").await?;
+    assert_not_renewed(&stack, &[], "the primary has changed").await?;
+    run_as_deployer(&stack, "unhold", &[]).await?;
+    assert_not_renewed(&stack, &["--renew"], "has expired or was released").await?;
+
+    hold_when_stable(&stack).await?;
+    let asked = stack.request_failover("pdx").await?;
+    stack
+        .wait_until("the deferral", Duration::from_secs(20), |group| {
+            is_deferred_by_hold(&asked, group)
+        })
+        .await?;
+    let name = ["orders", "--operation=deploy", "--instance=web"];
+    let (code, output) = plugin_as(&stack, "bloodraven-deployer", &[&["revoke-hold"], &name[..]].concat()).await?;
+    assert_eq!(code, Some(0), "{output}");
+    expect_success(&stack, &asked).await?;
+    assert_not_renewed(&stack, &[], "an administrator").await?;
+    let (code, output) = plugin_as(
+        &stack,
+        "bloodraven-deployer",
+        &[&["hold", "--owner=next"], &name[..]].concat(),
+    )
+    .await?;
+    assert_eq!(code, Some(0), "{output}");
+    assert_not_renewed(&stack, &[], "held by next").await?;
+    Ok(stack.down().await?)
 }
