@@ -133,6 +133,12 @@ pub(crate) enum Verb {
     /// Exit codes: 0 no errors or warnings, 1 warnings, 2 errors, 64 usage error, 69 API server unreachable or request
     /// refused.
     Doctor(Doctor),
+    /// Compare the schemas and rows of every replica with the primary's, while applications write.
+    ///
+    /// Writes nothing to MySQL. A site that differs is no longer promoted automatically, until you reclone it or accept
+    /// its data. Exit codes: 0 all equal, 1 something could not be compared, 2 differences, 64 usage error, 69 API server or
+    /// MySQL server unreachable, or request refused.
+    Verify(Verify),
 }
 
 /// `status`.
@@ -226,6 +232,31 @@ pub(crate) struct Rollout {
     /// Maximum time for one step, such as a restart and the catch-up that follows it.
     #[arg(long, value_parser = parse_duration, default_value = "10m")]
     pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) access: Access,
+}
+
+/// `verify`.
+#[derive(Debug, Args)]
+#[command(mut_group("login", |group| group.required(true)))]
+pub(crate) struct Verify {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Compare only this schema or table. Can be repeated. Default: all but the system schemas.
+    #[arg(long, value_name = "SCHEMA[.TABLE]")]
+    pub(crate) only: Vec<String>,
+    /// Leave out this schema or table. Can be repeated.
+    #[arg(long, value_name = "SCHEMA[.TABLE]")]
+    pub(crate) ignore: Vec<String>,
+    /// Share of the time in which one query runs on each server, 1 to 100.
+    #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub(crate) load: u32,
+    /// Maximum time for a replica to catch up. The comparison then continues without it.
+    #[arg(long, value_parser = parse_duration, default_value = "5m", value_name = "DURATION")]
+    pub(crate) max_lag_wait: Duration,
+    /// Only print the differences, and mark no site as unfit.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) access: Access,
 }

@@ -43,6 +43,7 @@ mod servers;
 mod site_work;
 mod status;
 mod ui;
+mod verify;
 mod watch;
 
 #[cfg(test)]
@@ -126,6 +127,7 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::RevokeHold(options) => deployment::revoke(server, options).await,
         Verb::Stability(options) => deployment::show_stability(server, options).await,
         Verb::Prepare(options) => prepare::run(server, options).await,
+        Verb::Verify(options) => verify::run(server, options).await,
         Verb::Doctor(options) => doctor::run(server, options).await,
     }
 }

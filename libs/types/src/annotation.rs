@@ -69,6 +69,9 @@ pub const PAUSED_SITES: &str = "bloodraven.shipstream.io/paused-sites";
 /// Accepts the data of sites that may differ from the primary's: `<site>=<time>[,<site>=<time>]`. Problems that were
 /// first seen up to that RFC 3339 time no longer require a reclone.
 pub const ACCEPTED_DATA: &str = "bloodraven.shipstream.io/accepted-data";
+/// The sites whose data `kubectl bloodraven verify` has found to differ from the primary's, one per line. An entry gives its
+/// site the problem `DataMayDiffer`, and has no further effect after a reclone, a failover or `accept-data`.
+pub const DIFFERING_DATA: &str = "bloodraven.shipstream.io/differing-data";
 
 /// The maximum length of a one-shot action's value, in bytes. This is twice the space needed for two maximum-length
 /// site names and every override. An annotation can be 256 KiB, which is too large for an Event, log line or message.

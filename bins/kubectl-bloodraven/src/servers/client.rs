@@ -45,6 +45,8 @@ impl std::fmt::Display for Refusal {
     }
 }
 
+impl std::error::Error for Refusal {}
+
 impl Client {
     /// Starts the client from the plugin's own directory or from `PATH`.
     pub(crate) async fn start() -> anyhow::Result<Self> {

@@ -95,7 +95,7 @@ fn unreadable_site_finding(site: &SiteName, route: &Route, refusal: &Refusal) ->
 }
 
 /// The connection settings for a site. The certificate is verified against the site's own host, whatever the route.
-fn target(site: &SiteSpec, route: &Route, access: &Access, login: &Credentials) -> Target {
+pub(crate) fn target(site: &SiteSpec, route: &Route, access: &Access, login: &Credentials) -> Target {
     Target {
         host: route.host.clone(),
         port: route.port,

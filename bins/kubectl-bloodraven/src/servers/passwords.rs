@@ -46,7 +46,7 @@ pub(crate) struct Administrator {
 
 impl Administrator {
     /// The credentials, unless the group's hosts have changed since they were shown.
-    pub(super) fn credentials_for(&self, group: &Group, access: &Access) -> anyhow::Result<&Credentials> {
+    pub(crate) fn credentials_for(&self, group: &Group, access: &Access) -> anyhow::Result<&Credentials> {
         if list_destinations(group, access) != self.destinations {
             bail!("no password was sent, because the group's hosts have changed; check them and run the command again");
         }

@@ -20,7 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The address at which this machine connects to a site's server.
 #[derive(Debug)]
-pub(super) struct Route {
+pub(crate) struct Route {
     pub(super) host: String,
     pub(super) port: u16,
     /// The forwarded port at this address, if there is one, or the reason why it could not be set up.
@@ -38,7 +38,7 @@ impl Route {
     }
 
     /// Why port forwarding failed, if it did.
-    pub(super) fn forwarding_failure(&self) -> Option<String> {
+    pub(crate) fn forwarding_failure(&self) -> Option<String> {
         match &self.forward {
             Ok(None) => None,
             Ok(Some(forward)) => Some(format!(
@@ -52,7 +52,7 @@ impl Route {
 }
 
 /// Chooses the route to each site, and starts the port forwarding that is needed.
-pub(super) async fn open_routes(
+pub(crate) async fn open_routes(
     server: &Server,
     group: &Group,
     access: &Access,

@@ -1,9 +1,10 @@
-//! The annotations with which an administrator pauses a site or accepts its data.
+//! The annotations with which an administrator pauses a site, or accepts or rejects its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
+use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA, PAUSED_SITES};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::text::escape_controls;
 use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::code;
@@ -46,6 +47,36 @@ pub fn data_acceptance_times(group: &Group) -> BTreeMap<&str, Timestamp> {
         Some((site, time.parse().ok()?))
     };
     annotation_entries(group, ACCEPTED_DATA).filter_map(entry).collect()
+}
+
+/// The object in which the site was found to differ from the primary, unless that may have been repaired since.
+pub fn reported_difference<'a>(group: &'a Group, site: &SiteName) -> Option<&'a str> {
+    let (mut lines, prefix) = (
+        group.annotation(DIFFERING_DATA)?.lines(),
+        difference_prefix(group, site)?,
+    );
+    lines.find_map(|line| line.strip_prefix(&prefix))
+}
+
+/// The value of [`DIFFERING_DATA`] with a difference in `object` added for the site.
+pub fn with_difference(group: &Group, site: &SiteName, object: &str) -> String {
+    let lines = group.spec.sites.iter().filter_map(|other| {
+        let object = reported_difference(group, &other.name).or((other.name == *site).then_some(object))?;
+        Some(difference_prefix(group, &other.name)? + &escape_controls(object))
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Everything that changes when a site's data is replaced or accepted. An entry so expires without a comparison of clocks.
+fn difference_prefix(group: &Group, site: &SiteName) -> Option<String> {
+    let server = super::status_of(group, site)?.server_uuid?;
+    let recloned = group.status.reclone.as_ref().map(|reclone| reclone.start_time);
+    let [recloned, accepted] = [recloned, data_acceptance_times(group).get(site.as_str()).copied()]
+        .map(|time| time.map_or(0, |time| time.inner().as_second()));
+    Some(format!(
+        "{site} {server}/{}/{recloned}/{accepted} ",
+        group.status.topology_generation
+    ))
 }
 
 fn annotation_entries<'a>(group: &'a Group, annotation: &str) -> impl Iterator<Item = &'a str> + use<'a> {

@@ -245,6 +245,22 @@ impl ProblemHistory {
         }
     }
 
+    /// Remembers the difference that `verify` has reported, because the report expires with the next failover or reclone.
+    pub(super) fn record_reported_difference(&mut self, subject: Subject<'_>) {
+        if let Some(object) = annotations::reported_difference(subject.group, subject.site) {
+            let message = format!(
+                "kubectl bloodraven verify found that it differs from the primary in {object}. Copy any rows that only this site has \
+                 to the primary; then {}",
+                subject.suggested_fix()
+            );
+            self.remember(
+                subject,
+                SiteProblem::new(code::DATA_MAY_DIFFER, &[Donor], message),
+                None,
+            );
+        }
+    }
+
     /// Forgets the problems that a reclone or an administrator has cleared.
     pub(super) fn drop_cleared_problems(&mut self, subject: Subject<'_>) {
         let (recloned, accepted) = (subject.reclone_time(), subject.acceptance_time());

@@ -333,6 +333,7 @@ impl Tracker {
             site.memory
                 .record_reclone(subject, site.sample.as_ref().map(|sample| sample.server_uuid));
             if self.primary.as_ref() != Some(name) {
+                site.memory.record_reported_difference(subject);
                 let current = site.sample.as_ref().filter(|_| site.responds);
                 site.memory
                     .record_discarded(subject, current.map(|sample| &sample.received));

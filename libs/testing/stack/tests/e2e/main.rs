@@ -25,3 +25,4 @@ mod support;
 mod tls;
 mod topology;
 mod users;
+mod verify;
