@@ -6,6 +6,8 @@ group: ""
 # The sites. At least two must be PrimaryCandidate (can become primary). DisasterRecovery keeps a copy of the data, and
 # ReadOnly serves reads. You can add a site at any position, but never remove or rename one. Each site may have:
 #   nodeSelector, tolerations, affinity: where its server and cache run, in addition to the values of the same names below.
+#   settings: MySQL options that override mysql.settings. They are command-line arguments, so add no quotes of their own.
+#   resources: replaces mysql.resources.
 #   lbIP: the DNS record's address while the site is primary.
 #   taintNodeSelector: the labels of the nodes that applications must leave while the site is not primary. Needs
 #     nodeTaints=true in the bloodraven chart; see k8s/docs/routing.md.
@@ -56,8 +58,14 @@ mysql:
   # User and group ID of mysqld and the sidecar, and owner of the data files: the `mysql` user in the official image.
   # With null, the servers' pods have no IDs, as with omitUserIds.
   uid: 999
-  # Options for the [mysqld] section, such as `innodb_buffer_pool_size: 4G`.
+  # Options for the [mysqld] section, such as `max_connections: 500`. Binary logs share the data volume and are kept
+  # for 30 days, unless you set `binlog_expire_logs_seconds`.
   settings: {}
+  # Added to the containers of mysqld and of its initialization.
+  extraEnv: []
+  extraVolumeMounts: []
+  # The buffer pool gets half of the memory limit, and leaves at least 768 MiB, unless you set `innodb_buffer_pool_size`. In
+  # production, request as much as the limit, so that a node under memory pressure does not evict the server.
   resources:
     requests:
       cpu: 250m
@@ -80,8 +88,9 @@ mysql:
 
 # Passwords of the servers' local accounts and of the application account.
 accounts:
-  # Secret with the keys `root-password`, `fence-password` and `app-password`, and `proxy-password` if the proxy is
-  # enabled. Default: the chart creates mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which
+  # Secret with the keys `root-password`, `fence-password` and `app-password`, and `proxy-password`, `verify-password`
+  # and `exporter-password` if you enable those.
+  # Default: the chart creates mysql-<group>-accounts once. Set this with `helm template` or Argo CD, which
   # cannot look up that Secret and would replace it on every render.
   existingSecret: ""
   # Also reset the controllers' and the replication password from their Secret whenever a server starts. Use it only to
@@ -193,6 +202,48 @@ proxy:
   podLabels: {}
   podAnnotations: {}
 
+# The Services for applications. Each may have annotations, type, loadBalancerClass, loadBalancerSourceRanges and
+# externalTrafficPolicy.
+services:
+  primary: {}
+  replicas: {}
+  proxy: {}
+
+rollout:
+  # Run `kubectl bloodraven rollout` in a Helm hook after each upgrade or rollback; see k8s/docs/maintenance.md.
+  afterUpgrade: false
+  # Such as --timeout=30m.
+  extraArgs: []
+
+verify:
+  # When to compare the sites' data, such as "0 3 * * 0"; see k8s/docs/verify.md. An existing group needs a rollout, because
+  # the servers create the account when they start.
+  schedule: ""
+  # Such as --load=20 or --ignore=app.scratch.
+  extraArgs: []
+
+# The Prometheus exporter for MySQL, v0.15 or later, on port 9104 of each site's Service. serviceMonitor scrapes it too.
+exporter:
+  enabled: false
+  image:
+    repository: prom/mysqld-exporter
+    tag: v0.17.2
+    digest: ""
+    pullPolicy: IfNotPresent
+  extraArgs: []
+  resources:
+    requests:
+      cpu: 10m
+      memory: 32Mi
+    limits:
+      memory: 128Mi
+
+# Added to the servers' pods. The containers share a process namespace, so one that runs as mysql.uid, as they do by
+# default, can read the others' Secrets. The init containers run first.
+extraContainers: []
+extraInitContainers: []
+extraVolumes: []
+
 networkPolicies:
   # Allow only the group's servers and the controllers to reach the sidecars and, with isolation.accounts, MySQL's admin
   # port. All clients may reach the server, proxy and cache ports, and egress is not restricted. Required in
@@ -200,7 +251,7 @@ networkPolicies:
   enabled: false
   # Additional NetworkPolicyPeers that may reach those two ports.
   peersFrom: []
-  # NetworkPolicyPeers that may reach the sidecars' and proxies' port 8080. Default: all clients.
+  # NetworkPolicyPeers that may reach the sidecars' and proxies' port 8080, and the exporter. Default: all clients.
   metricsFrom: []
 
 # Scrape the sidecars' and proxies' metrics with the Prometheus operator. Two of the bloodraven chart's alerts need them.

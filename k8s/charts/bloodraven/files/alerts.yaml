@@ -112,6 +112,22 @@ groups:
         annotations:
           summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} has diverged, with {{ $value }} errant transactions that the primary does not have'
           runbook_url: k8s/runbook.md#mysqlsitehasparted
+      - alert: MysqlVolumeFillingUp
+        # Needs the kubelet's metrics, and finds the volumes by the names that the mysql-group chart gives them.
+        expr: |-
+          (
+            kubelet_volume_stats_available_bytes / kubelet_volume_stats_capacity_bytes < 0.15
+              or (kubelet_volume_stats_available_bytes / kubelet_volume_stats_capacity_bytes < 0.5
+                and predict_linear(kubelet_volume_stats_available_bytes[1h], 12 * 3600) < 0)
+          ) * on (namespace, persistentvolumeclaim) group_left (group, site) group by (namespace, persistentvolumeclaim, group, site) (
+            label_replace(label_join(bloodraven_site_state, "name", "-", "group", "site"), "persistentvolumeclaim", "data-mysql-$1-0", "name", "(.+)")
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The volume of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is filling up, with {{ $value | humanizePercentage }} free'
+          runbook_url: k8s/runbook.md#mysqlvolumefillingup
       - alert: MysqlSiteUnfit
         expr: |-
           (bloodraven_site_unfit == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)

@@ -338,3 +338,36 @@ tests:
             exp_annotations:
               summary: The cache master of shop/orders has failed, and sessions may be lost
               runbook_url: k8s/runbook.md#cachesessionslost
+  - name: a volume that is nearly full or fills quickly is reported, and a steady one is not
+    interval: 1m
+    input_series:
+      - series: kubelet_volume_stats_available_bytes{namespace="shop", persistentvolumeclaim="data-mysql-orders-iad-0"}
+        values: 100x60
+      - series: kubelet_volume_stats_capacity_bytes{namespace="shop", persistentvolumeclaim="data-mysql-orders-iad-0"}
+        values: 1000x60
+      - series: bloodraven_site_state{job="c", instance="1", namespace="shop", group="orders", site="iad"}
+        values: 1x60
+      - series: kubelet_volume_stats_available_bytes{namespace="shop", persistentvolumeclaim="data-mysql-orders-pdx-0"}
+        values: 460-1x60
+      - series: kubelet_volume_stats_capacity_bytes{namespace="shop", persistentvolumeclaim="data-mysql-orders-pdx-0"}
+        values: 1000x60
+      - series: bloodraven_site_state{job="c", instance="1", namespace="shop", group="orders", site="pdx"}
+        values: 1x60
+      - series: kubelet_volume_stats_available_bytes{namespace="shop", persistentvolumeclaim="data-mysql-orders-ord-0"}
+        values: 400x60
+      - series: kubelet_volume_stats_capacity_bytes{namespace="shop", persistentvolumeclaim="data-mysql-orders-ord-0"}
+        values: 1000x60
+      - series: bloodraven_site_state{job="c", instance="1", namespace="shop", group="orders", site="ord"}
+        values: 1x60
+    alert_rule_test:
+      - eval_time: 60m
+        alertname: MysqlVolumeFillingUp
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, group: orders, site: iad, persistentvolumeclaim: data-mysql-orders-iad-0}
+            exp_annotations:
+              summary: The volume of iad of shop/orders is filling up, with 10% free
+              runbook_url: k8s/runbook.md#mysqlvolumefillingup
+          - exp_labels: {severity: warning, namespace: shop, group: orders, site: pdx, persistentvolumeclaim: data-mysql-orders-pdx-0}
+            exp_annotations:
+              summary: The volume of pdx of shop/orders is filling up, with 40% free
+              runbook_url: k8s/runbook.md#mysqlvolumefillingup

@@ -72,7 +72,8 @@ COMMIT;"
 
 for file in /etc/mysql-controllers/password /etc/mysql-controllers/replication-password \
     /etc/mysql-accounts/root-password /etc/mysql-accounts/fence-password /etc/mysql-accounts/app-password \
-    ${PROXY_USER:+/etc/mysql-accounts/proxy-password}; do
+    ${PROXY_USER:+/etc/mysql-accounts/proxy-password} ${VERIFY_USER:+/etc/mysql-accounts/verify-password} \
+    ${EXPORTER_USER:+/etc/mysql-accounts/exporter-password}; do
     if [ ! -s "$file" ]; then
         say "$file is missing or empty: check the Secret that it is mounted from" >&2
         exit 1
@@ -110,6 +111,16 @@ done
         account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset
         say "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO $(quoted "$PROXY_USER")@'%';"
         say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
+    fi
+    if [ -n "${VERIFY_USER:-}" ]; then
+        account "$VERIFY_USER" % /etc/mysql-accounts/verify-password reset
+        say "GRANT SELECT, LOCK TABLES, TRIGGER, EVENT ON *.* TO $(quoted "$VERIFY_USER")@'%';"
+    fi
+    if [ -n "${EXPORTER_USER:-}" ]; then
+        account "$EXPORTER_USER" 127.0.0.1 /etc/mysql-accounts/exporter-password reset
+        say "ALTER USER $(quoted "$EXPORTER_USER")@'127.0.0.1' WITH MAX_USER_CONNECTIONS 3;"
+        say "GRANT PROCESS, REPLICATION CLIENT ON *.* TO $(quoted "$EXPORTER_USER")@'127.0.0.1';"
+        say "GRANT SELECT ON performance_schema.* TO $(quoted "$EXPORTER_USER")@'127.0.0.1';"
     fi
     cat /etc/mysql-start/guard.sql
     say "GRANT EVENT ON bloodraven.* TO $controller;"

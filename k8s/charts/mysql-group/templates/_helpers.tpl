@@ -257,3 +257,14 @@ lifecycle:
   preStop:
     httpGet: {path: /prestop, port: 8080}
 {{- end -}}
+
+{{/* The end of a Service's metadata and the start of its spec. Takes its entry in the value `services`. */}}
+{{- define "mysql-group.serviceOptions" -}}
+{{- with (. | default dict).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+{{- end }}
+spec:
+{{- with omit (. | default dict) "annotations" }}
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}

@@ -1,6 +1,6 @@
 {{/*
-A pod's securityContext. Takes a dict of `root` and `id`, the user and group ID, which may be null. No container sets its own
-user, because the sidecar can kill mysqld only if both run as the same user.
+A pod's securityContext. Takes a dict of `root` and `id`, the user and group ID, which may be null. The sidecar and mysqld
+both use it, because the sidecar can kill mysqld only if they run as the same user.
 */}}
 {{- define "mysql-group.podSecurityContext" -}}
 runAsNonRoot: true
@@ -47,4 +47,49 @@ pending if its volume is in the same zone as a peer.
 {{- if $value }}{{ $_ := set $fields $name $value }}{{ end -}}
 {{- end -}}
 {{- with $fields }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
+{{/*
+The size of the buffer pool: half of the container's memory, but leaving 768 MiB for the rest of mysqld, in InnoDB's chunks of 128 MiB.
+Empty if that is no more than MySQL's default, or if a setting decides. Takes a dict of `resources` and a list of `settings`.
+
+It is an argument and not in my.cnf, because a restarted container reads the new file while it still has its old limit.
+*/}}
+{{- define "mysql-group.bufferPoolSize" -}}
+{{- $memory := ((.resources).limits).memory | default ((.resources).requests).memory | default "0" -}}
+{{- $chunks := div (include "mysql-group.bytes" (include "mysql-group.scalar" $memory)) 134217728 -}}
+{{- $chunks = min (div $chunks 2) (sub $chunks 6) -}}
+{{- range $settings := .settings -}}
+{{- range $name, $_ := $settings -}}
+{{- if regexMatch "^(loose.)?innodb.(buffer.pool.size|dedicated.server)$" $name }}{{ $chunks = 0 }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- if gt (int $chunks) 1 }}{{ mul $chunks 128 }}M{{ end -}}
+{{- end -}}
+
+{{/* The container of the Prometheus exporter for MySQL. */}}
+{{- define "mysql-group.exporter" -}}
+{{- if not (.Values.exporter.image).repository -}}
+{{- fail "exporter: its default values are missing, because --reuse-values keeps those of an older chart. Use --reset-then-reuse-values" -}}
+{{- end -}}
+- name: exporter
+  image: {{ include "mysql-group.image" (dict "image" .Values.exporter.image) | quote }}
+  imagePullPolicy: {{ .Values.exporter.image.pullPolicy | quote }}
+  args: {{- concat (list "--mysqld.address=127.0.0.1:3306" "--mysqld.username=bloodraven_exporter") (.Values.exporter.extraArgs | default list) | toYaml | nindent 4 }}
+  env:
+    - name: MYSQLD_EXPORTER_PASSWORD
+      valueFrom:
+        secretKeyRef: {name: {{ include "mysql-group.accountsSecret" . | quote }}, key: exporter-password}
+  ports:
+    - {name: exporter, containerPort: 9104}
+  resources: {{- toYaml .Values.exporter.resources | nindent 4 }}
+  securityContext:
+    {{- if and .Values.mysql.uid (not .Values.omitUserIds) }}
+    # The pod shares its processes, so mysqld's user could read the other containers' Secrets.
+    runAsUser: 65534
+    {{- end }}
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities:
+      drop: [ALL]
 {{- end -}}

@@ -18,7 +18,7 @@ metadata:
     helm.sh/resource-policy: keep
   {{- end }}
 data:
-  {{- range $key := list "root-password" "fence-password" "app-password" "proxy-password" }}
+  {{- range $key := list "root-password" "fence-password" "app-password" "proxy-password" "verify-password" "exporter-password" }}
   {{ $key }}: {{ get $data $key | default (randAlphaNum 32 | b64enc) | quote }}
   {{- end }}
 {{- end }}

@@ -31,7 +31,7 @@ spec:
         {{- with .Values.networkPolicies.peersFrom }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-    - ports: [{port: 8080}]
+    - ports: [{port: 8080}{{ if (.Values.exporter).enabled }}, {port: 9104}{{ end }}]
       {{- with .Values.networkPolicies.metricsFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -116,12 +116,22 @@ spec:
 apiVersion: v1
 kind: Service
 metadata: {{- $metadata | nindent 2 }}
-spec:
+{{- include "mysql-group.serviceOptions" (.Values.services).proxy }}
   # A proxy can only let a nested connection finish if it also has the outer one.
   sessionAffinity: ClientIP
   selector: {{- toYaml $selector | nindent 4 }}
   ports:
     - {name: mysql, port: 3306, targetPort: mysql}
+{{- if ne (((.Values.services).proxy).type | default "ClusterIP") "ClusterIP" }}
+---
+# The metrics must not be published outside the cluster.
+apiVersion: v1
+kind: Service
+metadata: {{- dict "name" (printf "%s-metrics" $name) "labels" $labels | toYaml | nindent 2 }}
+spec:
+  selector: {{- toYaml $selector | nindent 4 }}
+  ports:
+{{- end }}
     - {name: metrics, port: 8080, targetPort: metrics}
 ---
 apiVersion: policy/v1

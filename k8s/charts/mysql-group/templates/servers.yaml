@@ -11,6 +11,7 @@
 {{- fail (printf "sites: %q and %q hash to the same server_id; rename the site that is not installed yet" . $site.name) }}
 {{- end }}
 {{- $_ := set $ids $id $site.name }}
+{{- $resources := $site.resources | default $.Values.mysql.resources }}
 {{- include "mysql-group.checkStorage" (dict "root" $ "name" (printf "%s-%s" $fullname $site.name) "storage" $.Values.mysql.storage "key" "mysql.storage") }}
 ---
 apiVersion: apps/v1
@@ -40,7 +41,8 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        checksum/config: {{ include (print $.Template.BasePath "/start.yaml") $ | sha256sum | quote }}
+        # Only of the files that this pod reads, so that adding a site restarts no other.
+        checksum/config: {{ print (include "mysql-group.sharedFiles" $) (include "mysql-group.siteFiles" (dict "root" $ "site" $site)) | sha256sum | quote }}
         {{- with $.Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -62,6 +64,9 @@ spec:
         {{- include "mysql-group.podSecurityContext" (dict "root" $ "id" $.Values.mysql.uid) | nindent 8 }}
         fsGroupChangePolicy: OnRootMismatch
       initContainers:
+        {{- with $.Values.extraInitContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: start
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
@@ -79,12 +84,21 @@ spec:
             {{- if ($.Values.proxy).enabled }}
             - {name: PROXY_USER, value: bloodraven_proxy}
             {{- end }}
+            {{- if ($.Values.verify).schedule }}
+            - {name: VERIFY_USER, value: bloodraven_verify}
+            {{- end }}
+            {{- if ($.Values.exporter).enabled }}
+            - {name: EXPORTER_USER, value: bloodraven_exporter}
+            {{- end }}
+            {{- with $.Values.mysql.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          resources: {{- toYaml $.Values.mysql.resources | nindent 12 }}
+          resources: {{- toYaml $resources | nindent 12 }}
           volumeMounts: &mysql
             - {name: data, mountPath: /var/lib/mysql, subPath: mysql}
             - {name: run, mountPath: /run/mysqld, subPath: mysqld}
@@ -95,6 +109,9 @@ spec:
             - {name: controllers, mountPath: /etc/mysql-controllers, readOnly: true}
             - {name: mysql-certificate, mountPath: /etc/mysql-certificate, readOnly: true}
             - {name: mysql-ca, mountPath: /etc/bloodraven/mysql-ca, readOnly: true}
+            {{- with $.Values.mysql.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
         {{- if $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
           # The sidecar stops after mysqld, sees it exit and releases the write lease, so another site can take over
@@ -108,6 +125,13 @@ spec:
           command: [/bin/sh, /etc/mysql-start/start.sh, mysqld]
           args:
             - --defaults-file=/etc/mysql-start/my.cnf
+            {{- with include "mysql-group.bufferPoolSize" (dict "resources" $resources "settings" (list $.Values.mysql.settings $site.settings)) }}
+            - --innodb-buffer-pool-size={{ . }}
+            {{- end }}
+            {{- range $name, $value := $site.settings }}
+            {{- /* Kubernetes would expand $(NAME). */}}
+            - {{ printf "--%s=%s" $name (include "mysql-group.scalar" $value) | replace "$" "$$" | quote }}
+            {{- end }}
             - --init-file=/run/start/first.sql
             - --server-id={{ $id }}
             - "--report-host={{ $fullname }}-{{ $site.name }}.{{ $.Release.Namespace }}.svc"
@@ -124,7 +148,7 @@ spec:
               command: [mysqladmin, --no-defaults, --socket=/run/mysqld/mysqld.sock, --connect-timeout=3, ping]
             periodSeconds: 5
             timeoutSeconds: 5
-          resources: {{- toYaml $.Values.mysql.resources | nindent 12 }}
+          resources: {{- toYaml $resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -136,7 +160,16 @@ spec:
           # An ordinary container is stopped together with mysqld, so it must wait too.
           {{- include "mysql-group.preStop" . | nindent 10 }}
         {{- end }}
+        {{- if ($.Values.exporter).enabled }}
+        {{- include "mysql-group.exporter" $ | nindent 8 }}
+        {{- end }}
+        {{- with $.Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
+        {{- with $.Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: run
           emptyDir: {medium: Memory}
         - name: temporary

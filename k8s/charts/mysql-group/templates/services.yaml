@@ -8,7 +8,7 @@ kind: Service
 metadata:
   name: "{{ $fullname }}-primary"
   labels: {{- $labels | nindent 4 }}
-spec:
+{{- include "mysql-group.serviceOptions" (.Values.services).primary }}
   publishNotReadyAddresses: true
   selector:
     {{- $selector | nindent 4 }}
@@ -22,7 +22,7 @@ kind: Service
 metadata:
   name: "{{ $fullname }}-replicas"
   labels: {{- $labels | nindent 4 }}
-spec:
+{{- include "mysql-group.serviceOptions" (.Values.services).replicas }}
   selector:
     {{- $selector | nindent 4 }}
     shipstream.io/role: replica
@@ -50,6 +50,9 @@ spec:
     # Numeric, because before Kubernetes 1.33 EndpointSlices do not resolve the named ports of an init container.
     - {name: sidecar, port: 8443, targetPort: 8443}
     - {name: metrics, port: 8080, targetPort: 8080}
+    {{- if ($.Values.exporter).enabled }}
+    - {name: exporter, port: 9104, targetPort: exporter}
+    {{- end }}
 {{- end }}
 {{- if .Values.serviceMonitor.enabled }}
 ---
@@ -71,4 +74,8 @@ spec:
   endpoints:
     - port: metrics
       interval: {{ .Values.serviceMonitor.interval | quote }}
+    {{- if (.Values.exporter).enabled }}
+    - port: exporter
+      interval: {{ .Values.serviceMonitor.interval | quote }}
+    {{- end }}
 {{- end }}

@@ -1,10 +1,5 @@
-{{- $fullname := include "mysql-group.fullname" . -}}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $fullname | quote }}
-  labels: {{- include "mysql-group.labels" . | nindent 4 }}
-data:
+{{- /* The files that all sites use. */ -}}
+{{- define "mysql-group.sharedFiles" }}
   start.sh: |-
     {{- include "mysql-group.file" (dict "root" . "path" "files/start.sh") | nindent 4 }}
   guard.sql: |-
@@ -41,18 +36,20 @@ data:
     {{- range $name, $value := .Values.mysql.settings }}
     {{ $name }} = {{ include "mysql-group.scalar" $value }}
     {{- end }}
-{{- range .Values.sites }}
-  {{ .name }}.toml: |
+{{- end }}
+{{- /* One site's files. Takes a dict of `root` and `site`. */ -}}
+{{- define "mysql-group.siteFiles" }}
+  {{ .site.name }}.toml: |
     [kubernetes]
-    namespace = {{ $.Release.Namespace | toJson }}
+    namespace = {{ .root.Release.Namespace | toJson }}
 
     [mysql]
     user = "fence"
     password-file = "/etc/mysql-accounts/fence-password"
 
     [sidecar]
-    group = {{ include "mysql-group.group" $ | toJson }}
-    site = {{ .name | toJson }}
+    group = {{ include "mysql-group.group" .root | toJson }}
+    site = {{ .site.name | toJson }}
     socket = "/run/mysqld/mysqld.sock"
     pid-file = "/run/mysqld/mysqld.pid"
     certificate = "/etc/bloodraven/sidecar/tls.crt"
@@ -60,3 +57,14 @@ data:
     authority = "/etc/bloodraven/sidecar/ca.crt"
     state-dir = "/var/lib/bloodraven"
 {{- end }}
+{{- $fullname := include "mysql-group.fullname" . -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $fullname | quote }}
+  labels: {{- include "mysql-group.labels" . | nindent 4 }}
+data:
+  {{- include "mysql-group.sharedFiles" . }}
+  {{- range .Values.sites }}
+  {{- include "mysql-group.siteFiles" (dict "root" $ "site" .) }}
+  {{- end }}

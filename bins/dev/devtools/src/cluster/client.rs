@@ -95,7 +95,7 @@ impl Client {
         command
             .args(["upgrade", "--install", release])
             .arg(self.charts.join(chart));
-        command.arg("--create-namespace");
+        command.args(["--create-namespace", "--timeout=10m"]);
         for value in values {
             command.args([
                 if value.ends_with("=true") {

@@ -21,6 +21,7 @@ const NO_COOLDOWN: &str = "spec.failoverCooldown=0s";
 const WITH_PROXY: &str = "proxy.enabled=true";
 /// How long to wait for deleted objects to disappear.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
+const JOB_TIMEOUT: Duration = Duration::from_secs(180);
 /// The kinds that the charts keep on purpose, as their notes say, so that the data can be reused.
 const RETAINED_KINDS: &str = "persistentvolumeclaims,secrets";
 /// Objects that every namespace has, and the Lease that records the last writer, which is kept with the data.
@@ -66,6 +67,10 @@ pub(super) fn run(client: &Client, images: &Images, earlier: Option<&Path>) -> a
     steps.measure(&writer, "a rotated password survived a restart", || {
         secrets::rotate_password(client)
     })?;
+    steps.measure(&writer, "an upgrade rolled itself out", || {
+        steps.upgrade_with_hook(&writer)
+    })?;
+    steps.report("the scheduled comparison finds equal sites", run_verify_job(client))?;
     steps.report("the group uses SemiSync", steps.enable_semi_sync())?;
     steps.measure(&writer, "a killed primary was replaced", || group.kill_primary())?;
     steps.report(
@@ -98,6 +103,18 @@ fn check_proxy(writer: &Writer<'_>, group: Group<'_>) -> anyhow::Result<String> 
         bail!("the session did not move to the new primary with its variable: {has_moved}");
     }
     group.wait_until_ready().map(|()| String::new())
+}
+
+fn run_verify_job(client: &Client) -> anyhow::Result<String> {
+    client.kubectl(&["create", "job", "verify", &format!("--from=cronjob/verify-{GROUP}")])?;
+    let conditions = ["get", "job", "verify", "-o=jsonpath={.status.conditions[*].type}"];
+    let end = client.wait_until("the comparison", JOB_TIMEOUT, &conditions, |found| {
+        found.contains("Complete") || found.contains("Failed")
+    })?;
+    if !end.contains("Complete") {
+        bail!("the Job failed: {}", client.kubectl(&["logs", "job/verify"])?);
+    }
+    client.kubectl(&["delete", "job", "verify"]).map(|_| String::new())
 }
 
 fn check_version(writer: &Writer<'_>) -> anyhow::Result<String> {
@@ -222,6 +239,24 @@ impl<'a> Steps<'a> {
     fn upgrade(&self) -> anyhow::Result<String> {
         self.install_controllers(&["settings.leader\\.lease-duration=6s"])?;
         self.install_group(self.images.mysql.as_ref(), &[NO_COOLDOWN, WITH_PROXY])
+    }
+
+    /// Changes the servers' memory and adds the account of `verify`, both of which need a restart.
+    fn upgrade_with_hook(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
+        let changes = [
+            NO_COOLDOWN,
+            WITH_PROXY,
+            "rollout.afterUpgrade=true",
+            "verify.schedule=@yearly",
+            "mysql.resources.limits.memory=1536Mi",
+        ];
+        self.install_group(self.images.mysql.as_ref(), &changes)
+            .with_context(|| self.client.diagnostics())?;
+        let pool = writer.query("SELECT @@innodb_buffer_pool_size >> 20")?;
+        if pool.trim() != "768" {
+            bail!("the primary's buffer pool has {pool} MiB, expected 768");
+        }
+        Ok(())
     }
 
     /// An emergency failover loses no acknowledged write only under `SemiSync`.

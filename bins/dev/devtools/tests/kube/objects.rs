@@ -55,7 +55,12 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
     (
         "a group with the values of an earlier release",
         ["mysql-group", "orders", "shop"],
-        &["accounts=null", "networkPolicies=null", "proxy=null"],
+        &[
+            "accounts=null",
+            "networkPolicies=null",
+            "proxy=null",
+            "services=null,rollout=null,verify=null,exporter=null",
+        ],
     ),
     (
         "a group with passwords that are there",
@@ -64,6 +69,7 @@ const RENDERINGS: [(&str, [&str; 3], &[&str]); 11] = [
             "accounts.existingSecret=accounts",
             "cache.enabled=true",
             "proxy.enabled=true",
+            "rollout.afterUpgrade=true,verify.schedule=@daily,exporter.enabled=true,services.proxy.type=LoadBalancer",
             "cache.engine=dragonfly",
             "cache.existingSecret=cache",
             "networkPolicies.enabled=true",
@@ -159,6 +165,7 @@ impl ApiServer {
         let mut options = LabOptions::for_test(name)
             .with_kube()
             .with_api("apps/v1")
+            .with_api("batch/v1")
             .with_api("policy/v1");
         if let Some(dir) = definitions {
             options = options.with_manifests(dir);

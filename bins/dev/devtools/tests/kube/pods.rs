@@ -191,3 +191,78 @@ fn a_new_group_needs_no_key_of_the_controllers() {
     let shared = helm(&connected, ["mysql-group", "shop"], &["isolation.certificates=false"]);
     assert!(text(&shared.stderr).contains("bloodraven-sidecar-authority"));
 }
+
+const TWO_SITES: &str =
+    "sites[0].name=iad,sites[0].role=PrimaryCandidate,sites[1].name=pdx,sites[1].role=PrimaryCandidate";
+
+/// Adding a site, with its own settings, changes no pod of the other sites, whereas a shared setting changes them all.
+#[test]
+fn a_new_site_outdates_no_pod() {
+    let before = render_pods("mysql-group", &[TWO_SITES, CACHE]);
+    let third = "sites[2].name=fra,sites[2].role=ReadOnly,sites[2].settings.init_connect=DO '$(POD_IP)'";
+    let mut after = render_pods("mysql-group", &[TWO_SITES, CACHE, third]);
+    after.retain(|pod| !before.contains(pod));
+    assert_eq!(after.len(), 2, "only the new server and its cache");
+    assert!(json!(after).to_string().contains("--init_connect=DO '$$(POD_IP)'"));
+    let changed = render_pods("mysql-group", &[TWO_SITES, "mysql.settings.max_connections=500"]);
+    assert!(changed.iter().all(|pod| !before.contains(pod)));
+}
+
+/// The buffer pool follows the container's memory, unless that is small or a setting in any spelling decides.
+#[test]
+fn the_buffer_pool_follows_the_memory() {
+    for (value, expected) in [
+        ("mysql.resources.limits.memory=2Gi", Some("1024M")),
+        ("mysql.resources.limits.memory=17179869184", Some("8192M")),
+        ("mysql.resources.limits.memory=1.5G", Some("640M")),
+        ("mysql.resources.limits=null", Some("256M")),
+        ("sites[0].resources.limits.memory=8Gi", Some("4096M")),
+        ("mysql.resources.limits.memory=512Mi", None),
+        ("mysql.resources=null", None),
+        ("mysql.settings.innodb-buffer-pool-size=4G", None),
+        ("sites[0].settings.innodb_dedicated_server=ON", None),
+    ] {
+        let pods = render_pods("mysql-group", &[TWO_SITES, value]);
+        let mut arguments = pods[0]["spec"]["containers"][0]["args"].as_array().unwrap().iter();
+        let size = arguments.find_map(|argument| argument.as_str()?.strip_prefix("--innodb-buffer-pool-size="));
+        assert_eq!(size, expected, "{value}");
+    }
+}
+
+/// A Service that is published outside the cluster has its annotations, and no port but MySQL's.
+#[test]
+fn published_services_expose_only_mysql() {
+    for name in ["primary", "replicas", "proxy"] {
+        let values = format!("proxy.enabled=true,services.{name}.type=LoadBalancer,services.{name}.annotations.a=b");
+        let mut services = render_objects("mysql-group", &[&values]);
+        services.retain(|object| object["spec"]["type"] == "LoadBalancer");
+        let [service] = services.as_slice() else {
+            panic!("{services:?}")
+        };
+        assert_eq!(service["metadata"]["name"], format!("mysql-orders-{name}"));
+        assert_eq!(service["metadata"]["annotations"], json!({ "a": "b" }));
+        assert_eq!(
+            service["spec"]["ports"],
+            json!([{ "name": "mysql", "port": 3306, "targetPort": "mysql" }])
+        );
+    }
+}
+
+/// Extra containers, volumes and mounts reach the servers' pods, and mysqld stays the default container.
+#[test]
+fn extras_reach_the_servers() {
+    let values = "exporter.enabled=true,extraContainers[0].name=logs,extraInitContainers[0].name=keys,extraVolumes[0].name=keyring,\
+         mysql.extraVolumeMounts[0].name=keyring,mysql.extraEnv[0].name=TZ";
+    let pod = &render_pods("mysql-group", &[values])[0]["spec"];
+    let names = |list: &Value| Vec::from_iter(list.as_array().unwrap().iter().map(|item| item["name"].clone()));
+    assert_eq!(names(&pod["containers"]), ["mysql", "exporter", "logs"]);
+    assert_eq!(names(&pod["initContainers"]), ["keys", "start", "sidecar"]);
+    let mysql = &pod["containers"][0];
+    for (list, name) in [
+        (&pod["volumes"], "keyring"),
+        (&mysql["volumeMounts"], "keyring"),
+        (&mysql["env"], "TZ"),
+    ] {
+        assert!(names(list).contains(&json!(name)), "{list}");
+    }
+}

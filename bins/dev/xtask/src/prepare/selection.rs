@@ -9,8 +9,12 @@ use crate::platform::Platform;
 /// The binary that runs the lab and everything that uses it.
 pub(crate) const DEVTOOLS: &str = "bloodraven-devtools";
 
-/// The binaries in the production image.
-pub(crate) const IMAGE_PROGRAMS: [&str; DEMO_BINARIES.len()] = DEMO_BINARIES;
+/// The binaries in the production image: the demo's, and the plugin's MySQL client for the chart's `verify` Job.
+pub(crate) const IMAGE_PROGRAMS: [&str; DEMO_BINARIES.len() + 1] = {
+    let mut all = [PLUGIN_PROGRAMS[1]; _];
+    all.split_at_mut(DEMO_BINARIES.len()).0.copy_from_slice(&DEMO_BINARIES);
+    all
+};
 
 /// The binaries in the tools image, which the compose file and the chaos suite run.
 pub(crate) const TOOL_PROGRAMS: [&str; 2] = ["bloodraven-ledger", "bloodraven-compose"];
