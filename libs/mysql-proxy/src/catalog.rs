@@ -1,26 +1,34 @@
 //! The primary's stored programs. The monitor reads them, because an application's account may run a program that it cannot see.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bloodraven_mysql_protocol::Malformed;
-use bloodraven_mysql_protocol::sql::{Program, ProgramKind, Programs};
+use bloodraven_mysql_protocol::sql::{Dialect, Program, ProgramKind, Programs};
+use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::upstream::{Reply, Row, Upstream, query};
 
-/// Counters whose sum grows when the catalog may have changed.
+/// The query for [`parse_version`].
 pub(crate) const VERSION_QUERY: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_function', 'Com_create_procedure', \
-     'Com_create_trigger', 'Com_drop_function', 'Com_drop_procedure', 'Com_drop_trigger', 'Com_rename_table')";
+     'Com_create_trigger', 'Com_create_view', 'Com_drop_function', 'Com_drop_procedure', 'Com_drop_trigger', 'Com_rename_table')";
 
-/// The time limit keeps a huge catalog from delaying a failover, and bounds the memory.
-const DEFINITIONS_QUERY: &str = "SELECT /*+ MAX_EXECUTION_TIME(1000) */ 'routine', CAST(routine_name AS BINARY), \
-     CAST(routine_definition AS BINARY) FROM information_schema.routines WHERE routine_schema <> 'sys' \
-     UNION SELECT 'trigger', CAST(event_object_table AS BINARY), CAST(action_statement AS BINARY) \
-     FROM information_schema.triggers WHERE trigger_schema <> 'sys'";
+/// The query for [`parse_program`]. The time limit keeps a huge catalog from delaying a failover, and bounds the memory.
+const DEFINITIONS_QUERY: &str = "SELECT /*+ MAX_EXECUTION_TIME(1000) */ routine_type, routine_schema, CAST(routine_name AS BINARY), \
+     CAST(routine_definition AS BINARY), CAST(routine_name AS BINARY) FROM information_schema.routines \
+     WHERE routine_type IN ('PROCEDURE', 'FUNCTION') AND (routine_schema <> 'sys' OR routine_name = 'execute_prepared_stmt') \
+     UNION ALL SELECT event_manipulation, trigger_schema, CAST(event_object_table AS BINARY), CAST(action_statement AS BINARY), \
+     CAST(trigger_name AS BINARY) FROM information_schema.triggers WHERE trigger_schema <> 'sys'";
+/// The same limit for reading the original texts.
+const ORIGINALS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The commands of one round trip must fit into the socket's buffer.
+const BATCH_SIZE: usize = 100;
 
 #[derive(Default)]
 pub(crate) struct Catalog {
     pub(crate) generation: u64,
+    pub(crate) version: u64,
     pub(crate) programs: Programs,
     /// The tables with triggers, or `None` if they are unknown.
     pub(crate) triggered_tables: Option<BTreeSet<Vec<u8>>>,
@@ -29,43 +37,118 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    pub(crate) async fn read(server: &mut Upstream, generation: u64) -> Result<Self, Error> {
+    pub(crate) async fn read(server: &mut Upstream, generation: u64, version: u64) -> Result<Self, Error> {
+        let mut catalog = Self {
+            generation,
+            version,
+            ..Self::default()
+        };
         let replies = server.pipeline(&["SHOW GRANTS", DEFINITIONS_QUERY].map(query)).await?;
-        let (grants, definitions) = match replies.as_slice() {
-            [Ok(grants), Ok(definitions)] => (grants, definitions),
+        let (grants, rows) = match replies.as_slice() {
+            [Ok(grants), Ok(definitions)] => (grants, &definitions.rows),
             [Err(error), _] | [_, Err(error)] => {
                 return Ok(Self {
-                    generation,
                     problem: Some(error.to_string()),
-                    ..Self::default()
+                    ..catalog
                 });
             }
             _ => return Err(Malformed.into()),
         };
-        let definitions: Vec<Program<'_>> = definitions.rows.iter().map(parse_program).collect();
+        let mut definitions = rows.iter().map(parse_program).collect::<Result<Vec<_>, _>>()?;
         let has_global = |name| Grant::list(grants).any(|grant| grant.object == "*.*" && grant.has(name));
-        let triggers = definitions
-            .iter()
-            .filter(|program| program.kind == ProgramKind::Trigger);
-        Ok(Self {
-            generation,
-            programs: Programs::new(&definitions),
-            triggered_tables: has_global("TRIGGER").then(|| triggers.map(|trigger| trigger.name.to_vec()).collect()),
-            problem: (!has_global("TRIGGER") || !has_global("SHOW_ROUTINE"))
-                .then(|| "grant SHOW_ROUTINE and TRIGGER on *.* to the proxy's account".to_owned()),
-        })
+        let triggers = definitions.iter().filter(|program| object_type(program) == "TRIGGER");
+        catalog.triggered_tables =
+            has_global("TRIGGER").then(|| triggers.map(|trigger| trigger.name.clone()).collect());
+        catalog.problem = (!has_global("TRIGGER") || !has_global("SHOW_ROUTINE"))
+            .then(|| "grant SHOW_ROUTINE and TRIGGER on *.* to the proxy's account".to_owned());
+        catalog.analyze(server, &mut definitions, rows).await?;
+        Ok(catalog)
+    }
+
+    /// `information_schema` has removed the escapes from the strings of a body, so the bodies that matter are read again.
+    async fn analyze(&mut self, server: &mut Upstream, definitions: &mut [Program], rows: &[Row]) -> Result<(), Error> {
+        let (mut are_exact, started) = (vec![false; rows.len()], Instant::now());
+        loop {
+            self.programs = Programs::new(definitions);
+            let mut inexact = Vec::new();
+            for ((program, row), is_exact) in definitions.iter_mut().zip(rows).zip(&mut are_exact) {
+                if !*is_exact && program.body.iter().any(is_quote) && self.programs.may_matter(&program.body) {
+                    *is_exact = true;
+                    let [schema, name] = [1, 4].map(|column| row.text(column).replace('`', "``"));
+                    inexact.push((
+                        query(format!("SHOW CREATE {} `{schema}`.`{name}`", object_type(program))),
+                        program,
+                    ));
+                }
+            }
+            if inexact.is_empty() {
+                return Ok(());
+            }
+            for batch in inexact.chunks_mut(BATCH_SIZE) {
+                if started.elapsed() > ORIGINALS_TIMEOUT {
+                    self.problem = Some("reading their definitions takes too long".to_owned());
+                    return Ok(());
+                }
+                let commands: Vec<_> = batch.iter().map(|(command, _)| command.clone()).collect();
+                for (reply, (_, program)) in server.pipeline(&commands).await?.iter().zip(batch) {
+                    // Otherwise the program is being dropped.
+                    if let Ok(reply) = reply {
+                        restore_body(program, reply.first_row()?);
+                    }
+                }
+            }
+        }
     }
 }
 
-fn parse_program(row: &Row) -> Program<'_> {
-    Program {
-        kind: if row.text(0) == "trigger" {
-            ProgramKind::Trigger
-        } else {
-            ProgramKind::Routine
-        },
-        name: row.bytes(1).unwrap_or_default(),
-        body: row.bytes(2).unwrap_or_default(),
+/// A number that grows when the catalog may have changed.
+pub(crate) fn parse_version(counters: &Reply) -> Result<u64, Malformed> {
+    counters.rows.iter().map(|row| row.number::<u64>(1)).sum()
+}
+
+fn parse_program(row: &Row) -> Result<Program, Malformed> {
+    let kind = match row.text(0).as_str() {
+        "PROCEDURE" => ProgramKind::Procedure,
+        "FUNCTION" => ProgramKind::Function,
+        "INSERT" => ProgramKind::InsertTrigger,
+        "UPDATE" => ProgramKind::UpdateTrigger,
+        "DELETE" => ProgramKind::DeleteTrigger,
+        _ => return Err(Malformed),
+    };
+    let [schema, name, body] = [1, 2, 3].map(|column| row.bytes(column).unwrap_or_default().to_vec());
+    Ok(Program {
+        kind,
+        schema,
+        name,
+        body,
+        dialect: Dialect::default(),
+    })
+}
+
+const fn object_type(program: &Program) -> &'static str {
+    match program.kind {
+        ProgramKind::Procedure => "PROCEDURE",
+        ProgramKind::Function => "FUNCTION",
+        ProgramKind::InsertTrigger | ProgramKind::UpdateTrigger | ProgramKind::DeleteTrigger => "TRIGGER",
+    }
+}
+
+fn is_quote(byte: &u8) -> bool {
+    b"'\"".contains(byte)
+}
+
+/// Takes the body from a row of `SHOW CREATE`. Up to its first string it has the same text there.
+fn restore_body(program: &mut Program, row: &Row) {
+    let (text, head) = (
+        row.bytes(2).unwrap_or_default(),
+        program.body.split(is_quote).next().unwrap_or_default(),
+    );
+    let mut tails = (0..text.len()).filter_map(|start| text.get(start..));
+    if let Some(body) = tails.find(|tail| tail.starts_with(head)) {
+        (program.body, program.dialect) = (
+            body.to_vec(),
+            Dialect::default().with_sql_mode(row.bytes(1).unwrap_or_default()),
+        );
     }
 }
 

@@ -1,5 +1,6 @@
 //! The connection IDs that sessions had on earlier server connections. A client may still pass one to `KILL`, although the
-//! current primary may have given it to another session. Each proxy publishes its list there for the other proxies.
+//! current primary may have given it to another session. Each proxy publishes its list there, and adopts those of the
+//! others, so that the IDs outlast a rolling restart.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::mutex::lock;
 
-/// The monitor's user variable with the IDs, which commas separate.
+/// The monitor's user variable with the result of [`FormerIds::publish`].
 pub(crate) const VARIABLE: &str = "former_connection_ids";
 /// How long an ID is kept after its session has ended, since a watchdog may not have noticed that yet.
 const RETENTION: Duration = Duration::from_secs(600);
@@ -19,7 +20,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A session keeps one for each of its former IDs.
 pub(crate) type Claim = Arc<()>;
 
-/// Each ID's claim, and when it was last seen to be held.
+/// Each ID's claim, and when it expires unless that is still held.
 #[derive(Default)]
 pub(crate) struct FormerIds(Mutex<HashMap<u32, (Weak<()>, Instant)>>);
 
@@ -27,7 +28,7 @@ impl FormerIds {
     pub(crate) fn insert(&self, id: u32, now: Instant) -> Claim {
         let mut all = lock(&self.0);
         let claim = all.get(&id).and_then(|(claim, _)| claim.upgrade()).unwrap_or_default();
-        all.insert(id, (Arc::downgrade(&claim), now));
+        all.insert(id, (Arc::downgrade(&claim), now + RETENTION));
         claim
     }
 
@@ -37,16 +38,33 @@ impl FormerIds {
         id.map_or(!all.is_empty(), |id| all.contains_key(&id))
     }
 
-    /// Forgets the expired IDs, and returns the others.
-    pub(crate) fn prune(&self, now: Instant) -> Vec<u32> {
+    /// Forgets the expired IDs, and lists the others as `,<id>/<minutes left>`. The minutes are rounded down, so that two proxies
+    /// cannot keep an ID alive for each other.
+    pub(crate) fn publish(&self, now: Instant) -> String {
         let mut all = lock(&self.0);
-        all.retain(|_, (claim, held_at)| {
+        all.retain(|_, (claim, expiry)| {
             if claim.strong_count() > 0 {
-                *held_at = now;
+                *expiry = now + RETENTION;
             }
-            now - *held_at < RETENTION
+            now < *expiry
         });
-        all.keys().copied().collect()
+        all.iter()
+            .map(|(id, (_, expiry))| format!(",{id}/{}", (*expiry - now).as_secs() / 60))
+            .collect()
+    }
+
+    /// Adds the IDs that a proxy has published. The list may be as old as [`PEER_TIMEOUT`].
+    pub(crate) fn adopt(&self, list: &str, now: Instant) {
+        let parse = |entry: &str| {
+            let (id, minutes) = entry.split_once('/')?;
+            let left = Duration::from_secs(u64::from(minutes.parse::<u8>().ok()?) * 60);
+            Some((id.parse().ok()?, now + left.checked_sub(PEER_TIMEOUT)?))
+        };
+        let mut all = lock(&self.0);
+        for (id, published) in list.split(',').filter_map(parse) {
+            let (_, expiry) = all.entry(id).or_insert((Weak::new(), published));
+            *expiry = published.max(*expiry);
+        }
     }
 }
 
@@ -79,6 +97,19 @@ impl Peers {
 mod tests {
     use super::*;
 
+    /// An ID outlasts the proxy that had it, and still expires while two others exchange their lists.
+    #[test]
+    fn adopted_ids_expire() {
+        let (proxies, start) = ([FormerIds::default(), FormerIds::default()], Instant::now());
+        let mut lists = ",7/10".to_owned();
+        for second in 0..=600 {
+            let now = start + Duration::from_secs(second);
+            proxies.iter().for_each(|proxy| proxy.adopt(&lists, now));
+            lists = proxies.iter().map(|proxy| proxy.publish(now)).collect();
+            assert_eq!(proxies[1].contains(Some(7)), second < 570, "{second}");
+        }
+    }
+
     /// After a move, a proxy that left the old primary first is awaited until it arrives or the timeout expires.
     #[test]
     fn a_late_proxy_is_awaited() {
@@ -102,9 +133,9 @@ mod tests {
         let (ids, start) = (FormerIds::default(), Instant::now());
         let first = ids.insert(7, start);
         drop(ids.insert(7, start));
-        assert_eq!(ids.prune(start + RETENTION * 2), [7]);
+        assert_eq!(ids.publish(start + RETENTION * 2), ",7/10");
         drop(first);
-        assert_eq!(ids.prune(start + RETENTION * 5 / 2), [7]);
-        assert!(ids.prune(start + RETENTION * 3).is_empty());
+        assert_eq!(ids.publish(start + RETENTION * 5 / 2), ",7/5");
+        assert!(ids.publish(start + RETENTION * 3).is_empty());
     }
 }

@@ -14,27 +14,60 @@ use crate::error::Error;
 use crate::mutex::lock;
 use crate::upstream::{Credentials, Upstream};
 
-/// The errors for a wrong or expired password, a dropped or locked account, and a new requirement for TLS. Limits on
-/// connections do not count, since a session closes its connection before it opens the next.
-const ACCOUNT_ERRORS: [u16; 6] = [1045, 1130, 1862, 3118, 3159, 3955];
 /// A server that is too busy for logins must not block the failover that replaces it.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Whether the server has refused the credentials, or `None` while the login is in progress.
-pub(crate) type Verdict = watch::Receiver<Option<bool>>;
+/// The server's response to a login.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Pending,
+    /// Also for an error that says nothing about the account.
+    Accepted,
+    /// The account has all of its connections. That is no obstacle by itself, since a session closes its own first.
+    AtLimit,
+    /// The account is locked, has expired, or no longer admits such a connection.
+    Unusable,
+    /// The server has counted a failed login.
+    Denied,
+}
+
+impl Verdict {
+    const fn of_error(code: u16) -> Self {
+        match code {
+            1045 => Self::Denied,
+            1130 | 1862 | 3118 | 3159 | 3955 => Self::Unusable,
+            1203 | 1226 => Self::AtLimit,
+            _ => Self::Accepted,
+        }
+    }
+}
 
 /// The logins of the current hold, by a digest of their credentials. Sessions share them, because repeated failures can lock
 /// an account.
 #[derive(Default)]
-pub(crate) struct LoginChecks(Mutex<HashMap<Vec<u8>, Verdict>>);
+pub(crate) struct LoginChecks(Mutex<HashMap<Vec<u8>, watch::Receiver<Verdict>>>);
 
 impl LoginChecks {
-    pub(crate) fn clear(&self) {
-        lock(&self.0).clear();
+    /// Prepares for another hold. A password that was denied is not tried again.
+    pub(crate) fn reset(&self) {
+        lock(&self.0).retain(|_, verdict| *verdict.borrow() == Verdict::Denied);
+    }
+
+    /// Records that a client has logged in with these credentials.
+    pub(crate) fn record_login(&self, credentials: &Credentials) {
+        let mut all = lock(&self.0);
+        if !all.is_empty() {
+            all.entry(digest(credentials))
+                .and_modify(|verdict| *verdict = watch::channel(Verdict::Accepted).1);
+        }
     }
 
     /// Starts `log_in` in the background, unless these credentials have been tried already.
-    pub(crate) fn start<F>(&self, credentials: &Credentials, log_in: impl FnOnce(Credentials) -> F) -> Verdict
+    pub(crate) fn start<F>(
+        &self,
+        credentials: &Credentials,
+        log_in: impl FnOnce(Credentials) -> F,
+    ) -> watch::Receiver<Verdict>
     where
         F: Future<Output = Result<Upstream, Error>> + Send + 'static,
     {
@@ -43,15 +76,16 @@ impl LoginChecks {
             // With the session's attributes, a `KILL` of the session would find this connection too.
             credentials.login.attributes.clear();
             credentials.login.capabilities -= CapabilityFlags::CLIENT_CAN_HANDLE_EXPIRED_PASSWORDS;
-            let ((sender, verdict), login) = (watch::channel(None), log_in(credentials));
+            let ((sender, verdict), login) = (watch::channel(Verdict::Pending), log_in(credentials));
             tokio::spawn(async move {
-                let outcome = timeout(TIMEOUT, login).await;
-                let is_refused =
-                    matches!(&outcome, Ok(Err(Error::Refused(error))) if ACCOUNT_ERRORS.contains(&error.code));
-                if let Ok(Ok(server)) = outcome {
-                    server.quit().await;
-                }
-                sender.send_replace(Some(is_refused));
+                sender.send_replace(match timeout(TIMEOUT, login).await {
+                    Ok(Ok(server)) => {
+                        server.quit().await;
+                        Verdict::Accepted
+                    }
+                    Ok(Err(Error::Refused(error))) => Verdict::of_error(error.code),
+                    Ok(Err(_)) | Err(_) => Verdict::Accepted,
+                });
             });
             verdict
         };

@@ -31,7 +31,7 @@ const MAX_SURVEY_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The short `wait_timeout` makes the server drop the registration of a frozen or unreachable proxy.
 const SETTINGS: &str = "SET NAMES utf8mb4, SESSION wait_timeout = 5, autocommit = 1, sql_mode = '', time_zone = '+00:00', \
-     sql_select_limit = 18446744073709551615, sql_big_selects = 1, max_execution_time = 0";
+     sql_select_limit = 18446744073709551615, sql_big_selects = 1, max_execution_time = 0, lock_wait_timeout = 1";
 
 /// Keeps the proxy registered on each primary in turn. Never returns.
 pub(crate) async fn run(shared: &Shared) {
@@ -88,10 +88,10 @@ async fn serve(shared: &Shared, primary: &Primary, previous: &mut Arc<Survey>) -
                 .read(&mut server, primary, &subjects(&attachments), previous)
                 .await?;
             if survey.catalog_version != previous.catalog_version {
-                update_catalog(shared, &mut server, generation).await?;
+                update_catalog(shared, &mut server, &survey).await?;
             }
             record_survey(&attachments, &survey);
-            lock(&shared.peers).record_count(survey.proxies(), Instant::now());
+            record_peers(shared, &survey);
             survey_due = survey.started + MAX_SURVEY_INTERVAL.min(survey.started.elapsed() * SURVEY_SPACING);
             *previous = Arc::new(survey);
             shared.survey.send_replace(Some(Arc::clone(previous)));
@@ -115,7 +115,7 @@ async fn register(
     shared: &Shared,
     primary: &Primary,
     previous: &mut Arc<Survey>,
-    published_ids: &mut Option<Vec<u32>>,
+    published_ids: &mut Option<String>,
 ) -> Result<Upstream, Error> {
     let (options, generation) = (&shared.options, previous.generation);
     let mut login = Login {
@@ -143,7 +143,7 @@ async fn register(
         suspect_since: None,
     });
     survey.read(&mut server, primary, &subjects, previous).await?;
-    update_catalog(shared, &mut server, generation).await?;
+    update_catalog(shared, &mut server, &survey).await?;
     let attempts: String = lock_names()
         .map(|name| format!("WHEN GET_LOCK('{name}', 0) THEN 1 "))
         .collect();
@@ -154,7 +154,7 @@ async fn register(
         )));
     }
     lock(&shared.peers).record_arrival(Instant::now());
-    lock(&shared.peers).record_count(survey.proxies(), Instant::now());
+    record_peers(shared, &survey);
     *previous = Arc::new(survey);
     shared.survey.send_replace(Some(Arc::clone(previous)));
     shared.greeting.send_replace(Some(server.greeting.clone()));
@@ -165,13 +165,21 @@ async fn register(
     Ok(server)
 }
 
-async fn update_catalog(shared: &Shared, server: &mut Upstream, generation: u64) -> Result<(), Error> {
-    let catalog = Arc::new(Catalog::read(server, generation).await?);
+async fn update_catalog(shared: &Shared, server: &mut Upstream, survey: &Survey) -> Result<(), Error> {
+    let catalog = Arc::new(Catalog::read(server, survey.generation, survey.catalog_version).await?);
     let previous = shared.catalog.send_replace(Arc::clone(&catalog));
     if let Some(error) = catalog.problem.as_ref().filter(|_| catalog.problem != previous.problem) {
         tracing::warn!(%error, "cannot read all stored programs, so an emergency failover may close more sessions");
     }
     Ok(())
+}
+
+fn record_peers(shared: &Shared, survey: &Survey) {
+    survey
+        .former_ids
+        .iter()
+        .for_each(|list| shared.former_ids.adopt(list, survey.started));
+    lock(&shared.peers).record_count(survey.former_ids.len(), Instant::now());
 }
 
 fn subjects(attachments: &[Arc<Attachment>]) -> Vec<Subject> {
@@ -199,14 +207,13 @@ fn record_survey(attachments: &[Arc<Attachment>], survey: &Survey) {
 async fn publish_former_ids(
     shared: &Shared,
     server: &mut Upstream,
-    published: &mut Option<Vec<u32>>,
+    published: &mut Option<String>,
 ) -> Result<(), Error> {
-    let ids = shared.former_ids.prune(Instant::now());
+    let ids = shared.former_ids.publish(Instant::now());
     if published.as_ref() != Some(&ids) {
-        let list: Vec<String> = ids.iter().map(u32::to_string).collect();
         // The comma keeps an empty list visible, so that the others can count this proxy.
         server
-            .run(query(format!("SET @{} = ',{}'", former_ids::VARIABLE, list.join(","))))
+            .run(query(format!("SET @{} = '{ids},'", former_ids::VARIABLE)))
             .await?;
         *published = Some(ids);
     }

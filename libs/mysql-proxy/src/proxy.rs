@@ -140,7 +140,7 @@ async fn refuse(stream: TcpStream) {
 async fn follow_routes(shared: Arc<Shared>, mut routes: watch::Receiver<Route>) {
     loop {
         let route = routes.borrow_and_update().clone();
-        shared.login_checks.clear();
+        shared.login_checks.reset();
         shared.view.send_modify(|view| apply_route(view, &route));
         metric::set_holding(shared.view.borrow().open_primary().is_none());
         shared.wake_monitor.notify_one();

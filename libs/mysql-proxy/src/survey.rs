@@ -76,7 +76,7 @@ pub(crate) struct Survey {
     pub(crate) catalog_version: u64,
     gaps: Gaps,
     /// Each proxy's list.
-    former_ids: Vec<String>,
+    pub(crate) former_ids: Vec<String>,
 }
 
 /// A session of this proxy.
@@ -119,21 +119,6 @@ impl Survey {
         self.sessions.get(&id).is_some_and(|state| !state.obstacles.is_empty())
     }
 
-    /// How many proxies have published their former IDs on this server.
-    pub(crate) fn proxies(&self) -> usize {
-        self.former_ids.len()
-    }
-
-    /// Whether a session of any proxy had this ID before a move. `None` stands for any ID.
-    pub(crate) fn has_former_id(&self, id: Option<u32>) -> bool {
-        let mut ids = self
-            .former_ids
-            .iter()
-            .flat_map(|list| list.split(','))
-            .filter_map(|id| id.parse::<u32>().ok());
-        ids.any(|former| id.is_none_or(|id| id == former))
-    }
-
     /// Fills a new survey in one round trip. The costlier queries run only if a session has given a hint.
     pub(crate) async fn read(
         &mut self,
@@ -172,11 +157,7 @@ impl Survey {
         if check.first_row()?.number::<u8>(2)? == 0 {
             return Err(Error::UnusableServer("set performance_schema=ON".to_owned()));
         }
-        self.catalog_version = counters
-            .rows
-            .iter()
-            .map(|row| row.number::<u64>(1))
-            .sum::<Result<_, _>>()?;
+        self.catalog_version = catalog::parse_version(counters)?;
         self.add_variables(variables, previous)?;
         for row in obstacles.iter().flat_map(|reply| &reply.rows) {
             // The server's background threads have no connection ID.

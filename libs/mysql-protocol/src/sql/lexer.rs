@@ -12,6 +12,17 @@ pub struct Dialect {
 }
 
 impl Dialect {
+    /// The dialect with this value of `sql_mode`.
+    #[must_use]
+    pub fn with_sql_mode(self, value: &[u8]) -> Self {
+        let has = |mode: &[u8]| value.split(|byte| *byte == b',').any(|one| one == mode);
+        Self {
+            no_backslash_escapes: has(b"NO_BACKSLASH_ESCAPES"),
+            ansi_quotes: has(b"ANSI_QUOTES"),
+            ..self
+        }
+    }
+
     pub(super) fn all() -> impl Iterator<Item = Self> {
         [Encoding::AsciiSafe, Encoding::ShiftJis, Encoding::DoubleByte]
             .into_iter()
@@ -80,6 +91,10 @@ impl<'a> Token<'a> {
             [b'`' | b'"', text @ .., _] => Self { text, ..self },
             _ => self,
         }
+    }
+
+    pub(super) const fn is_string(self) -> bool {
+        matches!(self.text, [b'\'' | b'"', ..])
     }
 
     pub(super) fn unquoted(self) -> &'a [u8] {

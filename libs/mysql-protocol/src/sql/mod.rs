@@ -1,5 +1,6 @@
 //! Scans SQL text for the effects that no session tracker reports. This is a lexer and not a parser.
 
+mod flow;
 mod lexer;
 mod programs;
 mod words;
@@ -81,6 +82,8 @@ pub struct Effects {
     pub kills: bool,
     /// It has a string from which dynamic SQL can build a `KILL`.
     pub quotes_kill: bool,
+    /// The same for `FOUND_ROWS()`.
+    pub quotes_found_rows: bool,
     /// It prepares the text of a variable.
     pub prepares_unknown_text: bool,
     /// The last statement is `XA PREPARE`.
@@ -166,7 +169,7 @@ fn scan_statement<'a>(effects: &mut Effects, verb: Token<'a>, tokens: &mut Token
     effects.may_set_insert_id |= is_opaque || verb.is_any(&["INSERT", "REPLACE", "LOAD", "CREATE", "ALTER"]);
     let writes = verb.is_any(&WRITE_VERBS);
     if writes {
-        effects.words.insert(verb.text);
+        effects.words.insert(verb);
     }
     if verb.is("KILL") {
         let mut rest = tokens.clone().take_while(|token| !token.is(";"));
@@ -179,7 +182,7 @@ fn scan_statement<'a>(effects: &mut Effects, verb: Token<'a>, tokens: &mut Token
     let (mut before, mut previous) = (Token::NONE, verb);
     for token in tokens.take_while(|token| !token.is(";")) {
         let reads = &mut statement.reads;
-        effects.words.insert(token.name().text);
+        effects.words.insert(token);
         if previous.is("(") {
             let function = before.name();
             reads.row_count |= function.is("ROW_COUNT");
@@ -195,7 +198,10 @@ fn scan_statement<'a>(effects: &mut Effects, verb: Token<'a>, tokens: &mut Token
         }
         effects.counts_found_rows |= token.is("SQL_CALC_FOUND_ROWS");
         effects.may_hide_state |= token.is("@");
-        effects.quotes_kill |= !writes && is_quoted_kill(token);
+        if !writes && token.is_string() {
+            effects.quotes_kill |= is_quoted_kill(token);
+            effects.quotes_found_rows |= contains_ignoring_case(token.text, b"FOUND_ROWS(");
+        }
         if has_clauses {
             scan_clause(effects, &mut statement, verb, previous, token);
         }
@@ -232,11 +238,11 @@ fn scan_clause(
         statement.is_definition |=
             !statement.creates_table && token.is_any(&["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT", "VIEW"]);
     } else if verb.is("PREPARE") {
-        // The session cannot move between here and `EXECUTE`. A variable may have any text.
+        // The session cannot move between here and `EXECUTE`.
         let mut inner = Tokens::new(token.unquoted(), Dialect::default());
         effects.kills |= inner.clone().next().is_some_and(|verb| verb.is("KILL"));
         effects.prepares_unknown_text |= token.is("@");
-        statement.reads.found_rows |= token.is("@") || inner.any(|token| token.name().is("FOUND_ROWS"));
+        statement.reads.found_rows |= inner.any(|token| token.name().is("FOUND_ROWS"));
     } else {
         effects.prepares_xa |= verb.is("XA") && token.is("PREPARE");
         effects.may_pin |= previous.is("LOCK") && token.is("INSTANCE");
@@ -244,14 +250,17 @@ fn scan_clause(
     }
 }
 
+fn contains_ignoring_case(text: &[u8], part: &[u8]) -> bool {
+    text.windows(part.len().max(1))
+        .any(|window| window.eq_ignore_ascii_case(part))
+}
+
 /// Whether the token is a string with a `KILL` statement, or with its beginning.
 fn is_quoted_kill(token: Token<'_>) -> bool {
     let mut inner = Tokens::new(token.unquoted(), Dialect::default());
     let is_argument =
         |next: Token<'_>| next.is_any(&["QUERY", "CONNECTION"]) || !next.text.iter().any(u8::is_ascii_alphabetic);
-    token.unquoted().len() < token.text.len()
-        && inner.next().is_some_and(|verb| verb.is("KILL"))
-        && inner.next().is_none_or(is_argument)
+    token.is_string() && inner.next().is_some_and(|verb| verb.is("KILL")) && inner.next().is_none_or(is_argument)
 }
 
 /// The names, in lowercase, that the `SET` statements in `text` assign to, other than those of user variables.

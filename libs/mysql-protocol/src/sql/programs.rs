@@ -2,27 +2,38 @@
 
 use std::collections::HashMap;
 
+use super::flow::Flow;
 use super::lexer::{Dialect, Token, Tokens};
-use super::{Effects, WRITE_VERBS, is_quoted_kill};
+use super::{Effects, WRITE_VERBS, contains_ignoring_case, is_quoted_kill};
 
 /// How a statement runs a stored program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ProgramKind {
-    /// It calls the function or procedure by name.
-    Routine,
-    /// It writes to the trigger's table.
-    Trigger,
+    /// With `CALL`.
+    Procedure,
+    /// In an expression.
+    Function,
+    /// By inserting into the trigger's table.
+    InsertTrigger,
+    /// By updating it.
+    UpdateTrigger,
+    /// By deleting from it.
+    DeleteTrigger,
 }
 
 /// The definition of a stored program.
-#[derive(Clone, Copy, Debug)]
-pub struct Program<'a> {
+#[derive(Clone, Debug)]
+pub struct Program {
     /// What `name` refers to.
     pub kind: ProgramKind,
-    /// The name of the routine, or of the trigger's table, without the schema.
-    pub name: &'a [u8],
+    /// Its schema, which is also the default one of its statements.
+    pub schema: Vec<u8>,
+    /// The name of the routine, or of the trigger's table.
+    pub name: Vec<u8>,
     /// The statement or block that it runs.
-    pub body: &'a [u8],
+    pub body: Vec<u8>,
+    /// The settings with which it was created.
+    pub dialect: Dialect,
 }
 
 /// What a program does, including through the programs that it runs.
@@ -45,23 +56,24 @@ impl Behavior {
     }
 }
 
-/// The programs with any such behavior, by their names in lowercase. Most servers have none.
+/// The programs with any such behavior, by kind and name and then by schema, in lowercase.
 #[derive(Debug, Default)]
-pub struct Programs(HashMap<(ProgramKind, Vec<u8>), Behavior>);
+pub struct Programs(HashMap<(ProgramKind, Vec<u8>), HashMap<Vec<u8>, Behavior>>);
 
 impl Programs {
     /// Analyzes the definitions.
-    pub fn new(definitions: &[Program<'_>]) -> Self {
+    pub fn new(definitions: &[Program]) -> Self {
         let (mut known, mut has_grown) = (Self::default(), true);
         // Each pass follows at least one more level of calls.
         while std::mem::take(&mut has_grown) {
             for program in definitions {
-                let found = known.scan(Tokens::new(program.body, Dialect::default()), true);
+                let found = known.scan(Tokens::new(&program.body, program.dialect), &program.schema, true);
                 if found != Behavior::default() {
-                    let entry = known
+                    let schemas = known
                         .0
                         .entry((program.kind, program.name.to_ascii_lowercase()))
                         .or_default();
+                    let entry = schemas.entry(program.schema.to_ascii_lowercase()).or_default();
                     let before = *entry;
                     entry.add(found);
                     has_grown |= *entry != before;
@@ -71,10 +83,24 @@ impl Programs {
         known
     }
 
-    /// Adds the effects of the programs that `text` runs.
-    pub fn add_effects(&self, text: &[u8], dialect: Dialect, effects: &mut Effects) {
-        if self.0.keys().any(|(_, name)| effects.words.may_contain(name)) {
-            let found = self.scan(Tokens::new(text, dialect), false);
+    /// Whether a body could have any such behavior, wherever its strings end.
+    pub fn may_matter(&self, body: &[u8]) -> bool {
+        let keywords = ["ROW_COUNT", "FOUND_ROWS", "KILL", "PREPARE"].map(str::as_bytes);
+        let mut words = keywords
+            .into_iter()
+            .chain(self.0.keys().map(|(_, name)| name.as_slice()));
+        words.any(|word| contains_ignoring_case(body, word))
+    }
+
+    /// Adds the effects of the programs that `text` runs in the default schema `schema`.
+    pub fn add_effects(&self, text: &[u8], dialect: Dialect, schema: &[u8], effects: &mut Effects) {
+        // Every `CALL` may pin, so most statements need no search for the names of procedures.
+        let mut candidates = self
+            .0
+            .keys()
+            .filter(|(kind, _)| *kind != ProgramKind::Procedure || effects.may_pin);
+        if candidates.any(|(_, name)| effects.words.may_contain(name)) {
+            let found = self.scan(Tokens::new(text, dialect), schema, false);
             effects.programs_read.row_count |= found.reads_row_count;
             effects.programs_read.found_rows |= found.reads_found_rows;
             effects.kills |= found.kills;
@@ -83,132 +109,161 @@ impl Programs {
         }
     }
 
-    fn behavior_of(&self, kind: ProgramKind, name: Token<'_>) -> Behavior {
-        let key = (kind, name.name().text.to_ascii_lowercase());
-        self.0.get(&key).copied().unwrap_or_default()
+    /// The behavior of the program that the last of these tokens names.
+    fn behavior_of(
+        &self,
+        kind: ProgramKind,
+        [qualifier, dot, name]: [Token<'_>; 3],
+        schema: &[u8],
+    ) -> Option<Behavior> {
+        let schema = if dot.is(".") { qualifier.name().text } else { schema };
+        self.0
+            .get(&(kind, name.name().text.to_ascii_lowercase()))?
+            .get(&schema.to_ascii_lowercase())
+            .copied()
     }
 
-    /// A row count belongs to the caller until a statement that sets it has ended. Branches are not followed: a program that
-    /// skips such a statement and then reads the count gets an arbitrary value on any connection.
-    fn scan(&self, tokens: Tokens<'_>, is_body: bool) -> Behavior {
-        let (mut found, mut statement, mut previous) = (Behavior::default(), Keywords::default(), Token::NONE);
-        let (mut has_row_count, mut has_found_rows, mut is_in_handler_block) = (false, false, false);
+    fn scan<'a>(&self, tokens: Tokens<'a>, mut schema: &'a [u8], is_body: bool) -> Behavior {
+        let (mut found, mut flow, mut recent) = (Behavior::default(), Flow::new(is_body), [Token::NONE; 3]);
+        // Whether the statement is past the names of what it calls or changes, and what an upsert of its table would do.
+        let (mut is_past_targets, mut is_definition, mut on_update) = (false, false, None);
         for token in tokens {
+            let [_, before, previous] = recent;
+            let name = [before, previous, token];
+            let earlier = flow.verb;
+            flow.advance(previous, token);
+            let verb = flow.verb;
+            if verb.text != earlier.text {
+                (is_past_targets, is_definition, on_update) = (false, false, None);
+            }
+            is_past_targets |= token.is_any(&["SET", "WHERE", "SELECT", "VALUES"])
+                || (token.is("(") && verb.is_any(&["CALL", "INSERT"]));
+            is_definition |= verb.is("CREATE") && token.is_any(&["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT", "VIEW"]);
             let mut here = if is_body {
-                direct_behavior(previous, token)
+                direct_behavior(verb, previous, token)
             } else {
                 Behavior::default()
             };
-            if token.is("(") && !statement.names_routine {
-                here.add(self.behavior_of(ProgramKind::Routine, previous));
-            } else if statement.calls {
-                here.add(self.behavior_of(ProgramKind::Routine, token));
-            } else if statement.writes {
-                here.add(self.behavior_of(ProgramKind::Trigger, token));
-            }
-            // A handler is declared first, but runs after another statement.
-            let is_in_handler = statement.declares_handler || is_in_handler_block;
-            here.reads_row_count &= !has_row_count && !is_in_handler;
-            here.reads_found_rows &= !has_found_rows && !is_in_handler;
-            found.add(here);
-            statement.record(previous, token);
-            is_in_handler_block |= statement.declares_handler && token.is("BEGIN");
-            if token.is(";") {
-                if !statement.declares && !is_in_handler {
-                    has_found_rows |= statement.selects || statement.calls;
-                    has_row_count |= has_found_rows || statement.writes || !is_body;
+            if verb.is("USE") {
+                schema = token.name().text;
+            } else if token.is("(") && !is_definition {
+                here.add(
+                    self.behavior_of(ProgramKind::Function, recent, schema)
+                        .unwrap_or_default(),
+                );
+            } else if !is_past_targets {
+                for kind in kinds_run_by(verb) {
+                    here.add(self.behavior_of(*kind, name, schema).unwrap_or_default());
                 }
-                is_in_handler_block &= !previous.is("END");
-                statement = Keywords::default();
+                if verb.is_any(&WRITE_VERBS) {
+                    on_update = on_update.or_else(|| self.behavior_of(ProgramKind::UpdateTrigger, name, schema));
+                }
+            } else if previous.is("KEY") && token.is("UPDATE") {
+                here.add(on_update.unwrap_or_default());
             }
-            previous = token;
+            here.reads_row_count &= !flow.replaced.row_count;
+            here.reads_found_rows &= !flow.replaced.found_rows;
+            found.add(here);
+            recent = name;
         }
         found
     }
 }
 
-/// What the keywords of a statement have shown so far.
-#[derive(Default)]
-struct Keywords {
-    calls: bool,
-    writes: bool,
-    selects: bool,
-    declares: bool,
-    declares_handler: bool,
-    /// As in `CREATE FUNCTION f(`, which is no call.
-    names_routine: bool,
+fn kinds_run_by(verb: Token<'_>) -> &'static [ProgramKind] {
+    use ProgramKind::{DeleteTrigger, InsertTrigger, Procedure, UpdateTrigger};
+    const KINDS: [(&str, &[ProgramKind]); 6] = [
+        ("CALL", &[Procedure]),
+        ("INSERT", &[InsertTrigger]),
+        ("UPDATE", &[UpdateTrigger]),
+        ("DELETE", &[DeleteTrigger]),
+        ("REPLACE", &[InsertTrigger, DeleteTrigger]),
+        ("LOAD", &[InsertTrigger, DeleteTrigger]),
+    ];
+    KINDS
+        .iter()
+        .find(|(name, _)| verb.is(name))
+        .map_or(&[], |(_, kinds)| kinds)
 }
 
-impl Keywords {
-    fn record(&mut self, previous: Token<'_>, token: Token<'_>) {
-        self.calls |= token.is("CALL");
-        self.writes |= token.is_any(&WRITE_VERBS) && !previous.is("FOR");
-        self.selects |= token.is_any(&["SELECT", "EXECUTE", "OPEN"]);
-        self.declares |= token.is("DECLARE");
-        self.declares_handler |= previous.is("HANDLER") && token.is("FOR");
-        self.names_routine |= token.is_any(&["FUNCTION", "PROCEDURE"]);
-    }
-}
-
-fn direct_behavior(previous: Token<'_>, token: Token<'_>) -> Behavior {
-    let starts_statement = previous.is_any(&["", ";", "BEGIN", "THEN", "ELSE", "DO", "LOOP", "REPEAT"]);
+fn direct_behavior(verb: Token<'_>, previous: Token<'_>, token: Token<'_>) -> Behavior {
+    let calls = |function| token.is("(") && previous.name().is(function);
     Behavior {
-        reads_row_count: token.is("(") && previous.name().is("ROW_COUNT"),
-        reads_found_rows: token.is("(") && previous.name().is("FOUND_ROWS"),
-        kills: starts_statement && token.is("KILL"),
+        reads_row_count: calls("ROW_COUNT") || (verb.is("GET") && token.is("ROW_COUNT")),
+        reads_found_rows: calls("FOUND_ROWS"),
+        kills: verb.is("KILL"),
         quotes_kill: is_quoted_kill(token),
-        prepares: starts_statement && token.is("PREPARE"),
+        prepares: verb.is("PREPARE"),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::ProgramKind::{Routine, Trigger};
+    use super::ProgramKind::{Function, InsertTrigger, Procedure, UpdateTrigger};
     use super::*;
 
     /// The effects of `text`, if the procedure `p` has this body.
     fn effects(body: &str, text: &str) -> Effects {
         let definitions = [
-            (Routine, "p", body),
-            (Trigger, "audited", "SET NEW.n = changed()"),
-            (Routine, "Changed", "RETURN ROW_COUNT()"),
+            (Procedure, "p", body),
+            (InsertTrigger, "audited", "SET NEW.n = counted()"),
+            (UpdateTrigger, "edited", "SET NEW.n = ROW_COUNT()"),
+            (Function, "Counted", "RETURN ROW_COUNT()"),
         ];
         let programs = Programs::new(&definitions.map(|(kind, name, body)| Program {
             kind,
-            name: name.as_bytes(),
-            body: body.as_bytes(),
+            schema: "app".into(),
+            name: name.into(),
+            body: body.into(),
+            dialect: Dialect::default(),
         }));
         let mut effects = crate::sql::scan(text.as_bytes(), Dialect::default());
-        programs.add_effects(text.as_bytes(), Dialect::default(), &mut effects);
+        programs.add_effects(text.as_bytes(), Dialect::default(), b"app", &mut effects);
         effects
     }
 
     /// A program reads its caller's count only before a statement of its own has replaced it.
     #[test]
     fn only_an_early_read_is_the_callers() {
-        let handler = "BEGIN DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; SELECT ROW_COUNT(); END;";
-        for (body, reads) in [
+        let handler =
+            "DECLARE EXIT HANDLER FOR NOT FOUND, SQLSTATE '23000' IF 1 THEN ROLLBACK; SELECT ROW_COUNT(); END IF";
+        for (statements, reads) in [
             ("INSERT INTO log VALUES (ROW_COUNT())", true),
             ("INSERT INTO audited VALUES (1)", true),
-            ("BEGIN DECLARE c CURSOR FOR SELECT 1; DO changed(); END", true),
-            (&format!("{handler} SELECT ROW_COUNT(); END"), true),
-            (&format!("{handler} DELETE FROM t; END"), false),
-            ("BEGIN UPDATE t SET n = 1; SELECT ROW_COUNT(), changed(); END", false),
-            ("SELECT row_count FROM t -- not ROW_COUNT()", false),
+            ("GET DIAGNOSTICS n = ROW_COUNT", true),
+            (
+                "DECLARE c CURSOR FOR SELECT 1; SET n = REPLACE(CASE WHEN 1 THEN 2 END, 1, 2); DO counted()",
+                true,
+            ),
+            ("IF @debug THEN SELECT 1; END IF; DO counted()", true),
+            (&format!("{handler}; SELECT ROW_COUNT()"), true),
+            (&format!("{handler}; DELETE FROM t"), false),
+            ("TRUNCATE t; SELECT ROW_COUNT(), counted()", false),
+            (
+                "IF a THEN UPDATE t SET n = 1; ELSEIF b THEN DELETE FROM t; END IF; SELECT ROW_COUNT()",
+                false,
+            ),
+            ("REPEAT DELETE FROM t LIMIT 9; UNTIL ROW_COUNT() = 0 END REPEAT", false),
+            ("SELECT row_count FROM t /* not ROW_COUNT() */", false),
         ] {
-            assert_eq!(effects(body, "CALL app.p").programs_read.row_count, reads, "{body}");
+            let found = effects(&format!("main: BEGIN {statements}; END"), "CALL app.p");
+            assert_eq!(found.programs_read.row_count, reads, "{statements}");
         }
     }
 
-    /// A statement that only names a program does not run it.
+    /// A statement that only names a program, or uses a table in another way than its trigger's, does not run it.
     #[test]
     fn a_name_is_no_call() {
         for (text, reads) in [
-            ("SELECT `CHANGED` ()", true),
-            ("UPDATE app.audited SET n = 1", true),
-            ("SELECT changed FROM audited FOR UPDATE", false),
-            ("CREATE FUNCTION other.changed() RETURNS INT RETURN 1", false),
-            ("DO 1; SELECT changed()", false),
+            ("SELECT `COUNTED` ()", true),
+            ("REPLACE app.audited SET n = 1", true),
+            ("WITH c AS (SELECT 1) UPDATE edited SET n = 1", true),
+            ("INSERT INTO edited VALUES (1) ON DUPLICATE KEY UPDATE n = 2", true),
+            ("INSERT INTO edited SELECT counted FROM audited FOR UPDATE", false),
+            ("DELETE FROM audited", false),
+            ("SELECT other.counted()", false),
+            ("CREATE FUNCTION f() RETURNS INT RETURN counted()", false),
+            ("DO 1; SELECT counted()", false),
         ] {
             assert_eq!(effects("DO 1", text).programs_read.row_count, reads, "{text}");
         }
@@ -218,7 +273,10 @@ mod tests {
     #[test]
     fn kills_are_found() {
         for (body, kills) in [
-            ("BEGIN IF 1 THEN KILL QUERY id; END IF; END", true),
+            (
+                "WHILE 1 DO CASE n WHEN 1 THEN DO 1; ELSE KILL QUERY id; END CASE; END WHILE",
+                true,
+            ),
             ("BEGIN SET @s = CONCAT('KILL ', id); PREPARE s FROM @s; END", true),
             (
                 "BEGIN /* kill old rows */ SET @t = 'Kill Bill'; PREPARE s FROM @s; END",

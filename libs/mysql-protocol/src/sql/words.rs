@@ -1,13 +1,20 @@
 //! Remembers the names that statements have used, without keeping their text.
 
+use super::lexer::Token;
+
+/// Stands for all names that have no [`position`].
+const UNUSUAL_NAME: &[u8] = b"an unusual name";
+
 /// A Bloom filter of keywords and identifiers, in any letter case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Words([u64; 8]);
 
 impl Words {
     /// Adds a token if it can be a name. Literals would fill the filter.
-    pub(super) fn insert(&mut self, token: &[u8]) {
-        if let Some((index, bits)) = position(token)
+    pub(super) fn insert(&mut self, token: Token<'_>) {
+        let is_name = || matches!(token.text, [b'`' | b'"', ..]) || !(token.is_string() || token.text.is_ascii());
+        if let Some((index, bits)) =
+            position(token.name().text).or_else(|| is_name().then(|| position(UNUSUAL_NAME))?)
             && let Some(block) = self.0.get_mut(index)
         {
             *block |= bits;
@@ -26,7 +33,12 @@ impl Words {
 
     /// False only if no statement has used `name`.
     pub fn may_contain(&self, name: &[u8]) -> bool {
-        position(name).is_none_or(|(index, bits)| self.0.get(index).is_some_and(|block| block & bits == bits))
+        // A doubled quote splits a name into ordinary tokens.
+        let has_quote = name.iter().any(|byte| matches!(byte, b'`' | b'"'));
+        position(name)
+            .or_else(|| position(UNUSUAL_NAME))
+            .filter(|_| !has_quote)
+            .is_none_or(|(index, bits)| self.0.get(index).is_some_and(|block| block & bits == bits))
     }
 }
 

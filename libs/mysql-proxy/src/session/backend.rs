@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::early_login::{self, EarlyLogin};
@@ -95,6 +96,7 @@ impl Backend {
         // The session may leave this schema, which may then be dropped.
         self.credentials.login.schema.clear();
         self.is_established = true;
+        self.shared.login_checks.record_login(&self.credentials);
     }
 
     /// Takes the connection from a session whose client may still know its ID.
@@ -284,7 +286,7 @@ impl Backend {
     }
 
     /// Tries the session's credentials on the source of the current hold.
-    pub(super) fn check_login(&self) -> Verdict {
+    pub(super) fn check_login(&self) -> watch::Receiver<Verdict> {
         let shared = Arc::clone(&self.shared);
         self.shared
             .login_checks
@@ -302,12 +304,12 @@ impl Backend {
     }
 
     async fn detach(&mut self) -> Result<(), Error> {
-        let mut verdict = self.check_login();
-        if verdict
-            .wait_for(Option::is_some)
+        let mut check = self.check_login();
+        let verdict = check
+            .wait_for(|verdict| *verdict != Verdict::Pending)
             .await
-            .is_ok_and(|is_refused| *is_refused == Some(true))
-        {
+            .map_or(Verdict::Accepted, |verdict| *verdict);
+        if matches!(verdict, Verdict::Unusable | Verdict::Denied) {
             self.state.save_failure = Some("an account or password with which it can no longer log in");
             self.publish();
             return Ok(());
@@ -327,12 +329,15 @@ impl Backend {
         }
         link.capture(&mut self.state, hidden.map_or(&[], |hidden| &hidden.variables))
             .await?;
+        if verdict == Verdict::AtLimit && link.exceeds_connection_limit().await? {
+            self.state.save_failure = Some("an account with more sessions than its max_user_connections");
+        }
         drop(permit);
         if !self.statements.can_be_prepared(&self.state.settings) {
             self.state.save_failure = Some("a prepared statement, and a default schema that was dropped");
         }
         if self.state.pin().is_some() {
-            link.clear_warnings().await?;
+            link.undo_capture(&mut self.state).await?;
             self.publish();
         } else if let Some(link) = self.leave_server() {
             link.server.quit().await;

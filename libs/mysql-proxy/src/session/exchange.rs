@@ -111,6 +111,11 @@ impl Exchange<'_> {
     pub(super) async fn run(&mut self, kind: Kind, packet: Packet, effects: &Effects) -> Result<(), Error> {
         let (had_warnings, is_statement) = (self.state.has_warnings, matches!(kind, Kind::Query | Kind::Execute));
         self.state.save_failure = None;
+        if self.state.lost.last_insert_id {
+            let catalog = self.shared.catalog.borrow();
+            self.state.has_unknown_programs =
+                catalog.generation == self.link.generation() && catalog.version > self.state.catalog_version;
+        }
         let needs_preparing = self.needs_preparing(kind, &packet);
         // The responses to the proxy's own statements would take the outstanding reports with them.
         if needs_preparing && self.state.ending != Ending::Ok {
@@ -191,7 +196,9 @@ impl Exchange<'_> {
     async fn refusal(&self, effects: &Effects) -> Result<Option<ServerError>, Error> {
         match self.state.refusal(effects) {
             Some(Refusal::MayReadInsertId) => Err(Error::StateLost("LAST_INSERT_ID(), which this statement may read,")),
-            Some(Refusal::ProgramReads(value)) => Err(Error::StateLost(value)),
+            Some(Refusal::ProgramReads(value)) => Err(Error::NotRestored(
+                UNKNOWN_ERROR.with(format_args!("{value} was lost, and a stored program reads it")),
+            )),
             Some(Refusal::Reads(value)) => Ok(Some(UNKNOWN_ERROR.with(format_args!(
                 "{value} was lost in a failover; the statement was not sent"
             )))),
@@ -203,9 +210,7 @@ impl Exchange<'_> {
     /// The error for a `KILL` that could hit another session than the one that had the ID before a move.
     async fn kill_refusal(&self, id: Option<u32>) -> Option<ServerError> {
         let survey = self.shared.survey_since(Instant::now(), self.link.generation()).await;
-        let is_safe = survey.is_some_and(|survey| !survey.has_former_id(id))
-            && !self.shared.former_ids.contains(id)
-            && !lock(&self.shared.peers).are_missing;
+        let is_safe = survey.is_some() && !self.shared.former_ids.contains(id) && !lock(&self.shared.peers).are_missing;
         let message = "KILL was not sent, because its ID may date from before a failover and now belong to another session; send KILL \
              by itself with the ID that the driver received at login, or look the session up on the primary and kill it there";
         (!is_safe).then(|| NO_SUCH_THREAD.with(message))
@@ -327,6 +332,7 @@ impl Exchange<'_> {
             Err(error) if kind == Kind::SendLongData => return Err(Error::NotRestored(error)),
             Err(error) => {
                 self.state.record_part(&Part::Error);
+                self.state.lost.row_count = true;
                 self.client.wire.queue_frame(&error.encode());
                 return Ok(false);
             }

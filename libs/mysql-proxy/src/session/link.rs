@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::captured::{NO_ROLES, split_roles, typed_value};
 use super::settings::{BASELINE_VARIABLES, CLEAR_WARNINGS, SCHEMA_COLLATION, quote_identifier};
 use super::state::{Ending, State};
-use crate::catalog::sees_own_triggers;
+use crate::catalog::{self, sees_own_triggers};
 use crate::client_login::ID_ATTRIBUTE;
 use crate::error::{Error, MUST_CHANGE_PASSWORD, UNKNOWN_ERROR};
 use crate::mutex::lock;
@@ -28,6 +28,8 @@ const PROGRAMS_QUERY: &str = "SELECT CAST(routine_name AS BINARY) FROM informati
      UNION SELECT CAST(table_name AS BINARY) FROM information_schema.views WHERE table_schema NOT IN ('sys', 'information_schema') \
      UNION SELECT CAST(event_object_table AS BINARY) FROM information_schema.triggers WHERE trigger_schema <> 'sys' \
      LIMIT 18446744073709551615";
+/// Sets `ROW_COUNT()` to -1, as a query or an error does, and keeps the other diagnostics.
+const CLEAR_ROW_COUNT: &str = "SHOW WARNINGS LIMIT 0";
 /// More than the text of any number.
 const MAX_NUMBER_CHARS: usize = 400;
 
@@ -162,7 +164,15 @@ impl Link {
         let mut first = Vec::from_iter(set_role.iter().map(query));
         if needs_programs {
             // The server's default may be `autocommit = 0`.
-            first.extend([PROGRAMS_QUERY, "SHOW GRANTS", "ROLLBACK AND NO CHAIN NO RELEASE"].map(query));
+            first.extend(
+                [
+                    PROGRAMS_QUERY,
+                    "SHOW GRANTS",
+                    catalog::VERSION_QUERY,
+                    "ROLLBACK AND NO CHAIN NO RELEASE",
+                ]
+                .map(query),
+            );
         }
         first.push(query(format!("{ENABLE_TRACKERS}, {}", state.captured.assignments())));
         let mut commands = state.settings.commands(first, |_| true);
@@ -176,7 +186,8 @@ impl Link {
         );
         commands.push(query(format!("SELECT {columns} LIMIT 1")));
         commands.extend(set_found_rows.iter().map(query));
-        commands.push(query(CLEAR_WARNINGS));
+        // A reader that the proxy cannot see, such as a view, must not get a plausible count.
+        commands.extend([CLEAR_WARNINGS, CLEAR_ROW_COUNT].map(query));
         let replies = self.server.pipeline(&commands).await?;
         let reply = |index: usize| Ok::<_, Error>(replies.get(index).ok_or(Malformed)?.as_ref().map_err(Clone::clone)?);
         // If this is not the primary, its errors say nothing about the session.
@@ -196,6 +207,7 @@ impl Link {
             if !sees_own_triggers(reply(index + 1)?) {
                 names.extend(trigger_words(&self.registration).await);
             }
+            state.catalog_version = catalog::parse_version(reply(index + 2)?)?;
             state.record_programs(names).map_err(Error::StateLost)?;
         }
         state.lost.found_rows = state.captured.found_rows.is_none() || reply(check + 1).is_err();
@@ -204,13 +216,16 @@ impl Link {
         Ok(Some(row.number(2)?))
     }
 
-    /// Gets the status and the outstanding reports. A ping keeps the warnings, but not `ROW_COUNT()`.
+    /// Gets the status and the outstanding reports, after a query or an error. Keeps the diagnostics.
     pub(super) async fn ping(&mut self, state: &mut State) -> Result<(), Error> {
-        state.lost.row_count = true;
-        match self.server.run(command(Command::COM_PING, "")).await {
+        match self
+            .server
+            .run_all(&[command(Command::COM_PING, ""), query(CLEAR_ROW_COUNT)])
+            .await
+        {
             // A session with an expired password may not even ping.
             Err(Error::Refused(_)) if state.permanent_pin.is_some() => state.ending = Ending::Ok,
-            reply => record(state, &reply?)?,
+            replies => record(state, replies?.first().ok_or(Malformed)?)?,
         }
         Ok(())
     }
@@ -273,6 +288,7 @@ impl Link {
             commands.push(query(format!("SELECT {} LIMIT 1", text_columns(["@@timestamp"]))));
         }
         state.lose_diagnostics();
+        state.captured.found_rows = None;
         let has_found_rows = !std::mem::replace(&mut state.lost.found_rows, true);
         let mut replies = self.server.pipeline(&commands).await?.into_iter();
         let Some(Ok(reply)) = replies.next() else {
@@ -321,9 +337,29 @@ impl Link {
         Ok(())
     }
 
-    /// Removes the warnings and errors of a capture after which the session stays.
-    pub(super) async fn clear_warnings(&mut self) -> Result<(), Error> {
-        self.server.pipeline(&[query(CLEAR_WARNINGS)]).await.map(drop)
+    /// Whether the account's limit was lowered below the sessions that it has, through any proxy or directly.
+    pub(super) async fn exceeds_connection_limit(&mut self) -> Result<bool, Error> {
+        let text = format!(
+            "SELECT {} FROM information_schema.processlist WHERE user = SUBSTRING_INDEX(USER(), '@', 1) \
+             AND command NOT IN ('Connect', 'Quit', 'Killed') LIMIT 1",
+            text_columns(["@@max_user_connections BETWEEN 1 AND COUNT(*) - 1"])
+        );
+        let replies = self.server.pipeline(&[query(text)]).await?;
+        Ok(replies
+            .iter()
+            .flatten()
+            .flat_map(|reply| &reply.rows)
+            .any(|row| row.text(0) == "1"))
+    }
+
+    /// Restores `FOUND_ROWS()` and removes the warnings, after a capture of a session that stays.
+    pub(super) async fn undo_capture(&mut self, state: &mut State) -> Result<(), Error> {
+        let mut commands = vec![query("SELECT 1 LIMIT 1")];
+        commands.extend(state.captured.found_rows_statement().map(query));
+        commands.push(query(CLEAR_WARNINGS));
+        let replies = self.server.pipeline(&commands).await?;
+        state.lost.found_rows = state.captured.found_rows.is_none() || replies.iter().any(Result::is_err);
+        Ok(())
     }
 
     /// The statement for a `KILL` of an ID that a proxy gave out. The table lists only the sessions of this account,

@@ -36,6 +36,7 @@ use self::state::Ending;
 use crate::budget::{Packet, Reservation};
 use crate::client_login::{self, MAX_LOGIN_BYTES};
 use crate::error::{Error, UNKNOWN_COMMAND};
+use crate::login_checks::Verdict;
 use crate::metric;
 use crate::shared::{Drain, Shared, View, superseded};
 use crate::wire::Wire;
@@ -348,16 +349,18 @@ impl Session<'_> {
             self.backend.state.dialect,
             statement_id(packet).filter(|_| kind == Kind::Execute),
         );
-        let (mut effects, packet) = match executed.and_then(|id| self.backend.statements.by_id.get(&id)) {
-            Some(statement) => (statement.effects, statement.packet.as_slice()),
-            None if kind == Kind::Query || kind == Kind::Prepare => (sql::scan(text(packet), dialect), packet),
+        let (mut effects, packet, settings) = match executed.and_then(|id| self.backend.statements.by_id.get(&id)) {
+            Some(statement) => (statement.effects, statement.packet.as_slice(), &statement.settings),
+            None if kind == Kind::Query || kind == Kind::Prepare => {
+                (sql::scan(text(packet), dialect), packet, &self.backend.state.settings)
+            }
             None => return Effects::default(),
         };
         self.shared
             .catalog
             .borrow()
             .programs
-            .add_effects(text(packet), dialect, &mut effects);
+            .add_effects(text(packet), dialect, settings.schema(), &mut effects);
         effects
     }
 
@@ -372,7 +375,7 @@ impl Session<'_> {
             let is_released = self.backend.pin().is_none() && self.backend.pass.redeem();
             // The session keeps working until its login has been checked, so that the check does not add to its pause.
             let may_detach =
-                !is_released && self.backend.link.is_some() && self.backend.check_login().borrow().is_some();
+                !is_released && self.backend.link.is_some() && *self.backend.check_login().borrow() != Verdict::Pending;
             Box::pin(self.backend.settle(may_detach)).await?;
         }
         if self.backend.link.is_none() {

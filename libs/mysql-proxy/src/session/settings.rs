@@ -57,6 +57,10 @@ impl Settings {
         self.variables.push((name.to_owned(), value.to_vec()));
     }
 
+    pub(super) fn schema(&self) -> &[u8] {
+        &self.schema
+    }
+
     pub(super) fn set_schema(&mut self, schema: &[u8]) {
         self.schema = schema.to_vec();
         self.variables.retain(|(name, _)| name != SCHEMA_COLLATION);
@@ -69,7 +73,11 @@ impl Settings {
         let is_utf8 = self
             .get("character_set_client")
             .is_some_and(|name| name.starts_with(b"utf8"));
-        if !self.schema.is_empty() && (is_utf8 || self.schema.is_ascii()) {
+        // Every account may select these, but not show their definitions.
+        let is_public = ["", "information_schema", "performance_schema"]
+            .iter()
+            .any(|name| self.schema.eq_ignore_ascii_case(name.as_bytes()));
+        if !is_public && (is_utf8 || self.schema.is_ascii()) {
             let schema = quote_identifier(&String::from_utf8_lossy(&self.schema));
             checks.push((
                 format!("SHOW CREATE DATABASE {schema}"),

@@ -50,7 +50,7 @@ async fn a_refused_login_pins_its_sessions() {
         ("expired", "PASSWORD EXPIRE"),
         ("encrypted", "REQUIRE SSL"),
     ] {
-        // A failed login for each of the sessions would lock the account.
+        // A failed login for each session or each hold would lock the account.
         let create = format!("CREATE USER {user} IDENTIFIED BY 'old' FAILED_LOGIN_ATTEMPTS 2 PASSWORD_LOCK_TIME 1");
         fixture.as_root(&create).await;
         for _ in 0..3 {
@@ -60,20 +60,45 @@ async fn a_refused_login_pins_its_sessions() {
         }
         fixture.as_root(&format!("ALTER USER {user} {change}")).await;
     }
-    fixture.route.send_replace(SWITCHING);
-    for (id, client) in &mut sessions {
-        fixture.wait_until_named(*id, "can no longer log in").await;
-        run(client, "DO 1").await;
+    for _ in 0..2 {
+        fixture.route.send_replace(SWITCHING);
+        for (id, client) in &mut sessions {
+            fixture.wait_until_named(*id, "can no longer log in").await;
+            run(client, "DO 1").await;
+        }
+        fixture.release().await;
+        fixture.client("").await;
     }
-    fixture.release().await;
     fixture
         .as_root(
             "ALTER USER changed IDENTIFIED BY 'old', expired IDENTIFIED BY 'old', encrypted REQUIRE NONE; \
              ALTER USER locked ACCOUNT UNLOCK",
         )
         .await;
+    for user in ["changed", "encrypted"] {
+        let options = fixture.options(&fixture.proxy).db_name(None::<&str>);
+        Conn::new(options.user(Some(user)).pass(Some("old"))).await.unwrap();
+    }
     fixture.switch().await;
     for (_, client) in &mut sessions {
         assert_eq!(value::<u8>(client, "SELECT @@read_only").await, 0);
     }
+}
+
+/// Sessions beyond a lowered connection limit are pinned with their `FOUND_ROWS()`, and those exactly at the limit move.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lowered_limit_pins_its_sessions() {
+    let mut fixture = Fixture::start("proxy-limit").await;
+    fixture.as_root("ALTER USER app WITH MAX_USER_CONNECTIONS 5").await;
+    let ((mut kept, id), extra) = (fixture.client_with_id("").await, fixture.client("").await);
+    run(&mut kept, "SELECT 1 UNION SELECT 2").await;
+    fixture.as_root("ALTER USER app WITH MAX_USER_CONNECTIONS 1").await;
+    fixture.route.send_replace(SWITCHING);
+    fixture.wait_until_named(id, "max_user_connections").await;
+    fixture.release().await;
+    assert_eq!(value::<u8>(&mut kept, "SELECT FOUND_ROWS()").await, 2);
+    extra.disconnect().await.unwrap();
+    fixture.wait_for_sessions(1, "user = 'app'").await;
+    fixture.switch().await;
+    run(&mut kept, "INSERT INTO t (n) VALUES (1)").await;
 }

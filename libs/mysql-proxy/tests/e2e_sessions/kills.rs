@@ -11,7 +11,7 @@ async fn a_stale_id_kills_no_other_session() {
     let mut fixture = Fixture::start("proxy-kills").await;
     fixture
         .as_root(
-            "CREATE PROCEDURE app.ends(id INT) KILL id; \
+            "CREATE PROCEDURE app.ends(id INT) BEGIN DO 'it''s stuck';KILL id;END; \
              CREATE PROCEDURE app.runs(text TEXT) BEGIN SET @text = text;PREPARE s FROM @text;EXECUTE s;END",
         )
         .await;
@@ -41,6 +41,7 @@ async fn a_stale_id_kills_no_other_session() {
             "PREPARE k FROM 'KILL ?'",
             "SET @k = CONCAT('KILL ', ?); PREPARE k FROM @k",
             "CALL ends(?)",
+            "CALL sys.execute_prepared_stmt('KILL ?')",
             "CALL runs('KILL ?')",
         ] {
             let outcome = killer.query_drop(form.replace('?', &stale.to_string())).await;

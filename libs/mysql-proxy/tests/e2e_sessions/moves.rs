@@ -89,6 +89,7 @@ const MOVABLE: &[(&str, &str)] = &[
         "SELECT LAST_INSERT_ID()",
     ),
     ("DO LAST_INSERT_ID(18446744073709551615)", "SELECT LAST_INSERT_ID()"),
+    ("USE INFORMATION_SCHEMA", "SELECT DATABASE()"),
     ("SET timestamp = 1700000000.123457", "SELECT NOW(6)"),
     ("SET ROLE reader; USE private", "SELECT CURRENT_ROLE(), DATABASE()"),
 ];

@@ -12,8 +12,8 @@ async fn a_program_does_not_read_a_lost_row_count() {
     let mut fixture = Fixture::start("proxy-programs").await;
     fixture
         .as_root(
-            "USE app; CREATE FUNCTION counted() RETURNS INT RETURN ROW_COUNT(); CREATE PROCEDURE reports() SELECT counted(); \
-             CREATE PROCEDURE own() BEGIN INSERT INTO t (n) VALUES (1);SELECT ROW_COUNT();END",
+            "USE app; CREATE FUNCTION counted() RETURNS INT RETURN ROW_COUNT(); CREATE PROCEDURE reports() SELECT IF('user''s', 0, counted()); \
+             CREATE PROCEDURE own() BEGIN DECLARE m TEXT DEFAULT 'can''t';INSERT INTO t (n) VALUES (1);SELECT IF('won''t', 0, ROW_COUNT());END",
         )
         .await;
     let insert = "INSERT INTO t (n) VALUES (1), (2)";
@@ -68,4 +68,27 @@ async fn an_invisible_trigger_does_not_read_a_lost_insert_id() {
         );
         run(&mut survivor, insert).await;
     }
+}
+
+/// A trigger that is created after the failover does not read a lost insert ID either.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_trigger_does_not_read_a_lost_insert_id() {
+    let fixture = Fixture::start("proxy-triggers").await;
+    let mut client = fixture
+        .client("CREATE TABLE child (parent BIGINT UNSIGNED); INSERT INTO t (n) VALUES (1)")
+        .await;
+    fixture.route.send_replace(Route::Lost);
+    fixture.wait_for_sessions(0, "user = 'app'").await;
+    fixture.release().await;
+    run(&mut client, "INSERT INTO child VALUES (0)").await;
+    let mut migration = fixture
+        .client("CREATE TRIGGER links BEFORE INSERT ON child FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()")
+        .await;
+    // This waits for a survey.
+    assert_error(migration.query_drop("KILL 999999").await, 1094, "Unknown thread");
+    assert_error(
+        client.query_drop("INSERT INTO child VALUES (0)").await,
+        1152,
+        "was lost",
+    );
 }

@@ -63,10 +63,16 @@ pub(super) struct State {
     has_result_set: bool,
     /// Whether a user variable may have the text of a `KILL`.
     may_have_kill_text: bool,
+    /// The same for `FOUND_ROWS()`.
+    may_have_found_rows_text: bool,
     /// The words of the statements that no survey has covered yet.
     pub(super) unsurveyed: Words,
     /// While `LAST_INSERT_ID()` is lost: the names through which a statement can run a stored program.
     programs: Vec<Vec<u8>>,
+    /// The version of the server's catalog when those were listed.
+    pub(super) catalog_version: u64,
+    /// Whether the catalog has changed since.
+    pub(super) has_unknown_programs: bool,
     /// State that pins the session until it is reset.
     pub(super) permanent_pin: Option<&'static str>,
     /// Whether the last command hinted at state that only the server knows.
@@ -124,7 +130,8 @@ impl State {
         // Another role may reach programs that are not listed.
         effects.may_read_insert_id
             || effects.sets_role
-            || (effects.may_run_programs && self.programs.iter().any(|name| effects.words.may_contain(name)))
+            || (effects.may_run_programs
+                && (self.has_unknown_programs || self.programs.iter().any(|name| effects.words.may_contain(name))))
     }
 
     /// Whether the unreported variables must be read before this statement. That destroys `ROW_COUNT()` and the warnings,
@@ -146,7 +153,10 @@ impl State {
             return Some(Refusal::MayReadInsertId);
         }
         let by_program = effects.programs_read.common_with(self.lost).map(Refusal::ProgramReads);
-        effects.reads.common_with(self.lost).map(Refusal::Reads).or(by_program)
+        let mut reads = effects.reads;
+        reads.found_rows |=
+            effects.prepares_unknown_text && (effects.quotes_found_rows || self.may_have_found_rows_text);
+        reads.common_with(self.lost).map(Refusal::Reads).or(by_program)
     }
 
     pub(super) fn may_kill(&self, effects: &Effects) -> bool {
@@ -157,6 +167,7 @@ impl State {
     pub(super) fn start_statement(&mut self, effects: &Effects) {
         self.has_result_set = false;
         self.may_have_kill_text |= effects.quotes_kill && effects.may_hide_state;
+        self.may_have_found_rows_text |= effects.quotes_found_rows && effects.may_hide_state;
         self.may_have_run_programs =
             effects.may_run_programs || (self.may_have_run_programs && self.ending != Ending::Ok);
         if effects.may_run_programs {
@@ -273,9 +284,7 @@ impl State {
 
     pub(super) fn record_variable(&mut self, name: &str, value: &[u8]) {
         if name == "sql_mode" {
-            let has = |mode: &[u8]| value.split(|byte| *byte == b',').any(|one| one == mode);
-            (self.dialect.no_backslash_escapes, self.dialect.ansi_quotes) =
-                (has(b"NO_BACKSLASH_ESCAPES"), has(b"ANSI_QUOTES"));
+            self.dialect = self.dialect.with_sql_mode(value);
         } else if name == "character_set_client" {
             self.dialect.encoding = Encoding::of(value);
         }

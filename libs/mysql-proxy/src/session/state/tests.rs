@@ -183,3 +183,28 @@ fn no_roles_are_restored_only_on_request() {
 fn roles_are_split_outside_quotes() {
     assert_eq!(split_roles("`a``,b`@`%`,`c`@`%`"), ["`a``,b`@`%`", "`c`@`%`"]);
 }
+
+/// Dynamic SQL needs a lost `FOUND_ROWS()` only if the session has assigned a text that calls it.
+#[test]
+fn dynamic_sql_is_judged_by_its_text() {
+    for (text, refusal) in [
+        ("SELECT 1", None),
+        ("SELECT found_rows()", Some(Refusal::Reads("FOUND_ROWS()"))),
+    ] {
+        let mut state = after(&format!("SET @s = '{text}'"), AUTOCOMMIT);
+        state.lost.found_rows = true;
+        assert_eq!(state.refusal(&effects("PREPARE s FROM @s")), refusal);
+    }
+}
+
+/// A program whose name is not ASCII concerns only the statements that have such a name.
+#[test]
+fn an_unusual_name_does_not_match_every_statement() {
+    let mut state = with_lost_insert_id();
+    state.record_programs(vec!["übersicht".into()]).unwrap();
+    assert_eq!(state.refusal(&effects("SELECT 'ü' FROM `t`")), None);
+    assert_eq!(
+        state.refusal(&effects("TABLE Übersicht")),
+        Some(Refusal::MayReadInsertId)
+    );
+}
