@@ -156,7 +156,6 @@ impl Comparison<'_> {
     }
 
     async fn compare_schema(&mut self, schema: &str) -> anyhow::Result<()> {
-        let objects = schema::read_objects(&mut self.primary.reader, schema).await?;
         let mut differing = BTreeSet::new();
         for mut replica in std::mem::take(&mut self.replicas) {
             let found = schema::compare(
@@ -181,11 +180,18 @@ impl Comparison<'_> {
                     .add_gap(format_args!("{}, from schema {schema} on", replica.site), &error),
             }
         }
-        for table in objects.keys().filter(|object| object.kind == "table") {
-            if self.is_selected(table) {
-                let sites = self.replicas.iter().map(|replica| replica.site.clone());
-                let sites = sites.filter(|site| !differing.contains(&(site.clone(), table.clone())));
-                self.compare_table(table, sites.collect()).await?;
+        let mut seen = BTreeSet::new();
+        // The second listing has the tables that were renamed before their turn.
+        for _ in 0..2 {
+            for table in schema::read_objects(&mut self.primary.reader, schema)
+                .await?
+                .into_keys()
+            {
+                if table.kind == "table" && self.is_selected(&table) && seen.insert(table.name.clone()) {
+                    let sites = self.replicas.iter().map(|replica| replica.site.clone());
+                    let sites = sites.filter(|site| !differing.contains(&(site.clone(), table.clone())));
+                    self.compare_table(&table, sites.collect()).await?;
+                }
             }
         }
         Ok(())

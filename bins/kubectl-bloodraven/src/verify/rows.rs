@@ -15,11 +15,11 @@ use super::table::{Range, TablePlan};
 /// A range that differs is divided into this many parts.
 const PARTS: u64 = 16;
 /// The most rows that are locked individually. A range has more than one only if it is growing or its key is not unique.
-/// InnoDB resolves a deadlock against the transaction that has locked fewer pages and changed fewer rows, which should be ours.
 const MAX_LOCKED_ROWS: u64 = 100;
 /// How long a replica may take to catch up, while writes to the locked rows wait.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-const LOCK_ATTEMPTS: u32 = 6;
+/// How long the attempts to lock one range continue.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Checksum {
@@ -166,17 +166,20 @@ impl Primary {
         count: u64,
     ) -> anyhow::Result<Option<String>> {
         let lock = if table.has_snapshots && count <= MAX_LOCKED_ROWS {
+            // Waiting for one row while holding another could make an application the victim of a deadlock.
+            let option = if count > 1 { "NOWAIT" } else { "" };
             format!(
-                "SET SESSION max_execution_time = 500; START TRANSACTION; {} FOR SHARE",
-                table.checksum_query(range)
+                "START TRANSACTION; {} FOR SHARE {option}",
+                table.checksum_query(range, CATCH_UP_TIMEOUT)
             )
         } else {
             // A waiting read lock does not block writers.
             format!("LOCK TABLES {} READ", table.name)
         };
-        let mut attempts = 1;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         let (own, other) = loop {
             self.wait_for(replica).await?;
+            let started = Instant::now();
             let attempt = async {
                 self.locker
                     .query(&format!("SET SESSION wait_timeout = 3; {lock}"))
@@ -184,13 +187,18 @@ impl Primary {
                 self.compare_one(replica, table, range, true).await
             };
             match attempt.await {
-                Err(error) if attempts < LOCK_ATTEMPTS && (is_retryable(&error) || error.is::<Lagging>()) => {
-                    attempts += 1
+                Err(error) if started < deadline && (is_retryable(&error) || error.is::<Lagging>()) => {}
+                outcome => {
+                    break outcome.with_context(|| {
+                        format!(
+                            "cannot lock {}; retry at a quieter time, or add a unique key",
+                            table.describe(range)
+                        )
+                    })?;
                 }
-                outcome => break outcome.with_context(|| format!("locking {}", table.describe(range)))?,
             }
             // The applications may have waited for this attempt.
-            tokio::time::sleep(CATCH_UP_TIMEOUT).await;
+            tokio::time::sleep(started.elapsed()).await;
         };
         Ok((own != other).then(|| {
             let how = if own.count == other.count {
@@ -204,12 +212,15 @@ impl Primary {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("the replica lags by more than {CATCH_UP_TIMEOUT:?}; repeat the command at a quieter time")]
+#[error("the replica lags by more than {CATCH_UP_TIMEOUT:?}")]
 struct Lagging;
 
 async fn read_checksum(session: &mut Session, table: &TablePlan, range: &Range) -> anyhow::Result<Checksum> {
     let rows = session
-        .query(&format!("{}; {RELEASE}", table.checksum_query(range)))
+        .query_within(
+            &format!("{}; {RELEASE}", table.checksum_query(range, table.time_limit())),
+            table.time_limit(),
+        )
         .await?;
     Ok(Checksum {
         count: first(&rows, "count").parse()?,

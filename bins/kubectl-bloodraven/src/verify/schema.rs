@@ -14,7 +14,7 @@ const CONFIRMATIONS: u32 = 10;
 
 /// Each kind of object: its view in `information_schema`, the columns for its schema and name, and those that define it.
 /// Left out are expressions, whose text depends on the server's version, and an event's status, which differs on a replica.
-const SOURCES: [(&str, &str, &str, &str, &str); 8] = [
+const SOURCES: [(&str, &str, &str, &str, &str); 9] = [
     ("'schema'", "schemata", "schema_name", "''", "1"),
     ("'table'", "tables", "table_schema", "table_name", "table_type, engine"),
     (
@@ -31,7 +31,7 @@ const SOURCES: [(&str, &str, &str, &str, &str); 8] = [
         "statistics",
         "table_schema",
         "table_name",
-        "index_name, seq_in_index, column_name, non_unique, sub_part",
+        "index_name, seq_in_index, column_name, non_unique, sub_part, index_type, is_visible",
     ),
     (
         "'table'",
@@ -39,6 +39,13 @@ const SOURCES: [(&str, &str, &str, &str, &str); 8] = [
         "table_schema",
         "table_name",
         "constraint_name, constraint_type",
+    ),
+    (
+        "'table'",
+        "referential_constraints",
+        "constraint_schema",
+        "table_name",
+        "referenced_table_name, update_rule, delete_rule",
     ),
     (
         "'trigger'",

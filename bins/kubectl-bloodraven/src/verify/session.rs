@@ -12,14 +12,16 @@ use crate::servers::client::{Client, Refusal};
 
 /// Values must have the same text on every site. The timeouts release our locks if this process freezes.
 const SETTINGS: &str = "SET SESSION time_zone = '+00:00', transaction_isolation = 'REPEATABLE-READ', completion_type = NO_CHAIN, \
-     sql_select_limit = 18446744073709551615, sql_big_selects = 1, max_execution_time = 0, lock_wait_timeout = 1, \
-     innodb_lock_wait_timeout = 1";
+     sql_select_limit = 18446744073709551615, sql_big_selects = 1, max_execution_time = 60000, lock_wait_timeout = 1, \
+     innodb_lock_wait_timeout = 1, sql_mode = ALLOW_INVALID_DATES /*!80030 , show_gipk_in_create_table_and_information_schema = ON */";
 /// Ends a transaction or a table lock, and with it the need for a short `wait_timeout`.
 pub(super) const RELEASE: &str = "ROLLBACK; UNLOCK TABLES; SET SESSION wait_timeout = 86400";
 /// Without any of these, some objects would be invisible or unreadable.
 const PRIVILEGES: [&str; 4] = ["SELECT", "LOCK TABLES", "TRIGGER", "EVENT"];
-/// The timeout of a query. A table without a key is read by a single one.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(1800);
+/// The `max_execution_time` of the settings. The server must enforce it, because a query outlives its client.
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much longer than its query a server may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Session {
     pub(super) site: SiteName,
@@ -67,6 +69,11 @@ impl Session {
 
     /// The rows of all the statements. After an error, the session has no transaction and no lock.
     pub(super) async fn query(&mut self, text: &str) -> anyhow::Result<Table> {
+        self.query_within(text, QUERY_TIMEOUT).await
+    }
+
+    /// The same, for statements that have their own time limit.
+    pub(super) async fn query_within(&mut self, text: &str, limit: Duration) -> anyhow::Result<Table> {
         let attempt = async {
             let mut client = match self.client.take() {
                 Some(client) => client,
@@ -78,7 +85,7 @@ impl Session {
             }
             anyhow::Ok(outcome?.concat())
         };
-        let outcome = tokio::time::timeout(QUERY_TIMEOUT, attempt).await;
+        let outcome = tokio::time::timeout(limit + RESPONSE_TIMEOUT, attempt).await;
         outcome
             .context("no response")
             .flatten()
@@ -112,7 +119,10 @@ impl Session {
                 "SELECT WAIT_FOR_EXECUTED_GTID_SET({}, {step}) AS timed_out",
                 literal(position)
             );
-            let is_reached = first(&self.query(&wait).await?, "timed_out") == "0";
+            let is_reached = first(
+                &self.query_within(&wait, Duration::from_secs_f64(step)).await?,
+                "timed_out",
+            ) == "0";
             if is_reached || started.elapsed() >= limit {
                 return Ok(is_reached);
             }
@@ -154,7 +164,7 @@ pub(super) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-/// A string literal for the session's empty `sql_mode`.
+/// A string literal for the session's `sql_mode`.
 pub(super) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

@@ -1,15 +1,18 @@
 //! The queries that split one table into key ranges and compute their checksums.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::ensure;
 use bloodraven_types::inspection::query::Row;
 
-use super::session::{Session, first, identifier, literal, text};
+use super::session::{QUERY_TIMEOUT, Session, first, identifier, literal, text};
 
 /// The other engines keep no rows across a restart, or none of their own. Opening a MEMORY table on a replica can also log an
 /// errant transaction.
 const STORING_ENGINES: [&str; 4] = ["InnoDB", "MyISAM", "ARCHIVE", "CSV"];
+/// The time limit for a table without a key, which one query reads.
+const WHOLE_TABLE_TIMEOUT: Duration = Duration::from_secs(1800);
 
 pub(super) struct TablePlan {
     /// Quoted, with the schema.
@@ -66,14 +69,15 @@ impl TablePlan {
              AND extra NOT LIKE '%VIRTUAL%' ORDER BY ordinal_position"
         );
         let parts = format!(
-            "SELECT index_name, non_unique, IF(nullable = '' AND sub_part IS NULL AND collation IS NOT NULL, column_name, NULL) AS \
+            "SELECT index_name, non_unique, collation, IF(nullable = '' AND sub_part IS NULL AND collation IS NOT NULL, column_name, NULL) AS \
              column_name FROM information_schema.statistics {filter} AND index_type = 'BTREE' AND is_visible = 'YES' ORDER BY seq_in_index"
         );
         let (columns, parts) = (primary.query(&columns).await?, primary.query(&parts).await?);
         let name = format!("{}.{}", identifier(schema), identifier(table));
         let (source, key) = match choose_index(&columns, &parts) {
             Some((index, key)) => (format!("{name} FORCE INDEX ({})", identifier(index)), key),
-            None => (name.clone(), Vec::new()),
+            // In a snapshot, a secondary index with frequent updates can take minutes for a few rows.
+            None => (format!("{name} USE INDEX ()"), Vec::new()),
         };
         // CRC32 is linear, so values that two rows have swapped could cancel out. Hashing the digits of each hash prevents that.
         let hashes: Vec<String> = columns.iter().map(column_hash).collect();
@@ -91,9 +95,18 @@ impl TablePlan {
         self.key == other.key
     }
 
-    pub(super) fn checksum_query(&self, range: &Range) -> String {
+    pub(super) const fn time_limit(&self) -> Duration {
+        if self.key.is_empty() {
+            WHOLE_TABLE_TIMEOUT
+        } else {
+            QUERY_TIMEOUT
+        }
+    }
+
+    pub(super) fn checksum_query(&self, range: &Range, limit: Duration) -> String {
         format!(
-            "SELECT COUNT(*) AS count, SUM({}) AS sum FROM {} WHERE {}",
+            "SELECT /*+ MAX_EXECUTION_TIME({}) */ COUNT(*) AS count, SUM({}) AS sum FROM {} WHERE {}",
+            limit.as_millis(),
             self.row_hash,
             self.source,
             self.condition(range)
@@ -269,7 +282,13 @@ fn choose_index<'a>(columns: &[Row], parts: &'a [Row]) -> Option<(&'a str, Vec<K
         )
     };
     let ranked = indexes.into_iter().filter_map(|(name, parts)| {
-        let key: Vec<KeyColumn> = parts.iter().map_while(key_column).collect();
+        // Ordering across a change of direction would sort the rest of the table for each chunk.
+        let direction = text(parts.first()?, "collation");
+        let key: Vec<KeyColumn> = parts
+            .iter()
+            .take_while(|part| text(part, "collation") == direction)
+            .map_while(key_column)
+            .collect();
         let is_unique = key.len() == parts.len() && text(parts.first()?, "non_unique") == "0";
         (!key.is_empty()).then_some(((is_unique, name == "PRIMARY", key.len()), name, key))
     });
@@ -281,7 +300,9 @@ fn column_hash(column: &Row) -> String {
     let value = match text(column, "data_type") {
         // Its text has only six digits.
         "float" => format!("{name} + 0e0"),
-        "vector" => format!("HEX({name})"),
+        // All values that end with their own CRC32 have the same one. `HEX` of a large value would exceed `max_allowed_packet`.
+        "binary" | "varbinary" | "tinyblob" | "blob" | "vector" => format!("HEX({name})"),
+        "mediumblob" | "longblob" => format!("SHA2({name}, 256)"),
         _ => name,
     };
     format!(", IFNULL(CRC32({value}), '')")

@@ -9,7 +9,21 @@ use mysql_async::prelude::Queryable as _;
 use crate::fleet::fixture::*;
 
 /// Each table's name, its definition, the values for the number `n`, an unlogged change, and the expected finding.
-const TABLES: [[&str; 5]; 9] = [
+const TABLES: [[&str; 5]; 11] = [
+    [
+        "framed",
+        "(id INT PRIMARY KEY, v LONGBLOB)",
+        "n, 0x62616c616e63653d3130303b384021",
+        "UPDATE $ SET v = 0x62616c616e63653d3939396e6a4d87 WHERE id = 5",
+        "id > 4 AND id <= 5",
+    ],
+    [
+        "mixed",
+        "(k INT, id INT, v INT, PRIMARY KEY (k, id DESC))",
+        "n DIV 3, n, 0",
+        "DELETE FROM $ WHERE id = 31",
+        "k > 9 AND k <= 10",
+    ],
     [
         "plain",
         "(id INT PRIMARY KEY, v INT)",
@@ -130,7 +144,7 @@ async fn differences_are_named() -> TestResult {
     let stack = start_with_tables("verify-kinds").await?;
     let output = verify(&stack, &[], 0).await?;
     assert!(
-        output.contains("Equal to the primary: pdx, ord") && output.contains("rows: 27000,"),
+        output.contains("Equal to the primary: pdx, ord") && output.contains("rows: 33000,"),
         "{output}"
     );
     for [name, _, _, change, _] in TABLES {
@@ -185,7 +199,18 @@ async fn concurrent_writes_are_no_difference() -> TestResult {
     };
     let hot = "UPDATE app.plain SET v = v + 1 WHERE id = 7";
     let queue = "INSERT INTO app.swapped VALUES (0, 0); DELETE FROM app.swapped WHERE id = 0";
-    let writers = try_join_all([hot, hot, queue, "INSERT INTO app.orders () VALUES ()"].map(&write));
+    let against_the_index = "BEGIN; SELECT v FROM app.mixed WHERE k = 1 AND id = 3 FOR UPDATE; DO SLEEP(0.005); \
+         UPDATE app.mixed SET v = v + 1 WHERE k = 1 AND id = 5; COMMIT; DO SLEEP(0.02)";
+    let writers = try_join_all(
+        [
+            hot,
+            hot,
+            queue,
+            against_the_index,
+            "INSERT INTO app.orders () VALUES ()",
+        ]
+        .map(&write),
+    );
     let checks = async {
         for _ in 0..3 {
             verify(&stack, &[], 0).await?;
