@@ -23,7 +23,7 @@ pub(crate) enum Verdict {
     Pending,
     /// Also for an error that says nothing about the account.
     Accepted,
-    /// The account has all of its connections. That is no obstacle by itself, since a session closes its own first.
+    /// The account has reached its connection limit. A session can still move, since it closes its own connection first.
     AtLimit,
     /// The account is locked, has expired, or no longer admits such a connection.
     Unusable,

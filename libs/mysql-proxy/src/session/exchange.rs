@@ -212,7 +212,7 @@ impl Exchange<'_> {
         let survey = self.shared.survey_since(Instant::now(), self.link.generation()).await;
         let is_safe = survey.is_some() && !self.shared.former_ids.contains(id) && !lock(&self.shared.peers).are_missing;
         let message = "KILL was not sent, because its ID may date from before a failover and now belong to another session; send KILL \
-             by itself with the ID that the driver received at login, or look the session up on the primary and kill it there";
+             as a single statement with the ID that the driver received at login, or find the session on the primary and kill it there";
         (!is_safe).then(|| NO_SUCH_THREAD.with(message))
     }
 
