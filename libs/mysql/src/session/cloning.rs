@@ -62,7 +62,9 @@ impl MysqlSession {
         {
             Ok(statements) => {
                 for statement in statements {
-                    self.run_within(Statement::mutating(statement), XA_ROLLBACK_TIMEOUT)
+                    // With a GTID, the next attempt would find an errant transaction that the request does not cover.
+                    let unlogged = format!("SET SESSION sql_log_bin = 0; {statement}; SET SESSION sql_log_bin = 1");
+                    self.run_within(Statement::mutating(unlogged), XA_ROLLBACK_TIMEOUT)
                         .await?;
                 }
                 Ok(())

@@ -2,11 +2,13 @@
 
 use bloodraven_ports::DatabaseSession as _;
 use bloodraven_types::observation::GtidMode;
+use bloodraven_types::reclone::GIVEN_UP;
 use mysql_async::prelude::Queryable as _;
 
 use crate::fixture::{SOURCE, application, create_table, one_server, root, session};
 
-/// Shutting a server for a clone discards its prepared XA transactions, whose table locks would block the clone.
+/// Shutting a server for a clone discards its prepared XA transactions, whose table locks would block the clone,
+/// and creates no errant transaction by that.
 #[tokio::test(flavor = "multi_thread")]
 async fn prepared_transactions_are_discarded_before_a_clone() {
     let lab = one_server("mysql-given-up").await;
@@ -22,7 +24,10 @@ async fn prepared_transactions_are_discarded_before_a_clone() {
     let mut session = session(&lab, SOURCE).await;
     assert_eq!(session.list_prepared_xa().await.unwrap().map(|ids| ids.len()), Some(1));
     session.set_super_read_only().await.unwrap();
+    let before = session.observe().await.unwrap().gtid_executed;
     session.prepare_for_clone().await.unwrap();
+    let after = session.observe().await.unwrap().gtid_executed.replace('\n', "");
+    assert_eq!(after, format!("{before},{GIVEN_UP}:1"));
     assert_eq!(session.list_prepared_xa().await.unwrap(), Some(Vec::new()));
     let mut root = root(&lab, SOURCE).await;
     root.query_drop("SET lock_wait_timeout = 1").await.unwrap();
