@@ -6,7 +6,7 @@ use redis::{Pipeline, cmd};
 
 use crate::connections::{Connection, Connections};
 use crate::options::{CacheOptions, CachePasswords};
-use crate::{clients, observe, sample, takeover};
+use crate::{clients, observe, replication_user, sample, takeover};
 
 /// Cache servers over the Redis protocol. Clones share connections and passwords.
 #[derive(Clone)]
@@ -81,9 +81,18 @@ impl Cache for RedisCache {
     async fn replicate_from(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
         self.connections.check_allowed(master)?;
         let mut connection = self.connections.take(replica).await?;
-        self.connections.set_replication_credentials(&mut connection).await?;
+        replication_user::use_group_user(&self.connections, &mut connection).await?;
         let answer = replicate_from(&mut connection, master).await;
         self.release_connection(connection, answer)
+    }
+
+    async fn protect_replicas(
+        &self,
+        master: &CacheAddress,
+        replication_id: &str,
+        replicas: &[CacheAddress],
+    ) -> Result<bool, CacheError> {
+        replication_user::protect_replicas(&self.connections, master, replication_id, replicas).await
     }
 
     async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {

@@ -15,9 +15,6 @@ use secrecy::ExposeSecret;
 
 use crate::options::{CacheCredentials, CacheOptions, CachePasswords, CacheTls};
 
-/// The user that `AUTH` logs in as when it is given only a password.
-const DEFAULT_USER: &str = "default";
-
 /// Opens connections and keeps one idle connection to each server.
 #[derive(Clone)]
 pub(crate) struct Connections {
@@ -47,44 +44,8 @@ impl Connections {
         &self.options
     }
 
-    /// Sets the group's credentials as a server's replication credentials, unless the server has its own replication
-    /// account.
-    ///
-    /// A rejected `CONFIG` is not an error: an administrator who forbids the command has configured the server already.
-    pub(crate) async fn set_replication_credentials(&self, connection: &mut Connection) -> Result<(), CacheError> {
-        let Some(login) = self.passwords.get(&connection.address.group) else {
-            return Ok(());
-        };
-        let mut read = Pipeline::new();
-        read.cmd("CONFIG")
-            .arg("GET")
-            .arg("masteruser")
-            .cmd("CONFIG")
-            .arg("GET")
-            .arg("masterauth");
-        let answers = connection.query_each(&read, "CONFIG GET").await?;
-        let [Ok(user), Ok(password)] = answers.as_slice() else {
-            return Ok(());
-        };
-        let (user, password) = (setting(user), setting(password));
-        let is_same_user = user.as_deref().unwrap_or(DEFAULT_USER) == login.username.as_deref().unwrap_or(DEFAULT_USER);
-        if password.is_some() && (!is_same_user || password.as_deref() == Some(login.password.expose_secret())) {
-            return Ok(());
-        }
-        let mut write = Pipeline::new();
-        if !is_same_user {
-            write
-                .cmd("CONFIG")
-                .arg("SET")
-                .arg("masteruser")
-                .arg(login.username.as_deref().unwrap_or_default());
-        }
-        write
-            .cmd("CONFIG")
-            .arg("SET")
-            .arg("masterauth")
-            .arg(login.password.expose_secret());
-        connection.query_each(&write, "CONFIG SET masterauth").await.map(drop)
+    pub(crate) fn credentials(&self, address: &CacheAddress) -> Option<CacheCredentials> {
+        self.passwords.get(&address.group)
     }
 
     /// Checks the address against the allowed hosts, because the server there receives the group's password.
@@ -249,12 +210,6 @@ impl Connection {
             detail: format!("no response to {shown} within {within:?}"),
         }
     }
-}
-
-/// The value in a `CONFIG GET` reply, unless it is empty.
-fn setting(answer: &Value) -> Option<String> {
-    let pair: Vec<String> = redis::from_redis_value_ref(answer).ok()?;
-    pair.into_iter().nth(1).filter(|value| !value.is_empty())
 }
 
 /// Converts the client library's error into a `CacheError`.

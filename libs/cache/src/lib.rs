@@ -16,6 +16,7 @@ mod connections;
 mod info;
 mod observe;
 mod options;
+mod replication_user;
 mod sample;
 mod takeover;
 

@@ -146,6 +146,15 @@ pub trait Cache: Clone + Send + Sync + 'static {
         master: &CacheAddress,
     ) -> impl Future<Output = Result<(), CacheError>> + Send;
 
+    /// Keeps Valkey or Redis replicas from reconnecting to their master after it has restarted, until the next call. Fails unless
+    /// the master has `replication_id`. Returns false if a server's configuration prevents the protection.
+    fn protect_replicas(
+        &self,
+        master: &CacheAddress,
+        replication_id: &str,
+        replicas: &[CacheAddress],
+    ) -> impl Future<Output = Result<bool, CacheError>> + Send;
+
     /// Makes a replica drop its connection to its master and open a new one.
     fn reconnect(
         &self,

@@ -61,6 +61,8 @@ pub struct CacheReport {
     pub has_replica_keys: Option<bool>,
     /// Whether it is a Valkey or Redis server without an append-only file.
     pub lacks_append_only_file: bool,
+    /// For a Valkey or Redis master: whether a replica cannot be kept from copying it after a restart.
+    pub has_unprotected_replica: bool,
 }
 
 impl From<CacheObservation> for CacheReport {
@@ -73,6 +75,7 @@ impl From<CacheObservation> for CacheReport {
             pod_uid: None,
             has_replica_keys: None,
             lacks_append_only_file: false,
+            has_unprotected_replica: false,
         }
     }
 }

@@ -65,6 +65,25 @@ pub(super) async fn compare_restarted_master<K: Cache, L: CachePublication, D: D
     Ok(())
 }
 
+/// Keeps the replicas from copying their master after its next restart, and notes in its probe if that is impossible.
+pub(super) async fn protect_replicas<K: Cache>(
+    cache: &K,
+    group: &Group,
+    probes: &mut CacheProbes,
+) -> Result<(), CacheError> {
+    if let Some((site, replication_id, replicas)) = cache_topology::sites_to_protect(group, probes)
+        && let Some(master) = CacheAddress::of(group, site)
+        && let Some(CacheProbe::Responded(seen)) = probes.get_mut(site)
+    {
+        let replicas: Vec<_> = replicas
+            .iter()
+            .filter_map(|site| CacheAddress::of(group, site))
+            .collect();
+        seen.has_unprotected_replica = !cache.protect_replicas(&master, replication_id, &replicas).await?;
+    }
+    Ok(())
+}
+
 /// Adds information from the API server to the master's probe: its pod UID, any other manager, and whether the pod was
 /// deleted.
 pub(super) async fn add_pod_details<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(

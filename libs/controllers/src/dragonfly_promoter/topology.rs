@@ -16,7 +16,7 @@ use bloodraven_types::{EventReason, Group, SiteName};
 use tokio::sync::watch;
 
 use super::CacheContext;
-use super::cache_probes::{MasterPods, add_pod_details, compare_restarted_master, probe_caches};
+use super::cache_probes::{MasterPods, add_pod_details, compare_restarted_master, probe_caches, protect_replicas};
 use super::promotion::promote;
 use crate::common::watched_groups::GroupWatchEvent;
 
@@ -117,6 +117,8 @@ impl CacheReconciler {
         add_pod_details(ctx, group, &mut probes, &mut self.pods).await;
         let compared = compare_restarted_master(ctx, group, &mut probes).await;
         outcome.errors.extend(compared.err().map(|error| error.to_string()));
+        let protected = protect_replicas(&ctx.cache, group, &mut probes).await;
+        outcome.errors.extend(protected.err().map(|error| error.to_string()));
         let mut topology = self.topology.clone();
         let plan = topology.evaluate(group, &probes, ctx.ctx.clock.now());
         outcome.has_master = plan.is_serving;

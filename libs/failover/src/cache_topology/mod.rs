@@ -24,7 +24,7 @@ mod takeover;
 mod view;
 mod warnings;
 
-use bloodraven_types::cache::{CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
+use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
 use bloodraven_types::{Group, SiteName, Timestamp};
 
 use leader::MasterState;
@@ -46,6 +46,25 @@ const DISCONNECT_POLLS: u32 = 3;
 /// `has_replica_keys`.
 pub fn sites_to_compare(group: &Group, probes: &CacheProbes, now: Timestamp) -> Option<(SiteName, SiteName)> {
     leader::sites_to_compare(&View::new(group, probes, now))
+}
+
+/// The recorded master, its replication ID and its replicas, if they would copy it after a restart. A restarted master has
+/// another ID until a poll has accepted its data. The caller stores the result in the master's `has_unprotected_replica`.
+pub fn sites_to_protect<'a>(group: &'a Group, probes: &CacheProbes) -> Option<(&'a SiteName, &'a str, Vec<SiteName>)> {
+    let status = group.status.dragonfly.as_deref()?;
+    let (master, id) = status.active_site.as_ref().zip(status.master_replication_id.as_ref())?;
+    let seen = probes.get(master)?.report()?;
+    let applies = seen.engine != CacheEngine::Dragonfly
+        && seen.is_master()
+        && seen.replication_id.as_ref() == Some(id)
+        && claim::holder(group) == Claim::Free
+        && support::describe_manager_conflict(probes).is_none();
+    let replicas = probes.iter().filter(|(_, probe)| {
+        probe
+            .report()
+            .is_some_and(|seen| roles::is_replica_of(group, seen, master, Some(id)))
+    });
+    applies.then(|| (master, id.as_str(), replicas.map(|(site, _)| site.clone()).collect()))
 }
 
 impl CacheTopology {
@@ -89,7 +108,7 @@ impl CacheTopology {
             if let MasterState::Serving { site, .. } = &leader {
                 support::check_engines(probes, site, &mut plan.status);
             }
-            support::check_versions(probes, &mut plan.status);
+            support::check_problems(probes, &mut plan.status);
         }
         plan.labels = Some(roles::labels(&plan, &view, &leader));
         plan

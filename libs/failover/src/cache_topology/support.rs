@@ -1,4 +1,5 @@
-//! Detects unsupported setups: an engine that is too old, mixed engines, or another tool that manages the caches.
+//! Detects unsupported setups: an engine that is too old, a master whose restart would erase its replicas, mixed engines, or
+//! another tool that manages the caches.
 
 use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheEngine, CachePhase, CacheReport, DragonflyStatus};
@@ -27,20 +28,19 @@ pub(super) fn describe_unsupported_version(engine: CacheEngine, version: &str) -
 /// Describes why a cache cannot be relied on to keep the sessions.
 pub(super) fn describe_problem(seen: &CacheReport) -> Option<String> {
     describe_unsupported_version(seen.engine, &seen.version).or_else(|| {
-        seen.lacks_append_only_file.then(|| {
-            "appendonly is off: if it restarts as the master, its replicas copy it and lose their data too; run CONFIG SET \
-             appendonly yes, and add the setting to its configuration"
+        (seen.lacks_append_only_file && seen.has_unprotected_replica).then(|| {
+            "appendonly is off and a replica would copy it after a restart, which would erase the data; set appendonly yes in its \
+             configuration, or allow ACL SETUSER and CONFIG to the group's user and remove other replication accounts"
                 .to_owned()
         })
     })
 }
 
-/// Caches that are otherwise ready are degraded if one of them is too old.
-pub(super) fn check_versions(probes: &CacheProbes, status: &mut DragonflyStatus) {
+/// Caches that are otherwise ready are degraded if one of them has such a problem.
+pub(super) fn check_problems(probes: &CacheProbes, status: &mut DragonflyStatus) {
     let mut reports = probes.iter().filter_map(|(site, probe)| Some((site, probe.report()?)));
-    let too_old =
-        reports.find_map(|(site, seen)| Some((site, describe_unsupported_version(seen.engine, &seen.version)?)));
-    if let Some((site, problem)) = too_old.filter(|_| status.phase == CachePhase::Ready) {
+    let found = reports.find_map(|(site, seen)| Some((site, describe_problem(seen)?)));
+    if let Some((site, problem)) = found.filter(|_| status.phase == CachePhase::Ready) {
         status.phase = CachePhase::Degraded;
         status.message = format!("the cache at \"{site}\": {problem}");
     }

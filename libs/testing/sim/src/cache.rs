@@ -287,6 +287,11 @@ impl Cache for SimCaches {
         Ok(self.state().is_linked(&master.site, &replica.site))
     }
 
+    /// The simulated caches are Dragonfly servers, which have a flag for this instead.
+    async fn protect_replicas(&self, _: &CacheAddress, _: &str, _: &[CacheAddress]) -> Result<bool, CacheError> {
+        Ok(false)
+    }
+
     async fn reconnect(&self, replica: &CacheAddress, master: &CacheAddress) -> Result<(), CacheError> {
         self.replicate_from(replica, master).await
     }

@@ -80,3 +80,17 @@ async fn write_replicated_sessions(stack: &Stack) -> TestResult<SessionWriter> {
     }
     Ok(sessions)
 }
+
+/// Keeps Bloodraven from creating a replication user on the Valkey master, and waits until the status reports the risk.
+pub(crate) async fn forbid_protection(stack: &Stack) -> TestResult {
+    stack
+        .query_cache::<()>("iad", &["ACL", "SETUSER", "default", "-acl"])
+        .await?;
+    let is_degraded = |group: &Group| {
+        let status = group.status.dragonfly.as_deref();
+        status
+            .is_some_and(|status| status.phase == CachePhase::Degraded && status.message.contains("appendonly is off"))
+    };
+    stack.wait_until("degraded caches", WAIT_TIMEOUT, is_degraded).await?;
+    Ok(())
+}

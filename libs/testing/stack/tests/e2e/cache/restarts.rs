@@ -99,25 +99,13 @@ async fn dead_caches_are_reported(stack: &Stack) -> TestResult {
     wait_for_metric(stack, "bloodraven_dragonfly_master_up", f64::NAN).await
 }
 
-/// Valkey's replicas copy a master that has restarted empty. The loss is reported and counted.
+/// Unprotected replicas copy a master that has restarted empty. The loss is reported and counted.
 /// spec: X-CCH-03; report: B66
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_that_cannot_be_prevented_is_reported() -> TestResult {
     let stack = up("cache-loss", CacheImplementation::Valkey, "Fail").await?;
     write_replicated_sessions(&stack).await?;
-    // The repair of this misdirected replica proves that the promoter has polled, and counted the keys, since the
-    // write.
-    let pdx = super::address(&stack, "pdx")?;
-    stack
-        .query_cache::<()>("ord", &["REPLICAOF", &pdx.ip().to_string(), &pdx.port().to_string()])
-        .await?;
-    wait_for_event(
-        &stack,
-        "DragonflyOldSiteReconfigured",
-        "\"ord\" was reconfigured as a replica",
-    )
-    .await?;
-    wait_until_ready_at(&stack, "iad").await?;
+    super::forbid_protection(&stack).await?;
     stack.pause(Component::DragonflyPromoter)?;
     stack.lab().kill(&ProcessName::valkey("iad")).await?;
     stack.lab().start(&ProcessName::valkey("iad")).await?;

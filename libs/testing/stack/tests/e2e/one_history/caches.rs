@@ -127,10 +127,16 @@ async fn old_cache_values_overwrite_nothing() -> TestResult {
 }
 
 async fn start(engine: CacheImplementation) -> TestResult<Stack> {
+    let is_valkey = engine == CacheImplementation::Valkey;
     let stack = up("cache-stale", engine, "Fail").await?;
     write_keys(&stack, 0..OLD_KEYS).await?;
     for site in ["pdx", "ord"] {
         wait_for_keys(&stack, site, OLD_KEYS).await?;
+        eventually("the replication user", WAIT_TIMEOUT, async || {
+            let setting: Vec<String> = stack.query_cache(site, &["CONFIG", "GET", "masteruser"]).await?;
+            Ok((!is_valkey || setting.iter().any(|user| user == "bloodraven-replica")).then_some(()))
+        })
+        .await?;
     }
     wait_until_ready_at(&stack, "iad").await?;
     Ok(stack)
@@ -207,24 +213,32 @@ async fn wait_for_any_event(stack: &Stack, reasons: &[&str]) -> TestResult {
     eventually(&reasons.join(" or "), WAIT_TIMEOUT, is_emitted).await
 }
 
-/// A Valkey server without an append-only file is named until it has one.
+/// Valkey's replicas keep their data when the master restarts empty, even while no controller runs. spec: X-CCH-01; report: B66
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cache_that_would_restart_empty_is_reported() -> TestResult {
+async fn an_empty_restart_overwrites_nothing() -> TestResult {
     let stack = start(CacheImplementation::Valkey).await?;
-    for (setting, expected) in [("no", true), ("yes", false)] {
-        stack
-            .query_cache::<()>("iad", &["CONFIG", "SET", "appendonly", setting])
-            .await?;
-        let is_as_expected = |group: &Group| {
-            let mut sites = group.status.dragonfly.iter().flat_map(|status| &status.sites);
-            let message = sites
-                .find(|site| site.name == "iad")
-                .and_then(|site| site.message.as_deref());
-            message.is_some_and(|message| message.contains("appendonly is off")) == expected
-        };
-        stack
-            .wait_until("the cache's status", WAIT_TIMEOUT, is_as_expected)
-            .await?;
-    }
+    stack.pause(Component::DragonflyPromoter)?;
+    stack.lab().kill(&ProcessName::valkey("iad")).await?;
+    stack.lab().start(&ProcessName::valkey("iad")).await?;
+    eventually("a replica's attempt to connect", WAIT_TIMEOUT, async || {
+        let info: String = stack.query_cache("iad", &["INFO"]).await?;
+        Ok((info.contains("WRONGPASS") || info.contains("state=online")).then_some(()))
+    })
+    .await?;
+    stack.resume(Component::DragonflyPromoter)?;
+    wait_for_keys(&stack, "iad", OLD_KEYS).await?;
+    assert_complete(&stack, OLD_KEYS).await?;
+    Ok(stack.down().await?)
+}
+
+/// Caches whose replicas cannot be protected from an empty restart are degraded until the master has an append-only file.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cache_that_would_erase_its_replicas_is_not_ready() -> TestResult {
+    let stack = start(CacheImplementation::Valkey).await?;
+    crate::cache::forbid_protection(&stack).await?;
+    stack
+        .query_cache::<()>("iad", &["CONFIG", "SET", "appendonly", "yes"])
+        .await?;
+    wait_until_ready_at(&stack, "iad").await?;
     Ok(stack.down().await?)
 }
