@@ -74,6 +74,11 @@ pub enum Change<'a> {
 }
 
 impl<'a> OkPacket<'a> {
+    /// Whether it takes the place of an EOF packet.
+    pub fn ends_result_set(&self) -> bool {
+        self.head.starts_with(&[0xfe])
+    }
+
     /// Parses an OK packet.
     pub fn parse(packet: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(packet);

@@ -19,7 +19,9 @@ const DEFINITIONS_QUERY: &str = "SELECT /*+ MAX_EXECUTION_TIME(1000) */ routine_
      CAST(routine_definition AS BINARY), CAST(routine_name AS BINARY) FROM information_schema.routines \
      WHERE routine_type IN ('PROCEDURE', 'FUNCTION') AND (routine_schema <> 'sys' OR routine_name = 'execute_prepared_stmt') \
      UNION ALL SELECT event_manipulation, trigger_schema, CAST(event_object_table AS BINARY), CAST(action_statement AS BINARY), \
-     CAST(trigger_name AS BINARY) FROM information_schema.triggers WHERE trigger_schema <> 'sys'";
+     CAST(trigger_name AS BINARY) FROM information_schema.triggers WHERE trigger_schema <> 'sys' \
+     UNION ALL SELECT 'VIEW', table_schema, CAST(table_name AS BINARY), CAST(view_definition AS BINARY), NULL \
+     FROM information_schema.views WHERE table_schema NOT IN ('sys', 'information_schema')";
 /// The same limit for reading the original texts.
 const ORIGINALS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The commands of one round trip must fit into the socket's buffer.
@@ -32,6 +34,8 @@ pub(crate) struct Catalog {
     pub(crate) programs: Programs,
     /// The tables with triggers, or `None` if they are unknown.
     pub(crate) triggered_tables: Option<BTreeSet<Vec<u8>>>,
+    /// A schema with a view whose definition cannot be read.
+    pub(crate) unreadable_schema: Option<String>,
     /// Why programs may be missing.
     pub(crate) problem: Option<String>,
 }
@@ -61,13 +65,21 @@ impl Catalog {
             has_global("TRIGGER").then(|| triggers.map(|trigger| trigger.name.clone()).collect());
         catalog.problem = (!has_global("TRIGGER") || !has_global("SHOW_ROUTINE"))
             .then(|| "grant SHOW_ROUTINE and TRIGGER on *.* to the proxy's account".to_owned());
+        let unreadable = definitions
+            .iter()
+            .find(|program| program.kind == ProgramKind::View && program.body.is_empty());
+        catalog.unreadable_schema = unreadable.map(|view| String::from_utf8_lossy(&view.schema).into_owned());
         catalog.analyze(server, &mut definitions, rows).await?;
         Ok(catalog)
     }
 
     /// `information_schema` has removed the escapes from the strings of a body, so the bodies that matter are read again.
     async fn analyze(&mut self, server: &mut Upstream, definitions: &mut [Program], rows: &[Row]) -> Result<(), Error> {
-        let (mut are_exact, started) = (vec![false; rows.len()], Instant::now());
+        let mut are_exact: Vec<bool> = definitions
+            .iter()
+            .map(|program| program.kind == ProgramKind::View)
+            .collect();
+        let started = Instant::now();
         loop {
             self.programs = Programs::new(definitions);
             let mut inexact = Vec::new();
@@ -113,6 +125,7 @@ fn parse_program(row: &Row) -> Result<Program, Malformed> {
         "INSERT" => ProgramKind::InsertTrigger,
         "UPDATE" => ProgramKind::UpdateTrigger,
         "DELETE" => ProgramKind::DeleteTrigger,
+        "VIEW" => ProgramKind::View,
         _ => return Err(Malformed),
     };
     let [schema, name, body] = [1, 2, 3].map(|column| row.bytes(column).unwrap_or_default().to_vec());
@@ -129,6 +142,7 @@ const fn object_type(program: &Program) -> &'static str {
     match program.kind {
         ProgramKind::Procedure => "PROCEDURE",
         ProgramKind::Function => "FUNCTION",
+        ProgramKind::View => "VIEW",
         ProgramKind::InsertTrigger | ProgramKind::UpdateTrigger | ProgramKind::DeleteTrigger => "TRIGGER",
     }
 }

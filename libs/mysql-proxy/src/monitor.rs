@@ -169,7 +169,15 @@ async fn update_catalog(shared: &Shared, server: &mut Upstream, survey: &Survey)
     let catalog = Arc::new(Catalog::read(server, survey.generation, survey.catalog_version).await?);
     let previous = shared.catalog.send_replace(Arc::clone(&catalog));
     if let Some(error) = catalog.problem.as_ref().filter(|_| catalog.problem != previous.problem) {
-        tracing::warn!(%error, "cannot read all stored programs, so an emergency failover may close more sessions");
+        tracing::warn!(%error, "cannot read all stored programs, so a failover may close more sessions");
+    }
+    if let Some(schema) = catalog
+        .unreadable_schema
+        .as_ref()
+        .filter(|_| catalog.unreadable_schema != previous.unreadable_schema)
+    {
+        let error = format!("grant SELECT and SHOW VIEW on `{schema}`.* to the proxy's account");
+        tracing::warn!(error, "cannot read all views, so a failover may close more sessions");
     }
     Ok(())
 }

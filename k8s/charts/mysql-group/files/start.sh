@@ -111,6 +111,9 @@ done
         account "$PROXY_USER" % /etc/mysql-accounts/proxy-password reset
         say "GRANT PROCESS, SHOW_ROUTINE, TRIGGER ON *.* TO $(quoted "$PROXY_USER")@'%';"
         say "GRANT SELECT ON performance_schema.* TO $(quoted "$PROXY_USER")@'%';"
+        if [ -n "${APP_DATABASE:-}" ]; then
+            say "GRANT SELECT, SHOW VIEW ON \`$APP_DATABASE\`.* TO $(quoted "$PROXY_USER")@'%';"
+        fi
     fi
     if [ -n "${VERIFY_USER:-}" ]; then
         account "$VERIFY_USER" % /etc/mysql-accounts/verify-password reset

@@ -10,18 +10,33 @@ const CONTROL_VERBS: [&str; 17] = [
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Block {
-    Plain,
-    Conditional,
-    /// It is declared first, but runs after another statement. The value is [`Flow::replaced`] outside it.
-    Handler(History),
+enum BlockKind {
+    /// It runs, or one of its branches does.
+    Certain,
+    Optional,
+    /// It is declared first, but runs after another statement.
+    Handler,
+}
+
+struct Block {
+    kind: BlockKind,
+    /// [`Flow::replaced`] at its start.
+    at_entry: History,
+    /// The counts that every path to its end so far has replaced.
+    at_exit: History,
+}
+
+impl Block {
+    fn add_exit(&mut self, replaced: History) {
+        self.at_exit.row_count &= replaced.row_count;
+        self.at_exit.found_rows &= replaced.found_rows;
+    }
 }
 
 pub(super) struct Flow<'a> {
     /// The first keyword of the current statement or condition. Empty between them.
     pub(super) verb: Token<'a>,
-    /// The counts that are no longer the caller's. A write counts even in a branch, because a program that reads
-    /// `ROW_COUNT()` after that branch means its own.
+    /// The counts that are no longer the caller's, whichever branches have run.
     pub(super) replaced: History,
     is_body: bool,
     blocks: Vec<Block>,
@@ -63,15 +78,45 @@ impl<'a> Flow<'a> {
         if !self.is_body {
             return;
         }
-        if token.is_any(&["BEGIN", "LOOP", "REPEAT"]) {
-            self.blocks.push(Block::Plain);
-            self.verb = Token::NONE;
-        } else if token.is_any(&["IF", "CASE", "WHILE"]) {
-            self.blocks.push(Block::Conditional);
-        } else if token.is("ELSE") {
-            self.verb = Token::NONE;
+        if token.is_any(&["BEGIN", "LOOP", "REPEAT", "CASE"]) {
+            self.open_block(BlockKind::Certain);
+        } else if token.is_any(&["IF", "WHILE"]) {
+            self.open_block(BlockKind::Optional);
+        } else if token.is("LEAVE") {
+            self.blocks.iter_mut().for_each(|block| block.add_exit(self.replaced));
         } else if token.is_any(&["END", "UNTIL"]) {
-            self.blocks.pop();
+            self.close_block();
+        } else if let Some(block) = self
+            .blocks
+            .last_mut()
+            .filter(|_| token.is_any(&["ELSEIF", "WHEN", "ELSE"]))
+        {
+            block.add_exit(std::mem::replace(&mut self.replaced, block.at_entry));
+            if token.is("ELSE") {
+                block.kind = BlockKind::Certain;
+            }
+        }
+        if token.is_any(&["BEGIN", "LOOP", "REPEAT", "ELSE"]) {
+            self.verb = Token::NONE;
+        }
+    }
+
+    fn open_block(&mut self, kind: BlockKind) {
+        self.blocks.push(Block {
+            kind,
+            at_entry: self.replaced,
+            at_exit: History::COUNTS,
+        });
+    }
+
+    fn close_block(&mut self) {
+        if let Some(mut block) = self.blocks.pop() {
+            block.add_exit(self.replaced);
+            self.replaced = if block.kind == BlockKind::Certain {
+                block.at_exit
+            } else {
+                block.at_entry
+            };
         }
     }
 
@@ -84,26 +129,19 @@ impl<'a> Flow<'a> {
             self.case_depth += 1;
         } else if token.is("END") {
             self.case_depth = self.case_depth.saturating_sub(1);
-        } else if self.verb.is("SELECT") && token.is("INTO") {
-            self.verb = token;
         } else if self.verb.is("DECLARE") && previous.is("HANDLER") && token.is("FOR") {
-            self.blocks.push(Block::Handler(self.replaced));
-            (
-                self.replaced.row_count,
-                self.replaced.found_rows,
-                self.is_in_condition_list,
-            ) = (true, true, true);
+            self.open_block(BlockKind::Handler);
+            (self.replaced, self.is_in_condition_list) = (History::COUNTS, true);
         }
     }
 
     fn end_statement(&mut self) {
-        let is_optional_output = self.verb.is("SELECT") && self.blocks.contains(&Block::Conditional);
-        self.replaced.row_count |= !self.is_body || !(self.verb.is_any(&CONTROL_VERBS) || is_optional_output);
-        self.replaced.found_rows |= self.verb.is_any(&[
-            "SELECT", "INTO", "WITH", "(", "TABLE", "DO", "SHOW", "OPEN", "CALL", "EXECUTE",
-        ]);
-        if let Some(Block::Handler(outside)) = self.blocks.pop_if(|block| matches!(block, Block::Handler(_))) {
-            self.replaced = outside;
+        self.replaced.row_count |= !self.is_body || !self.verb.is_any(&CONTROL_VERBS);
+        self.replaced.found_rows |= self
+            .verb
+            .is_any(&["SELECT", "WITH", "(", "TABLE", "DO", "SHOW", "OPEN", "CALL", "EXECUTE"]);
+        if self.blocks.last().is_some_and(|block| block.kind == BlockKind::Handler) {
+            self.close_block();
         }
         (self.verb, self.case_depth) = (Token::NONE, 0);
     }

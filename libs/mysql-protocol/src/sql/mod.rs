@@ -27,6 +27,14 @@ pub struct History {
 }
 
 impl History {
+    /// The values of its caller that a stored program or a view can read and that a move can destroy.
+    pub const COUNTS: Self = Self {
+        row_count: true,
+        found_rows: true,
+        warnings: false,
+        last_insert_id: false,
+    };
+
     /// The name of a value that is in both sets.
     pub fn common_with(self, other: Self) -> Option<&'static str> {
         [
@@ -62,6 +70,8 @@ pub struct Effects {
     pub may_pin: bool,
     /// It is more than `USE` or an assignment of plain values, so it may run a stored program.
     pub may_run_programs: bool,
+    /// `CALL`.
+    pub calls: bool,
     /// It may set a savepoint.
     pub may_set_savepoint: bool,
     /// If it succeeds, it ends the transaction and sets no savepoint afterwards.
@@ -162,6 +172,7 @@ fn scan_statement<'a>(effects: &mut Effects, verb: Token<'a>, tokens: &mut Token
         (effects.may_set_savepoint, effects.ends_transaction) = (true, false);
     }
     effects.prepares_xa = false;
+    effects.calls |= verb.is("CALL");
     effects.may_pin |= is_opaque || verb.is_any(&["HANDLER", "FLUSH", "PREPARE"]);
     effects.may_run_programs |= !verb.is_any(&["SET", "USE"]);
     effects.may_select |= is_opaque || verb.is("WITH");

@@ -19,6 +19,8 @@ pub enum ProgramKind {
     UpdateTrigger,
     /// By deleting from it.
     DeleteTrigger,
+    /// By naming it.
+    View,
 }
 
 /// The definition of a stored program.
@@ -28,9 +30,9 @@ pub struct Program {
     pub kind: ProgramKind,
     /// Its schema, which is also the default one of its statements.
     pub schema: Vec<u8>,
-    /// The name of the routine, or of the trigger's table.
+    /// The name of the routine or view, or of the trigger's table.
     pub name: Vec<u8>,
-    /// The statement or block that it runs.
+    /// The statement or block that it runs. Empty for a view whose definition cannot be read.
     pub body: Vec<u8>,
     /// The settings with which it was created.
     pub dialect: Dialect,
@@ -67,20 +69,52 @@ impl Programs {
         // Each pass follows at least one more level of calls.
         while std::mem::take(&mut has_grown) {
             for program in definitions {
-                let found = known.scan(Tokens::new(&program.body, program.dialect), &program.schema, true);
-                if found != Behavior::default() {
-                    let schemas = known
-                        .0
-                        .entry((program.kind, program.name.to_ascii_lowercase()))
-                        .or_default();
-                    let entry = schemas.entry(program.schema.to_ascii_lowercase()).or_default();
-                    let before = *entry;
-                    entry.add(found);
-                    has_grown |= *entry != before;
+                let mut found = known.scan(Tokens::new(&program.body, program.dialect), &program.schema, true);
+                if program.kind == ProgramKind::View {
+                    if program.body.is_empty() {
+                        found = known.reached_through(program, ProgramKind::Function);
+                        (found.reads_row_count, found.reads_found_rows) = (true, true);
+                    }
+                    for kind in [
+                        ProgramKind::InsertTrigger,
+                        ProgramKind::UpdateTrigger,
+                        ProgramKind::DeleteTrigger,
+                    ] {
+                        has_grown |= known.record(kind, program, known.reached_through(program, kind));
+                    }
                 }
+                has_grown |= known.record(program.kind, program, found);
             }
         }
         known
+    }
+
+    /// Returns whether the behavior is new.
+    fn record(&mut self, kind: ProgramKind, program: &Program, found: Behavior) -> bool {
+        if found == Behavior::default() {
+            return false;
+        }
+        let schemas = self.0.entry((kind, program.name.to_ascii_lowercase())).or_default();
+        let entry = schemas.entry(program.schema.to_ascii_lowercase()).or_default();
+        let before = *entry;
+        entry.add(found);
+        *entry != before
+    }
+
+    /// The behavior of the programs of one kind that a view may name.
+    fn reached_through(&self, view: &Program, kind: ProgramKind) -> Behavior {
+        let (mut found, mut recent) = (Behavior::default(), [Token::NONE; 3]);
+        if view.body.is_empty() {
+            let all = self.0.iter().filter(|((other, _), _)| *other == kind);
+            all.flat_map(|(_, schemas)| schemas.values())
+                .for_each(|one| found.add(*one));
+        }
+        for token in Tokens::new(&view.body, view.dialect) {
+            let [_, before, previous] = recent;
+            recent = [before, previous, token];
+            found.add(self.behavior_of(kind, recent, &view.schema).unwrap_or_default());
+        }
+        found
     }
 
     /// Whether a body could have any such behavior, wherever its strings end.
@@ -161,6 +195,9 @@ impl Programs {
             } else if previous.is("KEY") && token.is("UPDATE") {
                 here.add(on_update.unwrap_or_default());
             }
+            if !is_definition && !verb.is_any(&["USE", "SHOW", "DESCRIBE", "DESC", "ALTER", "DROP"]) {
+                here.add(self.behavior_of(ProgramKind::View, name, schema).unwrap_or_default());
+            }
             here.reads_row_count &= !flow.replaced.row_count;
             here.reads_found_rows &= !flow.replaced.found_rows;
             found.add(here);
@@ -199,7 +236,7 @@ fn direct_behavior(verb: Token<'_>, previous: Token<'_>, token: Token<'_>) -> Be
 
 #[cfg(test)]
 mod tests {
-    use super::ProgramKind::{Function, InsertTrigger, Procedure, UpdateTrigger};
+    use super::ProgramKind::{Function, InsertTrigger, Procedure, UpdateTrigger, View};
     use super::*;
 
     /// The effects of `text`, if the procedure `p` has this body.
@@ -209,6 +246,10 @@ mod tests {
             (InsertTrigger, "audited", "SET NEW.n = counted()"),
             (UpdateTrigger, "edited", "SET NEW.n = ROW_COUNT()"),
             (Function, "Counted", "RETURN ROW_COUNT()"),
+            (View, "outer_view", "select 1 from `app`.`counting`"),
+            (View, "counting", "select `app`.`counted`() AS `n`"),
+            (View, "of_audited", "select `n` from `app`.`audited`"),
+            (View, "unreadable", ""),
         ];
         let programs = Programs::new(&definitions.map(|(kind, name, body)| Program {
             kind,
@@ -241,8 +282,22 @@ mod tests {
             ("TRUNCATE t; SELECT ROW_COUNT(), counted()", false),
             (
                 "IF a THEN UPDATE t SET n = 1; ELSEIF b THEN DELETE FROM t; END IF; SELECT ROW_COUNT()",
+                true,
+            ),
+            (
+                "IF a THEN DELETE FROM t; ELSE DELETE FROM u; END IF; DO counted()",
                 false,
             ),
+            ("IF a THEN DELETE FROM t; ELSE DO counted(); END IF", true),
+            (
+                "CASE a WHEN 1 THEN DELETE FROM t; WHEN 2 THEN DELETE FROM u; END CASE; DO counted()",
+                false,
+            ),
+            (
+                "l: LOOP IF a THEN LEAVE l; END IF; DELETE FROM t; END LOOP; DO counted()",
+                true,
+            ),
+            ("IF a THEN LEAVE main; END IF; DELETE FROM t; DO counted()", false),
             ("REPEAT DELETE FROM t LIMIT 9; UNTIL ROW_COUNT() = 0 END REPEAT", false),
             ("SELECT row_count FROM t /* not ROW_COUNT() */", false),
         ] {
@@ -261,6 +316,11 @@ mod tests {
             ("INSERT INTO edited VALUES (1) ON DUPLICATE KEY UPDATE n = 2", true),
             ("INSERT INTO edited SELECT counted FROM audited FOR UPDATE", false),
             ("DELETE FROM audited", false),
+            ("SELECT * FROM outer_view", true),
+            ("INSERT INTO of_audited VALUES (1)", true),
+            ("SELECT * FROM of_audited", false),
+            ("TABLE unreadable", true),
+            ("SHOW COLUMNS FROM unreadable", false),
             ("SELECT other.counted()", false),
             ("CREATE FUNCTION f() RETURNS INT RETURN counted()", false),
             ("DO 1; SELECT counted()", false),

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::link::Link;
 use super::settings::BASELINE_VARIABLES;
-use super::state::{Ending, Refusal, State};
+use super::state::{Ending, Refusal, RowCount, State};
 use super::statements::{MAX_KEPT_BYTES, Statement, Statements};
 use crate::budget::Packet;
 use crate::error::{Error, NO_SUCH_THREAD, UNKNOWN_ERROR};
@@ -186,6 +186,7 @@ impl Exchange<'_> {
         if effects.sets_trackers {
             self.record_tracker_change(&packet.bytes);
         }
+        self.link.restore_row_count(self.state, effects).await?;
         self.state.start_statement(effects);
         self.relay(packet, Shape::Results).await?;
         self.state.finish_statement(effects);
@@ -196,9 +197,9 @@ impl Exchange<'_> {
     async fn refusal(&self, effects: &Effects) -> Result<Option<ServerError>, Error> {
         match self.state.refusal(effects) {
             Some(Refusal::MayReadInsertId) => Err(Error::StateLost("LAST_INSERT_ID(), which this statement may read,")),
-            Some(Refusal::ProgramReads(value)) => Err(Error::NotRestored(
-                UNKNOWN_ERROR.with(format_args!("{value} was lost, and a stored program reads it")),
-            )),
+            Some(Refusal::ProgramReads(value)) => Err(Error::NotRestored(UNKNOWN_ERROR.with(format_args!(
+                "{value} was lost, and a stored program or view may read it"
+            )))),
             Some(Refusal::Reads(value)) => Ok(Some(UNKNOWN_ERROR.with(format_args!(
                 "{value} was lost in a failover; the statement was not sent"
             )))),
@@ -239,6 +240,7 @@ impl Exchange<'_> {
         match self.kill_refusal(Some(kill.id)).await {
             Some(error) => {
                 self.state.lose_diagnostics();
+                self.state.row_count = RowCount::MinusOne;
                 self.client.wire.queue_frame(&error.encode());
                 Ok(())
             }
@@ -351,6 +353,7 @@ impl Exchange<'_> {
             self.record_tracker_change(&prepare);
         }
         if kind == Kind::Execute {
+            self.link.restore_row_count(self.state, effects).await?;
             self.state.start_statement(effects);
         }
         self.relay(packet, shape).await?;

@@ -4,13 +4,13 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use bloodraven_mysql_protocol::Malformed;
 use bloodraven_mysql_protocol::reply::OkPacket;
-use bloodraven_mysql_protocol::sql::{Kill, WRITE_VERBS, Words};
+use bloodraven_mysql_protocol::sql::{Effects, Kill, WRITE_VERBS, Words};
 use mysql_common::constants::Command;
 use tokio::time::Instant;
 
 use super::captured::{NO_ROLES, split_roles, typed_value};
 use super::settings::{BASELINE_VARIABLES, CLEAR_WARNINGS, SCHEMA_COLLATION, quote_identifier};
-use super::state::{Ending, State};
+use super::state::{Ending, RowCount, State};
 use crate::catalog::{self, sees_own_triggers};
 use crate::client_login::ID_ATTRIBUTE;
 use crate::error::{Error, MUST_CHANGE_PASSWORD, UNKNOWN_ERROR};
@@ -131,6 +131,7 @@ impl Link {
 
     /// Gives a new connection the session's state, normally in one round trip. Returns the resulting `lock_wait_timeout`.
     pub(super) async fn restore(&mut self, state: &mut State, primary: &Primary) -> Result<u64, Error> {
+        state.has_unreadable_programs = self.registration.shared().catalog.borrow().problem.is_some();
         if let Some(lock_wait_timeout) = self.try_restore(state, primary).await? {
             return Ok(lock_wait_timeout);
         }
@@ -186,8 +187,7 @@ impl Link {
         );
         commands.push(query(format!("SELECT {columns} LIMIT 1")));
         commands.extend(set_found_rows.iter().map(query));
-        // A reader that the proxy cannot see, such as a view, must not get a plausible count.
-        commands.extend([CLEAR_WARNINGS, CLEAR_ROW_COUNT].map(query));
+        commands.push(query(CLEAR_WARNINGS));
         let replies = self.server.pipeline(&commands).await?;
         let reply = |index: usize| Ok::<_, Error>(replies.get(index).ok_or(Malformed)?.as_ref().map_err(Clone::clone)?);
         // If this is not the primary, its errors say nothing about the session.
@@ -228,6 +228,16 @@ impl Link {
             replies => record(state, replies?.first().ok_or(Malformed)?)?,
         }
         Ok(())
+    }
+
+    /// Restores `ROW_COUNT()` if the statement may read it. Keeps the other diagnostics.
+    pub(super) async fn restore_row_count(&mut self, state: &mut State, effects: &Effects) -> Result<(), Error> {
+        let restore = match state.row_count {
+            RowCount::Zero if state.needs_row_count(effects) => command(Command::COM_PING, ""),
+            RowCount::MinusOne if state.needs_row_count(effects) => query(CLEAR_ROW_COUNT),
+            RowCount::Zero | RowCount::MinusOne | RowCount::Positive => return Ok(()),
+        };
+        Ok(record(state, &Box::pin(self.server.run(restore)).await?)?)
     }
 
     /// Enables the trackers again, and has them report the variables that they missed. Clears the diagnostics.

@@ -23,7 +23,7 @@ use std::time::Duration;
 use bloodraven_mysql_protocol::Malformed;
 use bloodraven_mysql_protocol::execute::statement_id;
 use bloodraven_mysql_protocol::reply::OkPacket;
-use bloodraven_mysql_protocol::sql::{self, Effects};
+use bloodraven_mysql_protocol::sql::{self, Effects, History};
 use mysql_common::constants::Command;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -33,6 +33,7 @@ use self::backend::{Backend, RUNNING_STATEMENT};
 pub(crate) use self::exchange::FIRST_ID;
 use self::exchange::{Client, Exchange, Kind, Reports, text};
 use self::state::Ending;
+use self::state::RowCount;
 use crate::budget::{Packet, Reservation};
 use crate::client_login::{self, MAX_LOGIN_BYTES};
 use crate::error::{Error, UNKNOWN_COMMAND};
@@ -364,14 +365,33 @@ impl Session<'_> {
         effects
     }
 
+    /// Lets the monitor find any new program that could read a lost count. A held statement predates the new primary's programs,
+    /// so it waits only if the old primary's could not be read.
+    async fn await_catalog(&mut self, is_held: bool, arrived: Instant) {
+        let state = &mut self.backend.state;
+        let is_at_risk = state.irrecoverable().common_with(History::COUNTS).is_some();
+        if let Some(link) = self
+            .backend
+            .link
+            .as_ref()
+            .filter(|_| is_at_risk && (!is_held || state.has_unreadable_programs))
+        {
+            self.shared.wait_for_catalog(link.generation()).await;
+            self.shared.survey_since(arrived, link.generation()).await;
+            state.has_unreadable_programs = self.shared.catalog.borrow().problem.is_some();
+        }
+    }
+
     async fn forward(&mut self, kind: Kind, packet: Packet) -> Result<(), Error> {
-        let effects = self.effects_of(kind, &packet.bytes);
-        let reads_diagnostics = effects.reads.has_diagnostics() || effects.programs_read.has_diagnostics();
+        let mut effects = self.effects_of(kind, &packet.bytes);
+        let reads_diagnostics = effects.reads.has_diagnostics()
+            || (effects.programs_read.row_count && self.backend.state.row_count == RowCount::Positive);
         self.reads_diagnostics |= reads_diagnostics || effects.counts_found_rows;
         // Drivers close a statement between its execution and the query for its diagnostics.
         let is_follow_up = reads_diagnostics || kind == Kind::CloseStatement;
         let arrived = Instant::now();
-        if self.follow_view()? && !is_follow_up {
+        let is_held = self.follow_view()?;
+        if is_held && !is_follow_up {
             let is_released = self.backend.pin().is_none() && self.backend.pass.redeem();
             // The session keeps working until its login has been checked, so that the check does not add to its pause.
             let may_detach =
@@ -381,6 +401,10 @@ impl Session<'_> {
         if self.backend.link.is_none() {
             Box::pin(self.attach(arrived)).await?;
             metric::record_hold(arrived.elapsed());
+        }
+        if self.backend.state.lost.row_count && effects.may_run_programs {
+            Box::pin(self.await_catalog(is_held, arrived)).await;
+            effects = self.effects_of(kind, &packet.bytes);
         }
         self.backend.start_command(arrived);
         let Backend {

@@ -32,6 +32,58 @@ async fn a_program_does_not_read_a_lost_row_count() {
     assert_eq!(value::<u8>(&mut other, "CALL own()").await, 1);
 }
 
+/// Through a view, a skipped branch or a definition that the proxy cannot read, `ROW_COUNT()` is the true value or an error.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hidden_reader_gets_no_wrong_row_count() {
+    let mut fixture = Fixture::start("proxy-views").await;
+    fixture
+        .as_root(
+            "USE app; CREATE VIEW counting AS SELECT IF('it''s', 0, ROW_COUNT()) n; CREATE VIEW plain AS SELECT 7 n; \
+             CREATE FUNCTION skips() RETURNS INT BEGIN IF 0 THEN DELETE FROM t;END IF;RETURN ROW_COUNT();END",
+        )
+        .await;
+    let (insert, proxy) = (
+        "INSERT INTO t (n) VALUES (1), (2)",
+        fixture.lab.credentials().proxy.user.clone(),
+    );
+    for (revoked, harmless) in [
+        (None, "TABLE plain"),
+        (Some("SELECT ON app.*"), "SELECT 7"),
+        (Some("SHOW_ROUTINE ON *.*"), "SELECT 7"),
+    ] {
+        if let Some(revoked) = revoked {
+            fixture.as_root(&format!("REVOKE {revoked} FROM {proxy}")).await;
+            fixture.switch().await;
+        }
+        let mut readers = Vec::new();
+        for reader in ["SELECT n FROM counting", "SELECT skips()"] {
+            for (before, count) in [(insert, None), ("DO 1", Some(0)), ("SELECT 1", Some(-1))] {
+                readers.push((fixture.client(before).await, reader, count));
+            }
+        }
+        readers.push((fixture.client(insert).await, harmless, Some(7)));
+        fixture.switch().await;
+        for (mut client, reader, count) in readers {
+            match count {
+                Some(count) => assert_eq!(value::<i8>(&mut client, reader).await, count, "{reader}, {revoked:?}"),
+                None => assert_error(client.query::<i8, _>(reader).await, 1152, "ROW_COUNT() was lost"),
+            }
+        }
+    }
+}
+
+/// A function that was created a moment ago does not read a lost `ROW_COUNT()`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_function_does_not_read_a_lost_row_count() {
+    let mut fixture = Fixture::start("proxy-new-function").await;
+    let mut client = fixture.client("INSERT INTO t (n) VALUES (1)").await;
+    fixture.switch().await;
+    fixture
+        .client("CREATE FUNCTION counted() RETURNS INT NO SQL RETURN ROW_COUNT()")
+        .await;
+    assert_error(client.query_drop("DO counted()").await, 1152, "ROW_COUNT() was lost");
+}
+
 /// A trigger that the client's account cannot see does not read a lost insert ID, whether or not the proxy's account can.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invisible_trigger_does_not_read_a_lost_insert_id() {

@@ -27,6 +27,17 @@ pub(super) enum Ending {
     Error,
 }
 
+/// The `ROW_COUNT()` of the client's last command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum RowCount {
+    #[default]
+    Zero,
+    /// After a result set or an error.
+    MinusOne,
+    /// Only a write could restore it.
+    Positive,
+}
+
 /// Why a statement must not be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
@@ -35,7 +46,7 @@ pub(super) enum Refusal {
     /// It may read a lost `LAST_INSERT_ID()`. The session ends, because a pool would otherwise keep a connection on which
     /// the statement always fails.
     MayReadInsertId,
-    /// One of its stored programs reads this lost value. The session ends for the same reason.
+    /// One of its stored programs or views may read this lost value. The session ends for the same reason.
     ProgramReads(&'static str),
 }
 
@@ -46,7 +57,7 @@ pub(super) struct State {
     pub(super) status: StatusFlags,
     pub(super) ending: Ending,
     pub(super) has_warnings: bool,
-    has_affected_rows: bool,
+    pub(super) row_count: RowCount,
     has_table_locks: bool,
     has_transaction_characteristics: bool,
     has_prepared_xa: bool,
@@ -67,12 +78,14 @@ pub(super) struct State {
     may_have_found_rows_text: bool,
     /// The words of the statements that no survey has covered yet.
     pub(super) unsurveyed: Words,
-    /// While `LAST_INSERT_ID()` is lost: the names through which a statement can run a stored program.
+    /// While a value is lost: the names through which a statement can run a stored program.
     programs: Vec<Vec<u8>>,
     /// The version of the server's catalog when those were listed.
     pub(super) catalog_version: u64,
     /// Whether the catalog has changed since.
     pub(super) has_unknown_programs: bool,
+    /// Whether the monitor cannot read all programs, so that any of them may read a count.
+    pub(super) has_unreadable_programs: bool,
     /// State that pins the session until it is reset.
     pub(super) permanent_pin: Option<&'static str>,
     /// Whether the last command hinted at state that only the server knows.
@@ -130,8 +143,33 @@ impl State {
         // Another role may reach programs that are not listed.
         effects.may_read_insert_id
             || effects.sets_role
-            || (effects.may_run_programs
-                && (self.has_unknown_programs || self.programs.iter().any(|name| effects.words.may_contain(name))))
+            || (effects.may_run_programs && self.has_unknown_programs)
+            || self.names_program(effects)
+    }
+
+    fn names_program(&self, effects: &Effects) -> bool {
+        effects.may_run_programs && self.programs.iter().any(|name| effects.words.may_contain(name))
+    }
+
+    fn read_by_programs(&self, effects: &Effects) -> History {
+        if self.has_unreadable_programs && (effects.calls || self.names_program(effects)) {
+            History::COUNTS
+        } else {
+            effects.programs_read
+        }
+    }
+
+    /// The lost values that cannot be restored.
+    pub(super) fn irrecoverable(&self) -> History {
+        History {
+            row_count: self.lost.row_count && self.row_count == RowCount::Positive,
+            ..self.lost
+        }
+    }
+
+    /// Whether `ROW_COUNT()` must be restored before this statement.
+    pub(super) fn needs_row_count(&self, effects: &Effects) -> bool {
+        self.lost.row_count && (effects.reads.row_count || self.read_by_programs(effects).row_count)
     }
 
     /// Whether the unreported variables must be read before this statement. That destroys `ROW_COUNT()` and the warnings,
@@ -152,11 +190,15 @@ impl State {
         if self.lost.last_insert_id && !effects.reads.last_insert_id && self.may_read_insert_id(effects) {
             return Some(Refusal::MayReadInsertId);
         }
-        let by_program = effects.programs_read.common_with(self.lost).map(Refusal::ProgramReads);
+        let lost = self.irrecoverable();
+        let by_program = self
+            .read_by_programs(effects)
+            .common_with(lost)
+            .map(Refusal::ProgramReads);
         let mut reads = effects.reads;
         reads.found_rows |=
             effects.prepares_unknown_text && (effects.quotes_found_rows || self.may_have_found_rows_text);
-        reads.common_with(self.lost).map(Refusal::Reads).or(by_program)
+        reads.common_with(lost).map(Refusal::Reads).or(by_program)
     }
 
     pub(super) fn may_kill(&self, effects: &Effects) -> bool {
@@ -207,12 +249,17 @@ impl State {
             Part::Ok(ok) => {
                 self.record_ok(&ok);
                 self.has_warnings = ok.warnings > 0;
+                self.row_count = match ok.affected_rows {
+                    _ if ok.ends_result_set() => RowCount::MinusOne,
+                    0 => RowCount::Zero,
+                    _ => RowCount::Positive,
+                };
             }
             Part::Eof { status, warnings } => {
                 self.record_status(status, Ending::Eof);
-                (self.has_warnings, self.has_affected_rows) = (warnings > 0, false);
+                (self.has_warnings, self.row_count) = (warnings > 0, RowCount::MinusOne);
             }
-            Part::Error => (self.ending, self.has_warnings) = (Ending::Error, true),
+            Part::Error => (self.ending, self.has_warnings, self.row_count) = (Ending::Error, true, RowCount::MinusOne),
             Part::Prepared { warnings, .. } => self.has_warnings |= warnings > 0,
             Part::Column => self.has_result_set = true,
             Part::LocalFile | Part::Row | Part::Other => {}
@@ -221,7 +268,7 @@ impl State {
 
     /// Whether the last statement has left `ROW_COUNT()` at 0 and no warnings, as the proxy's own `SET` would.
     pub(super) fn has_blank_diagnostics(&self) -> bool {
-        !self.has_warnings && !self.has_affected_rows && !self.has_result_set
+        !self.has_warnings && self.row_count == RowCount::Zero && !self.has_result_set
     }
 
     fn record_status(&mut self, status: StatusFlags, ending: Ending) {
@@ -232,7 +279,6 @@ impl State {
 
     pub(super) fn record_ok(&mut self, ok: &OkPacket<'_>) {
         self.record_status(ok.status, Ending::Ok);
-        self.has_affected_rows = ok.affected_rows > 0;
         self.has_new_insert_id |= ok.last_insert_id != 0;
         let (mut has_changed, mut is_explained) = (false, false);
         for change in ok.changes() {
@@ -268,7 +314,7 @@ impl State {
     pub(super) fn record_insert_id(&mut self, id: u64) {
         (self.captured.last_insert_id, self.has_new_insert_id) = (id, false);
         self.lost.last_insert_id &= id == LOST_INSERT_ID;
-        if !self.lost.last_insert_id {
+        if !self.lost.last_insert_id && !self.has_unreadable_programs {
             self.programs = Vec::new();
         }
     }
@@ -345,7 +391,7 @@ impl State {
 
     /// Whether the session can only be restored after [`Self::record_programs`].
     pub(super) fn needs_programs(&self) -> bool {
-        self.lost.last_insert_id || !self.unsurveyed.is_empty()
+        self.lost.last_insert_id || self.has_unreadable_programs || !self.unsurveyed.is_empty()
     }
 
     /// Takes the names of the stored functions, views and tables with triggers. Fails if one may have created state that
@@ -355,7 +401,7 @@ impl State {
             return Err("any state that a stored function or trigger had just created");
         }
         self.unsurveyed = Words::default();
-        if self.lost.last_insert_id {
+        if self.lost.last_insert_id || self.has_unreadable_programs {
             self.programs = names;
         }
         Ok(())

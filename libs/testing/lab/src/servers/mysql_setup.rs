@@ -254,6 +254,7 @@ fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
             "GRANT SELECT ON performance_schema.* TO '{}'@'%'",
             credentials.proxy.user
         ),
+        format!("GRANT SELECT, SHOW VIEW ON app.* TO '{}'@'%'", credentials.proxy.user),
         format!("GRANT ALL ON app.* TO '{}'@'%'", credentials.app.user),
         format!("GRANT {FENCE_PRIVILEGES} ON *.* TO '{}'@'%'", credentials.fence.user),
         format!(
