@@ -66,8 +66,8 @@ pub(crate) async fn observe(connection: &mut Connection) -> Result<CacheReport, 
     }
     let mut report = CacheReport::from(seen);
     report.uptime = server.number("uptime_in_seconds").map(Duration::from_secs);
-    report.lacks_append_only_file =
-        engine != CacheEngine::Dragonfly && info(connection, &persistence?)?.number("aof_enabled") == Some(0);
+    report.has_append_only_file =
+        engine != CacheEngine::Dragonfly && info(connection, &persistence?)?.number("aof_enabled") == Some(1);
     // An ACL may forbid this command. The only consequence is that Sentinel goes undetected.
     let sentinels = sentinels.ok().and_then(|answer| number(answer.as_sequence()?.get(1)?));
     report.manager = sentinels.is_some_and(|count| count > 0).then(|| "Sentinel".to_owned());

@@ -9,55 +9,94 @@ use secrecy::ExposeSecret;
 
 use crate::connections::{Connection, Connections};
 use crate::observe::{info, section, text};
-use crate::options::CacheCredentials;
 
 /// The user that `AUTH` logs in as when it is given only a password.
 const DEFAULT_USER: &str = "default";
 const VOLATILE_USER: &str = "bloodraven-replica";
+/// The statistics of the commands that write the users to a file.
+const STORING_COMMANDS: [&str; 2] = ["cmdstat_config|rewrite", "cmdstat_acl|save"];
 
 /// A server's `masteruser` and `masterauth`. An empty text means that the setting is absent.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Login<'a> {
-    user: &'a str,
-    password: &'a str,
+#[derive(Default)]
+struct Login {
+    user: String,
+    password: String,
 }
 
-impl<'a> Login<'a> {
-    fn of_group(credentials: Option<&'a CacheCredentials>) -> Self {
-        credentials.map_or_else(Self::default, |credentials| Self {
-            user: credentials.username.as_deref().unwrap_or_default(),
-            password: credentials.password.expose_secret(),
-        })
+impl Login {
+    fn of_group(connections: &Connections, address: &CacheAddress) -> Self {
+        connections
+            .credentials(address)
+            .map_or_else(Self::default, |credentials| Self {
+                user: credentials.username.unwrap_or_default(),
+                password: credentials.password.expose_secret().to_owned(),
+            })
     }
 
-    /// A replica without a password sends no `AUTH` at all.
-    const fn volatile(self) -> Self {
-        Self {
-            user: VOLATILE_USER,
-            password: if self.password.is_empty() {
-                "none"
-            } else {
-                self.password
-            },
+    /// `None` if the server has its own replication account or rejects `CONFIG`. An administrator has configured it then.
+    async fn read(connection: &mut Connection, group: &Self) -> Result<Option<Self>, CacheError> {
+        let mut read = Pipeline::new();
+        for name in ["masteruser", "masterauth"] {
+            read.cmd("CONFIG").arg("GET").arg(name);
         }
+        let answers = connection.query_each(&read, "CONFIG GET").await?;
+        let [Ok(user), Ok(password)] = answers.as_slice() else {
+            return Ok(None);
+        };
+        let login = Self {
+            user: setting(user),
+            password: setting(password),
+        };
+        let is_groups = login.effective_user() == group.effective_user() && !group.password.is_empty();
+        Ok((login.password.is_empty() || login.user == VOLATILE_USER || is_groups).then_some(login))
     }
 
-    const fn effective_user(self) -> &'a str {
-        if self.user.is_empty() { DEFAULT_USER } else { self.user }
+    /// Returns whether the server now has this login.
+    async fn write(&self, connection: &mut Connection, group: &Self) -> Result<bool, CacheError> {
+        let Some(current) = Self::read(connection, group).await? else {
+            return Ok(false);
+        };
+        let mut write = Pipeline::new();
+        if current.effective_user() != self.effective_user() {
+            write.cmd("CONFIG").arg("SET").arg("masteruser").arg(&self.user);
+        }
+        if current.password != self.password {
+            write.cmd("CONFIG").arg("SET").arg("masterauth").arg(&self.password);
+        }
+        Ok(write.is_empty()
+            || connection
+                .query_each(&write, "CONFIG SET")
+                .await?
+                .iter()
+                .all(Result::is_ok))
     }
 
-    /// Whether an administrator has given the server a replication account other than the group's.
-    fn is_foreign_to(self, group: Self) -> bool {
-        let is_groups = self.effective_user() == group.effective_user() && !group.password.is_empty();
-        !self.password.is_empty() && self.user != VOLATILE_USER && !is_groups
+    fn effective_user(&self) -> &str {
+        if self.user.is_empty() { DEFAULT_USER } else { &self.user }
     }
 }
 
 /// Makes a server replicate with the group's credentials, which every master accepts.
 pub(crate) async fn use_group_user(connections: &Connections, connection: &mut Connection) -> Result<(), CacheError> {
-    let credentials = connections.credentials(&connection.address);
-    let group = Login::of_group(credentials.as_ref());
-    set_login(connection, group, group).await.map(drop)
+    let group = Login::of_group(connections, &connection.address);
+    group.write(connection, &group).await.map(drop)
+}
+
+/// Lets a master log in to the target of its takeover. It keeps the volatile user if it can, so that it is never unprotected.
+pub(crate) async fn prepare_handover(
+    connections: &Connections,
+    source: &mut Connection,
+    target: &mut Connection,
+) -> Result<(), CacheError> {
+    let group = Login::of_group(connections, &source.address);
+    match Login::read(source, &group).await? {
+        Some(login)
+            if login.user != VOLATILE_USER || !create_volatile_user(target, &login.password, &group).await? =>
+        {
+            group.write(source, &group).await.map(drop)
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// See [`bloodraven_ports::Cache::protect_replicas`].
@@ -67,9 +106,7 @@ pub(crate) async fn protect_replicas(
     replication_id: &str,
     replicas: &[CacheAddress],
 ) -> Result<bool, CacheError> {
-    let credentials = connections.credentials(master);
-    let group = Login::of_group(credentials.as_ref());
-    let mut connection = connections.take(master).await?;
+    let (group, mut connection) = (Login::of_group(connections, master), connections.take(master).await?);
     // The connection does not outlive the process, so a restarted master cannot get the user.
     let replication = connection.query(&section("replication"), "INFO").await?;
     if info(&connection, &replication)?.get("master_replid") != Some(replication_id) {
@@ -78,79 +115,50 @@ pub(crate) async fn protect_replicas(
             detail: "its replication ID has changed since it was probed".to_owned(),
         });
     }
-    // A takeover would otherwise spend a round trip on this while writes are stopped.
-    set_login(&mut connection, group, group).await?;
-    let has_user = match create_volatile_user(&mut connection, group).await {
-        Err(CacheError::Refused { .. }) => false,
-        created => created?,
+    let statistics = connection.query(&section("commandstats"), "INFO").await?;
+    let statistics = info(&connection, &statistics)?;
+    // The password changes whenever it may have been stored.
+    let stores = STORING_COMMANDS
+        .map(|name| statistics.get(name).unwrap_or_default())
+        .concat();
+    let volatile = Login {
+        user: VOLATILE_USER.to_owned(),
+        password: format!("{}:{replication_id}:{stores}", group.password),
     };
+    let mut are_protected = create_volatile_user(&mut connection, &volatile.password, &group).await?;
+    let wanted = if are_protected { &volatile } else { &group };
+    wanted.write(&mut connection, &group).await?;
     connections.put(connection);
-    let (wanted, mut are_protected) = (if has_user { group.volatile() } else { group }, has_user);
     for replica in replicas {
         let mut connection = connections.take(replica).await?;
-        are_protected &= set_login(&mut connection, group, wanted).await?;
+        are_protected &= wanted.write(&mut connection, &group).await?;
         connections.put(connection);
     }
     Ok(are_protected)
 }
 
-/// Returns false if the user would let in clients that the server rejects so far.
-async fn create_volatile_user(connection: &mut Connection, group: Login<'_>) -> Result<bool, CacheError> {
-    if group.password.is_empty() {
-        let own = connection.query(cmd("ACL").arg("WHOAMI"), "ACL WHOAMI").await?;
-        if text(&own).as_deref() != Some(DEFAULT_USER) {
-            return Ok(false);
+/// Returns false if the server refuses, or if the user would let in clients that it rejects so far.
+async fn create_volatile_user(connection: &mut Connection, password: &str, group: &Login) -> Result<bool, CacheError> {
+    let created = async {
+        if group.password.is_empty() {
+            let own = connection.query(cmd("ACL").arg("WHOAMI"), "ACL WHOAMI").await?;
+            if text(&own).as_deref() != Some(DEFAULT_USER) {
+                return Ok(false);
+            }
         }
-    }
-    let mut command = cmd("ACL");
-    command
-        .arg(&[
-            "SETUSER",
-            VOLATILE_USER,
-            "reset",
-            "on",
-            "+psync",
-            "+sync",
-            "+replconf",
-            "+ping",
-        ])
-        .arg(format!(">{}", group.volatile().password));
-    connection.query(&command, "ACL SETUSER").await.map(|_| true)
-}
-
-/// Returns whether the server now has the `wanted` login. A server that has its own replication account or rejects `CONFIG` is left
-/// unchanged, because an administrator has configured it.
-async fn set_login(connection: &mut Connection, group: Login<'_>, wanted: Login<'_>) -> Result<bool, CacheError> {
-    let mut read = Pipeline::new();
-    for name in ["masteruser", "masterauth"] {
-        read.cmd("CONFIG").arg("GET").arg(name);
-    }
-    let answers = connection.query_each(&read, "CONFIG GET").await?;
-    let [Ok(user), Ok(password)] = answers.as_slice() else {
-        return Ok(false);
+        let mut command = cmd("ACL");
+        command
+            .arg(&["SETUSER", VOLATILE_USER, "reset", "on"])
+            .arg(&["+psync", "+sync", "+replconf", "+ping"]);
+        connection
+            .query(command.arg(format!(">{password}")), "ACL SETUSER")
+            .await
+            .map(|_| true)
     };
-    let current = Login {
-        user: &setting(user),
-        password: &setting(password),
-    };
-    if current.is_foreign_to(group) {
-        return Ok(false);
+    match created.await {
+        Err(CacheError::Refused { .. }) => Ok(false),
+        created => created,
     }
-    let mut write = Pipeline::new();
-    if current.effective_user() != wanted.effective_user() {
-        write.cmd("CONFIG").arg("SET").arg("masteruser").arg(wanted.user);
-    }
-    if current.password != wanted.password {
-        write.cmd("CONFIG").arg("SET").arg("masterauth").arg(wanted.password);
-    }
-    if write.is_empty() {
-        return Ok(true);
-    }
-    Ok(connection
-        .query_each(&write, "CONFIG SET")
-        .await?
-        .iter()
-        .all(Result::is_ok))
 }
 
 /// The value in a `CONFIG GET` reply.

@@ -12,7 +12,7 @@ use redis::cmd;
 use crate::clients;
 use crate::connections::{Connection, Connections};
 use crate::observe::{connect, info, observe, section, text};
-use crate::replication_user::use_group_user;
+use crate::replication_user::prepare_handover;
 
 /// How long the caller waits for the reply to `FAILOVER ABORT`. MySQL may be fenced during the wait.
 const ABORT_REPLY_TIMEOUT: Duration = Duration::from_millis(200);
@@ -133,7 +133,7 @@ impl Handover<'_> {
     async fn run(mut self, engine: CacheEngine) -> Result<ConfirmedTakeover, TakeoverError> {
         // A master that was never a replica may lack the replication password. It would then take its role back after a
         // second without reporting an error.
-        use_group_user(self.connections, &mut self.source)
+        prepare_handover(self.connections, &mut self.source, &mut self.target)
             .await
             .map_err(not_sent)?;
         let milliseconds = self.takeover.timeout_seconds.saturating_mul(1000);

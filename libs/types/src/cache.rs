@@ -59,8 +59,8 @@ pub struct CacheReport {
     pub pod_uid: Option<String>,
     /// For a restarted master: whether it has the keys that were sampled from its most current replica.
     pub has_replica_keys: Option<bool>,
-    /// Whether it is a Valkey or Redis server without an append-only file.
-    pub lacks_append_only_file: bool,
+    /// Whether it is a Valkey or Redis server with an append-only file.
+    pub has_append_only_file: bool,
     /// For a Valkey or Redis master: whether a replica cannot be kept from copying it after a restart.
     pub has_unprotected_replica: bool,
 }
@@ -74,7 +74,7 @@ impl From<CacheObservation> for CacheReport {
             manager: None,
             pod_uid: None,
             has_replica_keys: None,
-            lacks_append_only_file: false,
+            has_append_only_file: false,
             has_unprotected_replica: false,
         }
     }

@@ -10,6 +10,7 @@ use super::holdings::{
 };
 use super::plan::is_empty;
 use super::view::View;
+use crate::ownership::claim::{self, Claim};
 
 /// How many keys clients may add to a restarted master before a poll detects the restart. A larger lead over its replica means that
 /// the replica has missed writes.
@@ -173,6 +174,15 @@ fn is_more_complete_than_restarted(
     is_larger(other) && (has_shrunk || !view.was_behind(other_site))
 }
 
+/// Whether a restarted master of about the replica's size differs from it by newer writes, rather than by lost ones. An
+/// append-only file loses next to nothing. During a claim or a hold, the master serves clients until that ends.
+fn is_ahead_after_restart(view: &View<'_>, restarted: &CacheReport, replica: &CacheReport) -> bool {
+    let keeps_serving = matches!(claim::holder(view.group), Claim::Held { .. } | Claim::Other { .. });
+    (restarted.has_append_only_file || keeps_serving)
+        && !has_clearly_more_keys(replica, restarted)
+        && !has_far_more_keys(replica, restarted)
+}
+
 /// Finds the master after the recorded one has restarted. It keeps its role unless another cache has data that it
 /// lacks.
 fn find_master_after_restart(view: &View<'_>, before: &SiteName, seen: &CacheReport) -> MasterState {
@@ -189,7 +199,7 @@ fn find_master_after_restart(view: &View<'_>, before: &SiteName, seen: &CacheRep
         let has_data = seen
             .has_replica_keys
             .unwrap_or_else(|| !may_lose_data(other, seen, None));
-        if seen.is_master() && !other.is_master() && has_data {
+        if seen.is_master() && !other.is_master() && (has_data || is_ahead_after_restart(view, seen, other)) {
             return serving(before, seen, true);
         }
         if is_more_complete_than_restarted(view, before, seen, site, other) {

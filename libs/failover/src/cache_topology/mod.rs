@@ -57,7 +57,7 @@ pub fn sites_to_protect<'a>(group: &'a Group, probes: &CacheProbes) -> Option<(&
     let applies = seen.engine != CacheEngine::Dragonfly
         && seen.is_master()
         && seen.replication_id.as_ref() == Some(id)
-        && claim::holder(group) == Claim::Free
+        && !matches!(claim::holder(group), Claim::Planned { .. })
         && support::describe_manager_conflict(probes).is_none();
     let replicas = probes.iter().filter(|(_, probe)| {
         probe

@@ -28,7 +28,7 @@ pub(super) fn describe_unsupported_version(engine: CacheEngine, version: &str) -
 /// Describes why a cache cannot be relied on to keep the sessions.
 pub(super) fn describe_problem(seen: &CacheReport) -> Option<String> {
     describe_unsupported_version(seen.engine, &seen.version).or_else(|| {
-        (seen.lacks_append_only_file && seen.has_unprotected_replica).then(|| {
+        (!seen.has_append_only_file && seen.has_unprotected_replica).then(|| {
             "appendonly is off and a replica would copy it after a restart, which would erase the data; set appendonly yes in its \
              configuration, or allow ACL SETUSER and CONFIG to the group's user and remove other replication accounts"
                 .to_owned()

@@ -213,10 +213,23 @@ async fn wait_for_any_event(stack: &Stack, reasons: &[&str]) -> TestResult {
     eventually(&reasons.join(" or "), WAIT_TIMEOUT, is_emitted).await
 }
 
-/// Valkey's replicas keep their data when the master restarts empty, even while no controller runs. spec: X-CCH-01; report: B66
+/// Valkey's replicas keep their data when the master restarts empty, even with a stored user and no controller. spec: X-CCH-01; report: B66
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_restart_overwrites_nothing() -> TestResult {
     let stack = start(CacheImplementation::Valkey).await?;
+    let password = async |site| {
+        stack
+            .query_cache::<Vec<String>>(site, &["CONFIG", "GET", "masterauth"])
+            .await
+    };
+    let stored = password("pdx").await?;
+    stack.query_cache::<()>("iad", &["CONFIG", "REWRITE"]).await?;
+    for site in ["pdx", "ord"] {
+        eventually("a new password", WAIT_TIMEOUT, async || {
+            Ok((password(site).await? != stored).then_some(()))
+        })
+        .await?;
+    }
     stack.pause(Component::DragonflyPromoter)?;
     stack.lab().kill(&ProcessName::valkey("iad")).await?;
     stack.lab().start(&ProcessName::valkey("iad")).await?;
@@ -228,6 +241,29 @@ async fn an_empty_restart_overwrites_nothing() -> TestResult {
     stack.resume(Component::DragonflyPromoter)?;
     wait_for_keys(&stack, "iad", OLD_KEYS).await?;
     assert_complete(&stack, OLD_KEYS).await?;
+    Ok(stack.down().await?)
+}
+
+/// A master that restarts with its data during a claim keeps its later writes, and its replicas receive them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_does_not_roll_a_restarted_master_back() -> TestResult {
+    let stack = start(CacheImplementation::Valkey).await?;
+    crate::fleet::fixture::run(&stack, "claim orders --kind=update --owner=test --ttl=10m").await?;
+    let is_paused = |group: &Group| {
+        group
+            .status
+            .dragonfly
+            .as_ref()
+            .is_some_and(|status| status.message.contains("paused"))
+    };
+    stack.wait_until("the claim", WAIT_TIMEOUT, is_paused).await?;
+    stack.query_cache::<()>("iad", &["SAVE"]).await?;
+    stack.pause(Component::DragonflyPromoter)?;
+    stack.lab().kill(&ProcessName::valkey("iad")).await?;
+    stack.lab().start(&ProcessName::valkey("iad")).await?;
+    stack.query_cache::<()>("iad", &["DEL", "0"]).await?;
+    stack.resume(Component::DragonflyPromoter)?;
+    wait_for_keys(&stack, "pdx", OLD_KEYS - 1).await?;
     Ok(stack.down().await?)
 }
 
