@@ -3,10 +3,10 @@
 use super::History;
 use super::lexer::Token;
 
-/// The beginnings of statements and conditions that keep `ROW_COUNT()`.
-const CONTROL_VERBS: [&str; 17] = [
-    "", "SET", "DECLARE", "GET", "RETURN", "LEAVE", "ITERATE", "OPEN", "FETCH", "CLOSE", "IF", "ELSEIF", "CASE",
-    "WHEN", "WHILE", "UNTIL", "END",
+/// The beginnings of statements and conditions that may keep `ROW_COUNT()`.
+const CONTROL_VERBS: [&str; 18] = [
+    "", "CALL", "SET", "DECLARE", "GET", "RETURN", "LEAVE", "ITERATE", "OPEN", "FETCH", "CLOSE", "IF", "ELSEIF",
+    "CASE", "WHEN", "WHILE", "UNTIL", "END",
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -131,15 +131,15 @@ impl<'a> Flow<'a> {
             self.case_depth = self.case_depth.saturating_sub(1);
         } else if self.verb.is("DECLARE") && previous.is("HANDLER") && token.is("FOR") {
             self.open_block(BlockKind::Handler);
-            (self.replaced, self.is_in_condition_list) = (History::COUNTS, true);
+            (self.replaced.row_count, self.is_in_condition_list) = (true, true);
         }
     }
 
     fn end_statement(&mut self) {
-        self.replaced.row_count |= !self.is_body || !self.verb.is_any(&CONTROL_VERBS);
+        self.replaced.row_count |= !self.verb.is_any(if self.is_body { &CONTROL_VERBS } else { &["CALL"] });
         self.replaced.found_rows |= self
             .verb
-            .is_any(&["SELECT", "WITH", "(", "TABLE", "DO", "SHOW", "OPEN", "CALL", "EXECUTE"]);
+            .is_any(&["SELECT", "WITH", "(", "TABLE", "DO", "SHOW", "OPEN", "EXECUTE"]);
         if self.blocks.last().is_some_and(|block| block.kind == BlockKind::Handler) {
             self.close_block();
         }

@@ -147,7 +147,7 @@ fn scan_batch(effects: &mut Effects, mut tokens: Tokens<'_>) -> bool {
         // The server may skip a versioned comment, so a statement that starts in one proves nothing.
         let is_certain = !verb.is_conditional;
         effects.ends_transaction |= statement.ends_transaction && is_certain;
-        replaced.row_count = true;
+        replaced.row_count |= !verb.is("CALL");
         replaced.warnings |= !reads.warnings;
         replaced.found_rows |= is_certain && verb.is_any(&["SELECT", "DO", "TABLE", "("]);
         replaced.last_insert_id = effects.may_set_insert_id;

@@ -94,11 +94,16 @@ impl Programs {
         if found == Behavior::default() {
             return false;
         }
-        let schemas = self.0.entry((kind, program.name.to_ascii_lowercase())).or_default();
-        let entry = schemas.entry(program.schema.to_ascii_lowercase()).or_default();
-        let before = *entry;
-        entry.add(found);
-        *entry != before
+        let mut has_grown = false;
+        // A doubled quote splits a name into several tokens.
+        for part in program.name.split(|byte| *byte == b'`') {
+            let schemas = self.0.entry((kind, part.to_ascii_lowercase())).or_default();
+            let entry = schemas.entry(program.schema.to_ascii_lowercase()).or_default();
+            let before = *entry;
+            entry.add(found);
+            has_grown |= *entry != before;
+        }
+        has_grown
     }
 
     /// The behavior of the programs of one kind that a view may name.
@@ -195,7 +200,10 @@ impl Programs {
             } else if previous.is("KEY") && token.is("UPDATE") {
                 here.add(on_update.unwrap_or_default());
             }
-            if !is_definition && !verb.is_any(&["USE", "SHOW", "DESCRIBE", "DESC", "ALTER", "DROP"]) {
+            if !is_definition
+                && !previous.is_any(&["AS", "SELECT"])
+                && !verb.is_any(&["USE", "SHOW", "DESCRIBE", "DESC", "ALTER", "DROP"])
+            {
                 here.add(self.behavior_of(ProgramKind::View, name, schema).unwrap_or_default());
             }
             here.reads_row_count &= !flow.replaced.row_count;
@@ -250,6 +258,7 @@ mod tests {
             (View, "counting", "select `app`.`counted`() AS `n`"),
             (View, "of_audited", "select `n` from `app`.`audited`"),
             (View, "unreadable", ""),
+            (View, "odd`name", ""),
         ];
         let programs = Programs::new(&definitions.map(|(kind, name, body)| Program {
             kind,
@@ -272,6 +281,7 @@ mod tests {
             ("INSERT INTO log VALUES (ROW_COUNT())", true),
             ("INSERT INTO audited VALUES (1)", true),
             ("GET DIAGNOSTICS n = ROW_COUNT", true),
+            ("CALL idle(); SELECT ROW_COUNT()", true),
             (
                 "DECLARE c CURSOR FOR SELECT 1; SET n = REPLACE(CASE WHEN 1 THEN 2 END, 1, 2); DO counted()",
                 true,
@@ -320,6 +330,8 @@ mod tests {
             ("INSERT INTO of_audited VALUES (1)", true),
             ("SELECT * FROM of_audited", false),
             ("TABLE unreadable", true),
+            ("TABLE `odd``name`", true),
+            ("SELECT 1 AS unreadable", false),
             ("SHOW COLUMNS FROM unreadable", false),
             ("SELECT other.counted()", false),
             ("CREATE FUNCTION f() RETURNS INT RETURN counted()", false),

@@ -187,7 +187,8 @@ impl Link {
         );
         commands.push(query(format!("SELECT {columns} LIMIT 1")));
         commands.extend(set_found_rows.iter().map(query));
-        commands.push(query(CLEAR_WARNINGS));
+        // Should the proxy miss a reader, it must not get a plausible count.
+        commands.extend([CLEAR_WARNINGS, CLEAR_ROW_COUNT].map(query));
         let replies = self.server.pipeline(&commands).await?;
         let reply = |index: usize| Ok::<_, Error>(replies.get(index).ok_or(Malformed)?.as_ref().map_err(Clone::clone)?);
         // If this is not the primary, its errors say nothing about the session.

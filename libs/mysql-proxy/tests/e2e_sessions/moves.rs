@@ -329,9 +329,12 @@ async fn lost_diagnostics_are_an_error() {
     let mut client = fixture
         .client("SELECT SQL_CALC_FOUND_ROWS 1 / 0 FROM (VALUES ROW(1), ROW(2)) two LIMIT 1")
         .await;
-    let mut without_warnings = fixture.client("DO 1").await;
+    let mut without_warnings = fixture.client("SELECT 1 INTO @one").await;
     fixture.switch().await;
-    for query in ["SELECT ROW_COUNT()", "SHOW WARNINGS"] {
+    for (client, query) in [
+        (&mut without_warnings, "SELECT ROW_COUNT()"),
+        (&mut client, "SHOW WARNINGS"),
+    ] {
         assert_error(client.query_drop(query).await, 1105, "was lost in a failover");
     }
 

@@ -208,6 +208,7 @@ impl State {
     /// Records a statement that is about to be sent.
     pub(super) fn start_statement(&mut self, effects: &Effects) {
         self.has_result_set = false;
+        self.lost.row_count = self.irrecoverable().row_count;
         self.may_have_kill_text |= effects.quotes_kill && effects.may_hide_state;
         self.may_have_found_rows_text |= effects.quotes_found_rows && effects.may_hide_state;
         self.may_have_run_programs =
@@ -226,7 +227,12 @@ impl State {
     /// Records a statement whose response is complete.
     pub(super) fn finish_statement(&mut self, effects: &Effects) {
         let has_succeeded = self.ending != Ending::Error;
-        (self.lost.row_count, self.lost.warnings) = (false, false);
+        // A procedure that runs no statement keeps its caller's count.
+        self.lost.row_count &= effects.calls && self.row_count == RowCount::Zero && !self.has_result_set;
+        if self.lost.row_count {
+            self.row_count = RowCount::Positive;
+        }
+        self.lost.warnings = false;
         if has_succeeded && (effects.sets_found_rows || (effects.may_select && self.has_result_set)) {
             self.lost.found_rows = false;
         }

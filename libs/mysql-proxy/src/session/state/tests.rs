@@ -37,6 +37,21 @@ fn with_lost_insert_id() -> State {
     state
 }
 
+/// A lost `ROW_COUNT()` stays lost after a procedure that may have left it unchanged.
+#[test]
+fn an_idle_procedure_keeps_a_lost_row_count() {
+    for (text, response, is_lost) in [
+        ("CALL p()", AUTOCOMMIT, true),
+        ("CALL p()", WITH_INSERT_ID, false),
+        ("DO 1", AUTOCOMMIT, false),
+    ] {
+        let refusal = with_lost_insert_id()
+            .then(text, response)
+            .refusal(&effects("SELECT ROW_COUNT()"));
+        assert_eq!(refusal.is_some(), is_lost, "{text}");
+    }
+}
+
 /// A savepoint pins although the status shows no transaction, also from a procedure or a batch that fails later.
 #[test]
 fn a_savepoint_pins() {

@@ -62,7 +62,11 @@ impl Lane {
         let account = format!("lane{number}");
         for site in fixture.sites {
             let mut root = fixture.lab.mysql(site).await.unwrap();
-            for statement in include_str!("schema.txt").replace("$db", &account).lines() {
+            for statement in include_str!("schema.txt")
+                .replace("$db", &account)
+                .replace("$proxy", &fixture.lab.credentials().proxy.user)
+                .lines()
+            {
                 root.query_drop(statement).await.unwrap();
             }
         }
