@@ -238,6 +238,30 @@ fn a_new_server_needs_all_tables() {
     }
 }
 
+/// The tables that a running clone has dropped do not count as missing afterwards.
+#[test]
+fn a_comparison_during_a_clone_is_ignored() {
+    let mut monitor = Monitor::new();
+    let reclone = serde_json::json!({"site": PDX, "serverUUID": server(PDX), "phase": "Cloning", "startTime": at(0)});
+    monitor.group.status.reclone = serde_json::from_value(reclone).unwrap();
+    monitor.poll_healthy(IAD, 5);
+    monitor.poll_healthy(PDX, 5);
+    let compared = ComparedTables {
+        server: server(PDX),
+        missing: Some(vec!["app.orders".to_owned()]),
+    };
+    monitor
+        .tracker
+        .record_tables(&monitor.group, &site(PDX), &compared, at(5));
+    monitor.poll_healthy(PDX, 5);
+    assert!(
+        !monitor
+            .problem_codes(PDX)
+            .iter()
+            .any(|found| *found == code::TABLES_MISSING)
+    );
+}
+
 /// A primary's binary log filter is remembered even if it let no transaction through.
 #[test]
 fn unlogged_writes_are_remembered() {

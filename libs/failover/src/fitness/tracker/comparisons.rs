@@ -1,6 +1,7 @@
 //! The problems that only a comparison of a replica with its primary reveals.
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::inspection::CommitActivity;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName, Timestamp};
@@ -15,8 +16,16 @@ use crate::repair::reclone;
 impl Tracker {
     /// Records a comparison of a replica's tables with the primary's.
     pub fn record_tables(&mut self, group: &Group, name: &SiteName, compared: &ComparedTables, now: Timestamp) {
+        // A clone drops all tables first.
+        if reclone::active_reclone(group).is_some_and(|run| run.site == *name && run.phase != ReclonePhase::Rejoining) {
+            return;
+        }
         let is_awaited = |site: &&mut Site| {
-            let is_same_replica = |sample: &Sample| sample.server_uuid == compared.server && !sample.is_writable;
+            let is_same_replica = |sample: &Sample| {
+                sample.server_uuid == compared.server
+                    && !sample.is_writable
+                    && !reclone::has_discarded_data(&sample.executed)
+            };
             site.tables != TableCheck::Verified && site.sample.as_ref().is_some_and(is_same_replica)
         };
         let Some(site) = self.sites.get_mut(name).filter(is_awaited) else {
