@@ -364,7 +364,23 @@ spec:
                     format: int64
                     minimum: 0
                     type: integer
+                  rejoin:
+                    description: "`spec.replication.rejoin`."
+                    enum:
+                    - Manual
+                    - Automatic
+                    type: string
                 type: object
+              retiredSites:
+                description: |-
+                  The sites that `kubectl bloodraven retire` has taken out of service for good. They count as ReadOnly until they are removed
+                  from `sites`, and their names cannot be used again.
+                items:
+                  description: The name of a site, from `spec.sites[].name`.
+                  maxLength: 63
+                  type: string
+                maxItems: 64
+                type: array
               semiSync:
                 default:
                   waitCount: 1
@@ -428,8 +444,8 @@ spec:
                     duration(self.peerCheckInterval).getSeconds()
               sites:
                 description: |-
-                  The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. Sites can be added, but
-                  not removed or renamed.
+                  The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. A site cannot be renamed,
+                  and can be removed only after it was retired.
                 items:
                   description: "A site: one MySQL server with its sidecar and an optional cache."
                   properties:
@@ -532,8 +548,6 @@ spec:
                 x-kubernetes-validations:
                 - message: at least two sites must have the role PrimaryCandidate
                   rule: self.filter(site, site.role == 'PrimaryCandidate').size() >= 2
-                - message: a site can never be removed or renamed; create a new group instead
-                  rule: oldSelf.all(old, self.exists(site, site.name == old.name))
               splitBrainPolicy:
                 default:
                   sitePriorities: []
@@ -567,11 +581,24 @@ spec:
             type: object
             x-kubernetes-validations:
             - message: >-
+                a site can never be removed or renamed while it is in service; first run
+                kubectl bloodraven retire
+              rule: >-
+                oldSelf.sites.all(old, self.sites.exists(site, site.name == old.name) ||
+                has(oldSelf.retiredSites) && old.name in oldSelf.retiredSites)
+            - message: >-
+                a retired site must stay in retiredSites and cannot be added again; give a new
+                site another name
+              rule: "!has(oldSelf.retiredSites) || oldSelf.retiredSites.all(name, has(self.retiredSites) && name in self.retiredSites && (oldSelf.sites.exists(site, site.name == name) || self.sites.all(site, site.name != name)))"
+            - message: at least two sites that are not retired must have the role PrimaryCandidate
+              rule: "!has(self.retiredSites) || self.sites.filter(site, site.role == 'PrimaryCandidate' && !(site.name in self.retiredSites)).size() >= 2"
+            - message: >-
                 semiSync.waitCount must not exceed the number of PrimaryCandidate and
                 DisasterRecovery sites other than the primary
               rule: >-
                 self.durability != 'SemiSync' || self.sites.filter(site, site.role !=
-                'ReadOnly').size() > self.semiSync.waitCount
+                'ReadOnly' && !(has(self.retiredSites) && site.name in self.retiredSites)).size() >
+                self.semiSync.waitCount
             - message: every PrimaryCandidate needs lbIP when dns is set
               rule: "!has(self.dns) || self.sites.all(site, site.role != 'PrimaryCandidate' || has(site.lbIP))"
           status:
@@ -1954,6 +1981,11 @@ spec:
                     format: int64
                     minimum: 0
                     type: integer
+                  automaticRetries:
+                    description: "Set if `spec.replication.rejoin` started the reclone: how many such reclones had failed in a row before it."
+                    format: int64
+                    minimum: 0
+                    type: integer
                   completionTime:
                     description: When the reclone ended.
                     format: date-time
@@ -2149,6 +2181,31 @@ spec:
                     replicating:
                       description: Whether both replication threads are running.
                       type: boolean
+                    savedTail:
+                      description: >-
+                        The latest unacknowledged transactions that the sidecar has saved, so that they
+                        could be discarded.
+                      properties:
+                        gtidSet:
+                          description: The transactions. The server uses these GTIDs again when it is next promoted.
+                          type: string
+                        path:
+                          description: The binary log file that has them, in the sidecar's container.
+                          type: string
+                        runID:
+                          description: The emergency failover that replaced the primary.
+                          format: uuid
+                          type: string
+                        verifiedGtid:
+                          description: >-
+                            The running server's errant transactions, once they were found to be the saved
+                            ones and not later ones with their GTIDs.
+                          type: string
+                      required:
+                      - gtidSet
+                      - path
+                      - runID
+                      type: object
                     secondsBehindSource:
                       description: |-
                         The replica's lag in seconds: its own estimate, or the age of the oldest transaction that it has not received,

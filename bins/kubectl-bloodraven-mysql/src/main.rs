@@ -1,5 +1,5 @@
 //! kubectl-bloodraven-mysql: the MySQL client that `kubectl bloodraven prepare` and `doctor` start. It also signs
-//! certificates for `prepare`.
+//! certificates for `prepare`, and decodes binary logs for `errant`.
 //!
 //! It reads one request per line from stdin and writes one response per line to stdout. It closes its sessions and
 //! exits at the end of its input. The plugin makes all decisions.
@@ -7,14 +7,18 @@
 mod certificates;
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use bloodraven_mysql::binlog::Printer;
 use bloodraven_mysql::{Administrator, AdministratorError, ClientTls, MysqlOptions};
 use bloodraven_ports::{Password, ServerAddress};
-use bloodraven_prerequisites::wire::{CertifyError, Encryption, PROTOCOL_VERSION, Reply, Request, Target};
+use bloodraven_prerequisites::wire::{
+    COPY_FLAG, CertifyError, Encryption, PROTOCOL_VERSION, Reply, Request, Target, Text, Transactions,
+};
 use bloodraven_types::tls::TlsMode;
 use tokio::runtime::Runtime;
 
@@ -28,6 +32,12 @@ fn main() -> ExitCode {
             report(panic);
         }
     }));
+    if let [_, flag, path] = Vec::from_iter(std::env::args_os()).as_slice()
+        && flag == COPY_FLAG
+    {
+        let copied = File::open(path).and_then(|mut file| std::io::copy(&mut file, &mut std::io::stdout()));
+        return exit_code(copied.map(drop).with_context(|| path.display().to_string()));
+    }
     if std::env::args_os().len() > 1 || std::io::stdin().is_terminal() {
         eprintln!(
             "this binary is internal to the kubectl plugin; run kubectl bloodraven prepare GROUP or kubectl \
@@ -36,7 +46,11 @@ fn main() -> ExitCode {
         return ExitCode::from(64);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.context("starting").and_then(|runtime| serve(&runtime)) {
+    exit_code(runtime.context("starting").and_then(|runtime| serve(&runtime)))
+}
+
+fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -79,10 +93,42 @@ async fn handle_request(sessions: &mut BTreeMap<String, Administrator>, request:
             }
             Reply::Done(Vec::new())
         }
+        Request::Print { source, login } => match Box::pin(print(source, login)).await {
+            Ok(()) => Reply::Done(Vec::new()),
+            Err(error) => Reply::Silent(error.to_string()),
+        },
         Request::Certify(order) => Reply::Certified(
             certificates::issue_certificates(&order).map_err(|error| CertifyError(format!("{error:#}"))),
         ),
     }
+}
+
+async fn print(source: Transactions, login: Option<Target>) -> anyhow::Result<()> {
+    let open = async || match &login {
+        Some(login) => connect("errant", login.clone()).await.map(Some),
+        None => Ok(None),
+    };
+    let output = |line| {
+        writeln!(
+            std::io::stdout(),
+            "{}",
+            serde_json::to_string(&Reply::Line(Text(line)))?
+        )
+    };
+    let mut printer = Printer::new(open().await?, output);
+    match source {
+        Transactions::InFile(path) => {
+            let file = File::open(&path).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
+            printer.print_file(BufReader::new(file)).await?;
+        }
+        Transactions::OnServer(wanted) => {
+            let server = open()
+                .await?
+                .context("the transactions are on the server; pass --user or --secret")?;
+            printer.print_from_server(server, &wanted).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn connect(session: &str, login: Target) -> Result<Administrator, AdministratorError> {

@@ -125,18 +125,33 @@ impl Server {
             "resourceVersion": group.resource_version,
             "annotations": { key: value },
         }});
+        self.patch(group, &patch)
+            .await
+            .with_context(|| format!("writing annotation {key} of {}", group.key))
+    }
+
+    /// Changes fields of the spec, unless the group has changed since it was read.
+    pub(crate) async fn patch_spec(&self, group: &Group, spec: serde_json::Value) -> anyhow::Result<WriteOutcome> {
+        let patch =
+            json!({ "metadata": { "uid": group.uid, "resourceVersion": group.resource_version }, "spec": spec });
+        self.patch(group, &patch)
+            .await
+            .with_context(|| format!("changing the spec of {}", group.key))
+    }
+
+    async fn patch(&self, group: &Group, patch: &serde_json::Value) -> Result<WriteOutcome, kube::Error> {
         let params = PatchParams {
             field_manager: Some("kubectl-bloodraven".to_owned()),
             ..PatchParams::default()
         };
         match self
             .groups()
-            .patch(&group.key.name, &params, &Patch::Merge(&patch))
+            .patch(&group.key.name, &params, &Patch::Merge(patch))
             .await
         {
             Ok(_) => Ok(WriteOutcome::Done),
             Err(kube::Error::Api(status)) if status.is_conflict() => Ok(WriteOutcome::Conflict),
-            Err(error) => Err(anyhow!(error).context(format!("writing annotation {key} of {}", group.key))),
+            Err(error) => Err(error),
         }
     }
 

@@ -139,6 +139,45 @@ pub(crate) enum Verb {
     /// its data. Exit codes: 0 all equal, 1 something could not be compared, 2 differences, 64 usage error, 69 API server or
     /// MySQL server unreachable, or request refused.
     Verify(Verify),
+    /// Print a site's errant transactions as row changes or, if it has none, the last ones that were discarded automatically.
+    ///
+    /// Errant transactions need an account with REPLICATION SLAVE. Saved ones need access to pods/exec, and an account only for
+    /// the names of the columns. Exit codes: 0 printed, 1 there are none, 64 usage error, 69 they cannot be read.
+    Errant(Errant),
+    /// Take a site out of service for good, so that it can be removed from the group.
+    ///
+    /// This cannot be undone, and deletes no data. Exit codes: 0 retired, 1 refused, 64 usage error, 69 timed out, API server
+    /// unreachable or request refused.
+    Retire(Retire),
+}
+
+/// `retire`.
+#[derive(Debug, Args)]
+pub(crate) struct Retire {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Name of the site.
+    pub(crate) site: String,
+    /// Confirm that the site's unreachable server will never run again.
+    #[arg(long)]
+    pub(crate) destroyed: bool,
+}
+
+/// `errant`.
+#[derive(Debug, Args)]
+pub(crate) struct Errant {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Name of the site.
+    pub(crate) site: String,
+    /// Print the saved transactions even if the site has errant ones.
+    #[arg(long)]
+    pub(crate) saved: bool,
+    /// Print this local binary log instead, such as a copy of an earlier saved tail.
+    #[arg(long, value_name = "FILE", conflicts_with = "saved")]
+    pub(crate) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) access: Access,
 }
 
 /// `status`.

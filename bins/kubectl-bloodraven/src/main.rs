@@ -21,6 +21,7 @@ mod deployment;
 mod doctor;
 mod dry_run;
 mod ending;
+mod errant;
 mod exit;
 mod explain;
 mod external_dns;
@@ -36,6 +37,7 @@ mod promote;
 mod reclone;
 mod render;
 mod request;
+mod retire;
 mod rollout;
 mod runs;
 mod schedule;
@@ -128,6 +130,8 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Stability(options) => deployment::show_stability(server, options).await,
         Verb::Prepare(options) => prepare::run(server, options).await,
         Verb::Verify(options) => verify::run(server, options).await,
+        Verb::Errant(options) => errant::run(server, options).await,
+        Verb::Retire(options) => retire::run(server, options).await,
         Verb::Doctor(options) => doctor::run(server, options).await,
     }
 }

@@ -141,6 +141,17 @@ impl Pod {
         seconds.and_then(Value::as_u64).unwrap_or(DEFAULT_GRACE_PERIOD_SECONDS)
     }
 
+    /// The name of the container that runs the sidecar.
+    pub(crate) fn sidecar_name(&self) -> Option<&str> {
+        let is_sidecar = |container: &&Value| {
+            let words = items(container, "/command").chain(items(container, "/args"));
+            words
+                .filter_map(Value::as_str)
+                .any(|word| word.ends_with("bloodraven-sidecar"))
+        };
+        self.containers().find(is_sidecar)?.get("name")?.as_str()
+    }
+
     /// All containers, including native sidecars.
     fn containers(&self) -> impl Iterator<Item = &Value> {
         items(&self.0.data, "/spec/containers").chain(items(&self.0.data, "/spec/initContainers"))

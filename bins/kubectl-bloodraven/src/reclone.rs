@@ -35,6 +35,16 @@ pub(crate) async fn run(server: &Server, options: &Reclone) -> anyhow::Result<u8
                 return Ok(exit::NOT_STARTED);
             }
         }
+        let waiting = group
+            .annotation(RECLONE_SITE)
+            .and_then(|value| RecloneRequest::parse(value).ok());
+        if let Some(other) = waiting.filter(|other| other.site != request.site) {
+            eprintln!(
+                "not requested: a request for site {} is waiting; retry when that reclone has started",
+                other.site
+            );
+            return Ok(exit::NOT_STARTED);
+        }
         if server
             .annotate(&group, RECLONE_SITE, Some(&request.to_string()))
             .await?

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail};
 use bloodraven_failover::{durability, fitness};
 use bloodraven_types::annotation::{ACCEPTED_DATA, PAUSED_SITES};
+use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EmergencyFailover, Group, SiteName, SiteRole};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
@@ -23,6 +24,14 @@ pub(crate) struct Change {
     report: String,
 }
 
+impl Change {
+    /// Writes the change over exactly this version of the group.
+    pub(crate) async fn write(&self, server: &Server, group: &Group) -> anyhow::Result<WriteOutcome> {
+        let value = Some(self.value.as_str()).filter(|value| !value.is_empty());
+        server.annotate(group, self.annotation, value).await
+    }
+}
+
 /// Plans a change for a site, or says why it is refused.
 type Plan = fn(&Group, &SiteName) -> anyhow::Result<Change>;
 
@@ -38,8 +47,7 @@ pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyho
                 return Ok(exit::NOT_STARTED);
             }
         };
-        let value = Some(change.value.as_str()).filter(|value| !value.is_empty());
-        if server.annotate(&group, change.annotation, value).await? == WriteOutcome::Done {
+        if change.write(server, &group).await? == WriteOutcome::Done {
             println!("{}", change.report);
             return Ok(exit::SUCCESS);
         }
@@ -51,7 +59,7 @@ pub(crate) async fn run(server: &Server, options: &OneSite, plan: Plan) -> anyho
 /// Pauses a replica.
 pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
     let name = &group.key.name;
-    check_exists(group, site)?;
+    find_site(group, site)?;
     if group.status.active_site.as_ref() == Some(site) {
         bail!("{site} is the primary; fail over first: kubectl bloodraven promote {name} SITE");
     }
@@ -73,11 +81,14 @@ pub(crate) fn pause(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
 
 /// Ends a pause. This also removes the name of a site that has left the group.
 pub(crate) fn resume(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
+    if group.spec.retired_sites.contains(site) && group.site(site).is_some() {
+        bail!("{site} is retired, which cannot be undone");
+    }
     let mut paused = fitness::annotations::paused_sites(group);
     let report = if fitness::is_paused(group, site) {
         format!("{site} is resumed: its replication is started, unless it has an UNTIL condition")
     } else {
-        check_exists(group, site)?;
+        find_site(group, site)?;
         format!("{site} is not paused")
     };
     paused.retain(|name| !name.eq_ignore_ascii_case(site.as_str()));
@@ -86,11 +97,11 @@ pub(crate) fn resume(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
 
 /// Accepts the data of a site despite the problems that the status shows now. Later problems are not covered.
 pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Change> {
-    check_exists(group, site)?;
+    find_site(group, site)?;
     let problems = fitness::recorded_problems(group, site);
     let remembered: Vec<_> = problems
         .iter()
-        .filter(|problem| fitness::is_persistent(problem))
+        .filter(|problem| fitness::can_be_accepted(problem))
         .collect();
     let Some(latest) = remembered.iter().filter_map(|problem| problem.since).max() else {
         bail!(
@@ -99,9 +110,6 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Chan
             group.key.name
         );
     };
-    let mut accepted = fitness::annotations::data_acceptance_times(group);
-    accepted.insert(site.as_str(), latest);
-    let entries: Vec<String> = accepted.iter().map(|(site, time)| format!("{site}={time}")).collect();
     // The site's recovery state is assessed again only when there is a primary.
     let is_candidate = group
         .site(site)
@@ -123,9 +131,9 @@ pub(crate) fn accept_data(group: &Group, site: &SiteName) -> anyhow::Result<Chan
     let codes: Vec<&str> = remembered.iter().map(|problem| problem.code.as_str()).collect();
     Ok(Change {
         annotation: ACCEPTED_DATA,
-        value: entries.join(","),
+        value: fitness::annotations::with_acceptance(group, site, latest),
         report: format!(
-            "the data of {site} is accepted despite {}; a failover to it loses any rows that it lacks{next}",
+            "the data of {site} is accepted despite {}; a failover loses any rows that its target lacks{next}",
             codes.join(", ")
         ),
     })
@@ -139,11 +147,10 @@ fn pause_change(paused: BTreeSet<&str>, report: String) -> Change {
     }
 }
 
-fn check_exists(group: &Group, site: &SiteName) -> anyhow::Result<()> {
+pub(crate) fn find_site<'a>(group: &'a Group, site: &SiteName) -> anyhow::Result<&'a SiteSpec> {
     let names: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
     group
         .site(site)
-        .map(drop)
         .with_context(|| format!("{} has no site {site}; its sites are {}", group.key, names.join(", ")))
 }
 

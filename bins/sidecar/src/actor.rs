@@ -8,17 +8,21 @@ use bloodraven_controllers::sidecar::{IncomingRequest, Report, SidecarContext, S
 use bloodraven_failover::lease::sidecar::PersistedState;
 use bloodraven_kubernetes::{ConnectOptions, KubernetesLeases, KubernetesStore, StoreOptions};
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
+use bloodraven_ports::GroupStore;
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, ReadinessCheck, listen};
 use bloodraven_sidecar_api::{Answer, Credentials, Request, Responder, SidecarClient, serve};
+use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, GroupKey, SiteName};
 use futures::channel::oneshot;
 use futures::stream::unfold;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::config::SidecarConfig;
 use crate::promises::PromiseFile;
+use crate::rewind::Rewinder;
 use crate::roles::Roles;
+use crate::saved_tails::SavedTails;
 use crate::{lifecycle, report};
 
 /// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
@@ -32,16 +36,28 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards requests from peers and controllers to the loop.
 #[derive(Clone)]
-struct RequestSender(mpsc::Sender<IncomingRequest>);
+struct RequestSender {
+    requests: mpsc::Sender<IncomingRequest>,
+    saved_tail: watch::Receiver<Option<SavedTail>>,
+}
 
 impl Responder for RequestSender {
     async fn handle(&self, from: Option<SiteName>, request: Request) -> Answer {
         let (answer, answered) = oneshot::channel();
         let gone = || Answer::Refused("the sidecar is shutting down".to_owned());
-        if self.0.send(IncomingRequest { from, request, answer }).await.is_err() {
+        if self
+            .requests
+            .send(IncomingRequest { from, request, answer })
+            .await
+            .is_err()
+        {
             return gone();
         }
-        answered.await.unwrap_or_else(|_| gone())
+        let mut answer = answered.await.unwrap_or_else(|_| gone());
+        if let Answer::Status(status) = &mut answer {
+            status.saved_tail.clone_from(&self.saved_tail.borrow());
+        }
+        answer
     }
 }
 
@@ -80,11 +96,13 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let listener = listen(own.listen)
         .await
         .map_err(|error| format!("sidecar.listen = {}: {error}", own.listen))?;
-    let (sender, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+    let (latest_group, groups) = watch::channel(None);
+    let saved_tail = start_rewinder(context, store.clone(), &group, groups);
+    let (requests, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     let (served, cancel) = (credentials.clone(), context.cancel.clone());
     context.tasks.spawn_loop("questions", async move {
         cancel
-            .run_until_cancelled(serve(listener, served, group, RequestSender(sender)))
+            .run_until_cancelled(serve(listener, served, group, RequestSender { requests, saved_tail }))
             .await;
         Ok::<(), BoxError>(())
     });
@@ -96,6 +114,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let mut update_lifecycle = lifecycle::serve(&context.health, site.clone());
     let on_read = move |group: Option<Group>| {
         roles.record_group(group.clone());
+        latest_group.send_replace(group.clone());
         update_lifecycle(group);
     };
     let specs = poll_settings(store, context.clock, ctx.group.clone(), site.clone(), can_kill, on_read);
@@ -111,6 +130,35 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         Ok::<(), BoxError>(())
     });
     Ok(())
+}
+
+/// Starts the task that saves tails, if the binary logs are available. Returns the latest saved tail.
+fn start_rewinder(
+    context: &Context<SidecarConfig>,
+    store: impl GroupStore,
+    key: &GroupKey,
+    groups: watch::Receiver<Option<Group>>,
+) -> watch::Receiver<Option<SavedTail>> {
+    let own = &context.config.sidecar;
+    let tails = SavedTails::new(&own.state_dir);
+    let (latest, saved_tail) = watch::channel(tails.read_latest());
+    if let Some((binlog_index, pid_file)) = own.binlog_index.clone().zip(own.pid_file.clone()) {
+        let rewinder = Rewinder {
+            store,
+            key: key.clone(),
+            site: SiteName::new(&own.site),
+            binlog_index,
+            pid_file,
+            tails,
+            latest,
+        };
+        let cancel = context.cancel.clone();
+        context.tasks.spawn_loop("rewinder", async move {
+            cancel.run_until_cancelled(Box::pin(rewinder.run(groups))).await;
+            Ok::<(), BoxError>(())
+        });
+    }
+    saved_tail
 }
 
 /// Connection options for the local MySQL server.

@@ -39,6 +39,8 @@ pub(crate) struct SidecarSection {
     /// The path of mysqld's PID file. Without it, the sidecar never kills mysqld and cannot confirm that mysqld has
     /// exited.
     pub(crate) pid_file: Option<PathBuf>,
+    /// The path of mysqld's binary log index, with the logs next to it. Without it, a former primary never rejoins automatically.
+    pub(crate) binlog_index: Option<PathBuf>,
     /// The address on which the sidecar serves requests from peers and controllers.
     pub(crate) listen: SocketAddr,
     /// The certificate (PEM), issued for `<site>.<group>.<namespace>.sidecar.bloodraven`.
@@ -47,7 +49,7 @@ pub(crate) struct SidecarSection {
     pub(crate) key: PathBuf,
     /// The CA certificate (PEM) for all sidecars and controllers.
     pub(crate) authority: PathBuf,
-    /// The directory in which promises are stored. It must survive a restart of the process.
+    /// The directory in which promises and saved tails are stored. It must survive a restart of the process.
     pub(crate) state_dir: PathBuf,
 }
 
@@ -61,6 +63,7 @@ impl Default for SidecarSection {
             port: 3306,
             tls: MysqlTlsConfig::default(),
             pid_file: None,
+            binlog_index: None,
             listen: wildcard_address(8443),
             certificate: PathBuf::new(),
             key: PathBuf::new(),
@@ -103,6 +106,13 @@ impl Config for SidecarConfig {
             ("sidecar.state-dir", &own.state_dir),
         ] {
             problems.require(key, !path.as_os_str().is_empty());
+        }
+        if own.binlog_index.is_some() && own.pid_file.is_none() {
+            problems.add(
+                "sidecar.binlog-index",
+                "is set without sidecar.pid-file",
+                "set both, so that a running server is never rewound",
+            );
         }
         own.tls.validate("sidecar.tls", problems);
         if own.socket.is_some() && own.tls.mode != TlsMode::Disabled {

@@ -100,6 +100,7 @@ mod tests {
             annotations: BTreeMap::new(),
             spec: GroupSpec {
                 sites: from_value(json!([site(primary), site(replica)])).unwrap(),
+                retired_sites: Vec::new(),
                 failover_cooldown: ConfigDuration::seconds(300),
                 poll_interval: ConfigDuration::seconds(2),
                 failure_threshold: 3,

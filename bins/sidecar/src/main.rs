@@ -12,7 +12,9 @@ mod config;
 mod lifecycle;
 mod promises;
 mod report;
+mod rewind;
 mod roles;
+mod saved_tails;
 
 use std::process::ExitCode;
 

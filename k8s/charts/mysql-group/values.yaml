@@ -22,7 +22,7 @@ sites:
 # The initial primary. Default: the first PrimaryCandidate. Ignored after the first failover.
 firstPrimary: ""
 
-# Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync`. See k8s/docs/spec.md.
+# Further fields of the MysqlFailoverGroup's spec, such as `durability: SemiSync` and `replication: {rejoin: Automatic}`. See k8s/docs/spec.md.
 spec: {}
 
 # What the group does not share with the controllers' other groups: true, false or auto. auto keeps the setting of an

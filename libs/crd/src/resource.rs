@@ -5,7 +5,7 @@ use bloodraven_types::group::{
     CredentialsSpec, DnsSpec, DragonflySpec, GroupSpec, PlannedFailoverSpec, ReplicationSpec, SemiSyncSpec,
     SidecarSpec, SplitBrainPolicySpec, WriteLeaseSpec,
 };
-use bloodraven_types::{ConfigDuration, SiteSpec};
+use bloodraven_types::{ConfigDuration, SiteName, SiteRole, SiteSpec};
 use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -44,10 +44,15 @@ use crate::status::StatusBlock;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct MysqlFailoverGroupSpec {
-    /// The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. Sites can be added, but
-    /// not removed or renamed.
+    /// The sites of the group: 2 to 16, of which at least two have the role PrimaryCandidate. A site cannot be renamed,
+    /// and can be removed only after it was retired.
     #[schemars(length(min = 2, max = 16))]
     pub sites: Vec<SiteSpec>,
+    /// The sites that `kubectl bloodraven retire` has taken out of service for good. They count as ReadOnly until they are removed
+    /// from `sites`, and their names cannot be used again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), inner(length(max = 63)))]
+    pub retired_sites: Vec<SiteName>,
     /// The minimum time between a failover and the next planned failover. 0 disables the cooldown.
     #[serde(default = "default_failover_cooldown")]
     pub failover_cooldown: ConfigDuration,
@@ -104,9 +109,18 @@ pub struct MysqlFailoverGroupSpec {
 }
 
 impl From<MysqlFailoverGroupSpec> for GroupSpec {
-    fn from(spec: MysqlFailoverGroupSpec) -> Self {
+    fn from(mut spec: MysqlFailoverGroupSpec) -> Self {
+        // Every component then refuses to promote a retired site, and fences it.
+        for site in spec
+            .sites
+            .iter_mut()
+            .filter(|site| spec.retired_sites.contains(&site.name))
+        {
+            site.role = SiteRole::ReadOnly;
+        }
         Self {
             sites: spec.sites,
+            retired_sites: spec.retired_sites,
             failover_cooldown: spec.failover_cooldown,
             poll_interval: spec.poll_interval,
             failure_threshold: spec.failure_threshold,
@@ -131,6 +145,7 @@ impl From<GroupSpec> for MysqlFailoverGroupSpec {
     fn from(spec: GroupSpec) -> Self {
         Self {
             sites: spec.sites,
+            retired_sites: spec.retired_sites,
             failover_cooldown: spec.failover_cooldown,
             poll_interval: spec.poll_interval,
             failure_threshold: spec.failure_threshold,

@@ -151,9 +151,20 @@ pub(crate) const NODE_RULES: &[NodeRule] = &[
         message: "at least two sites must have the role PrimaryCandidate",
     },
     NodeRule {
-        path: "sites",
-        rule: "oldSelf.all(old, self.exists(site, site.name == old.name))",
-        message: "a site can never be removed or renamed; create a new group instead",
+        path: "",
+        rule: "oldSelf.sites.all(old, self.sites.exists(site, site.name == old.name) || has(oldSelf.retiredSites) && old.name in oldSelf.retiredSites)",
+        message: "a site can never be removed or renamed while it is in service; first run kubectl bloodraven retire",
+    },
+    NodeRule {
+        path: "",
+        rule: "!has(oldSelf.retiredSites) || oldSelf.retiredSites.all(name, has(self.retiredSites) && name in self.retiredSites \
+               && (oldSelf.sites.exists(site, site.name == name) || self.sites.all(site, site.name != name)))",
+        message: "a retired site must stay in retiredSites and cannot be added again; give a new site another name",
+    },
+    NodeRule {
+        path: "",
+        rule: "!has(self.retiredSites) || self.sites.filter(site, site.role == 'PrimaryCandidate' && !(site.name in self.retiredSites)).size() >= 2",
+        message: "at least two sites that are not retired must have the role PrimaryCandidate",
     },
     NodeRule {
         path: "sidecar",
@@ -162,7 +173,8 @@ pub(crate) const NODE_RULES: &[NodeRule] = &[
     },
     NodeRule {
         path: "",
-        rule: "self.durability != 'SemiSync' || self.sites.filter(site, site.role != 'ReadOnly').size() > self.semiSync.waitCount",
+        rule: "self.durability != 'SemiSync' || self.sites.filter(site, site.role != 'ReadOnly' \
+               && !(has(self.retiredSites) && site.name in self.retiredSites)).size() > self.semiSync.waitCount",
         message: "semiSync.waitCount must not exceed the number of PrimaryCandidate and DisasterRecovery sites other than the primary",
     },
     NodeRule {

@@ -105,13 +105,21 @@ pub fn validate_group(group: &Group) -> Vec<Problem> {
             format!("remove taintNodeSelector, or use a group name of at most {TAINTING_NAME_LENGTH} characters"),
         );
     }
-    let known = |name: &str| group.spec.sites.iter().any(|site| site.name.as_str() == name);
+    let known = |name: &str| {
+        group
+            .spec
+            .sites
+            .iter()
+            .map(|site| &site.name)
+            .chain(&group.spec.retired_sites)
+            .any(|site| site.as_str() == name)
+    };
     for site in group.status.sites.iter().filter(|site| !known(&site.name)) {
         problems.add(
             "spec.sites".to_owned(),
             names(&group.spec.sites),
             format!("no longer has the site {:?}", site.name),
-            "restore the site, or create a new group; a site can never be removed or renamed",
+            "restore the site; a site can never be removed or renamed until kubectl bloodraven retire has taken it out of service",
         );
     }
     problems.0

@@ -194,6 +194,7 @@ pub fn possible_ackers(group: &Group, primary: &SiteName) -> Vec<SiteName> {
         .map(|site| &site.name);
     let eligible = eligible.filter(|site| status.is_none_or(|status| !status.excluded.contains(site)));
     let listed = status.into_iter().flat_map(|status| &status.ackers);
+    let listed = listed.filter(|site| group.site(site).is_some() || !group.spec.retired_sites.contains(site));
     let sites: std::collections::BTreeSet<&SiteName> = eligible.chain(listed).filter(|site| *site != primary).collect();
     sites.into_iter().cloned().collect()
 }

@@ -85,6 +85,10 @@ impl Administrator {
             .collect())
     }
 
+    pub(crate) fn into_connection(self) -> mysql_async::Result<mysql_async::Conn> {
+        self.connection.into_inner()
+    }
+
     /// Closes the session.
     pub async fn close(self) {
         self.connection.close().await;

@@ -29,6 +29,11 @@ impl Connection {
         contain(pin!(query(connection, text))).await
     }
 
+    /// The library's connection, whose panics are not contained.
+    pub(crate) fn into_inner(mut self) -> Result<Conn> {
+        Ok(self.0.take().ok_or(DriverError::ConnectionClosed)?)
+    }
+
     /// Closes the connection, which dropping it does in the background.
     pub(crate) async fn close(mut self) {
         disconnect(self.0.take()).await;

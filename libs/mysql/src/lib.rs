@@ -37,6 +37,7 @@
 
 mod administrator;
 mod allowed;
+pub mod binlog;
 mod blockers;
 mod channel_tls;
 mod connection;

@@ -462,6 +462,9 @@ pub trait DatabaseSession: Send + 'static {
     /// Lists the application tables. This is slow on a server with many tables.
     fn table_inventory(&mut self) -> impl Future<Output = Result<TableInventory, DatabaseError>> + Send;
 
+    /// The bytes that the latest clone into this server has copied, and their estimated total. `None` without the clone plugin.
+    fn clone_progress(&mut self) -> impl Future<Output = Result<Option<(u64, u64)>, DatabaseError>> + Send;
+
     /// Prepares the server to receive a clone, for as long as this session lasts. A clone requires
     /// `super_read_only=OFF`, so applications are locked out first and `read_only` stays ON. The server executes
     /// [`GIVEN_UP`](bloodraven_types::reclone::GIVEN_UP), so that no controller treats its data as complete from then

@@ -12,7 +12,10 @@ use serde::{Deserialize, Serialize};
 use crate::facts::Table;
 
 /// The protocol version, which the client prints first. A mismatch means that the client is from another release.
-pub const PROTOCOL_VERSION: u32 = 3;
+pub const PROTOCOL_VERSION: u32 = 4;
+
+/// With this flag and a path, the client copies that file to its output. The sidecar's image has no `cat`.
+pub const COPY_FLAG: &str = "--copy-to-stdout";
 
 /// A request from the plugin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +42,23 @@ pub enum Request {
     },
     /// Issues the certificates that are missing or expire soon.
     Certify(Order),
+    /// Prints transactions. Any number of [`Reply::Line`] precede the response.
+    Print {
+        /// The transactions.
+        source: Transactions,
+        /// The server that has their tables.
+        login: Option<Target>,
+    },
+}
+
+/// The transactions to print.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Transactions {
+    /// This GTID set, from the server's binary logs.
+    OnServer(String),
+    /// All of this binary log file.
+    InFile(PathBuf),
 }
 
 /// A request for a set of certificates.
@@ -158,6 +178,8 @@ pub enum Reply {
     },
     /// The server did not respond.
     Silent(String),
+    /// A line of output.
+    Line(Text),
     /// The certificates, or the reason why they could not be issued.
     Certified(Result<Issue, CertifyError>),
 }

@@ -29,6 +29,7 @@ impl Responder for HealthySidecar {
             server_uuid: None,
             problems: Vec::new(),
             certificate_end: None,
+            saved_tail: None,
         })
     }
 }

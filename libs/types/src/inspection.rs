@@ -6,6 +6,7 @@ pub mod query;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::observation::{GuardObservation, SemiSyncSource};
+use crate::time::Timestamp;
 
 /// The snapshot of a server's settings that the controllers, `prepare` and `doctor` check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub struct ServerSettings {
     pub has_no_tables: bool,
     /// Whether the replication account's login was found to write, through `init_connect`. Only a replica is checked.
     pub replication_login_writes: bool,
+    /// When a session other than Bloodraven's last set `sql_log_bin`, by the server's clock. Only a primary is checked.
+    pub last_unlogged_session: Option<Timestamp>,
 }
 
 /// The application tables of a server.

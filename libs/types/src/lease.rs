@@ -16,6 +16,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::ids::{ObjectUid, ResourceVersion, ServerUuid, SiteName};
+use crate::rejoin::SavedTail;
 use crate::time::Timestamp;
 
 /// The Lease's annotation for its [`LeaseState`].
@@ -148,6 +149,9 @@ pub struct SidecarStatus {
     /// The earliest expiry time of the certificates that authenticate the sidecar and its clients to each other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_end: Option<Timestamp>,
+    /// The latest tail that the sidecar has saved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_tail: Option<SavedTail>,
 }
 
 /// A request to a sidecar from another sidecar, a controller or an administrator.

@@ -32,6 +32,7 @@ pub mod preflight;
 pub mod reassert;
 pub mod reclone;
 pub mod record;
+pub mod rejoin;
 pub mod requirements;
 pub mod run;
 pub mod runbook;

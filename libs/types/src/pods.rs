@@ -59,6 +59,7 @@ mod tests {
             annotations: BTreeMap::new(),
             spec: GroupSpec {
                 sites: from_value(sites).unwrap(),
+                retired_sites: Vec::new(),
                 failover_cooldown: ConfigDuration::seconds(300),
                 poll_interval: ConfigDuration::seconds(2),
                 failure_threshold: 3,

@@ -11,7 +11,8 @@ use bloodraven_tasks::Workspace;
 use crate::files::Files;
 
 /// Each original file or directory, and its place in `k8s/charts`. The first match applies.
-const CHART_COPIES: [(&str, &str); 7] = [
+const CHART_COPIES: [(&str, &str); 8] = [
+    ("bins/sidecar/rewind.sh", "mysql-group/files/rewind.sh"),
     ("bins/sidecar/guard.sql", "mysql-group/files/guard.sql"),
     ("k8s/rbac/sidecar.yaml", "mysql-group/files/sidecar-rights.yaml"),
     ("k8s/rbac/proxy.yaml", "mysql-group/files/proxy-rights.yaml"),
@@ -22,7 +23,8 @@ const CHART_COPIES: [(&str, &str); 7] = [
 ];
 
 /// The originals that a chart reads and that are not generated.
-const HANDWRITTEN: [&str; 3] = [
+const HANDWRITTEN: [&str; 4] = [
+    "bins/sidecar/rewind.sh",
     "bins/sidecar/guard.sql",
     "k8s/crds/dnsendpoints.externaldns.k8s.io.yaml",
     "k8s/optional/node-taints.yaml",

@@ -1,18 +1,19 @@
 //! The plugin's MySQL client: a separate binary that runs as a child process and speaks a line-based protocol.
 
 use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use bloodraven_prerequisites::Table;
-use bloodraven_prerequisites::wire::{Issue, Order, PROTOCOL_VERSION, Reply, Request, Target, Text};
+use bloodraven_prerequisites::wire::{Issue, Order, PROTOCOL_VERSION, Reply, Request, Target, Text, Transactions};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 /// The name of the client binary.
-const CLIENT_BINARY: &str = "kubectl-bloodraven-mysql";
+pub(super) const CLIENT_BINARY: &str = "kubectl-bloodraven-mysql";
 /// The longest pause on a waiting session. Load balancers in front of an API server commonly close a connection, and
 /// with it a forwarded port, after 60 idle seconds.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -125,10 +126,27 @@ impl Client {
     pub(crate) async fn issue_certificates(&mut self, order: Order) -> anyhow::Result<Issue> {
         match self.exchange(&Request::Certify(order)).await? {
             Reply::Certified(issue) => Ok(issue?),
-            Reply::Done(_) | Reply::Refused { .. } | Reply::Silent(_) => {
+            Reply::Done(_) | Reply::Refused { .. } | Reply::Silent(_) | Reply::Line(_) => {
                 bail!("unexpected response from {CLIENT_BINARY}")
             }
         }
+    }
+
+    /// Prints transactions as the client decodes them.
+    pub(crate) async fn print(&mut self, source: Transactions, login: Option<Target>) -> anyhow::Result<()> {
+        let mut reply = self.exchange(&Request::Print { source, login }).await?;
+        while let Reply::Line(Text(line)) = reply {
+            match writeln!(std::io::stdout(), "{}", crate::terminal::escape_lines(&line)) {
+                // A pager has seen enough.
+                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(()),
+                written => written?,
+            }
+            reply = self.read_reply().await?;
+        }
+        if let Reply::Silent(detail) = reply {
+            bail!(detail);
+        }
+        Ok(())
     }
 
     async fn send(&mut self, question: &Request) -> anyhow::Result<Result<Vec<Table>, Refusal>> {
@@ -139,7 +157,7 @@ impl Client {
                 detail,
             }),
             Reply::Silent(detail) => Err(Refusal { code: None, detail }),
-            Reply::Certified(_) => bail!("unexpected response from {CLIENT_BINARY}"),
+            Reply::Certified(_) | Reply::Line(_) => bail!("unexpected response from {CLIENT_BINARY}"),
         })
     }
 
@@ -151,6 +169,10 @@ impl Client {
             self.questions.flush().await
         };
         sent.await.with_context(|| format!("{CLIENT_BINARY} has exited"))?;
+        self.read_reply().await
+    }
+
+    async fn read_reply(&mut self) -> anyhow::Result<Reply> {
         let answer = self.read_line().await?;
         // Drop the parse error, because it may quote the line, which may contain a private key.
         serde_json::from_str(&answer).map_err(|_| anyhow!("cannot parse a response from {CLIENT_BINARY}"))

@@ -10,6 +10,7 @@ mod certificate_secrets;
 pub(crate) mod certificates;
 pub(crate) mod client;
 pub(crate) mod connections;
+pub(crate) mod download;
 pub(crate) mod execute;
 mod forward;
 mod locate;

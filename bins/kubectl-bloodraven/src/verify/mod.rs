@@ -111,7 +111,19 @@ pub(crate) async fn run(server: &Server, options: &Verify) -> anyhow::Result<u8>
         .iter()
         .map(|replica| replica.site.as_str())
         .collect();
-    Ok(comparison.report.finish(&compared))
+    let code = comparison.report.finish(&compared);
+    let was_compared = |site: &SiteSpec| site.name == primary.name || compared.contains(&site.name.as_str());
+    let covers_candidates = group
+        .spec
+        .sites
+        .iter()
+        .all(|site| site.role != SiteRole::PrimaryCandidate || was_compared(site));
+    if code == exit::SUCCESS && covers_candidates && options.only.is_empty() && options.ignore.is_empty() {
+        for site in group.spec.sites.iter().filter(|site| was_compared(site)) {
+            comparison.report.clear_unlogged_writes(&site.name).await?;
+        }
+    }
+    Ok(code)
 }
 
 /// Why a site is not meant to have the primary's current data.

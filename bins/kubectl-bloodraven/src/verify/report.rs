@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bloodraven_failover::fitness::{self, annotations, code};
-use bloodraven_types::annotation::DIFFERING_DATA;
+use bloodraven_types::annotation::{ACCEPTED_DATA, DIFFERING_DATA};
 use bloodraven_types::{Group, SiteName};
 
 use super::schema::Object;
-use crate::api::Server;
+use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::exit;
 
 const EXIT_DIFFERENCES: u8 = 2;
@@ -123,8 +123,27 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Clears the suspicion of unlogged writes that the site had when the comparison began, unless that would clear another problem too.
+    pub(super) async fn clear_unlogged_writes(&self, site: &SiteName) -> anyhow::Result<()> {
+        let problems = fitness::recorded_problems(self.group, site);
+        let time = fitness::find_problem(&problems, code::UNLOGGED_WRITES).and_then(|problem| problem.since);
+        let Some(time) = time.filter(|_| !self.is_dry_run && !problems.iter().any(fitness::is_persistent)) else {
+            return Ok(());
+        };
+        let started = Instant::now();
+        loop {
+            let group = self.read_unchanged_group(site).await?;
+            let value = annotations::with_acceptance(&group, site, time);
+            if self.server.annotate(&group, ACCEPTED_DATA, Some(&value)).await? == WriteOutcome::Done {
+                println!("Cleared the problem {} of {site}.", code::UNLOGGED_WRITES);
+                return Ok(());
+            }
+            ensure!(started.elapsed() < MARK_TIMEOUT, "{CONFLICT_MESSAGE}");
+        }
+    }
+
     /// Prints the result and returns the exit code.
-    pub(super) fn finish(self, compared: &[&str]) -> u8 {
+    pub(super) fn finish(&self, compared: &[&str]) -> u8 {
         if !self.differing.is_empty() {
             println!(
                 "The sites differ ({}). Only the first difference in each table is shown.",

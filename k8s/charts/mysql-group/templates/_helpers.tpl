@@ -218,6 +218,9 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
   command: [/usr/bin/bloodraven-sidecar]
   args:
     - "--config=/etc/bloodraven/config/{{ .site.name }}.toml"
+    {{- if include "mysql-group.rewinds" $root }}
+    - --set=sidecar.binlog-index=/var/lib/mysql/binlog.index
+    {{- end }}
     {{- range $key, $value := $root.Values.sidecar.settings }}
     - {{ printf "--set=%s=%s" $key (include "mysql-group.scalar" $value) | quote }}
     {{- end }}
@@ -244,6 +247,9 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
       drop: [ALL]
   volumeMounts:
     - {name: data, mountPath: /var/lib/bloodraven, subPath: sidecar}
+    {{- if include "mysql-group.rewinds" $root }}
+    - {name: data, mountPath: /var/lib/mysql, subPath: mysql, readOnly: true}
+    {{- end }}
     - {name: run, mountPath: /run/mysqld, subPath: mysqld}
     - {name: start, mountPath: /etc/bloodraven/config, readOnly: true}
     - {name: sidecar-account, mountPath: /etc/mysql-accounts, readOnly: true}
@@ -267,4 +273,9 @@ spec:
 {{- with omit (. | default dict) "annotations" }}
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- end -}}
+
+{{/* Not empty if a crashed primary may be rewound. Only then does the sidecar get to read the data directory. */}}
+{{- define "mysql-group.rewinds" -}}
+{{- if eq (((.Values.spec).replication).rejoin | toString) "Automatic" }}true{{ end -}}
 {{- end -}}

@@ -11,6 +11,21 @@
 {{- /* A new group starts as if it had failed over to its initial primary long ago. */ -}}
 {{- $record = dict "bloodraven.shipstream.io/last-failover" "2000-01-01T00:00:00Z" "bloodraven.shipstream.io/last-failover-target" (include "mysql-group.firstPrimary" .) -}}
 {{- end -}}
+{{- /* The API server refuses these changes too, but only after Helm has changed the other objects. */ -}}
+{{- $retired := dig "spec" "retiredSites" (list) $found -}}
+{{- $before := list -}}
+{{- range dig "spec" "sites" (list) $found }}{{ $before = append $before .name }}{{ end -}}
+{{- range .Values.sites -}}
+{{- if and (has .name $retired) (not (has .name $before)) -}}
+{{- fail (printf "sites: %q was retired; give the new site another name" .name) -}}
+{{- end -}}
+{{- $before = without $before .name -}}
+{{- end -}}
+{{- range $before -}}
+{{- if not (has . $retired) -}}
+{{- fail (printf "sites: %q is missing, and nothing was changed; to remove it, first run: kubectl bloodraven retire %s %s" . $group .) -}}
+{{- end -}}
+{{- end -}}
 {{- $sites := list -}}
 {{- range .Values.sites -}}
 {{- $site := dict "name" .name "role" .role "host" (printf "%s-%s.%s.svc" $fullname .name $.Release.Namespace) "adminPort" 33062 -}}

@@ -122,7 +122,7 @@ spec:
         - name: mysql
           image: {{ $image | quote }}
           imagePullPolicy: {{ $.Values.mysql.image.pullPolicy | quote }}
-          command: [/bin/sh, /etc/mysql-start/start.sh, mysqld]
+          command: [/bin/sh, /etc/mysql-start/start.sh, {{ if include "mysql-group.rewinds" $ }}/bin/sh, /etc/mysql-start/rewind.sh, {{ end }}mysqld]
           args:
             - --defaults-file=/etc/mysql-start/my.cnf
             {{- with include "mysql-group.bufferPoolSize" (dict "resources" $resources "settings" (list $.Values.mysql.settings $site.settings)) }}

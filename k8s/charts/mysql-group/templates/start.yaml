@@ -4,6 +4,8 @@
     {{- include "mysql-group.file" (dict "root" . "path" "files/start.sh") | nindent 4 }}
   guard.sql: |-
     {{- include "mysql-group.file" (dict "root" . "path" "files/guard.sql") | nindent 4 }}
+  rewind.sh: |-
+    {{- include "mysql-group.file" (dict "root" . "path" "files/rewind.sh") | nindent 4 }}
   my.cnf: |
     [mysqld]
     datadir = /var/lib/mysql

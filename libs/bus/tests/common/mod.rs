@@ -134,6 +134,7 @@ pub(crate) fn group(name: &str, revision: Option<u64>) -> Group {
         annotations: BTreeMap::new(),
         spec: GroupSpec {
             sites: Vec::new(),
+            retired_sites: Vec::new(),
             failover_cooldown: ConfigDuration::seconds(60),
             poll_interval: ConfigDuration::seconds(1),
             failure_threshold: 3,

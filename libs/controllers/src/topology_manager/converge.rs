@@ -12,6 +12,7 @@ use bloodraven_failover::checks::gtids::has_applied_all;
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::receiver::ReceiverFault;
+use bloodraven_failover::repair::reclone::automatic;
 use bloodraven_failover::status::history;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
@@ -182,6 +183,13 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<ReplicaCheck, DatabaseError> {
     let (key, mut harmless) = (&known.key, GtidSet::new());
     let mut observed = session.observe().await?;
+    if automatic::awaits_clone(known, &session.address().site, &observed, ctx.clock.now()) {
+        return Ok(ReplicaCheck::Done(ConvergenceResult {
+            reason: ConvergenceReason::Recloning,
+            detail: Some("the server is empty, and waits for its clone".to_owned()),
+            ..starting()
+        }));
+    }
     let mut judged = compare_with_primary(ctx, known, primary, session, &observed, &harmless).await?;
     if let Some(divergent) = judged.as_ref().and_then(|done| done.divergent.clone())
         && let Some(group) = read_group_if_allowed(ctx, key, may_act).await

@@ -13,6 +13,7 @@ use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, SitesUpdate};
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
+use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -184,6 +185,7 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     sidecars: BTreeMap<SiteName, Option<String>>,
     /// When each sidecar's certificate expires.
     certificates: BTreeMap<SiteName, Timestamp>,
+    saved_tails: BTreeMap<SiteName, Option<SavedTail>>,
     /// When a site was last seen able to commit. Initially, when probing started.
     written_at: Duration,
     /// When to rebuild the metrics and the status although nothing has changed.
@@ -238,6 +240,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             generations: BTreeMap::new(),
             sidecars: sidecars::recorded_problems(first),
             certificates: BTreeMap::new(),
+            saved_tails: BTreeMap::new(),
             routine: Routine::new(pace),
             changes: 0,
             unreported: BTreeSet::new(),
@@ -342,6 +345,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
 
             SiteChange::Sidecar(problem) => {
                 self.sidecars.insert(news.site, problem);
+            }
+            SiteChange::SavedTail(saved) => {
+                self.saved_tails.insert(news.site, saved);
             }
             SiteChange::Certificate(end) => {
                 self.certificates.insert(news.site, end);

@@ -1,4 +1,4 @@
-//! Background maintenance of a healthy group: requested reclones and the application's scheduled events. Each has its
+//! Background maintenance of a healthy group: reclones and the application's scheduled events. Each has its
 //! own task, because the steps can be slow and must not delay anything urgent.
 
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::repair::reclone::{self, RecloneProgress};
 use super::repair::{Blocked, schedule};
+use bloodraven_failover::repair::reclone::{active_reclone, automatic};
 use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::RECLONE_SITE;
@@ -40,8 +41,10 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
         loop {
             let known = group.borrow_and_update().clone();
             let asked = known.annotation(RECLONE_SITE).is_some();
-            let under_way = bloodraven_failover::repair::reclone::active_reclone(&known).is_some();
-            if asked || under_way {
+            let under_way = active_reclone(&known).is_some();
+            let is_wanted = automatic::next_request(&known, &self.owner).is_some();
+            let is_due = is_wanted && automatic::retry_time(&known) <= Some(self.ctx.clock.now());
+            if asked || under_way || is_due {
                 let step = Box::pin(self.advance_reclone(&known, asked)).await;
                 let blocked = step.err().map(|blocked| blocked.to_string());
                 pause = match &blocked {
@@ -57,7 +60,7 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
                 last_logged = blocked;
             }
             let next = async {
-                if asked || under_way {
+                if asked || under_way || is_wanted {
                     self.ctx.clock.sleep(pause).await;
                     group.has_changed().is_ok()
                 } else {
@@ -73,6 +76,8 @@ impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
     async fn advance_reclone(&self, group: &Group, asked: bool) -> Result<(), Blocked> {
         if asked {
             reclone::begin(&self.ctx, &group.key, &self.owner).await?;
+        } else if active_reclone(group).is_none() {
+            reclone::begin_automatic(&self.ctx, &group.key, &self.owner).await?;
         }
         match reclone::advance(&self.ctx, &group.key, &self.owner).await? {
             RecloneProgress::CloneStarted(site) => (self.report)(&group.key, Report::CloneStarted(&site)),

@@ -105,9 +105,11 @@ impl SidecarState {
         site: &SiteSpec,
     ) -> Vec<SiteChange> {
         let name = &site.name;
+        let mut found = Vec::new();
         let (problem, end) = if group.spec.write_lease.enabled {
             match sidecars.status(&group.into(), site).await {
                 Ok(status) => {
+                    found.push(SiteChange::SavedTail(status.saved_tail));
                     let said = || format!("the sidecar of \"{name}\" is not ready: {}", status.problems.join("; "));
                     ((!status.problems.is_empty()).then(said), status.certificate_end)
                 }
@@ -117,7 +119,7 @@ impl SidecarState {
             (None, None)
         };
         // If the sidecar does not respond, the last known expiry stays in the status.
-        let mut found: Vec<SiteChange> = end.map(SiteChange::Certificate).into_iter().collect();
+        found.extend(end.map(SiteChange::Certificate));
         let begins = self.record_problem(problem.filter(|_| site.role == SiteRole::PrimaryCandidate));
         found.push(SiteChange::Sidecar(self.problem.clone()));
         if let Some(problem) = self.problem.as_ref().filter(|_| begins) {
@@ -209,6 +211,7 @@ mod tests {
                 server_uuid: None,
                 problems: Vec::new(),
                 certificate_end: (site.name.as_str() == SOURCE).then_some(end),
+                saved_tail: None,
             })
         }
     }

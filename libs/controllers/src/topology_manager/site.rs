@@ -22,6 +22,7 @@ use bloodraven_failover::status::roles;
 use bloodraven_ports::{Clock, Database, GroupStore, ServerAddress};
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
+use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, Phase, SiteName, Timestamp};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -62,6 +63,8 @@ pub(crate) enum SiteChange {
     Sidecar(Option<String>),
     /// The earliest expiry time of the sidecar's certificates.
     Certificate(Timestamp),
+    /// The latest tail that the sidecar has saved.
+    SavedTail(Option<SavedTail>),
 }
 
 /// The clients and state shared by a site's tasks.

@@ -14,9 +14,10 @@ pub fn paused_sites(group: &Group) -> BTreeSet<&str> {
     annotation_entries(group, PAUSED_SITES).collect()
 }
 
-/// Whether an administrator has paused the site.
+/// Whether an administrator has paused or retired the site.
 pub fn is_paused(group: &Group, site: &SiteName) -> bool {
-    annotation_entries(group, PAUSED_SITES).any(|name| name.eq_ignore_ascii_case(site.as_str()))
+    group.spec.retired_sites.contains(site)
+        || annotation_entries(group, PAUSED_SITES).any(|name| name.eq_ignore_ascii_case(site.as_str()))
 }
 
 /// The command that lets failovers proceed without a site, as the end of a message.
@@ -32,10 +33,14 @@ pub(super) fn pause_problem(group: &Group, site: &SiteName) -> Option<SiteProble
         SiteProblem::new(
             code::PAUSED,
             &[SiteJob::Target, SiteJob::Replica, SiteJob::Acknowledger, SiteJob::Donor],
-            format!(
-                "the site is paused; to resume it: kubectl bloodraven resume {} {site}",
-                group.key.name
-            ),
+            if group.spec.retired_sites.contains(site) {
+                "the site is retired; remove it from spec.sites".to_owned()
+            } else {
+                format!(
+                    "the site is paused; to resume it: kubectl bloodraven resume {} {site}",
+                    group.key.name
+                )
+            },
         )
     })
 }
@@ -47,6 +52,17 @@ pub fn data_acceptance_times(group: &Group) -> BTreeMap<&str, Timestamp> {
         Some((site, time.parse().ok()?))
     };
     annotation_entries(group, ACCEPTED_DATA).filter_map(entry).collect()
+}
+
+/// The value of [`ACCEPTED_DATA`] with the site's data accepted up to `time`.
+pub fn with_acceptance(group: &Group, site: &SiteName, time: Timestamp) -> String {
+    let mut accepted = data_acceptance_times(group);
+    accepted
+        .entry(site.as_str())
+        .and_modify(|known| *known = time.max(*known))
+        .or_insert(time);
+    let entries: Vec<String> = accepted.iter().map(|(site, time)| format!("{site}={time}")).collect();
+    entries.join(",")
 }
 
 /// The object in which the site was found to differ from the primary, unless that may have been repaired since.

@@ -9,14 +9,14 @@ use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Sou
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
 
-use super::{annotations, code, has_problem, is_persistent, skips_changes};
+use super::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
 use crate::names::format_name_list;
 use crate::status::roles::published_primary;
 
 /// The remembered problems of one site.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProblemHistory {
-    /// Settings that skip changes, and the problems for which [`is_persistent`] holds.
+    /// Settings that skip changes, and the problems for which [`can_be_accepted`] holds.
     pub(super) problems: Vec<SiteProblem>,
     /// How many transactions the server had executed when its settings were last read; 0 if they never were.
     inspected_count: u64,
@@ -34,7 +34,7 @@ impl ProblemHistory {
     pub(super) fn from_status(recorded: &[SiteProblem]) -> Self {
         let kept = recorded
             .iter()
-            .filter(|problem| is_persistent(problem) || skips_changes(problem));
+            .filter(|problem| can_be_accepted(problem) || skips_changes(problem));
         Self {
             problems: kept.cloned().collect(),
             inspected_count: 0,
@@ -267,7 +267,7 @@ impl ProblemHistory {
         self.problems.retain(|problem| {
             let is_before =
                 |time: Option<Timestamp>| problem.since.zip(time).is_some_and(|(since, time)| since <= time);
-            !(is_before(recloned) || is_persistent(problem) && is_before(accepted))
+            !(is_before(recloned) || can_be_accepted(problem) && is_before(accepted))
         });
     }
 

@@ -21,6 +21,7 @@ pub mod settings;
 mod stall;
 pub mod tables;
 mod tracker;
+mod unlogged;
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
@@ -76,6 +77,8 @@ pub mod code {
     pub const TABLES_MISSING: &str = "TablesMissing";
     /// The site may have transactions that a reclone discarded on their origin, which will use their GTIDs again.
     pub const DISCARDED_TRANSACTIONS: &str = "DiscardedTransactions";
+    /// A session has set `sql_log_bin`, so the site may have rows that no other site has.
+    pub const UNLOGGED_WRITES: &str = "UnloggedWrites";
     /// Commits hang.
     pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
     /// The replica receives nothing although the primary commits.
@@ -186,6 +189,12 @@ pub fn is_persistent(problem: &SiteProblem) -> bool {
         code::DISCARDED_TRANSACTIONS,
     ]
     .contains(&problem.code.as_str())
+}
+
+/// Whether `accept-data` clears the problem. Unlogged writes are only a suspicion, so they are not [persistent](is_persistent)
+/// evidence against a site in an emergency failover.
+pub fn can_be_accepted(problem: &SiteProblem) -> bool {
+    is_persistent(problem) || problem.code == code::UNLOGGED_WRITES
 }
 
 /// Whether the setting behind this problem leaves data missing after it is removed.

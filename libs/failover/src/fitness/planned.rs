@@ -11,7 +11,7 @@ use bloodraven_types::{Group, SiteName};
 
 use super::rules::channels::options_statement;
 use super::settings::{Settings, assess};
-use super::{annotations, blocking_problem, code, is_under_maintenance, merge_problems};
+use super::{annotations, blocking_problem, code, is_under_maintenance, merge_problems, unlogged};
 use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::durability;
 use crate::planned::termination::is_primary_terminating;
@@ -21,9 +21,11 @@ pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, set
     let mut found = Vec::new();
     let mut acknowledgers = 0;
     for site in group.spec.sites.iter().filter(|site| site.role.must_answer()) {
-        let live = settings
-            .contains_key(&site.name)
-            .then(|| assess(group, site, settings, Some(source)));
+        let live = settings.get(&site.name).map(|own| {
+            let mut live = assess(group, site, settings, Some(source));
+            live.extend(unlogged::find_problem(group, &site.name, own));
+            live
+        });
         let problems = merge_problems(group, &site.name, live.as_deref());
         // Refusing to move a terminating primary protects no replica, because an emergency failover would follow.
         let needs_replicas = !is_primary_terminating(group);
@@ -78,7 +80,7 @@ pub fn is_source_login_equivalent(group: &Group, source: &SiteName, target: &Sit
 /// The existing check that is closest to a problem. `Check` cannot grow while the previous release has to read it.
 fn check_for_problem(problem: &SiteProblem) -> Check {
     match problem.code.as_str() {
-        code::BINLOG_FILTER | code::BINLOG_UNUSABLE => Check::BinaryLogUnusable,
+        code::BINLOG_FILTER | code::BINLOG_UNUSABLE | code::UNLOGGED_WRITES => Check::BinaryLogUnusable,
         code::UNUSABLE_CREDENTIALS => Check::ReplicationLoginFails,
         code::DATA_MAY_DIFFER
         | code::TABLES_MISSING
@@ -101,7 +103,9 @@ fn finding(
         return None;
     }
     let detail = problem.message.clone();
-    let finding = if jobs.iter().any(|job| problem.prevents(*job)) {
+    // The emergency failover that would follow does not wait for a comparison either.
+    let is_moot = problem.code == code::UNLOGGED_WRITES && is_primary_terminating(group);
+    let finding = if !is_moot && jobs.iter().any(|job| problem.prevents(*job)) {
         let advice = (!is_required).then(|| format!("; {}", annotations::pause_advice(group, &site.name)));
         Finding::blocks(check_for_problem(problem), detail + &advice.unwrap_or_default())
     } else if problem.unfit_for.is_empty() {

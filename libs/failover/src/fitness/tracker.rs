@@ -19,7 +19,9 @@ use super::reuse::{GtidsAheadOfPrimary, LogIdentity};
 use super::settings::{Settings, assess};
 use super::stall::Stall;
 use super::tables::TableCheck;
-use super::{annotations, apply_role, code, find_problem, has_problem, is_persistent, skips_changes, status_of};
+use super::{
+    annotations, apply_role, code, find_problem, has_problem, is_persistent, skips_changes, status_of, unlogged,
+};
 use crate::checks::gtids;
 use crate::repair::reclone;
 
@@ -228,6 +230,10 @@ impl Tracker {
         site.log = log.filter(|_| has_history);
         if is_writable && settings.has_no_tables {
             self.full_copies.record_empty_primary(name);
+        }
+        if let Some(problem) = unlogged::find_problem(group, name, &settings) {
+            site.memory.problems.retain(|known| known.code != problem.code);
+            site.memory.problems.push(problem);
         }
         self.settings.insert(name.clone(), settings);
 

@@ -15,6 +15,7 @@ pub mod reassert;
 pub mod receiver;
 pub mod reclone;
 pub mod rejoin;
+pub mod rewind;
 pub mod schedule;
 pub mod split;
 

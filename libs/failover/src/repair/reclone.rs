@@ -20,6 +20,7 @@
 //! distinguish this server from a writable one. Without that session, or with either variable `OFF`, the server is
 //! fenced like any other.
 
+pub mod automatic;
 mod donors;
 mod error;
 mod preservation;
@@ -53,7 +54,7 @@ pub enum RequestDecision {
     Begin,
     /// The reclone is already in progress.
     InProgress,
-    /// A short repair must complete first.
+    /// Another reclone or a short repair must complete first.
     Wait(String),
     /// The request is refused. The text explains how to proceed.
     Refuse(String),
@@ -66,6 +67,8 @@ pub struct Survey {
     pub server_uuid: ServerUuid,
     /// The recipient's transactions that the primary lacks.
     pub errant: GtidSet,
+    /// Whether the recipient has executed and received no transaction.
+    pub is_empty: bool,
     /// The primary's transactions.
     pub primary: GtidSet,
     /// The possible donors, best first.
@@ -105,15 +108,8 @@ pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) ->
         let known: Vec<&str> = group.spec.sites.iter().map(|site| site.name.as_str()).collect();
         return RequestDecision::Refuse(format!("the group has no site \"{site}\"; it has {}", known.join(", ")));
     }
-    match active_reclone(group) {
-        Some(reclone) if reclone.site == *site => return RequestDecision::InProgress,
-        Some(reclone) => {
-            return RequestDecision::Refuse(format!(
-                "site \"{}\" is being recloned (started {}); retry when that reclone has completed",
-                reclone.site, reclone.start_time
-            ));
-        }
-        None => {}
+    if active_reclone(group).is_some_and(|reclone| reclone.site == *site) {
+        return RequestDecision::InProgress;
     }
     match &group.status.active_site {
         Some(active) if active == site => {
@@ -122,7 +118,10 @@ pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) ->
             ));
         }
         Some(active) => {
-            if let Some(cause) = donors::describe_blocked_donor(group, active, site) {
+            // The reclone in progress may restore the missing acknowledger.
+            if let Some(cause) =
+                donors::describe_blocked_donor(group, active, site).filter(|_| active_reclone(group).is_none())
+            {
                 return RequestDecision::Refuse(cause);
             }
         }
@@ -139,7 +138,15 @@ pub fn evaluate_request(group: &Group, request: &RecloneRequest, owner: &str) ->
     if let Err(problem) = check_confirmation(group, request) {
         return RequestDecision::Refuse(problem.to_string());
     }
-    check_ownership(group, owner).unwrap_or(RequestDecision::Begin)
+    let queued = active_reclone(group).map(|other| {
+        RequestDecision::Wait(format!(
+            "site \"{}\" is being recloned (started {})",
+            other.site, other.start_time
+        ))
+    });
+    check_ownership(group, owner)
+        .or(queued)
+        .unwrap_or(RequestDecision::Begin)
 }
 
 /// Checks that the administrator has seen which data will be discarded. The request must quote a prefix of the
@@ -185,7 +192,7 @@ fn abbreviate(set: &str) -> &str {
 }
 
 /// Refuses the request while another run or controller owns the sites, or soon may. A request to discard data must not
-/// wait long, because its reason may no longer apply by then.
+/// outlast a failover, because its reason may no longer apply by then.
 fn check_ownership(group: &Group, owner: &str) -> Option<RequestDecision> {
     let refuse = |who: String| Some(RequestDecision::Refuse(format!("{who}; retry afterwards")));
     if let Some(run) = claim::live_run(group) {
@@ -251,7 +258,8 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         });
     }
     let primary_set = parse_executed(active, primary)?;
-    let mut own = executed_or_received(site, recipient)?.subtract(&primary_set);
+    let held = executed_or_received(site, recipient)?;
+    let mut own = held.subtract(&primary_set);
     if is_replicating_from(recipient, primary.server_uuid)
         || fitness::has_problem(&fitness::recorded_problems(group, site), code::SOURCE_HISTORY_SHRANK)
     {
@@ -262,6 +270,7 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
     Ok(Survey {
         server_uuid: recipient.server_uuid,
         errant: own,
+        is_empty: held.is_empty(),
         donors: donors::rank(group, site, answers, primary.server_uuid, &primary_set),
         primary: primary_set,
         delay_seconds: recipient.channels.first().map_or(0, |channel| channel.delay_seconds),
@@ -313,6 +322,7 @@ pub fn new_reclone(request: &RecloneRequest, survey: &Survey, now: Timestamp) ->
         discarded_transaction_count: count_transactions(&survey.errant),
         source_delay_seconds: Some(survey.delay_seconds),
         incomplete: false,
+        automatic_retries: None,
         message: "taking the site offline and discarding its data".to_owned(),
     }
 }
@@ -417,6 +427,8 @@ fn reclone_convergence(group: &Group, site: &SiteName) -> Option<ConvergenceObst
             reason: ConvergenceReason::Recloning,
             detail: reclone.message.clone(),
         }),
+        // The server is still as new, so it can replay the binary logs instead.
+        ReclonePhase::Failed if reclone.automatic_retries.is_some() && reclone.donor.is_none() => None,
         ReclonePhase::Failed => {
             let status = group.status.sites.iter().find(|status| status.name == site.as_str());
             let executed = status.and_then(|status| status.gtid_executed.as_deref());

@@ -8,8 +8,10 @@ use bloodraven_types::enums::{
     ConvergenceReason, ConvergenceState, DivergentTail, EmergencyOutcome, EventReason, RecoveryState,
 };
 use bloodraven_types::group::SiteStatus;
+use bloodraven_types::rejoin::RejoinPolicy;
 use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
 
+use crate::fitness;
 use crate::planned::follow_up;
 
 /// After this time from an emergency failover, a replica that lacks its former delay is assumed to have been changed by
@@ -54,12 +56,7 @@ pub const fn derive_recovery_state(state: ConvergenceState, reason: ConvergenceR
 /// ones. Stopping an acker proves nothing about its transactions. All other transactions may have been acknowledged:
 /// those of another site or server, and those known to be left behind.
 pub fn classify_divergent_tail(group: &Group, site: &SiteName, divergent: &GtidSet) -> DivergentTail {
-    let replaced = group
-        .status
-        .emergency
-        .as_deref()
-        .filter(|run| has_replaced_primary(group, run, site));
-    let never = replaced.is_some_and(|run| {
+    let never = replacing_failover(group, site).is_some_and(|run| {
         let own = run
             .source_server_uuid
             .is_some_and(|server| divergent.without(server.as_uuid()).is_empty());
@@ -107,16 +104,22 @@ pub fn suspended_delay(group: &Group, site: &SiteName, now: Timestamp) -> Option
     delay_before_failover(group, site).filter(|_| is_recent)
 }
 
-/// Whether this emergency failover replaced `site` with full knowledge of its ackers' transactions, and no site has
-/// been promoted since.
-fn has_replaced_primary(group: &Group, run: &EmergencyFailover, site: &SiteName) -> bool {
-    let promoted = run.result.as_ref().map(|result| result.outcome) == Some(EmergencyOutcome::Promoted);
-    let last = follow_up::last_failover_target(group);
-    promoted
+/// Whether sites rejoin without an administrator.
+pub fn is_automatic(group: &Group) -> bool {
+    group.spec.replication.rejoin == Some(RejoinPolicy::Automatic)
+}
+
+/// The emergency failover that replaced `site` with full knowledge of its ackers' transactions, unless a site has been promoted
+/// since. It says nothing about a site that has become a replica again, whose errant transactions are more recent.
+pub(super) fn replacing_failover<'a>(group: &'a Group, site: &SiteName) -> Option<&'a EmergencyFailover> {
+    let run = group.status.emergency.as_deref()?;
+    let applies = run.result.as_ref()?.outcome == EmergencyOutcome::Promoted
         && run.ackers_heard.is_some()
         && run.source_site.as_ref() == Some(site)
-        && last.is_some()
-        && last == run.target_site
+        && run.target_site != run.source_site
+        && run.target_site == Some(follow_up::last_failover_target(group)?)
+        && fitness::status_of(group, site).is_none_or(|status| status.source_host.is_none());
+    applies.then_some(run)
 }
 
 /// The transactions that other sites had and the promoted site lacked. `None` if the set cannot be parsed, and so
@@ -143,7 +146,7 @@ pub fn recovery_event(
             let tail = now.divergent_tail.unwrap_or(DivergentTail::AcknowledgedPossible);
             let message = format!(
                 "site \"{}\" has {count} transactions that primary \"{primary}\" lacks ({tail}): {set}; the site is \
-                 left unchanged",
+                 left unchanged until it is recloned",
                 now.name
             );
             Some((EventReason::DataLossDetected, message))

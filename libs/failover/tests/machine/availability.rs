@@ -89,6 +89,7 @@ fn a_site_is_unavailable_during_its_reclone() {
             discarded_transaction_count: 0,
             source_delay_seconds: None,
             incomplete: false,
+            automatic_retries: None,
             message: String::new(),
         }));
         assert_eq!(is_available(&group, PDX), available, "{phase:?}");

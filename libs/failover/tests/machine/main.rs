@@ -50,6 +50,7 @@ mod random;
 mod reassert;
 mod reclone;
 mod recovery;
+mod rejoin;
 mod release_series;
 mod repair;
 mod requests;

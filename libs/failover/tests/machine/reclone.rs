@@ -88,7 +88,7 @@ fn a_reclone_does_not_interrupt_another_actor() {
     assert!(matches!(decide(&group, "fra:confirm=orders"), RequestDecision::Wait(_)));
     let busy = group_with_reclone(ReclonePhase::Cloning);
     assert_eq!(decide(&busy, "pdx:confirm=orders"), RequestDecision::InProgress);
-    assert_refused(&busy, "fra:confirm=orders", "\"pdx\" is being recloned");
+    assert!(matches!(decide(&busy, "fra:confirm=orders"), RequestDecision::Wait(_)));
 }
 
 /// A replica that may lack data which predates GTIDs never donates, even after a failover, and one with weaker evidence

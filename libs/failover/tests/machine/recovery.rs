@@ -11,7 +11,7 @@ use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
 
 /// A group in which an emergency failover replaced `iad` with `pdx`, heard from the ackers in `responding`, and left
 /// `left_behind` behind.
-fn group_after_emergency(responding: &[&str], left_behind: &str) -> Group {
+pub(crate) fn group_after_emergency(responding: &[&str], left_behind: &str) -> Group {
     let mut group = groups::orders();
     let text = serde_json::json!({
         "runID": uuid::Uuid::from_u128(9), "revision": 9, "epoch": 2, "phase": "Ended", "cause": "PrimaryUnreachable",

@@ -289,6 +289,7 @@ pub(crate) fn group(phase: Phase) -> Group {
         annotations: BTreeMap::from([(CONFIRMED.to_owned(), confirmed)]),
         spec: GroupSpec {
             sites: Vec::new(),
+            retired_sites: Vec::new(),
             failover_cooldown: ConfigDuration::seconds(60),
             poll_interval: ConfigDuration::seconds(1),
             failure_threshold: 3,

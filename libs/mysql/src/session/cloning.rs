@@ -22,7 +22,26 @@ const XA_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(20);
 /// `ER_RESTART_SERVER_FAILED`: the clone completed and the server shuts down, but no supervisor process restarts it.
 const RESTART_FAILED: u16 = 3707;
 
+/// `ER_NO_SUCH_TABLE`.
+const NO_SUCH_TABLE: u16 = 1146;
+
 impl MysqlSession {
+    pub(super) async fn read_clone_progress(&self) -> Result<Option<(u64, u64)>, DatabaseError> {
+        let statement = Statement::read_only(
+            "SELECT IFNULL(SUM(data), 0) AS copied, IFNULL(SUM(estimate), 0) AS total FROM performance_schema.clone_progress",
+        );
+        let progress = self.read(statement, self.statement_timeout(), |answer| {
+            let row = only_row(answer, 0)?;
+            Ok((column(row, "copied")?, column(row, "total")?))
+        });
+        match progress.await {
+            Err(DatabaseError::Refused {
+                code: NO_SUCH_TABLE, ..
+            }) => Ok(None),
+            progress => progress.map(Some),
+        }
+    }
+
     /// Takes the clone lock for the rest of this session, disconnects applications, and marks the server's data as
     /// discarded.
     pub(super) async fn prepare_for_clone(&self) -> Result<(), DatabaseError> {

@@ -16,6 +16,7 @@ mod role_lock;
 mod semi_sync;
 mod settings;
 mod tables;
+mod unlogged;
 mod waits;
 
 use std::sync::Arc;
@@ -53,6 +54,8 @@ pub struct MysqlSession {
     had_proxies: bool,
     /// The server's binary log filters, cached after the first read.
     binlog_filters: Option<Vec<String>>,
+    /// When a session last set `sql_log_bin`, and until when that result is reused.
+    last_unlogged_session: Option<(Option<bloodraven_types::Timestamp>, tokio::time::Instant)>,
     /// The value of `Com_reset` and the first binary log events, as last read.
     first_events: (u64, Vec<String>),
 }
@@ -132,6 +135,7 @@ impl MysqlSession {
             may_hold_role_lock: false,
             had_proxies: false,
             binlog_filters: None,
+            last_unlogged_session: None,
             first_events: (0, Vec::new()),
         })
     }

@@ -401,6 +401,10 @@ impl DatabaseSession for MysqlSession {
         self.run(Statement::enable_event(event)).await.map(drop)
     }
 
+    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
+        self.read_clone_progress().await
+    }
+
     async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
         self.read_table_inventory().await
     }

@@ -31,3 +31,5 @@ mod semi_sync;
 mod sessions;
 #[cfg(test)]
 mod statements;
+#[cfg(test)]
+mod tails;

@@ -183,6 +183,7 @@ impl WorldBuilder {
             annotations: BTreeMap::new(),
             spec: GroupSpec {
                 sites: sites.collect(),
+                retired_sites: Vec::new(),
                 failover_cooldown: ConfigDuration::seconds(300),
                 poll_interval: ConfigDuration::seconds(1),
                 failure_threshold: 3,

@@ -140,6 +140,12 @@ impl StackOptions {
         self.with_spec("durability", json!("SemiSync"))
     }
 
+    /// Lets sites rejoin without an administrator. Restart a server with [`crate::Stack::start_server`] to have it rewound.
+    #[must_use]
+    pub fn with_automatic_rejoin(self) -> Self {
+        self.with_spec("replication", json!({ "rejoin": "Automatic" }))
+    }
+
     /// Routes the first site's traffic, except from applications, through links that can be cut.
     #[must_use]
     pub const fn with_lines(mut self) -> Self {

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bloodraven_lab::ProcessName;
 use bloodraven_types::names::{CONTROLLER_CERTIFICATE, sidecar_certificate};
 use futures::future::try_join_all;
 use nix::sys::signal::Signal;
+use tokio::process::Command;
 
 use crate::certificates;
 use crate::error::StackError;
@@ -19,6 +21,8 @@ use crate::options::StackOptions;
 use crate::process::{self, Plan, Process};
 use crate::program::Component;
 use crate::stack::{FIRST_SIDECAR, Slot, Stack};
+
+const REWIND_SCRIPT: &str = include_str!("../../../../bins/sidecar/rewind.sh");
 
 impl Stack {
     /// Simulates a crash by killing a site's sidecar.
@@ -64,6 +68,31 @@ impl Stack {
             self.start_sidecar(site)?;
         }
         Ok(server_uuid)
+    }
+
+    /// The command that runs `rewind.sh` for a site, without starting its server.
+    ///
+    /// # Errors
+    /// If there is no such site.
+    pub fn rewind_command(&self, site: &str) -> Result<Command, StackError> {
+        let (node, mut command) = (self.lab.site(site)?, Command::new("sh"));
+        command
+            .args(["-c", REWIND_SCRIPT, "rewind.sh", "true"])
+            .env("REWIND_RUN_DIR", node.socket.with_file_name(""))
+            .env("REWIND_BINLOG_DIR", &node.data_dir)
+            .kill_on_drop(true);
+        Ok(command)
+    }
+
+    /// Starts a stopped server after `rewind.sh`, as the chart does. Returns whether its binary log was cut.
+    ///
+    /// # Errors
+    /// If the script cannot be run, or the server fails to start.
+    pub async fn start_server(&self, site: &str) -> Result<bool, StackError> {
+        let output = self.rewind_command(site)?.output().await;
+        let output = output.map_err(|source| StackError::io("run", Path::new("rewind.sh"), source))?;
+        self.lab.start(&ProcessName::mysql(site)).await?;
+        Ok(output.stderr.starts_with(b"rewind: truncated"))
     }
 
     /// Freezes a site's sidecar (`SIGSTOP`).
@@ -211,6 +240,17 @@ impl Stack {
             let file = self.dir.join(lines::configuration_name(site));
             files::write_private(&file, &configuration)?;
             let mut arguments = vec!["--config".to_owned(), file.to_string_lossy().into_owned()];
+            // An earlier release rejects this key.
+            if options
+                .spec
+                .get("replication")
+                .is_some_and(|replication| replication.get("rejoin").is_some())
+            {
+                arguments.push(format!(
+                    "--set=sidecar.binlog-index={}/binlog.index",
+                    node.data_dir.display()
+                ));
+            }
             let settings = options.settings.iter().filter(|(of, _, _)| *of == Component::Sidecar);
             for (_, key, value) in settings {
                 arguments.extend(["--set".to_owned(), format!("{key}={value}")]);

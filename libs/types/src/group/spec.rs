@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::enums::{Durability, OnCooldown, OnSyncTimeout, SiteRole, TsigAlgorithm};
 use crate::ids::SiteName;
+use crate::rejoin::RejoinPolicy;
 use crate::time::ConfigDuration;
 
 /// The desired state of a group.
@@ -14,6 +15,8 @@ use crate::time::ConfigDuration;
 pub struct GroupSpec {
     /// The sites.
     pub sites: Vec<SiteSpec>,
+    /// The sites that have left the group for good. Those that are still in `sites` have the role `ReadOnly`.
+    pub retired_sites: Vec<SiteName>,
     /// The minimum time between a failover and the next planned failover. 0 disables the cooldown.
     pub failover_cooldown: ConfigDuration,
     /// How often each site is probed.
@@ -322,6 +325,10 @@ pub struct ReplicationSpec {
     /// can commit. The default is 10, and 0 only reports the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_commit_stall_seconds: Option<u32>,
+    /// With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
+    /// provably never acknowledged. The default is `Manual`, which discards nothing without a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejoin: Option<RejoinPolicy>,
 }
 
 impl Default for ReplicationSpec {
@@ -331,6 +338,7 @@ impl Default for ReplicationSpec {
             read_only_max_lag_seconds: None,
             max_data_loss_seconds: None,
             max_commit_stall_seconds: None,
+            rejoin: None,
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::preflight::DryRun;
 use crate::reassert::Reassert;
 use crate::reclone::Reclone;
 use crate::record::{ClaimBaseline, PlannedFailover};
+use crate::rejoin::SavedTail;
 use crate::schedule::EventSchedule;
 use crate::time::{ConfigDuration, Timestamp};
 
@@ -156,6 +157,9 @@ pub struct SiteStatus {
     /// Whether the errant transactions may have been acknowledged to a client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub divergent_tail: Option<DivergentTail>,
+    /// The latest unacknowledged transactions that the sidecar has saved, so that they could be discarded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_tail: Option<SavedTail>,
     /// The progress of the site's recovery as a replica. Absent when no recovery is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_state: Option<RecoveryState>,

@@ -31,6 +31,7 @@ pub const VARIABLES: &[&str] = &[
     "log_replica_updates",
     "lower_case_table_names",
     "offline_mode",
+    "performance_schema",
     "read_only",
     "relay_log_recovery",
     "replica_exec_mode",

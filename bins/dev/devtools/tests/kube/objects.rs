@@ -252,14 +252,22 @@ async fn the_api_server_accepts_every_manifest() {
         assert_eq!(taken.lines().count(), objects, "{name}: {taken}");
     }
     server.apply(SERVER, &[]);
+    let patches = ["sidecar.yaml", "rewind.yaml"].map(|name| charts().join("../examples").join(name));
+    for patch in &patches {
+        server.kubectl(&[
+            "patch",
+            "statefulset",
+            "mysql-orders-iad",
+            "--warnings-as-errors",
+            "--patch-file",
+            patch.to_str().unwrap(),
+        ]);
+    }
     for dir in ["examples", "optional"] {
         for entry in std::fs::read_dir(charts().join("..").join(dir)).unwrap() {
             let file = entry.unwrap().path();
             let path = file.to_str().unwrap();
-            if path.ends_with("/sidecar.yaml") {
-                let patch = ["patch", "statefulset", "mysql-orders-iad", "--patch-file", path];
-                server.kubectl(&[&patch[..], &["--dry-run=server", "--warnings-as-errors"]].concat());
-            } else if !path.ends_with("/haproxy.cfg") {
+            if !patches.contains(&file) && !path.ends_with("/haproxy.cfg") {
                 server.kubectl(&["apply", "--dry-run=server", "--validate=strict", "--filename", path]);
             }
         }

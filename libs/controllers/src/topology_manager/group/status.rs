@@ -98,6 +98,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 }
                 status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
                 status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
+                status.saved_tail = self.saved_tails.get(&site.name).cloned().flatten();
                 status.serves_reads = !detector.is_offline() && topology::can_serve_reads(&group.spec, &status);
                 Some(status)
             })

@@ -255,6 +255,7 @@ fn ongoing_conditions_are_reported() {
         delay_seconds: 0,
         server_uuid: uuid_of(PEER),
         errant: GtidSet::default(),
+        is_empty: false,
         primary: GtidSet::default(),
         donors: Vec::new(),
     };

@@ -1,4 +1,4 @@
-//! Reclones: replacing a site's data with a clone of another site, at an administrator's request.
+//! Reclones: replacing a site's data with a clone of another site, at an administrator's request or by the group's policy.
 //!
 //! ```text
 //! begin:   probe ─► tables ─► annotation removed ─► claim + Preparing
@@ -21,9 +21,9 @@ use bloodraven_ports::{Clock, Database, GroupStore};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
 
-pub use begin::begin;
+pub use begin::{begin, begin_automatic};
 
-use self::cloning::attempt;
+use self::cloning::{attempt, report_progress};
 use self::ending::{check_finished_clone, complete_as_primary, complete_when_replicating, end_reclone, fail_reclone};
 use super::Blocked;
 use crate::common::probe;
@@ -99,7 +99,8 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
             let why = format!("the server did not come back after the clone; start it manually: {error}");
             fail_reclone(ctx, &group, owner, reclone, &why).await
         }
-        Progress::Cloning | Progress::Unresponsive(_) => Ok(RecloneProgress::Waiting),
+        Progress::Cloning => report_progress(ctx, &group, reclone).await,
+        Progress::Unresponsive(_) => Ok(RecloneProgress::Waiting),
         Progress::Failed if overdue => {
             fail_reclone(
                 ctx,

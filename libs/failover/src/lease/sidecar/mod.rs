@@ -213,6 +213,7 @@ impl Sidecar {
             server_uuid: me.map(|me| me.server_uuid),
             problems: self.problems(now),
             certificate_end: None,
+            saved_tail: None,
         }
     }
 

@@ -20,9 +20,10 @@ pub struct SiteSettings {
 }
 
 impl SiteSettings {
-    /// Derives the settings from the group. Returns `None` if the site is not in the group.
+    /// Derives the settings from the group. Returns `None` if the site is neither in the group nor retired.
     pub fn of(group: &Group, site: &SiteName, can_kill: bool) -> Option<Self> {
-        let own = group.site(site)?;
+        let retired = group.spec.retired_sites.contains(site).then_some(SiteRole::ReadOnly);
+        let role = group.site(site).map(|own| own.role).or(retired)?;
         let candidates = group
             .spec
             .sites
@@ -35,7 +36,7 @@ impl SiteSettings {
             enabled: group.spec.write_lease.enabled,
             settings: HolderSettings {
                 site: site.clone(),
-                is_candidate: own.role == SiteRole::PrimaryCandidate,
+                is_candidate: role == SiteRole::PrimaryCandidate,
                 duration: LeaseDuration::from_duration(spec.lease_timeout.get()),
                 renew_interval: spec.peer_check_interval.get(),
                 semi_sync: group.spec.durability == Durability::SemiSync,

@@ -21,9 +21,10 @@ pub(super) fn full_copy(group: &Group, site: &SiteName) -> Option<FullCopy> {
 pub fn may_donate(group: &Group, replica: &SiteName) -> bool {
     let hides_changes = |primary| {
         let problems = fitness::recorded_problems(group, primary);
-        problems
-            .iter()
-            .any(|problem| problem.prevents(SiteJob::Source) && problem.prevents(SiteJob::Donor))
+        problems.iter().any(|problem| {
+            problem.code == code::UNLOGGED_WRITES
+                || (problem.prevents(SiteJob::Source) && problem.prevents(SiteJob::Donor))
+        })
     };
     full_copy(group, replica).is_some()
         && fitness::is_fit(group, replica, SiteJob::Donor)

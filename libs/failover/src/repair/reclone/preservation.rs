@@ -55,6 +55,11 @@ pub enum DataLoss {
          caught up, or {0}"
     )]
     OnlySecondCopy(String),
+    /// The evidence does not suffice for an automatic reclone.
+    #[error(
+        "the site has tables or transactions that may exist nowhere else; check them, and then run kubectl bloodraven reclone"
+    )]
+    NeedsRequest,
 }
 
 /// Returns the donors from which a clone would have all of the primary's tables with their rows.

@@ -92,6 +92,7 @@ pub(crate) fn orders() -> Group {
                 site_spec(FRA, SiteRole::DisasterRecovery),
                 site_spec(AMS, SiteRole::ReadOnly),
             ],
+            retired_sites: Vec::new(),
             failover_cooldown: ConfigDuration::seconds(300),
             poll_interval: ConfigDuration::seconds(2),
             failure_threshold: 3,

@@ -424,6 +424,11 @@ impl DatabaseSession for SimSession {
         Ok(Some(names.map(|name| (name, String::new())).collect()))
     }
 
+    /// The simulated data has no size.
+    async fn clone_progress(&mut self) -> Result<Option<(u64, u64)>, DatabaseError> {
+        self.inspect(|_, _| Some((0, 0))).await
+    }
+
     async fn table_inventory(&mut self) -> Result<TableInventory, DatabaseError> {
         self.inspect(|server, _| server.tables.clone()).await
     }

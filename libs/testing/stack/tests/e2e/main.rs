@@ -18,6 +18,7 @@ mod planned;
 mod plugin;
 mod prepare;
 mod proxy;
+mod rejoin;
 mod replicas;
 mod shared_cluster;
 mod sizes;

@@ -94,7 +94,10 @@ fn quoted(table: &str) -> String {
 }
 
 async fn start_with_tables(hint: &str) -> TestResult<Stack> {
-    let stack = start(options(hint).with_semi_sync()).await?;
+    create_tables(start(options(hint).with_semi_sync()).await?).await
+}
+
+async fn create_tables(stack: Stack) -> TestResult<Stack> {
     let password = &stack.lab().credentials().knot.password;
     std::fs::write(stack.dir().join("password"), password)?;
     let account = format!("CREATE USER checker IDENTIFIED BY '{password}'");
@@ -136,6 +139,37 @@ async fn verify(stack: &Stack, arguments: &[&str], expected_code: i32) -> TestRe
 
 async fn write_unlogged(stack: &Stack, statement: &str) -> TestResult {
     as_root(stack, IAD, &["SET SESSION sql_log_bin = 0", statement]).await
+}
+
+/// After a session has set `sql_log_bin`, a planned failover waits until a full comparison succeeds or the data is accepted.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_holds_planned_failovers() -> TestResult {
+    let mut options = options("verify-dump");
+    options.lab.performance_schema = true;
+    let stack = create_tables(start(options).await?).await?;
+    let dump = "SET @@SESSION.SQL_LOG_BIN= 0";
+    assert!(application(&stack, IAD).await?.query_drop(dump).await.is_err());
+    run(&stack, "promote orders pdx --dry-run").await?;
+    as_root(&stack, IAD, &[dump]).await?;
+    wait_for_problem(&stack, IAD, "UnloggedWrites").await?;
+    verify(&stack, &["--only=app.plain"], 0).await?;
+    assert_refused(&stack, PDX, "sql_log_bin").await?;
+    verify(&stack, &[], 0).await?;
+    fail_over_to(&stack, PDX).await?;
+
+    as_root(
+        &stack,
+        PDX,
+        &[
+            "USE app",
+            "SET SESSION sql_log_bin = 0",
+            "INSERT INTO plain VALUES (0, 0)",
+        ],
+    )
+    .await?;
+    wait_for_problem(&stack, PDX, "UnloggedWrites").await?;
+    run(&stack, "accept-data orders pdx").await?;
+    fail_over_to(&stack, IAD).await
 }
 
 /// Each kind of difference is named with its table and key range, whatever the types of the key and the values.

@@ -86,6 +86,7 @@ impl Responder for Sidecar {
                 server_uuid: self.group.server_uuid(self.site).parse().ok(),
                 problems: Vec::new(),
                 certificate_end: None,
+                saved_tail: None,
             }),
         }
     }

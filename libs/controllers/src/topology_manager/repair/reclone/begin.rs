@@ -1,8 +1,8 @@
-//! Starts a reclone: validates the administrator's request against live probes and records it in the status.
+//! Starts a reclone: validates the request against live probes and records it in the status.
 
 use std::collections::BTreeMap;
 
-use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey};
+use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey, automatic};
 use bloodraven_ports::{Clock, Database, GroupStore, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneConsent;
@@ -46,6 +46,7 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
     match rule::evaluate_request(&group, &request, owner) {
         RequestDecision::Begin => {}
         RequestDecision::InProgress => return remove_request(ctx, &group).await.map(drop),
+        RequestDecision::Wait(_) if rule::active_reclone(&group).is_some() => return Ok(()),
         RequestDecision::Wait(why) => return Err(Blocked::Other(why)),
         RequestDecision::Refuse(why) => return refuse(&why).await,
     }
@@ -67,7 +68,6 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
     }
     let mut group = remove_request(ctx, &group).await?;
     let begun = rule::new_reclone(&request, &survey, ctx.clock.now());
-    let message = request_message(&begun);
     if let Err(error) = record_reclone(ctx, &mut group, owner, &request, &begun).await {
         let message = format!(
             "the reclone of site \"{}\" did not start: {error}; request it again",
@@ -78,11 +78,30 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
             .await;
         return Err(error);
     }
-    tracing::warn!(group = %group.key, site = %request.site, detail = message, "reclone requested");
-    ctx.store
-        .emit_event(&group, EventReason::RecloneRequested, &message)
-        .await;
     Ok(())
+}
+
+/// Starts the next reclone that the group's policy calls for, unless it is backing off.
+///
+/// # Errors
+/// [`Blocked`] with the reason that the reclone cannot start now.
+pub async fn begin_automatic<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    key: &GroupKey,
+    owner: &str,
+) -> Result<(), Blocked> {
+    let mut group = ctx.store.get(key).await?;
+    let is_due = automatic::retry_time(&group) <= Some(ctx.clock.now());
+    let Some(request) = automatic::next_request(&group, owner).filter(|_| is_due) else {
+        return Ok(());
+    };
+    let survey = survey_sites(ctx, &group, &request.site)
+        .await
+        .map_err(|error| Blocked::Other(error.to_string()))?;
+    match automatic::new_reclone(&group, &request, &survey, ctx.clock.now()) {
+        Some(begun) => record_reclone(ctx, &mut group, owner, &request, &begun).await,
+        None => Ok(()),
+    }
 }
 
 /// Runs the checks that every attempt repeats, so that a request that fails them is refused without any change.
@@ -127,6 +146,11 @@ async fn record_reclone<D: Database, S: GroupStore, C: Clock>(
         match taken.await {
             Ok(taken) => {
                 taken.release(ctx, |_| {}).await;
+                let message = request_message(begun);
+                tracing::warn!(group = %group.key, site = %request.site, detail = message, "reclone requested");
+                ctx.store
+                    .emit_event(group, EventReason::RecloneRequested, &message)
+                    .await;
                 return Ok(());
             }
             // Retry here: the status changes every few seconds, and the annotation has already been removed.
@@ -148,6 +172,12 @@ fn is_discard_confirmed(request: &RecloneRequest, survey: &Survey) -> bool {
 fn request_message(begun: &Reclone) -> String {
     let site = &begun.site;
     match (begun.discarded_transaction_count, &begun.discarded_gtid) {
+        (0, _) if begun.automatic_retries.is_some() => {
+            format!("cloning site \"{site}\" automatically, because it is empty")
+        }
+        (_, Some(set)) if begun.automatic_retries.is_some() => {
+            format!("recloning site \"{site}\" automatically; its errant transactions were never acknowledged: {set}")
+        }
         (0, _) => format!("recloning site \"{site}\"; it has no errant transactions"),
         (count, Some(set)) => {
             format!("recloning site \"{site}\"; {count} transactions are lost with its data: {set}")

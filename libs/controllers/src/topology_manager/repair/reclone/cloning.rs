@@ -3,13 +3,14 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey};
+use bloodraven_failover::ownership::claim::{self, Claim};
+use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
 
-use super::ending::end_reclone;
+use super::ending::{end_reclone, fail_reclone};
 use super::evidence::{await_second_copy, read_inventories};
 use super::{RecloneProgress, survey_sites, write_reclone_status};
 use crate::common::partial_transaction;
@@ -31,6 +32,9 @@ pub(super) async fn attempt<D: Database, S: GroupStore, C: Clock>(
     owner: &str,
     reclone: &Reclone,
 ) -> Result<RecloneProgress, Blocked> {
+    if let Some(why) = find_reason_to_give_up(ctx, group, reclone).await? {
+        return fail_reclone(ctx, group, owner, reclone.clone(), why).await;
+    }
     // Listing many tables is slow, and an emergency failover would wait for the claim.
     let tables = read_inventories(ctx, group, &reclone.site).await?;
     let current = ctx.store.get(&group.key).await?;
@@ -62,6 +66,60 @@ pub(super) async fn attempt<D: Database, S: GroupStore, C: Clock>(
     progress
 }
 
+/// Why an automatic reclone makes no further attempt. An administrator who requested one can remove the obstacle meanwhile.
+async fn find_reason_to_give_up<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    reclone: &Reclone,
+) -> Result<Option<&'static str>, Blocked> {
+    Ok(if automatic::has_given_up(reclone, ctx.clock.now()) {
+        Some("no clone has succeeded; see the topology manager's log, and performance_schema.clone_status on the site")
+    } else if reclone.automatic_retries.is_some() && read_progress(ctx, group, &reclone.site).await?.is_none() {
+        Some("the site lacks the clone plugin; run kubectl bloodraven prepare")
+    } else {
+        None
+    })
+}
+
+async fn read_progress<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    site: &SiteName,
+) -> Result<Option<(u64, u64)>, Blocked> {
+    let mut session = ctx.sessions.take_verified(&address(group, site)?).await?;
+    let progress = session.clone_progress().await?;
+    ctx.sessions.put(session);
+    Ok(progress)
+}
+
+/// Shows the progress of a running clone in the status.
+pub(super) async fn report_progress<D: Database, S: GroupStore, C: Clock>(
+    ctx: &StepContext<D, S, C>,
+    group: &Group,
+    reclone: Reclone,
+) -> Result<RecloneProgress, Blocked> {
+    // The server may be restarting already. During a failover, a write would conflict with the status writer's.
+    if claim::holder(group) == Claim::Free
+        && let Ok(Some((copied, total))) = read_progress(ctx, group, &reclone.site).await
+        && let Some((donor, percent)) = reclone
+            .donor
+            .as_ref()
+            .zip(copied.saturating_mul(100).checked_div(total))
+    {
+        let message = format!(
+            "cloning from site \"{donor}\": {}% of {} MiB",
+            percent.min(100),
+            total >> 20
+        );
+        if message != reclone.message
+            && let Err(error) = write_reclone_status(ctx, group, Reclone { message, ..reclone }).await
+        {
+            tracing::debug!(group = %group.key, %error, "could not record the progress of a clone");
+        }
+    }
+    Ok(RecloneProgress::Waiting)
+}
+
 async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     taken: &HeldClaim<'_>,
@@ -83,6 +141,9 @@ async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
         )));
     }
     rule::check_discarded(&group, reclone, &survey)?;
+    if reclone.automatic_retries.is_some() && reclone.phase == ReclonePhase::Preparing {
+        automatic::check_evidence(&group, &reclone.site, &survey, tables)?;
+    }
     survey.donors = rule::check_tables(&group, &reclone.site, &survey, tables)?;
     let (donor, source) = choose_donor(ctx, &group, &survey).await?;
     let mut session = ctx.sessions.take_verified(&address).await?;

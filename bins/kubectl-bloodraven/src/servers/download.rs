@@ -1,0 +1,51 @@
+//! Copies a file from a site's sidecar.
+
+use anyhow::{Context as _, ensure};
+use bloodraven_prerequisites::wire::COPY_FLAG;
+use bloodraven_types::Group;
+use bloodraven_types::group::SiteSpec;
+use k8s_openapi::api::core::v1;
+use kube::Api;
+use kube::api::{AttachParams, ListParams};
+use tempfile::NamedTempFile;
+
+use super::client::CLIENT_BINARY;
+use super::locate::locate_server;
+use crate::api::Server;
+use crate::pods;
+
+/// Returns a local copy that only the user can read.
+pub(crate) async fn download(
+    server: &Server,
+    group: &Group,
+    site: &SiteSpec,
+    path: &str,
+) -> anyhow::Result<NamedTempFile> {
+    let place = locate_server(server, group, site)
+        .await?
+        .context("the site is not a pod of this cluster")?;
+    let named = ListParams::default().fields(&format!("metadata.name={}", place.pod));
+    let found = pods::list(server, &place.namespace, &named).await?;
+    let container = found
+        .iter()
+        .find_map(pods::Pod::sidecar_name)
+        .context("the site's pod has no sidecar")?;
+    let api: Api<v1::Pod> = Api::namespaced(server.client(), &place.namespace);
+    let streams = AttachParams::default()
+        .container(container)
+        .stderr(false)
+        .max_stdout_buf_size(1 << 16);
+    let mut process = api.exec(&place.pod, [CLIENT_BINARY, COPY_FLAG, path], &streams).await?;
+    let (mut output, status) = process
+        .stdout()
+        .zip(process.take_status())
+        .context("the command has no output")?;
+    let copy = NamedTempFile::new()?;
+    tokio::io::copy(&mut output, &mut tokio::fs::File::from_std(copy.reopen()?)).await?;
+    let status = status.await.context("the connection was closed")?;
+    ensure!(
+        status.status.as_deref() == Some("Success"),
+        status.message.unwrap_or_default()
+    );
+    Ok(copy)
+}

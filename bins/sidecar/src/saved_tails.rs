@@ -1,0 +1,89 @@
+//! The directory of saved tails: one binary log for each emergency failover, and a description of the latest.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use bloodraven_mysql::binlog::Tail;
+use bloodraven_types::RunId;
+use bloodraven_types::rejoin::SavedTail;
+
+/// The tails usually share a volume with the server's data.
+const MAX_TOTAL_MIB: u64 = 256;
+const LATEST: &str = "latest.json";
+const EXTENSION: &str = "binlog";
+
+#[derive(Clone)]
+pub(crate) struct SavedTails(PathBuf);
+
+impl SavedTails {
+    pub(crate) fn new(state_dir: &Path) -> Self {
+        Self(state_dir.join("tails"))
+    }
+
+    /// `None` also if the description is unreadable, in which case a tail that is still needed is saved again.
+    pub(crate) fn read_latest(&self) -> Option<SavedTail> {
+        let saved: SavedTail = serde_json::from_slice(&fs::read(self.0.join(LATEST)).ok()?).ok()?;
+        Path::new(&saved.path).exists().then_some(saved)
+    }
+
+    /// Returns once the tail is on disk.
+    pub(crate) fn save(&self, run_id: RunId, tail: &Tail) -> io::Result<SavedTail> {
+        let room = (MAX_TOTAL_MIB << 20).checked_sub(tail.size());
+        let room = room.ok_or_else(|| io::Error::other(format!("it is larger than {MAX_TOTAL_MIB} MiB")))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        File::open(self.0.join(".."))?.sync_all()?;
+        self.prune(room)?;
+        let path = self.0.join(format!("{run_id}.{EXTENSION}"));
+        self.write(&path, |file| tail.write_to(file))?;
+        let saved = SavedTail::new(run_id, tail.gtids.to_string(), path.display().to_string());
+        self.write(&self.0.join(LATEST), |file| {
+            file.write_all(&serde_json::to_vec(&saved)?)
+        })?;
+        Ok(saved)
+    }
+
+    /// Keeps the newest tails that fit into `room` bytes. Run IDs sort by time.
+    fn prune(&self, room: u64) -> io::Result<()> {
+        let mut paths = fs::read_dir(&self.0)?
+            .map(|entry| Ok(entry?.path()))
+            .collect::<io::Result<Vec<_>>>()?;
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == EXTENSION));
+        paths.sort();
+        let mut total = 0;
+        for path in paths.iter().rev() {
+            total += path.metadata()?.len();
+            if total > room {
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&self, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+        let partial = self.0.join("partial");
+        let mut file = File::create(&partial)?;
+        if let Err(error) = fill(&mut file).and_then(|()| file.sync_all()) {
+            // The server may need the space to start.
+            return fs::remove_file(&partial).and(Err(error));
+        }
+        fs::rename(partial, path)?;
+        File::open(&self.0)?.sync_all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Pruning removes the oldest tails and no other file.
+    #[test]
+    fn the_newest_tails_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let names = ["1.binlog", "2.binlog", "3.binlog", LATEST].map(|name| dir.path().join(name));
+        names.iter().for_each(|path| fs::write(path, [0; 10]).unwrap());
+        SavedTails(dir.path().to_owned()).prune(25).unwrap();
+        assert_eq!(names.map(|path| path.exists()), [false, true, true, true]);
+    }
+}

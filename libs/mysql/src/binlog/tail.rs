@@ -1,0 +1,290 @@
+//! Finds the transactions at the end of a server's binary logs that are not part of a given history.
+//!
+//! Only the beginning of each event is read. One event can be as large as 1 GiB, and this runs within the sidecar's memory limit.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bloodraven_gtid::{GtidSet, Tag};
+use mysql_async::binlog::BinlogVersion;
+use mysql_async::binlog::events::{Event, FormatDescriptionEvent, GtidEvent};
+use uuid::Uuid;
+
+const MAGIC: [u8; 4] = *b"\xfebin";
+const ENCRYPTED_MAGIC: [u8; 4] = *b"\xfdbin";
+const HEADER_BYTES: u32 = 19;
+/// `LOG_EVENT_BINLOG_IN_USE_F`, which the server clears in the first event when it closes the file.
+const IN_USE: u16 = 1;
+
+/// Event types.
+const QUERY: u8 = 2;
+const GTID: u8 = 33;
+const TAGGED_GTID: u8 = 42;
+/// `Xid`, `Table_map`, `Rows_query`, and the four kinds of row changes.
+const ROW_TRANSACTION_EVENTS: [u8; 7] = [16, 19, 29, 30, 31, 32, 39];
+
+/// Why a tail cannot be determined.
+#[derive(Debug, thiserror::Error)]
+pub enum TailError {
+    /// A file cannot be read.
+    #[error("cannot read the binary logs: {0}")]
+    Io(#[from] io::Error),
+    /// The logs have this property.
+    #[error("the binary log {0}")]
+    Unsupported(&'static str),
+}
+
+/// The last transactions of a server.
+#[derive(Debug, Default)]
+pub struct Tail {
+    /// Their GTIDs.
+    pub gtids: GtidSet,
+    /// The Unix time of the latest one.
+    pub last_commit: u32,
+    /// The Unix time of the last start of the server before that, or 0 if the history has a later transaction.
+    pub last_start: u32,
+    /// Absent unless crash recovery could roll all of them back.
+    pub cut: Option<Cut>,
+    /// Each file's format description and its events of the tail, newest file first.
+    parts: Vec<(PathBuf, [Range<u64>; 2])>,
+}
+
+/// Where to truncate the last binary log.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Cut {
+    /// The file's name.
+    pub name: String,
+    /// Its size.
+    pub size: u64,
+    /// Its size without the tail.
+    pub offset: u64,
+}
+
+/// Whether the last log of this index file was not closed. That means a crash, unless the server is running.
+///
+/// # Errors
+/// If the log cannot be read. A new server has no index, which is not an error.
+pub fn was_left_open(index: &Path) -> Result<bool, TailError> {
+    if !index.try_exists()? {
+        return Ok(false);
+    }
+    list_logs(index)?
+        .last()
+        .map_or(Ok(false), |last| Ok(Log::open(last)?.is_in_use))
+}
+
+impl Tail {
+    /// Reads the logs of this index file, back to the one that has a transaction of `history`.
+    ///
+    /// # Errors
+    /// If a log cannot be read, or the other transactions are not at the end.
+    pub fn find(index: &Path, history: &GtidSet) -> Result<Self, TailError> {
+        let mut tail = Self::default();
+        for (age, path) in list_logs(index)?.into_iter().rev().enumerate() {
+            let mut log = Log::open(&path)?;
+            let format = MAGIC.len() as u64..log.event.end;
+            let found = tail.scan(&mut log, history)?;
+            if let Some(offset) = found.start {
+                // A rotation waits for the commits of the previous file, so only the last one has prepared transactions.
+                tail.cut = (age == 0 && log.is_in_use && !found.is_irreversible).then(|| Cut {
+                    name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+                    size: log.size,
+                    offset,
+                });
+                tail.parts.push((path, [format, offset..log.event.end]));
+            }
+            if found.has_history {
+                break;
+            }
+            if !tail.gtids.is_empty() {
+                // This time is 0 in a file that a rotation has created.
+                tail.last_start = tail.last_start.max(log.format.create_timestamp());
+            }
+        }
+        Ok(tail)
+    }
+
+    /// About how many bytes [`Self::write_to`] writes.
+    pub fn size(&self) -> u64 {
+        self.parts
+            .iter()
+            .flat_map(|(_, ranges)| ranges)
+            .map(|range| range.end - range.start)
+            .sum()
+    }
+
+    /// Writes the tail as one binary log.
+    ///
+    /// # Errors
+    /// If a log has shrunk or cannot be read, or the output cannot be written.
+    pub fn write_to(&self, output: &mut impl Write) -> io::Result<()> {
+        output.write_all(&MAGIC)?;
+        for (path, ranges) in self.parts.iter().rev() {
+            let mut file = File::open(path)?;
+            for Range { start, end } in ranges {
+                file.seek(SeekFrom::Start(*start))?;
+                if io::copy(&mut (&file).take(end - start), output)? != end - start {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn scan(&mut self, log: &mut Log, history: &GtidSet) -> Result<Scan, TailError> {
+        let (mut found, mut has_rows) = (Scan::default(), false);
+        while let Some(header) = log.next_event()? {
+            if header.kind == GTID || header.kind == TAGGED_GTID {
+                let (uuid, tag, number) = log.read_gtid(header.kind)?;
+                if !history.contains_gtid(uuid, tag.as_ref(), number) {
+                    found.start.get_or_insert(log.event.start);
+                    self.gtids
+                        .insert_interval(uuid, tag.as_ref(), number, number)
+                        .map_err(io::Error::other)?;
+                    (self.last_commit, has_rows) = (self.last_commit.max(header.time), false);
+                } else if found.start.is_some() {
+                    return Err(TailError::Unsupported(
+                        "has errant transactions between those of the group",
+                    ));
+                } else {
+                    found.has_history = true;
+                }
+            } else if ROW_TRANSACTION_EVENTS.contains(&header.kind) {
+                has_rows = true;
+            } else if found.start.is_some() {
+                let text = if header.kind == QUERY {
+                    log.read_statement_start()?
+                } else {
+                    Vec::new()
+                };
+                // InnoDB's transactions end with `Xid`. `COMMIT` follows the rows of an engine that cannot roll back.
+                let is_harmless = text.starts_with(b"BEGIN")
+                    || text.starts_with(b"SAVEPOINT")
+                    || (text.starts_with(b"COMMIT") && !has_rows);
+                found.is_irreversible |= !is_harmless;
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The findings in one file.
+#[derive(Default)]
+struct Scan {
+    start: Option<u64>,
+    has_history: bool,
+    /// Whether the tail has more than uncompressed changes to InnoDB rows, such as DDL or an XA transaction.
+    is_irreversible: bool,
+}
+
+/// The logs are looked up next to the index, since its paths are those of the server's container.
+fn list_logs(index: &Path) -> io::Result<Vec<PathBuf>> {
+    let text = std::fs::read_to_string(index)?;
+    Ok(text
+        .lines()
+        .filter_map(|line| Some(index.with_file_name(Path::new(line).file_name()?)))
+        .collect())
+}
+
+struct Header {
+    time: u32,
+    kind: u8,
+    flags: u16,
+}
+
+struct Log {
+    /// Limited to the rest of the current event.
+    reader: io::Take<BufReader<File>>,
+    size: u64,
+    /// The position of the last complete event that was read.
+    event: Range<u64>,
+    is_in_use: bool,
+    format: FormatDescriptionEvent<'static>,
+}
+
+impl Log {
+    /// Opens the file and reads its format description.
+    fn open(path: &Path) -> Result<Self, TailError> {
+        let (file, start) = (File::open(path)?, MAGIC.len() as u64);
+        let mut log = Self {
+            size: file.metadata()?.len(),
+            reader: BufReader::new(file).take(start),
+            event: 0..start,
+            is_in_use: false,
+            format: FormatDescriptionEvent::new(BinlogVersion::Version4),
+        };
+        let format = match log.read()? {
+            MAGIC => log.next_event()?,
+            ENCRYPTED_MAGIC => return Err(TailError::Unsupported("is encrypted")),
+            _ => None,
+        };
+        log.is_in_use = format.ok_or(TailError::Unsupported("has no valid header"))?.flags & IN_USE != 0;
+        let event = log.read_whole_event()?;
+        log.format = event
+            .read_event::<FormatDescriptionEvent<'_>>()?
+            .into_owned()
+            .with_footer(event.footer());
+        Ok(log)
+    }
+
+    /// `None` at the end of the file, which a crash may have left in the middle of an event.
+    fn next_event(&mut self) -> Result<Option<Header>, TailError> {
+        let (start, unread) = (self.event.end, self.reader.limit());
+        if start + u64::from(HEADER_BYTES) > self.size {
+            return Ok(None);
+        }
+        self.reader.get_mut().seek_relative(unread.cast_signed())?;
+        self.reader.set_limit(HEADER_BYTES.into());
+        let (time, [kind, _server_id @ ..]) = (u32::from_le_bytes(self.read()?), self.read::<5>()?);
+        let (length, next) = (u32::from_le_bytes(self.read()?), u32::from_le_bytes(self.read()?));
+        let (flags, end) = (u16::from_le_bytes(self.read()?), start + u64::from(length));
+        if length < HEADER_BYTES || end % (1 << 32) != u64::from(next) {
+            return Err(TailError::Unsupported("has a corrupt event"));
+        }
+        if end > self.size {
+            return Ok(None);
+        }
+        self.reader.set_limit((length - HEADER_BYTES).into());
+        self.event = start..end;
+        Ok(Some(Header { time, kind, flags }))
+    }
+
+    fn read_gtid(&mut self, kind: u8) -> io::Result<(Uuid, Option<Tag>, u64)> {
+        if kind == GTID {
+            let [_flags, uuid @ ..] = self.read::<17>()?;
+            return Ok((Uuid::from_bytes(uuid), None, u64::from_le_bytes(self.read()?)));
+        }
+        // A tagged GTID has a variable encoding.
+        let gtid: GtidEvent = self.read_whole_event()?.read_event()?;
+        let tag = gtid
+            .tag()
+            .map(|tag| tag.as_str().parse())
+            .transpose()
+            .map_err(io::Error::other)?;
+        Ok((Uuid::from_bytes(gtid.sid()), tag, gtid.gno()))
+    }
+
+    /// Only for small events, right after their header was read.
+    fn read_whole_event(&mut self) -> io::Result<Event> {
+        self.reader.get_mut().seek_relative(-i64::from(HEADER_BYTES))?;
+        self.reader.set_limit(self.event.end - self.event.start);
+        Event::read(&self.format, &mut self.reader)
+    }
+
+    /// The first bytes of a `Query` event's statement, which follows the status variables and the schema's name.
+    fn read_statement_start(&mut self) -> io::Result<Vec<u8>> {
+        let [.., schema_length, _, _, low, high] = self.read::<13>()?;
+        let skipped = u64::from(u16::from_le_bytes([low, high])) + u64::from(schema_length) + 1;
+        io::copy(&mut self.reader.by_ref().take(skipped), &mut io::sink())?;
+        let mut text = Vec::new();
+        self.reader.by_ref().take(16).read_to_end(&mut text)?;
+        Ok(text)
+    }
+
+    fn read<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.reader.read_exact(&mut bytes).map(|()| bytes)
+    }
+}

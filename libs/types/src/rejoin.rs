@@ -1,0 +1,45 @@
+//! How a site that cannot replicate returns to its group: the policy, and the transactions that are saved first.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::RunId;
+
+/// `spec.replication.rejoin`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum RejoinPolicy {
+    /// Data is discarded only at an administrator's request.
+    Manual,
+    /// Empty servers are cloned, and transactions that were never acknowledged are saved and discarded.
+    Automatic,
+}
+
+/// A copy of the last transactions of a former primary, which its successor lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct SavedTail {
+    /// The emergency failover that replaced the primary.
+    #[serde(rename = "runID")]
+    pub run_id: RunId,
+    /// The transactions. The server uses these GTIDs again when it is next promoted.
+    pub gtid_set: String,
+    /// The binary log file that has them, in the sidecar's container.
+    pub path: String,
+    /// The running server's errant transactions, once they were found to be the saved ones and not later ones with their GTIDs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_gtid: Option<String>,
+}
+
+impl SavedTail {
+    /// The tail that was saved at `path` after this failover.
+    pub const fn new(run_id: RunId, gtid_set: String, path: String) -> Self {
+        Self {
+            run_id,
+            gtid_set,
+            path,
+            verified_gtid: None,
+        }
+    }
+}
