@@ -230,9 +230,9 @@ impl Undo {
                 stack.replace_password(PasswordFile::Replication, &lab.credentials().replication.password)?;
             }
             Self::ResumeSite => run_plugin(bed, "resume", &[site]).await?,
-            Self::StartServer => lab.start(&server).await?,
+            Self::StartServer => bed.start_server(site).await?,
             // A sidecar kills a server that it cannot fence.
-            Self::ThawServer if lab.process_state(&server)? == ProcessState::Stopped => lab.start(&server).await?,
+            Self::ThawServer if lab.process_state(&server)? == ProcessState::Stopped => bed.start_server(site).await?,
             Self::ThawServer => lab.resume(&server).await?,
             Self::StartSidecar => stack.start_sidecar(site)?,
             Self::ThawSidecar => stack.resume_sidecar(site)?,

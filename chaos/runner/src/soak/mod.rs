@@ -48,7 +48,11 @@ pub(crate) fn run(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
     let mut product = Product {
         binary_dir: workspace.programs(),
         checkout: workspace.root().to_owned(),
+        rejoins: options.rejoin,
     };
+    if options.rejoin {
+        command.push_str(" --rejoin");
+    }
     if let Some(dir) = &options.programs {
         product.binary_dir = dir
             .canonicalize()
@@ -82,7 +86,7 @@ async fn run_episodes(product: &Product, options: &Soak, report: &mut Report) ->
         let bed = prepare(product, &plan, reusable.take()).await?;
         // Only this episode's versions of the status are kept if it fails.
         bed.group.take_history();
-        let outcome = episode::run(&bed, &plan, Duration::from_secs(options.slack.into())).await;
+        let outcome = episode::run(&bed, &plan, number, Duration::from_secs(options.slack.into())).await;
         report.add(number, &plan, &outcome, &bed).await?;
         reusable = outcome.is_group_reusable.then_some(bed);
     }

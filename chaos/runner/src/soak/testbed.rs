@@ -23,6 +23,7 @@ use super::step::Role;
 use super::workload::{self, Workload};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(45);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(25);
 const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Room for the idle sessions, and for commits that hang after their clients have given up.
@@ -32,6 +33,8 @@ pub(super) const MAX_CONNECTIONS: u32 = 400;
 pub(super) struct Product {
     pub(super) binary_dir: PathBuf,
     pub(super) checkout: PathBuf,
+    /// Whether sites rejoin automatically.
+    pub(super) rejoins: bool,
 }
 
 /// Everything stops when this is dropped.
@@ -44,6 +47,7 @@ pub(super) struct Testbed {
     recovery_site: Mutex<String>,
     /// Bound and not listening, so that it refuses connections and no other process can get the port.
     closed_port: TcpSocket,
+    pub(super) rejoins: bool,
 }
 
 /// The result of a `kubectl bloodraven` command.
@@ -68,6 +72,9 @@ impl Testbed {
         // An earlier release may have no proxy.
         if product.binary_dir.join(Component::Proxy.name()).exists() {
             options = options.with_proxies(1);
+        }
+        if product.rejoins {
+            options = options.with_automatic_rejoin();
         }
         options.binary_dir = Some(product.binary_dir.clone());
         options.checkout = Some(product.checkout.clone());
@@ -98,7 +105,17 @@ impl Testbed {
             client,
             recovery_site,
             closed_port,
+            rejoins: product.rejoins,
         })
+    }
+
+    pub(super) async fn start_server(&self, site: &str) -> anyhow::Result<()> {
+        if !self.rejoins {
+            self.stack.lab().start(&ProcessName::mysql(site)).await?;
+        } else if self.stack.start_server(site).await? {
+            println!("[{site}] was rewound");
+        }
+        Ok(())
     }
 
     pub(super) fn group_name(&self) -> &str {
@@ -219,6 +236,39 @@ impl Testbed {
                 .trim()
                 .to_owned(),
         })
+    }
+
+    /// The output of a comparison of the sites that marks none of them. `None` if it takes too long.
+    pub(super) async fn verify(&self) -> anyhow::Result<Option<String>> {
+        let (password, file) = (
+            &self.stack.lab().credentials().knot.password,
+            self.stack.dir().join("checker-password"),
+        );
+        std::fs::write(&file, password)?;
+        let create = format!("CREATE USER IF NOT EXISTS checker IDENTIFIED BY '{password}'");
+        let primary = self.site(Role::Primary)?;
+        self.execute(
+            &primary,
+            &[&create, "GRANT SELECT, LOCK TABLES, TRIGGER, EVENT ON *.* TO checker"],
+        )
+        .await?;
+        self.catch_up(&self.site(Role::Candidate)?, &primary).await?;
+        let mut command = self.stack.kubectl_command()?;
+        command.args([
+            "bloodraven",
+            "verify",
+            self.group_name(),
+            "--dry-run",
+            "--load=100",
+            "--max-lag-wait=10s",
+            "--user=checker",
+            "--password-file",
+        ]);
+        let output = tokio::time::timeout(VERIFY_TIMEOUT, command.arg(file).kill_on_drop(true).output())
+            .await
+            .ok()
+            .transpose()?;
+        Ok(output.map(|output| String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()))
     }
 
     pub(super) async fn events(&self, parameters: &ListParams) -> anyhow::Result<Vec<DynamicObject>> {

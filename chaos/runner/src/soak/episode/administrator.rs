@@ -14,6 +14,8 @@ const MAX_COMMANDS: usize = 4;
 pub(super) const ADVICE_INTERVAL: Duration = Duration::from_secs(4);
 /// The time for a clone of a small database and the restart after it.
 const RECLONE_ALLOWANCE: Duration = Duration::from_secs(45);
+/// How long an automatic reclone may take to begin.
+const REJOIN_ALLOWANCE: Duration = Duration::from_secs(15);
 
 type Command = Vec<String>;
 
@@ -23,6 +25,10 @@ impl Episode<'_> {
     pub(super) async fn repair(&mut self) -> Result<bool, Abort> {
         let mut deadline = Instant::now() + self.outage_limit();
         let mut next_advice = Instant::now();
+        if self.bed.rejoins {
+            next_advice += REJOIN_ALLOWANCE;
+            deadline += REJOIN_ALLOWANCE + RECLONE_ALLOWANCE;
+        }
         let mut done = Vec::new();
         while Instant::now() < deadline {
             let state = self.poll().await?;
@@ -93,7 +99,7 @@ impl Episode<'_> {
     }
 
     /// The inner error is the plugin's output when it refuses.
-    async fn run_command(&mut self, command: &[String]) -> anyhow::Result<Result<(), String>> {
+    pub(super) async fn run_command(&mut self, command: &[String]) -> anyhow::Result<Result<(), String>> {
         let output = self.bed.plugin(command).await?;
         let summary = output.text.lines().next().unwrap_or_default();
         self.log(format!("$ kubectl bloodraven {}: {summary}", command.join(" ")));

@@ -113,7 +113,7 @@ impl Episode<'_> {
                 > RESTART_DELAY
             {
                 self.log(format!("[{site}] restarting mysqld, which has exited"));
-                stack.lab().start(&server).await?;
+                self.bed.start_server(&site).await?;
             }
         }
         Ok(())

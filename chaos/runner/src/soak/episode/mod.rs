@@ -8,6 +8,7 @@
 mod administrator;
 mod faults;
 mod harm;
+mod lifecycle;
 mod outage;
 mod rows;
 
@@ -32,6 +33,8 @@ const API_WRITES_PER_FAILOVER: u32 = 30;
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long writes have to continue, with no failover in progress, before the group counts as stable.
 const STABLE_PERIOD: Duration = Duration::from_secs(2);
+/// In episodes. Each retirement costs a new group.
+const RETIREMENT_INTERVAL: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why an episode ends early.
@@ -93,7 +96,7 @@ struct Episode<'a> {
 }
 
 /// Runs a plan on a healthy group that has the plan's durability.
-pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome {
+pub(super) async fn run(bed: &Testbed, plan: &Plan, number: u32, slack: Duration) -> Outcome {
     let started = Instant::now();
     let mut episode = Episode {
         bed,
@@ -118,7 +121,7 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome 
             log: Vec::new(),
         },
     };
-    match Box::pin(episode.run_plan()).await {
+    match Box::pin(episode.run_plan(number)).await {
         Ok(()) => {}
         Err(Abort::Violation(violation)) => episode.record(Err(violation)),
         Err(Abort::Error(error)) => episode.outcome.error = Some(format!("{error:#}")),
@@ -130,7 +133,7 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, slack: Duration) -> Outcome 
 }
 
 impl Episode<'_> {
-    async fn run_plan(&mut self) -> Result<(), Abort> {
+    async fn run_plan(&mut self, number: u32) -> Result<(), Abort> {
         let plan = self.plan;
         self.observe(Duration::ZERO).await?;
         let destroys_evidence = |steps: &[Step]| steps.iter().any(|step| step.destroys_evidence());
@@ -160,6 +163,12 @@ impl Episode<'_> {
         if self.repair().await? {
             self.check_proxy().await?;
             self.check_replicas().await?;
+            if self.bed.rejoins {
+                Box::pin(self.check_verify()).await?;
+                if number.is_multiple_of(RETIREMENT_INTERVAL) {
+                    Box::pin(self.retire_and_load_dump()).await?;
+                }
+            }
         } else {
             self.outcome.repair_failed = true;
         }
