@@ -31,6 +31,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
             BenchKind::Fleet(options) => bench::fleet::run(workspace, options),
             BenchKind::Clients(options) => bench::proxy::run(workspace, options),
             BenchKind::Proxy(options) => bench::proxy::overhead::run(workspace, options),
+            BenchKind::Rejoin { megabytes } => bench::rejoin::run(workspace, megabytes),
             BenchKind::Emergency { runs } => emergency::run(workspace, *runs),
         },
         Task::Compose(task) => compose::run(workspace, task),

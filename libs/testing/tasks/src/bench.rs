@@ -36,6 +36,12 @@ pub enum BenchKind {
     Clients(Clients),
     /// Measure the proxy's latency, connection rate, throughput and memory, and print them as JSON. It needs sysbench.
     Proxy(ProxyOverhead),
+    /// Measure how long a crashed primary takes to replicate again after a rewind, and how long a reclone takes.
+    Rejoin {
+        /// Sizes of the data, in MB. The benchmark keeps eight times as much in memory.
+        #[arg(long, value_delimiter = ',', default_value = "200,2000", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+        megabytes: Vec<u32>,
+    },
 }
 
 /// The options of `cargo xtask bench clients`.

@@ -170,6 +170,9 @@ pub struct ClusterTest {
     /// Test the upgrade from the release in this checkout instead, with unchanged values and under load.
     #[arg(long, value_name = "DIRECTORY", requires = "old_image")]
     pub upgrade_from: Option<PathBuf>,
+    /// Test a rewind, lost volumes, and adding and retiring a site instead.
+    #[arg(long, conflicts_with = "upgrade_from")]
+    pub rejoin: bool,
     /// That release's image.
     #[arg(long, value_name = "IMAGE", requires = "upgrade_from")]
     pub old_image: Option<String>,
@@ -439,6 +442,9 @@ pub struct Soak {
     /// Test the controllers, sidecar and kubectl plugin in this directory instead of building them.
     #[arg(long, value_name = "DIR")]
     pub programs: Option<PathBuf>,
+    /// Set `spec.replication.rejoin: Automatic`, start servers through `rewind.sh`, and also run `verify` and `retire`.
+    #[arg(long)]
+    pub rejoin: bool,
     /// Seconds to add to every timeout, for a busy machine.
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
     pub slack: u32,

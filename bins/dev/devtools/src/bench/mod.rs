@@ -10,6 +10,7 @@ pub(crate) mod fleet;
 mod floor;
 mod orchestrator;
 pub(crate) mod proxy;
+pub(crate) mod rejoin;
 mod results;
 mod switchover;
 

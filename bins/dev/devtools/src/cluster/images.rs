@@ -19,7 +19,7 @@ pub(super) const OLDER_MYSQL: &str = "mysql:8.4";
 /// Its stand-in: the later image, with MySQL 8.4 first on the search path.
 const OLDER_MYSQL_STAND_IN: &str = "bloodraven-cluster/mysql:8.4";
 /// The commands that the chart's scripts call.
-const COMMANDS: [&str; 4] = ["cat", "rm", "sh", "sleep"];
+const COMMANDS: [&str; 6] = ["cat", "dd", "rm", "sh", "sleep", "wc"];
 
 /// Image references. `None` selects the chart's default.
 #[derive(Clone, Debug, Default)]

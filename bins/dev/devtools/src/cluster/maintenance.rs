@@ -216,7 +216,7 @@ impl Group<'_> {
         self.0.wait_until(path, READY_TIMEOUT, &arguments, condition)
     }
 
-    fn field(self, path: &str) -> anyhow::Result<String> {
+    pub(super) fn field(self, path: &str) -> anyhow::Result<String> {
         self.0
             .kubectl(&["get", "mysqlfailovergroup", GROUP, &format!("-o=jsonpath={path}")])
     }

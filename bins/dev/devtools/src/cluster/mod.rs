@@ -4,6 +4,7 @@ mod client;
 mod images;
 mod maintenance;
 mod node;
+pub(crate) mod rejoin;
 mod secrets;
 mod test;
 mod writer;
@@ -65,18 +66,10 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
             older_mysql: Some(images::OLDER_MYSQL.to_owned()),
             ..Images::default()
         };
-        return test::run(
-            &Client::new(workspace, kubeconfig)?,
-            &images,
-            options.upgrade_from.as_deref(),
-        );
+        return test::run(&Client::new(workspace, kubeconfig)?, &images, options);
     }
     let (node, images) = up(workspace, &options.name, &options.image, options.old_image.clone())?;
-    let outcome = test::run(
-        &Client::new(workspace, &node.kubeconfig())?,
-        &images,
-        options.upgrade_from.as_deref(),
-    );
+    let outcome = test::run(&Client::new(workspace, &node.kubeconfig())?, &images, options);
     if options.keep {
         print_usage_hints(&node, &options.name);
         return outcome;

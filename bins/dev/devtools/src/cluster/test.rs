@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use bloodraven_tasks::cli::ClusterTest;
 use bloodraven_tasks::heartbeat::Heartbeat;
 
 use super::client::{Client, capture_stdout};
@@ -31,9 +32,8 @@ const EXPECTED_LEFTOVERS: [&str; 3] = [
     "lease.coordination.k8s.io/mysql-orders-writer",
 ];
 
-/// Runs the test, and prints the elapsed time after each step. With the checkout of an earlier release, it tests the
-/// upgrade from that release.
-pub(super) fn run(client: &Client, images: &Images, earlier: Option<&Path>) -> anyhow::Result<()> {
+/// Runs the test, and prints the elapsed time after each step.
+pub(super) fn run(client: &Client, images: &Images, options: &ClusterTest) -> anyhow::Result<()> {
     let _heartbeat = Heartbeat::begin("testing the charts");
     let exists = |kind, name| {
         anyhow::Ok(
@@ -55,7 +55,8 @@ pub(super) fn run(client: &Client, images: &Images, earlier: Option<&Path>) -> a
         had_definition: exists("crd", CRD_NAME)?,
         started: Instant::now(),
     };
-    let writer = match earlier {
+    let writer = match &options.upgrade_from {
+        None if options.rejoin => return steps.test_rejoin(),
         Some(checkout) => steps.test_upgrade(checkout)?,
         None => steps.test_maintenance()?,
     };
@@ -73,13 +74,7 @@ pub(super) fn run(client: &Client, images: &Images, earlier: Option<&Path>) -> a
     steps.report("the scheduled comparison finds equal sites", run_verify_job(client))?;
     steps.report("the group uses SemiSync", steps.enable_semi_sync())?;
     steps.measure(&writer, "a killed primary was replaced", || group.kill_primary())?;
-    steps.report(
-        "every acknowledged write is present",
-        writer.verify().map(|count| format!(": {count}")),
-    )?;
-    steps.report("no log has a secret", secrets::check_logs(client))?;
-    steps.report("a user who deletes the group is warned", steps.check_delete_warning())?;
-    steps.report("everything is uninstalled", steps.uninstall())
+    steps.finish(&writer)
 }
 
 fn check_proxy(writer: &Writer<'_>, group: Group<'_>) -> anyhow::Result<String> {
@@ -257,6 +252,74 @@ impl<'a> Steps<'a> {
             bail!("the primary's buffer pool has {pool} MiB, expected 768");
         }
         Ok(())
+    }
+
+    /// Tests that a group restores its own redundancy.
+    fn test_rejoin(&self) -> anyhow::Result<()> {
+        self.report("the controllers' chart is installed", self.install_controllers(&[]))?;
+        self.report("the group is Ready", self.install_sites(&["ord"]))?;
+        let (writer, group) = (Writer::start(self.client, GROUP)?, Group(self.client));
+        group.wait_for("{.status.semiSync.inForce}", |primary| !primary.is_empty())?;
+        self.measure(&writer, "a killed primary was rewound", || group.rewind_primary())?;
+        self.test_membership(&writer)?;
+        self.report("doctor finds no problem", group.inspect_as_root())?;
+        self.finish(&writer)
+    }
+
+    /// Replaces two volumes, adds a site and retires one, all after the binary logs were purged.
+    fn test_membership(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
+        let group = Group(self.client);
+        group.purge_binary_logs()?;
+        self.measure(writer, "a replica's new volume was cloned", || {
+            group.replace_volume("ord")
+        })?;
+        self.measure(writer, "the primary's new volume was cloned", || {
+            group.replace_volume(&group.primary()?)
+        })?;
+        self.measure(writer, "a fourth site was cloned", || {
+            self.install_sites(&["ord", "fra"])?;
+            group.wait_until_cloned("fra")
+        })?;
+        self.measure(writer, "a site could be removed only after it was retired", || {
+            match self.install_sites(&["fra"]) {
+                Err(error) if error.to_string().contains("nothing was changed") => {}
+                other => bail!("the chart did not refuse to remove a site that is in service: {other:?}"),
+            }
+            capture_stdout(&mut self.client.plugin(&["retire", GROUP, "ord"]))?;
+            self.install_sites(&["fra"])?;
+            group
+                .wait_for("{.status.sites[*].name}", |sites| sites == "iad pdx fra")
+                .map(drop)
+        })
+    }
+
+    /// Installs or upgrades the group with the quick start's values, the two candidates and these disaster recovery sites.
+    fn install_sites(&self, others: &[&str]) -> anyhow::Result<String> {
+        let candidates = ["iad", "pdx"].iter().map(|name| (name, "PrimaryCandidate"));
+        let sites = candidates
+            .chain(others.iter().map(|name| (name, "DisasterRecovery")))
+            .enumerate();
+        let sites: Vec<_> = sites
+            .map(|(index, (name, role))| format!("sites[{index}].name={name},sites[{index}].role={role}"))
+            .collect();
+        self.install_group(
+            self.images.mysql.as_ref(),
+            &[
+                "spec.durability=SemiSync",
+                "spec.replication.rejoin=Automatic",
+                &sites.join(","),
+            ],
+        )
+    }
+
+    fn finish(&self, writer: &Writer<'_>) -> anyhow::Result<()> {
+        self.report(
+            "every acknowledged write is present",
+            writer.verify().map(|count| format!(": {count}")),
+        )?;
+        self.report("no log has a secret", secrets::check_logs(self.client))?;
+        self.report("a user who deletes the group is warned", self.check_delete_warning())?;
+        self.report("everything is uninstalled", self.uninstall())
     }
 
     /// An emergency failover loses no acknowledged write only under `SemiSync`.

@@ -13,13 +13,15 @@ const POD: &str = "writer";
 /// Inserts each number, retrying until the write is acknowledged, and then prints it. Retries are idempotent.
 const SCRIPT: &str = r#"
 number=0
+create='CREATE TABLE IF NOT EXISTS written (number INT PRIMARY KEY);'
 while :; do
     number=$((number + 1))
     until mysql --no-defaults --connect-timeout=2 --ssl-mode=REQUIRED --host="$HOST" --user=app --password="$PASSWORD" app \
-        --execute="CREATE TABLE IF NOT EXISTS written (number INT PRIMARY KEY); INSERT IGNORE INTO written VALUES ($number)" 2>/dev/null
+        --execute="$create INSERT IGNORE INTO written VALUES ($number)" 2>/dev/null
     do
         sleep 0.1
     done
+    create=
     echo "$number"
 done
 "#;

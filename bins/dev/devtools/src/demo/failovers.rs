@@ -125,7 +125,7 @@ async fn start(workspace: &Workspace, programs: PathBuf, options: &Demo) -> anyh
         stack_options = stack_options.with_cache(program, json!({ "onSyncTimeout": "Fail" }));
     }
     if !options.without_sidecars {
-        stack_options = stack_options.with_sidecars();
+        stack_options = stack_options.with_sidecars().with_automatic_rejoin();
     }
     let heartbeat = Heartbeat::begin("starting the servers");
     let stack = Box::pin(Stack::up(stack_options)).await?;
