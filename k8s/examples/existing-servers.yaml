@@ -9,6 +9,9 @@ spec:
     accountsSecret: orders-accounts
     # `prepare` creates this Secret.
     sidecarsSecret: orders-controllers
+  # Once the group is healthy, add these to lose nothing in a crash and to restore redundancy; see k8s/docs/rejoin.md.
+  # durability: SemiSync
+  # replication: {rejoin: Automatic}
   sites:
     # Each host must be fully qualified and reach exactly one server, ready or not, on port 3306 and its sidecar on port
     # 8443.
