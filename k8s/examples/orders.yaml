@@ -5,6 +5,9 @@ metadata:
   name: orders
   namespace: default
 spec:
+  durability: SemiSync
+  replication:
+    rejoin: Automatic
   sites:
     - name: iad
       role: PrimaryCandidate
