@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_nats::{Auth, Client, ConnectOptions, Event, jetstream};
+use async_nats::{Auth, Client, ConnectOptions, Event, ReconnectToServer, jetstream};
 use bloodraven_messages::latest::inbox_prefix;
 use bloodraven_ports::Password;
 use bloodraven_types::requirements::{NATS, Version};
@@ -15,8 +16,9 @@ use tracing::{info, warn};
 
 use crate::error::{Error, Result};
 
-/// A dead peer is detected after three intervals. TCP alone would take minutes.
-const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// A dead peer is detected after three intervals. A server often dies together with a primary's node, and its clients
+/// must have moved by the time that the primary counts as lost.
+const PING_INTERVAL: Duration = Duration::from_millis(800);
 /// How long one server may take to accept a connection before the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a JetStream request. Callers retry, because a stream or consumer without a leader never responds.
@@ -76,7 +78,7 @@ impl fmt::Debug for BusOptions {
 }
 
 impl Connection {
-    /// Whether a server is responding. The client pings an idle server and disconnects after six seconds without a
+    /// Whether a server is responding. The client pings an idle server and disconnects after 2.4 seconds without a
     /// response. Readiness uses this rather than JetStream's health, because a failover does not need the stream
     /// (report B53).
     pub fn is_connected(&self) -> bool {
@@ -125,6 +127,8 @@ pub async fn connect(options: BusOptions) -> Result<Connection> {
     let (servers, in_urls): (Vec<_>, Vec<_>) = options.urls.iter().map(|url| split_credentials(url)).unzip();
     let credentials = options.credentials.or_else(|| in_urls.into_iter().flatten().next());
     let (disrupted, disruptions) = watch::channel(0);
+    // Spreads the components over the servers.
+    let attempts = AtomicUsize::new(options.name.len());
     let mut connect = options_with_auth(credentials)
         .name(&options.name)
         // A per-component prefix lets server permissions keep other components from reading the replies.
@@ -135,6 +139,15 @@ pub async fn connect(options: BusOptions) -> Result<Connection> {
         .connection_timeout(CONNECT_TIMEOUT)
         .request_timeout(Some(REQUEST_TIMEOUT))
         .reconnect_delay_callback(reconnect_delay)
+        // By default the client may return to the server that it has just lost, and wait for the connect timeout.
+        .reconnect_to_server_callback(move |servers, _| {
+            let turn = attempts.fetch_add(1, Ordering::Relaxed);
+            let next = turn.checked_rem(servers.len()).and_then(|index| servers.get(index));
+            std::future::ready(next.map(|server| ReconnectToServer {
+                addr: server.addr.clone(),
+                delay: None,
+            }))
+        })
         .event_callback(move |event| {
             let disrupted = disrupted.clone();
             async move { on_event(&event, &disrupted) }
