@@ -13,6 +13,7 @@ use redis::{
 };
 use secrecy::ExposeSecret;
 
+use crate::group_mark;
 use crate::options::{CacheCredentials, CacheOptions, CachePasswords, CacheTls};
 
 /// Opens connections and keeps one idle connection to each server.
@@ -84,7 +85,10 @@ impl Connections {
         // The client library's timeout does not cover the handshake, so an outer timeout does.
         let opening = client.get_multiplexed_async_connection_with_config(&config);
         match tokio::time::timeout(timeout, opening).await {
-            Ok(Ok(inner)) => Ok(self.connection(address, inner)),
+            Ok(Ok(inner)) => {
+                let mut connection = self.connection(address, inner);
+                group_mark::check_or_set(&mut connection).await.map(|()| connection)
+            }
             Ok(Err(error)) => Err(to_cache_error(address, "connect", &error)),
             Err(_elapsed) => Err(CacheError::Unresponsive {
                 site: address.site.clone(),

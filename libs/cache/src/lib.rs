@@ -13,6 +13,7 @@
 mod cache;
 mod clients;
 mod connections;
+mod group_mark;
 mod info;
 mod observe;
 mod options;

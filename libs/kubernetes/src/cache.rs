@@ -71,15 +71,10 @@ impl KubernetesCaches {
             key: auth.password_key.clone(),
             detail: cause.to_string(),
         };
-        read_secret(
-            &self.client,
-            &group.key.namespace,
-            &auth.secret_name,
-            &auth.password_key,
-        )
-        .await
-        .map(Some)
-        .map_err(failed)
+        read_secret(&self.client, &group.key, &auth.secret_name, &auth.password_key)
+            .await
+            .map(Some)
+            .map_err(failed)
     }
 }
 

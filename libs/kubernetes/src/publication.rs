@@ -104,7 +104,7 @@ impl Publication for KubernetesPublication {
 impl DnsKeys for KubernetesPublication {
     async fn dns_key(&self, group: &Group, update: &DnsUpdateSpec) -> Result<SecretString, PublicationError> {
         let (secret, entry) = (&update.secret_name, &update.secret_key);
-        read_secret(&self.client, &group.key.namespace, secret, entry)
+        read_secret(&self.client, &group.key, secret, entry)
             .await
             .map_err(|cause| {
                 let what = format!("the TSIG key for the DNS record (Secret {secret}, entry {entry})");

@@ -1,7 +1,9 @@
 //! Reads a single key of a Secret.
 
+use bloodraven_types::GroupKey;
+use bloodraven_types::names::CREDENTIALS_LABEL;
 use k8s_openapi::api::core::v1::Secret;
-use kube::{Api, Client};
+use kube::{Api, Client, ResourceExt};
 use secrecy::SecretString;
 
 use crate::failure::Failure;
@@ -14,6 +16,8 @@ pub(crate) enum SecretError {
     Request(Failure),
     #[error("the Secret has no such key")]
     NoSuchKey,
+    #[error("its label {CREDENTIALS_LABEL} reserves it for the group {0}; give this group a Secret of its own")]
+    OtherGroup(String),
     #[error("the value is not UTF-8 text without a byte order mark")]
     NotUtf8,
 }
@@ -21,14 +25,21 @@ pub(crate) enum SecretError {
 /// Reads one key as text, without the trailing newline that editors add. Errors never include the value.
 pub(crate) async fn read_secret(
     client: &Client,
-    namespace: &str,
+    group: &GroupKey,
     name: &str,
     entry: &str,
 ) -> Result<SecretString, SecretError> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
+    let api: Api<Secret> = Api::namespaced(client.clone(), &group.namespace);
     let secret = with_request_timeout(api.get(name))
         .await
         .map_err(SecretError::Request)?;
+    if let Some(owner) = secret
+        .labels()
+        .get(CREDENTIALS_LABEL)
+        .filter(|owner| **owner != group.name)
+    {
+        return Err(SecretError::OtherGroup(owner.clone()));
+    }
     let value = secret.data.as_ref().and_then(|data| data.get(entry));
     decode_value(&value.ok_or(SecretError::NoSuchKey)?.0)
 }

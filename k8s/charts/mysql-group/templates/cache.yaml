@@ -18,7 +18,9 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name | quote }}
-  labels: {{- $labels | nindent 4 }}
+  labels:
+    {{- $labels | nindent 4 }}
+    bloodraven.shipstream.io/credentials-for: {{ $group | quote }}
 data:
   password: {{ get $data "password" | default (randAlphaNum 32 | b64enc) | quote }}
 {{- end }}

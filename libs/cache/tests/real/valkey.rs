@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use bloodraven_cache::{CacheCredentials, CacheOptions, CachePasswords, RedisCache};
 use bloodraven_lab::CacheImplementation::Valkey;
-use bloodraven_ports::{Cache, CacheError, CacheTakeover, TakeoverError};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheTakeover, TakeoverError};
+use bloodraven_types::GroupKey;
 use bloodraven_types::cache::{CacheEngine, CacheObservation, CacheRole};
 use bloodraven_types::record::TakeoverMethod;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -322,5 +324,35 @@ async fn a_hanging_connection_attempt_is_restarted() -> TestResult {
         assert_eq!(logged.lines().filter(is_attempt).count(), attempts, "{logged}");
     }
     assert_eq!(caches.cache.observe(&caches.address("pdx")).await?.keys, Some(5));
+    Ok(())
+}
+
+/// Another group cannot use a marked cache, even with its password, until an administrator removes the mark.
+#[tokio::test]
+async fn a_cache_belongs_to_one_group() -> TestResult {
+    let caches = Caches::up("vk-mark", Valkey).await?;
+    let own = caches.address("iad");
+    caches.cache.observe(&own).await?;
+    let foreign = CacheAddress {
+        group: GroupKey::new("default", "billing"),
+        ..own.clone()
+    };
+    let passwords = CachePasswords::default();
+    let password = caches.lab.credentials().valkey.password.as_str().into();
+    passwords.set(
+        &foreign.group,
+        Some(CacheCredentials {
+            username: None,
+            password,
+        }),
+    );
+    let other = RedisCache::new(CacheOptions::default(), passwords);
+    let refusal = other.observe(&foreign).await.unwrap_err().to_string();
+    let (_, advice) = refusal.split_once("run: ").ok_or(refusal.clone())?;
+    caches.cache.observe(&own).await?;
+    caches
+        .query::<u8>("iad", &advice.split(' ').collect::<Vec<_>>())
+        .await?;
+    assert!(other.observe(&foreign).await?.is_master());
     Ok(())
 }
