@@ -15,7 +15,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
-  # Deletes expired deployment holds.
+  # Deletes expired deployment holds, and notices that a primary is about to be stopped.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [list, watch, delete]
@@ -275,10 +275,10 @@ rules:
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
     verbs: [get]
-  # Renews its group's write lease.
+  # Creates and renews its group's write lease.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [get, create, patch]
+    verbs: [get, create, update, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -37,6 +37,7 @@ spec:
       app.kubernetes.io/name: mysql
       app.kubernetes.io/instance: orders
 ---
+# Give each further group in the namespace an account of its own.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -45,23 +46,25 @@ metadata:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: bloodraven-sidecar
+  name: bloodraven-sidecar-orders
 rules:
   - apiGroups: [shipstream.io]
     resources: [mysqlfailovergroups]
+    resourceNames: [orders]
     verbs: [get]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [get, create, patch]
+    resourceNames: [mysql-orders-writer]
+    verbs: [get, create, update, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: bloodraven-sidecar
+  name: bloodraven-sidecar-orders
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: bloodraven-sidecar
+  name: bloodraven-sidecar-orders
 subjects:
   - kind: ServiceAccount
     name: bloodraven-sidecar

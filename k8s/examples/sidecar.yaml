@@ -33,7 +33,7 @@ spec:
           image: bloodraven:0.2.0
           # The sidecar starts before mysqld and stops after it, then releases the write lease so that another site can
           # take over immediately. Before Kubernetes 1.29, put this container under `containers`, omit restartPolicy, and
-          # give it the same preStop hook as mysqld.
+          # give it the preStop hook `httpGet: {path: /prestop, port: 8080}`.
           restartPolicy: Always
           command: [/usr/bin/bloodraven-sidecar]
           env:
@@ -82,8 +82,14 @@ spec:
           # Delays the shutdown until the primary has moved. This replaces any preStop command that you have.
           lifecycle:
             preStop:
-              exec: null
-              httpGet: {path: /prestop, port: 8080}
+              httpGet: null
+              exec:
+                command:
+                  - /bin/sh
+                  - -c
+                  # Waits 2 s for the sidecar to write into the file, and then a minute for it to remove the file.
+                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 60 ]; do sleep 1; done; rm -f "$0"'
+                  - /var/run/mysqld/prestop
           volumeMounts:
             - name: mysql-run
               mountPath: /var/run/mysqld

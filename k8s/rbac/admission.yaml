@@ -20,7 +20,7 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
-  # Deletes expired deployment holds.
+  # Deletes expired deployment holds, and notices that a primary is about to be stopped.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [list, watch, delete]

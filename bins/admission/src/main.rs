@@ -5,7 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use bloodraven_controllers::admission::{AdmissionInput, Holds, Requests, Triggers, run_admission};
-use bloodraven_kubernetes::{GroupEvent, KubernetesHolds, watch_groups, watch_holds, watch_terminating_pods};
+use bloodraven_kubernetes::{
+    GroupEvent, KubernetesHolds, watch_groups, watch_holds, watch_stopping_primaries, watch_terminating_pods,
+};
 use bloodraven_runtime::{BusOnlyConfig, Clients, run_as_leader};
 use bloodraven_service::{BoxError, Context};
 use bloodraven_types::RunId;
@@ -51,7 +53,12 @@ fn start(context: Context<BusOnlyConfig>, clients: Clients) -> Ready<Result<(), 
     });
     let hold_events = watch_holds(clients.client.clone(), clients.namespace.as_deref()).map(AdmissionInput::Hold);
     let pods = watch_terminating_pods(clients.client.clone(), clients.namespace.as_deref());
-    let events = select(hold_events, pods.map(AdmissionInput::Terminating));
+    let stopping = watch_stopping_primaries(clients.client.clone(), clients.namespace.as_deref());
+    let stops = select(
+        pods.map(AdmissionInput::Terminating),
+        stopping.map(AdmissionInput::Stopping),
+    );
+    let events = select(hold_events, stops);
     let triggers = Triggers::new(clients.store.clone(), clients.clock);
     // Ending the stream, instead of dropping the task, lets a send in progress finish.
     let input = select(groups, events).take_until(context.cancel.clone().cancelled_owned());

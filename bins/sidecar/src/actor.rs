@@ -111,7 +111,11 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         promises: ctx.file.record(),
         enabled_offline_mode: ctx.file.is_closed(),
     };
-    let mut update_lifecycle = lifecycle::serve(&context.health, site.clone());
+    let mut update_lifecycle = lifecycle::serve(
+        &context.health,
+        site.clone(),
+        start_hook_file(context, ctx.leases.clone()),
+    );
     let on_read = move |group: Option<Group>| {
         roles.record_group(group.clone());
         latest_group.send_replace(group.clone());
@@ -130,6 +134,24 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         Ok::<(), BoxError>(())
     });
     Ok(())
+}
+
+/// Starts the task that answers the `preStop` command, if mysqld's directory is shared. Returns the sender of its groups.
+fn start_hook_file(
+    context: &Context<SidecarConfig>,
+    leases: KubernetesLeases,
+) -> watch::Sender<lifecycle::LatestGroup> {
+    let (own, (sender, groups)) = (&context.config.sidecar, watch::channel(None));
+    if let Some(file) = own.pid_file.as_ref().map(|pid_file| pid_file.with_file_name("prestop")) {
+        let (site, cancel) = (SiteName::new(&own.site), context.cancel.clone());
+        context.tasks.spawn_loop("prestop", async move {
+            let answers =
+                lifecycle::serve_hook_file(&file, site, groups, |is_stopping| leases.announce_stop(is_stopping));
+            cancel.run_until_cancelled(answers).await;
+            Ok::<(), BoxError>(())
+        });
+    }
+    sender
 }
 
 /// Starts the task that saves tails, if the binary logs are available. Returns the latest saved tail.

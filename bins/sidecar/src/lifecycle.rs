@@ -1,27 +1,42 @@
 //! The endpoints that the kubelet calls for the MySQL pod: `/available` for readiness, and `/prestop` before it stops
 //! mysqld. Both use the group that the sidecar polls anyway, so a request causes no load on the API server.
+//!
+//! A node shutdown stops a pod without deleting it, so only the hook knows. Anyone on the network can call an endpoint,
+//! so a hook that may start a failover creates a file next to mysqld's PID file instead:
+//!
+//! ```text
+//! the hook creates `prestop` ─► the sidecar writes into it ─► handover ─► the sidecar removes it ─► the hook returns
+//! ```
 
+use std::io::Write as _;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, stop_delay};
 use bloodraven_failover::status::availability::Readiness;
 use bloodraven_service::{Failing, Health};
 use bloodraven_types::{Group, SiteName};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The group as it was last read. `None` before the first read, and if it does not exist.
-type LatestGroup = Option<Arc<Group>>;
+pub(crate) type LatestGroup = Option<Arc<Group>>;
+
+const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Adds both endpoints. Returns the function to call after each read of the group, with `None` if it does not exist.
-pub(crate) fn serve(health: &Health, site: SiteName) -> impl FnMut(Option<Group>) + Send + use<> {
+pub(crate) fn serve(
+    health: &Health,
+    site: SiteName,
+    groups: watch::Sender<LatestGroup>,
+) -> impl FnMut(Option<Group>) + Send + use<> {
     // Without a group the site counts as ready: an API server outage must not remove it from its Services.
     let (problem, latest_problem) = watch::channel(None::<Failing>);
     health.serve_hook("available", move |_| {
         std::future::ready(latest_problem.borrow().clone())
     });
-    let (groups, latest_group) = watch::channel(None);
-    let own = site.clone();
+    let (own, latest_group) = (site.clone(), groups.subscribe());
     health.serve_hook("prestop", move |_| wait_for_handover(own.clone(), latest_group.clone()));
     let mut readiness = Readiness::default();
     move |group| {
@@ -31,6 +46,30 @@ pub(crate) fn serve(health: &Health, site: SiteName) -> impl FnMut(Option<Group>
             reason: format!("{site} {reason}"),
         }));
         groups.send_replace(group.map(Arc::new));
+    }
+}
+
+/// Answers the hook that creates `file`. Calls `announce` when the hook begins and ends.
+pub(crate) async fn serve_hook_file(
+    file: &Path,
+    site: SiteName,
+    groups: watch::Receiver<LatestGroup>,
+    announce: impl Fn(bool),
+) {
+    loop {
+        sleep(HOOK_POLL_INTERVAL).await;
+        let Ok(mut request) = std::fs::OpenOptions::new().write(true).open(file) else {
+            continue;
+        };
+        // Without an answer, the hook assumes that there is no sidecar, and lets the server stop.
+        if request.write_all(b"wait\n").is_ok() {
+            tracing::info!(%site, "the server is about to be stopped");
+            announce(true);
+            wait_for_handover(site.clone(), groups.clone()).await;
+            announce(false);
+        }
+        // A hook that has timed out removes the file itself.
+        let _ = std::fs::remove_file(file);
     }
 }
 
@@ -72,7 +111,6 @@ async fn wait_for_handover(site: SiteName, mut groups: watch::Receiver<LatestGro
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::time::Duration;
 
     use bloodraven_failover::planned::termination::HANDOVER_TIMEOUT;
     use bloodraven_types::annotation::TERMINATING_PRIMARY;

@@ -44,6 +44,11 @@ impl Failure {
         matches!(self, Self::Status(status) if status.code == 403)
     }
 
+    /// Whether a PUT without a resource version was refused because the object exists.
+    pub(crate) fn lacks_resource_version(&self) -> bool {
+        matches!(self, Self::Status(status) if Self::has_invalid_field(status, "metadata.resourceVersion"))
+    }
+
     /// Whether `field` is among the causes of an invalid write (422).
     fn has_invalid_field(status: &Status, field: &str) -> bool {
         status

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bloodraven_ports::{Clock, LeaseChange, LeaseError, LeaseStore};
@@ -31,6 +32,9 @@ use crate::watch_api::watch_api;
 /// Label of every write lease, which keeps the far more numerous Leases of nodes and leaders out of the watch.
 const WRITE_LEASE_LABEL: &str = "bloodraven.shipstream.io/is-write-lease";
 
+/// Label of a write lease whose holder's server is about to be stopped. Its value is the holder's site.
+pub(crate) const STOPPING_LABEL: &str = "bloodraven.shipstream.io/stopping-holder";
+
 /// Annotation for the sites whose sidecars the holder may ask for promises, as `<holder's site>:<site>,<site>`. The
 /// holder's site is included because an older release leaves this annotation unchanged when the holder changes.
 const PEERS_ANNOTATION: &str = "bloodraven.shipstream.io/write-lease-peers";
@@ -42,6 +46,7 @@ pub struct KubernetesLeases {
     /// The clock for `renewTime`, which is informational.
     now: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     timeout: AdaptiveTimeout,
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl KubernetesLeases {
@@ -51,7 +56,14 @@ impl KubernetesLeases {
             client,
             now: Arc::new(move || clock.now()),
             timeout: AdaptiveTimeout::new(timeout),
+            is_stopping: Arc::default(),
         }
+    }
+
+    /// Sets whether the writes of this adapter and its clones announce that the holder's server is about to be stopped.
+    /// The announcement is part of the next renewal, so only the primary's own sidecar can make it.
+    pub fn announce_stop(&self, is_stopping: bool) {
+        self.is_stopping.store(is_stopping, Ordering::Relaxed);
     }
 
     /// The name of a group's lease.
@@ -77,24 +89,33 @@ impl KubernetesLeases {
     ) -> Result<Value, LeaseError> {
         let name = Self::name(group);
         let now = format!("{:.6}", (self.now)().inner());
-        let body = body(group, &name, over, content, &now);
+        let mut body = body(group, &name, over, content, &now);
         let requests = Request::new(path(group));
-        let request = match over {
-            Some(_) => {
-                let mut params = patch_params();
-                params.dry_run = dry_run;
-                requests.patch(&name, &params, &Patch::Merge(&body))
+        let written = if over.is_some() {
+            if let Some(Value::Object(labels)) = body.pointer_mut("/metadata/labels") {
+                let site = self.is_stopping.load(Ordering::Relaxed).then_some(&content.holder.site);
+                labels.insert(STOPPING_LABEL.to_owned(), json!(site));
             }
-            None => {
-                let mut params = post_params();
-                params.dry_run = dry_run;
-                requests.create(&params, body.to_string().into_bytes())
-            }
+            let mut params = patch_params();
+            params.dry_run = dry_run;
+            self.send(requests.patch(&name, &params, &Patch::Merge(&body))).await
+        } else {
+            self.create(&requests, &name, body.to_string().into_bytes(), dry_run)
+                .await
         };
         let version = over.map(|over| over.version.to_string()).unwrap_or_default();
-        self.send(request)
-            .await
-            .map_err(|failure| to_lease_error(failure, group, &version, &name))
+        written.map_err(|failure| to_lease_error(failure, group, &version, &name))
+    }
+
+    /// RBAC can limit `create` to one name only for a PUT, whose path has the name. Without a resource version, a PUT never
+    /// replaces a Lease.
+    async fn create(&self, requests: &Request, name: &str, body: Vec<u8>, dry_run: bool) -> Result<Value, Failure> {
+        let mut params = post_params();
+        params.dry_run = dry_run;
+        match self.send(requests.create(&params, body.clone())).await {
+            Err(failure) if failure.is_forbidden() => self.send(requests.replace(name, &params, body)).await,
+            outcome => outcome,
+        }
     }
 }
 
@@ -148,9 +169,14 @@ pub fn watch_write_leases(client: Client, namespace: Option<&str>) -> impl Strea
     })
 }
 
+/// The inverse of [`KubernetesLeases::name`].
+pub(crate) fn group_name(lease: &str) -> Option<&str> {
+    lease.strip_prefix("mysql-")?.strip_suffix("-writer")
+}
+
 fn parse_change(metadata: ObjectMeta) -> Option<LeaseChange> {
     let (name, annotations) = (metadata.name?, metadata.annotations?);
-    let group = name.strip_prefix("mysql-")?.strip_suffix("-writer")?;
+    let group = group_name(&name)?;
     let holder: HolderIdentity = annotations.get(HOLDER_ANNOTATION)?.parse().ok()?;
     let is_released = annotations.get(STATE_ANNOTATION)? == LeaseState::Released.as_str();
     Some(LeaseChange {
@@ -262,7 +288,7 @@ fn peers(object: &Value, holder: &HolderIdentity) -> Option<BTreeSet<SiteName>> 
 /// Maps a failure to a [`LeaseError`]. A deleted or recreated Lease is a conflict, because the expected version no
 /// longer exists.
 fn to_lease_error(failure: Failure, group: &GroupKey, version: &str, name: &str) -> LeaseError {
-    let absent = failure.is_absent(name);
+    let is_outdated = failure.is_absent(name) || failure.lacks_resource_version();
     let group = group.clone();
     match failure {
         Failure::NoResponse(detail) => LeaseError::NoResponse { group, detail },
@@ -271,7 +297,7 @@ fn to_lease_error(failure: Failure, group: &GroupKey, version: &str, name: &str)
                 group,
                 version: version.to_owned(),
             },
-            404 | 422 if absent || status.code == 422 && !version.is_empty() => LeaseError::Conflict {
+            404 | 422 if is_outdated || status.code == 422 && !version.is_empty() => LeaseError::Conflict {
                 group,
                 version: version.to_owned(),
             },

@@ -49,7 +49,7 @@ pub use permissions::{Permission, has_rbac_permission};
 pub use publication::KubernetesPublication;
 pub use store::{KubernetesStore, StoreOptions};
 pub use taints::KubernetesTaints;
-pub use terminating::watch_terminating_pods;
+pub use terminating::{watch_stopping_primaries, watch_terminating_pods};
 pub use watch::{GroupEvent, watch_group, watch_groups};
 
 /// The field manager of every write and the reporting controller of every Event, shared by all components.

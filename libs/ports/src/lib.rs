@@ -52,4 +52,4 @@ pub use publication::{
     PublicationError, StaleDecision, TaintAction, TaintChange, TaintOutcome, ValidityCheck, always_valid,
     client_address,
 };
-pub use store::{AnnotationChanges, GroupStore, HoldEvent, HoldStore, SitesUpdate, StoreError, TerminatingPod};
+pub use store::{AnnotationChanges, GroupStore, HoldEvent, HoldStore, SitePod, SitesUpdate, StoreError};

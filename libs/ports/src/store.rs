@@ -83,13 +83,17 @@ pub enum HoldEvent {
     },
 }
 
-/// A pod that has been deleted and has not terminated yet.
+/// A pod that matches a site's selector.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TerminatingPod {
+pub struct SitePod {
     /// The pod's namespace.
     pub namespace: String,
     /// The pod's labels.
     pub labels: BTreeMap<String, String>,
+    /// Whether the pod has been deleted.
+    pub is_terminating: bool,
+    /// Whether a StatefulSet owns the pod.
+    pub is_in_stateful_set: bool,
 }
 
 /// The Leases that are deployment holds.

@@ -257,13 +257,6 @@ and the API server refuses it beside OnDelete, so such a StatefulSet keeps its s
     - {name: api-access, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
 {{- end -}}
 
-{{/* Delays a container's shutdown until the primary has moved to another site. The sidecar serves the hook. */}}
-{{- define "mysql-group.preStop" -}}
-lifecycle:
-  preStop:
-    httpGet: {path: /prestop, port: 8080}
-{{- end -}}
-
 {{/* The end of a Service's metadata and the start of its spec. Takes its entry in the value `services`. */}}
 {{- define "mysql-group.serviceOptions" -}}
 {{- with (. | default dict).annotations }}

@@ -1,4 +1,4 @@
-{{- /* The permissions of k8s/rbac/sidecar.yaml, restricted to this group. */ -}}
+{{- /* The permissions of k8s/rbac/sidecar.yaml, with the names of this group. */ -}}
 {{- $fullname := include "mysql-group.fullname" . -}}
 {{- $labels := include "mysql-group.labels" . -}}
 apiVersion: v1
@@ -17,12 +17,8 @@ rules:
 {{- $object := fromYaml . }}
 {{- if eq $object.kind "Role" }}
 {{- range $rule := $object.rules }}
-{{- /* A sidecar needs only one group and one Lease. RBAC cannot restrict `create` by resource name. */}}
 {{- $name := ternary (printf "%s-writer" $fullname) (include "mysql-group.group" $) (has "leases" $rule.resources) }}
-  {{- list (merge (dict "resourceNames" (list $name) "verbs" (without $rule.verbs "create")) $rule) | toYaml | nindent 2 }}
-{{- if has "create" $rule.verbs }}
-  {{- list (merge (dict "verbs" (list "create")) $rule) | toYaml | nindent 2 }}
-{{- end }}
+  {{- list (set $rule "resourceNames" (list $name)) | toYaml | nindent 2 }}
 {{- end }}
 {{- end }}
 {{- end }}

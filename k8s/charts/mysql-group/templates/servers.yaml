@@ -141,7 +141,16 @@ spec:
           ports:
             - {name: mysql, containerPort: 3306}
             - {name: admin, containerPort: 33062}
-          {{- include "mysql-group.preStop" . | nindent 10 }}
+          # Delays the shutdown until the primary has moved.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - /bin/sh
+                  - -c
+                  # Waits 2 s for the sidecar to write into the file, and then a minute for it to remove the file.
+                  - ': >"$0"; sleep 2; n=0; while [ -s "$0" ] && [ $((n += 1)) -le 60 ]; do sleep 1; done; rm -f "$0"'
+                  - /run/mysqld/prestop
           # No liveness probe: only the sidecar may kill the server. An access-denied response also counts as ready.
           readinessProbe:
             exec:
@@ -158,7 +167,9 @@ spec:
         {{- if not $isNative }}
         {{- include "mysql-group.sidecar" (dict "root" $ "site" $site) | nindent 8 }}
           # An ordinary container is stopped together with mysqld, so it must wait too.
-          {{- include "mysql-group.preStop" . | nindent 10 }}
+          lifecycle:
+            preStop:
+              httpGet: {path: /prestop, port: 8080}
         {{- end }}
         {{- if ($.Values.exporter).enabled }}
         {{- include "mysql-group.exporter" $ | nindent 8 }}

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use bloodraven_ports::{Bus, Clock, GroupStore, HoldEvent, HoldStore, TerminatingPod};
+use bloodraven_ports::{Bus, Clock, GroupStore, HoldEvent, HoldStore, SitePod};
 use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::fact::{Cancelled, Requested};
-use bloodraven_types::{Fact, Group, GroupKey, Phase, Revision, RunId, RunRef};
+use bloodraven_types::{Fact, Group, GroupKey, Phase, Revision, RunId, RunRef, SiteName};
 use futures::{Stream, StreamExt};
 
 pub use holds::Holds;
@@ -32,8 +32,10 @@ pub enum AdmissionInput {
     Deleted(GroupKey),
     /// A change to the deployment holds.
     Hold(HoldEvent),
-    /// All MySQL pods that are terminating.
-    Terminating(Vec<TerminatingPod>),
+    /// All MySQL pods in the namespaces where one is terminating.
+    Terminating(Vec<SitePod>),
+    /// The primaries whose sidecars announce that they are about to be stopped.
+    Stopping(BTreeMap<GroupKey, SiteName>),
 }
 
 /// A request that was sent. Its id stays the same as long as the same object has the same annotation value.
@@ -82,7 +84,13 @@ pub async fn run_admission<B: Bus, H: HoldStore, S: GroupStore, C: Clock>(
             Some(Some(AdmissionInput::Group(group))) => requests.update_group(*group).await,
             Some(Some(AdmissionInput::Deleted(key))) => requests.remove_group(&key),
             Some(Some(AdmissionInput::Terminating(pods))) => {
-                triggers.set_terminating(pods);
+                let changed = triggers.set_terminating(pods);
+                if changed {
+                    triggers.write_due(requests.groups()).await;
+                }
+            }
+            Some(Some(AdmissionInput::Stopping(primaries))) => {
+                triggers.set_stopping(primaries);
                 triggers.write_due(requests.groups()).await;
             }
             Some(Some(AdmissionInput::Hold(event))) => {

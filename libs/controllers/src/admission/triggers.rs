@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::ownership::hold::is_revoked;
 use bloodraven_failover::planned::triggers;
 use bloodraven_failover::status::roles::published_primary;
-use bloodraven_ports::{Clock, GroupStore, StoreError, TerminatingPod};
+use bloodraven_ports::{Clock, GroupStore, SitePod, StoreError};
 use bloodraven_types::pods::is_mysql_pod;
 use bloodraven_types::{EventReason, Group, GroupKey, SiteName, SiteSpec};
 
@@ -19,7 +19,11 @@ pub struct Triggers<S, C> {
     store: S,
     clock: C,
     /// `None` until the pods have been listed, so that a restarted controller does not end a handover.
-    terminating: Option<Vec<TerminatingPod>>,
+    terminating: Option<Vec<SitePod>>,
+    /// Likewise for the Leases.
+    stopping: Option<BTreeMap<GroupKey, SiteName>>,
+    /// The pods that share a namespace with a terminating one.
+    running: Vec<SitePod>,
     backoffs: BTreeMap<GroupKey, Backoff>,
 }
 
@@ -38,13 +42,22 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
             store,
             clock,
             terminating: None,
+            stopping: None,
+            running: Vec::new(),
             backoffs: BTreeMap::new(),
         }
     }
 
-    /// Replaces the list of terminating pods.
-    pub(super) fn set_terminating(&mut self, pods: Vec<TerminatingPod>) {
-        self.terminating = Some(pods);
+    /// Replaces the list of pods. Returns whether the terminating ones have changed.
+    pub(super) fn set_terminating(&mut self, pods: Vec<SitePod>) -> bool {
+        let (terminating, running) = pods.into_iter().partition(|pod| pod.is_terminating);
+        self.running = running;
+        self.terminating.replace(terminating) != self.terminating
+    }
+
+    /// Replaces the primaries that are about to be stopped.
+    pub(super) fn set_stopping(&mut self, primaries: BTreeMap<GroupKey, SiteName>) {
+        self.stopping = Some(primaries);
     }
 
     /// Makes the writes that are due.
@@ -104,13 +117,20 @@ impl<S: GroupStore, C: Clock> Triggers<S, C> {
     }
 
     fn terminating_sites(&self, group: &Group) -> Option<BTreeSet<SiteName>> {
-        let pods = self.terminating.as_ref()?;
-        let is_terminating = |site: &&SiteSpec| {
-            let mut pods = pods.iter().filter(|pod| pod.namespace == group.key.namespace);
-            pods.any(|pod| is_mysql_pod(group, site, &pod.labels))
-        };
+        let announced = self.stopping.as_ref().map(|stopping| stopping.get(&group.key));
+        let is_terminating = |site: &&SiteSpec| announced == Some(Some(&site.name)) || self.is_deleted(group, site);
         let sites = group.spec.sites.iter().filter(is_terminating);
-        Some(sites.map(|site| site.name.clone()).collect())
+        let sites: BTreeSet<_> = sites.map(|site| site.name.clone()).collect();
+        (self.terminating.is_some() && (announced.is_some() || !sites.is_empty())).then_some(sites)
+    }
+
+    /// Whether the pod that runs the site's server is deleted. Other pods, such as a backup's, can have the same labels.
+    fn is_deleted(&self, group: &Group, site: &SiteSpec) -> bool {
+        let matches = |pod: &&SitePod| pod.namespace == group.key.namespace && is_mysql_pod(group, site, &pod.labels);
+        self.terminating.iter().flatten().filter(matches).any(|deleted| {
+            let mut running = self.running.iter().filter(matches);
+            running.all(|other| deleted.is_in_stateful_set && !other.is_in_stateful_set)
+        })
     }
 }
 
@@ -130,15 +150,41 @@ mod tests {
         BTreeMap::from([(key.to_owned(), value.map(str::to_owned))])
     }
 
-    fn primary_pod(group: &Group) -> TerminatingPod {
+    fn primary_pod(group: &Group) -> SitePod {
         let labels = [
             (NAME_LABEL, "mysql"),
             (INSTANCE_LABEL, group.key.name.as_str()),
             (SITE_LABEL, group.status.active_site.as_ref().unwrap().as_str()),
         ];
-        TerminatingPod {
+        SitePod {
             namespace: group.key.namespace.clone(),
             labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            is_terminating: true,
+            is_in_stateful_set: true,
+        }
+    }
+
+    /// Another pod with the primary's labels neither causes a handover nor prevents one.
+    #[test]
+    fn only_the_servers_own_pod_counts() {
+        let world = WorldBuilder::new(1).build();
+        let group = world.group();
+        let pod = |is_in_stateful_set, is_terminating| SitePod {
+            is_in_stateful_set,
+            is_terminating,
+            ..primary_pod(&group)
+        };
+        let mut triggers = Triggers::new(world.store(), world.clock());
+        triggers.set_stopping(BTreeMap::new());
+        for (pods, expected) in [
+            (vec![pod(true, false), pod(false, true)], 0),
+            (vec![pod(false, false), pod(false, true)], 0),
+            (vec![pod(true, false), pod(true, true)], 0),
+            (vec![pod(true, true), pod(false, false)], 1),
+            (vec![pod(false, true)], 1),
+        ] {
+            triggers.set_terminating(pods.clone());
+            assert_eq!(triggers.terminating_sites(&group).unwrap().len(), expected, "{pods:?}");
         }
     }
 
@@ -181,7 +227,7 @@ mod tests {
         world.run(Box::pin(scenario)).unwrap();
     }
 
-    /// A restarted controller keeps the annotation until it has listed the pods, and ignores other namespaces.
+    /// A restarted controller keeps the annotation until it has listed the pods and Leases, and ignores other namespaces.
     #[test]
     fn the_annotation_is_kept_until_the_pods_are_listed() {
         let world = WorldBuilder::new(1).build();
@@ -193,10 +239,13 @@ mod tests {
             store.write_annotations(&group, &marking).await.unwrap();
             triggers.write_due(&watched(world.group())).await;
             assert_eq!(world.group().annotation(TERMINATING_PRIMARY), primary);
-            triggers.set_terminating(vec![TerminatingPod {
+            triggers.set_terminating(vec![SitePod {
                 namespace: "elsewhere".to_owned(),
                 ..primary_pod(&group)
             }]);
+            triggers.write_due(&watched(world.group())).await;
+            assert_eq!(world.group().annotation(TERMINATING_PRIMARY), primary);
+            triggers.set_stopping(BTreeMap::new());
             triggers.write_due(&watched(world.group())).await;
             assert_eq!(world.group().annotations, group.annotations);
         };

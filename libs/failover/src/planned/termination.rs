@@ -1,7 +1,7 @@
-//! Moves the primary away from a terminating pod, so that an eviction or a deletion is not an emergency failover.
+//! Moves the primary away from a terminating pod, so that an eviction, a deletion or a node shutdown is not an emergency failover.
 //!
 //! ```text
-//! pod deleted ─► kubelet calls the preStop hook, and the sidecar delays its response   (stop_delay)
+//! pod stopped ─► kubelet calls the preStop hook, and the sidecar delays its response   (stop_delay)
 //!             ─► admission sets terminating-primary and requests a planned failover    (triggers)
 //!             ─► the run completes ─► the hook returns ─► mysqld receives SIGTERM
 //! ```

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bloodraven_ports::{AnnotationChanges, GroupStore, SitesUpdate, StoreError};
+use bloodraven_ports::{AnnotationChanges, GroupStore, LeaseError, LeaseStore, SitesUpdate, StoreError};
 use bloodraven_types::components::Component;
+use bloodraven_types::{GroupKey, LeaseContent, LeaseDuration, LeaseEpoch, LeaseState};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec};
 use kube::Client;
 use kube::api::{Api, PostParams};
@@ -68,6 +69,15 @@ fn expected_permissions() -> BTreeMap<&'static str, BTreeSet<String>> {
 async fn is_allowed(client: &Client, namespace: &str, verb: &str, [group, resource, subresource]: [&str; 3]) -> bool {
     let attributes = ResourceAttributes {
         namespace: Some(namespace.to_owned()),
+        // A sidecar's permissions apply only to its group.
+        name: Some(
+            if resource == "leases" {
+                "mysql-orders-writer"
+            } else {
+                "orders"
+            }
+            .to_owned(),
+        ),
         verb: Some(verb.to_owned()),
         group: Some(group.to_owned()),
         resource: Some(resource.to_owned()),
@@ -114,6 +124,33 @@ async fn permissions_are_exactly_those_listed() {
         }
         assert_eq!(found, listed, "{binary}");
     }
+    check_sidecar_leases(&cluster).await;
+}
+
+/// A sidecar can create and renew its group's Lease, never replaces one by creating it, and can write no other.
+async fn check_sidecar_leases(cluster: &Cluster) {
+    let (sidecar, manager) = (
+        cluster.store("bloodraven-sidecar").await,
+        cluster.store("bloodraven-topology-manager").await,
+    );
+    let [own, other] = ["orders", "billing"].map(|name| GroupKey::new("default", name));
+    let content = LeaseContent {
+        state: LeaseState::Held,
+        holder: "iad/3e11fa47-71ca-11e1-9e33-c80aa9429562".parse().unwrap(),
+        duration: LeaseDuration::seconds(10),
+        epoch: LeaseEpoch::new(1),
+        peers: None,
+    };
+    sidecar.dry_run_lease_write(&own, None, &content).await.unwrap();
+    let created = sidecar.write_lease(&own, None, &content).await.unwrap();
+    let again = sidecar.write_lease(&own, None, &content).await;
+    assert!(matches!(again, Err(LeaseError::Conflict { .. })), "{again:?}");
+    sidecar.write_lease(&own, Some(&created), &content).await.unwrap();
+
+    let is_refused = |outcome| matches!(outcome, Err(LeaseError::Refused { code: 403, .. }));
+    assert!(is_refused(sidecar.write_lease(&other, None, &content).await));
+    let foreign = manager.write_lease(&other, None, &content).await.unwrap();
+    assert!(is_refused(sidecar.write_lease(&other, Some(&foreign), &content).await));
 }
 
 /// The fencer can read a group but cannot write to it.

@@ -24,7 +24,7 @@ pub const CONTROLLERS: [Component; 8] = [
             grant(
                 LEASES,
                 &["list", "watch", "delete"],
-                "Deletes expired deployment holds.",
+                "Deletes expired deployment holds, and notices that a primary is about to be stopped.",
             ),
             EMIT_EVENTS,
         ],
@@ -129,7 +129,11 @@ pub const SIDECAR: Component = Component {
     credentials: &[],
     permissions: &[
         grant(GROUPS, &["get"], "Reads its group."),
-        grant(LEASES, WRITE_LEASE_VERBS, "Renews its group's write lease."),
+        grant(
+            LEASES,
+            &["get", "create", "update", "patch"],
+            "Creates and renews its group's write lease.",
+        ),
     ],
 };
 

@@ -108,3 +108,24 @@ async fn two_servers_and_caches_can_terminate_together() -> TestResult {
     })
     .await
 }
+
+/// In a node shutdown no pod is deleted. The hook's file still moves the primary, but a replica's does not.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_that_is_stopped_without_a_deletion_hands_over() -> TestResult {
+    let stack = start(StackOptions::for_test("handover-shutdown").with_defaults()).await?;
+    let run_hook = async |site| {
+        let file = stack.lab().site(site)?.socket.with_file_name("prestop");
+        std::fs::write(&file, "")?;
+        eventually("the end of the hook", GRACE_PERIOD, async || {
+            Ok((!file.exists()).then_some(()))
+        })
+        .await
+    };
+    run_hook(PDX).await?;
+    assert!(stack.read_group().await?.run().is_none());
+    assert_handover(&stack, PDX, async {
+        run_hook(IAD).await?;
+        Ok(stack.lab().stop(&mysqld(IAD)).await?)
+    })
+    .await
+}
