@@ -165,7 +165,7 @@ nats:
   existingSecret: ""
   image:
     repository: nats
-    tag: 2.12-alpine
+    tag: 2.15-alpine
     digest: ""
     pullPolicy: IfNotPresent
   storage:
