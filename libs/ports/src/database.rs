@@ -283,6 +283,17 @@ pub trait DatabaseSession: Send + 'static {
     /// before, if the server can list them.
     fn make_writable(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
 
+    /// Makes commits wait for `wait_count` acknowledgements, and only if that succeeds makes the server writable.
+    fn make_writable_with_acks(
+        &mut self,
+        wait_count: u32,
+    ) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send {
+        async move {
+            self.require_semi_sync_acks(wait_count).await?;
+            self.make_writable().await
+        }
+    }
+
     /// Lists application sessions, which excludes replication, the server's own threads and the controllers.
     fn application_sessions(&mut self) -> impl Future<Output = Result<Vec<ApplicationSession>, DatabaseError>> + Send;
 

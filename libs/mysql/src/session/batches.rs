@@ -14,11 +14,13 @@ use tokio::time::Instant;
 
 use super::MysqlSession;
 use super::applications::parse_application_sessions;
+use super::cloning::CLONE_LOCK;
 use super::role_lock::{parse_lock_attempt, release_statement, try_lock_statement};
 use crate::examine::{PREPARED_XA_QUERY, parse_prepared_xids};
 use crate::guard;
 use crate::relay_log;
 use crate::rows::{OBSERVATION_QUERY, OBSERVATION_RESULT_SETS, ResultSets, RowParseError, parse_observation};
+use crate::semi_sync::enable_source_statement;
 use crate::statement::{FENCE, LOCK_WAIT_TIMEOUT_ERROR, Statement};
 
 /// Maximum time for a statement that must not arrive late to reach the server. The write lease depends on this limit:
@@ -112,16 +114,44 @@ impl MysqlSession {
     }
 
     /// Returns the application sessions that were open just before the change, which does not depend on the list.
-    pub(super) async fn list_sessions_and_execute(
-        &self,
-        change: &str,
+    pub(super) async fn list_sessions_and_unfence(
+        &mut self,
+        wait_count: Option<u32>,
     ) -> Result<Vec<ApplicationSession>, DatabaseError> {
-        let list = self.application_sessions_statement();
-        let statement = Statement::mutating(format!("{}; {change}", list.text())).with_display_text(change);
-        match self.run(statement).await {
+        // Before 8.0.28, `read_only=OFF` alone also makes the server writable, but does not restart the event
+        // scheduler, which stopped while the server was read-only.
+        //
+        // A fence may have left `offline_mode` on. It needs to stay on only during a clone.
+        //
+        // When a late statement arrives, another site may already be writable. A `SET` with one invalid assignment
+        // changes nothing.
+        let is_cloning = format!("@@GLOBAL.offline_mode AND IS_USED_LOCK('{CLONE_LOCK}') IS NOT NULL");
+        let offline_mode = self.value_unless_late(&is_cloning).await?;
+        let change =
+            format!("SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF, GLOBAL offline_mode = {offline_mode}");
+        let (list, acks) = (
+            self.application_sessions_statement(),
+            wait_count.map(enable_source_statement),
+        );
+        let batch: Vec<&str> = [Some(list.text()), acks.as_deref(), Some(&change)]
+            .into_iter()
+            .flatten()
+            .collect();
+        match self
+            .run(Statement::mutating(batch.join("; ")).with_display_text(&change))
+            .await
+        {
             // A parse error must not make the caller believe that the change had no effect.
             Ok(answer) => Ok(parse_application_sessions(&answer).unwrap_or_default()),
-            Err(DatabaseError::Refused { .. }) => self.execute_change(change).await.map(|()| Vec::new()),
+            Err(DatabaseError::Refused { .. }) => match acks {
+                // The server may know only the old names of the variables.
+                Some(acks) => {
+                    self.set_semi_sync(&acks).await?;
+                    let sessions = self.list_application_sessions().await.unwrap_or_default();
+                    self.execute_change(&change).await.map(|()| sessions)
+                }
+                None => self.execute_change(&change).await.map(|()| Vec::new()),
+            },
             Err(error) => Err(error),
         }
     }

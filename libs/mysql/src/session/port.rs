@@ -19,7 +19,6 @@ use bloodraven_types::tls::ChannelTls;
 use tokio::time::Instant;
 
 use super::MysqlSession;
-use super::cloning::CLONE_LOCK;
 use super::role_lock::release_statement;
 use crate::blockers::{self, LOCKS_QUERY, STATEMENTS_QUERY};
 use crate::examine;
@@ -141,19 +140,11 @@ impl DatabaseSession for MysqlSession {
     }
 
     async fn make_writable(&mut self) -> Result<Vec<ApplicationSession>, DatabaseError> {
-        // Before 8.0.28, `read_only=OFF` alone also makes the server writable, but does not restart the event
-        // scheduler, which stopped while the server was read-only.
-        //
-        // A fence may have left `offline_mode` on. It needs to stay on only during a clone.
-        //
-        // When a late statement arrives, another site may already be writable. A `SET` with one invalid assignment
-        // changes nothing.
-        let is_cloning = format!("@@GLOBAL.offline_mode AND IS_USED_LOCK('{CLONE_LOCK}') IS NOT NULL");
-        let offline_mode = self.value_unless_late(&is_cloning).await?;
-        self.list_sessions_and_execute(&format!(
-            "SET GLOBAL super_read_only = OFF, GLOBAL read_only = OFF, GLOBAL offline_mode = {offline_mode}"
-        ))
-        .await
+        self.list_sessions_and_unfence(None).await
+    }
+
+    async fn make_writable_with_acks(&mut self, wait_count: u32) -> Result<Vec<ApplicationSession>, DatabaseError> {
+        self.list_sessions_and_unfence(Some(wait_count)).await
     }
 
     async fn observe_and_list_sessions(&mut self) -> Result<SessionSnapshot, DatabaseError> {
