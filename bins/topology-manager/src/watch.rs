@@ -8,9 +8,7 @@ use bloodraven_controllers::topology_manager::dry_run_requests::serve_dry_runs;
 use bloodraven_controllers::topology_manager::failover_slots::FailoverSlots;
 use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_controllers::topology_manager::steps::Steps;
-use bloodraven_runtime::{
-    Clients, DatabaseConfig, DatabaseContext, DryRuns, TopologyContext, watch_group_events, watch_lease_changes,
-};
+use bloodraven_runtime::{Clients, DatabaseConfig, DatabaseContext, DryRuns, TopologyContext, watch_group_events};
 use bloodraven_service::Context;
 use bloodraven_service::config::Config as _;
 use bloodraven_sidecar_api::SidecarClient;
@@ -36,14 +34,6 @@ pub(crate) fn spawn(
             }
         }
     });
-    let (leases, observer, clock) = (
-        watch_lease_changes(context, clients),
-        latest_probes.clone(),
-        clients.clock,
-    );
-    context
-        .tasks
-        .spawn_loop("leases", async move { observer.follow_leases(leases, &clock).await });
     let slots = FailoverSlots::default();
     let (cancel, tasks) = (context.cancel.clone(), context.tasks.clone());
     let (connection, bus, ids) = (clients.connection.clone(), clients.bus.clone(), context.ids);

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_controllers::common::watched_groups::GroupWatchEvent;
+use bloodraven_controllers::topology_manager::latest_probes::LatestProbes;
 use bloodraven_kubernetes::{GroupEvent, watch_groups, watch_write_leases};
-use bloodraven_ports::LeaseChange;
-use bloodraven_service::Context;
 use bloodraven_service::config::Config;
+use bloodraven_service::{BoxError, Context};
 use futures::stream::{Stream, StreamExt, unfold};
 
-use crate::clients::Clients;
+use crate::clients::{Clients, connect_to_api_server};
 
 /// The consuming loop is alive while it waits for an event, or asks for the next one within this time.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,11 +42,17 @@ pub fn watch_group_events<C: Config>(
     })
 }
 
-/// Streams the changes of every group's write lease until the process stops.
-pub fn watch_lease_changes<C>(
-    context: &Context<C>,
-    clients: &Clients,
-) -> impl Stream<Item = LeaseChange> + Send + use<C> {
-    let changes = watch_write_leases(clients.client.clone(), clients.namespace.as_deref());
-    changes.take_until(context.cancel.clone().cancelled_owned())
+/// Follows every group's write lease until the process stops, also while it stands by. A leader often dies together with
+/// a primary, and its successor then knows how long that primary's lease has gone without a renewal.
+pub fn follow_write_leases<C: Config>(context: &Context<C>, latest_probes: LatestProbes) {
+    let shared = context.with_config(Arc::new(context.config.common().clone()));
+    context.tasks.spawn_loop("leases", async move {
+        let follow = async {
+            let client = connect_to_api_server(&shared).await?;
+            let changes = watch_write_leases(client, shared.config.kubernetes.namespace.as_deref());
+            latest_probes.follow_leases(changes, &shared.clock).await;
+            Ok::<(), BoxError>(())
+        };
+        shared.cancel.run_until_cancelled(follow).await.unwrap_or(Ok(()))
+    });
 }

@@ -20,6 +20,6 @@ pub use acknowledgement::Acknowledgement;
 pub use clients::{Clients, DatabaseContext, TopologyContext};
 pub use config::{BusOnlyConfig, DatabaseConfig, SidecarsConfig};
 pub use dry_runs::DryRuns;
-pub use groups::{watch_group_events, watch_lease_changes};
+pub use groups::{follow_write_leases, watch_group_events};
 pub use lead::run_as_leader;
 pub use serve::serve;

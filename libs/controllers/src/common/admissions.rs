@@ -28,6 +28,8 @@ pub struct AdmissionState {
     pub lag: LagWatch,
     /// Monotonic time at which the run started waiting for its cache.
     pub cache_wait: Option<Duration>,
+    /// Whether this process has tried to attach acknowledgers to the target.
+    pub has_tried_spares: bool,
     /// The wait that this process reported last.
     pub last_reported: Option<AdmissionWait>,
     /// Held during a probe, so that a command waits for the previous command's probe. Concurrent probes would make slow

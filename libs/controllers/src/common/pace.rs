@@ -4,7 +4,7 @@
 //! less often when a process manages many groups.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bloodraven_ports::Clock;
@@ -30,6 +30,8 @@ pub struct Pace {
     background: Arc<Semaphore>,
     /// Shared only by the tasks of one group.
     site_check: Arc<Semaphore>,
+    /// Whether the group's emergency failover waits for its turn. Likewise.
+    is_queued: Arc<AtomicBool>,
     group_count: Arc<AtomicUsize>,
     /// The group's place within any period, in units of 2^-32.
     phase: u32,
@@ -56,6 +58,7 @@ impl Default for Pace {
         Self {
             background: Arc::new(Semaphore::new(BACKGROUND_CONCURRENCY)),
             site_check: Arc::new(Semaphore::new(1)),
+            is_queued: Arc::default(),
             group_count: Arc::default(),
             phase: 0,
         }
@@ -69,6 +72,7 @@ impl Pace {
         Self {
             phase: self.phase.wrapping_add(GOLDEN_STEP),
             site_check: Arc::new(Semaphore::new(1)),
+            is_queued: Arc::default(),
             ..self.clone()
         }
     }
@@ -90,6 +94,17 @@ impl Pace {
     /// Whether the process manages so many groups that routine intervals are stretched.
     pub fn is_large_fleet(&self) -> bool {
         self.factor() > 1
+    }
+
+    /// Records whether the group's emergency failover waits for its turn.
+    pub fn set_queued(&self, is_queued: bool) {
+        self.is_queued.store(is_queued, Ordering::Relaxed);
+    }
+
+    /// Whether the group should do as little as possible. Hundreds of queued groups that kept connecting to their lost
+    /// primaries would leave no time for the failovers that they are waiting for.
+    pub fn is_dormant(&self) -> bool {
+        self.is_large_fleet() && self.is_queued.load(Ordering::Relaxed)
     }
 
     /// Whether background work would have to wait now.

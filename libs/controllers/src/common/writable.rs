@@ -15,6 +15,8 @@ use bloodraven_ports::{
     ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, GuardObservation, ServerAddress,
     ServerObservation,
 };
+use bloodraven_types::emergency::StopProof;
+use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName};
 
 use crate::common::lease::{self, GrantError};
@@ -219,7 +221,7 @@ impl MakeWritable<'_> {
         let except: Vec<&SiteName> = lost.into_iter().chain([own]).collect();
         let probe_lost = async {
             let site = group.site(lost?)?;
-            match probe::probe_for_detector(ctx, group, site, OPTIONAL_PROBE_TIMEOUT).await {
+            match probe::probe_for_detector(ctx, group, site, lost_primary_timeout(group)).await {
                 ProbeOutcome::Responded(answer) => Some((site.name.clone(), Ok(*answer))),
                 ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
             }
@@ -228,6 +230,18 @@ impl MakeWritable<'_> {
         answers.extend(lost);
         answers
     }
+}
+
+/// How long to wait for a lost primary. Once its acknowledgers are stopped and surveyed, a response could only add commits
+/// that no client saw succeed.
+fn lost_primary_timeout(group: &Group) -> Duration {
+    let is_covered = group.status.emergency.as_deref().is_some_and(|run| {
+        let proof = run.lease.as_ref().and_then(|lease| lease.proof.as_ref());
+        run.cause == EmergencyCause::PrimaryUnreachable
+            && run.ackers_heard.is_some()
+            && matches!(proof, Some(StopProof::AckersStopped { .. }))
+    });
+    OPTIONAL_PROBE_TIMEOUT / if is_covered { 3 } else { 1 }
 }
 
 /// A writable server without a running guard would keep accepting writes if its sidecar failed. The guard is an event,
@@ -269,13 +283,10 @@ async fn send(
     progress: &mut Progress,
 ) -> Result<Vec<ApplicationSession>, DatabaseError> {
     progress.is_sent = true;
-    let sent = async {
-        if let Some(wait_count) = durability::wait_count(&group.spec) {
-            session.require_semi_sync_acks(wait_count).await?;
-        }
-        session.make_writable().await
+    let sent = match durability::wait_count(&group.spec) {
+        Some(wait_count) => session.make_writable_with_acks(wait_count).await,
+        None => session.make_writable().await,
     };
-    let sent = sent.await;
     progress.may_be_writable = sent
         .as_ref()
         .err()

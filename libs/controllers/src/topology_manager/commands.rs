@@ -3,14 +3,17 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::deadlines::ADMISSION_TIMEOUT;
+use bloodraven_failover::planned::spare_ackers;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::Waiting;
-use bloodraven_types::{Command, Fact, GroupKey};
+use bloodraven_types::{Command, Fact, Group, GroupKey};
 
 use super::end_lease::{Waits, end_lease};
 use super::grant;
 use super::latest_probes::LatestProbes;
+use super::spare_ackers::{ATTACH_TIMEOUT, Attachment};
 use super::steps::Steps;
 use super::survey::survey;
 use crate::common::commands::CommandHandler;
@@ -22,6 +25,8 @@ const STEP_SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
 const STEP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long replica convergence pauses once the checks have passed. Covers a step in flight and the checks after it.
 const CONVERGENCE_PAUSE: Duration = Duration::from_secs(20);
+/// How long a spare acknowledger stays with the target of a run that does not get the claim. Covers a round of checks.
+const SPARE_RETURN_DELAY: Duration = Duration::from_secs(5);
 
 /// Executes the topology manager's commands.
 pub struct TopologyManager<D: Database, S: GroupStore, C: Clock, B, K> {
@@ -50,8 +55,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<
     async fn probe(&self, given: ReceivedCommand<ProbeGrant>, cancel: &CancelFlag) -> Result<Fact, Refused> {
         let mut reported = None;
         loop {
-            let fact = grant::probe_grant(&self.ctx, &self.bus, &self.sidecars, &given, cancel).await?;
+            let (fact, group) = grant::probe_grant(&self.ctx, &self.bus, &self.sidecars, &given, cancel).await?;
             let Some(waiting) = wait_for_steps(&self.ctx.clock, &self.steps, &given.about.group).await else {
+                if self.attach_spare_ackers(&given, &group, &fact, cancel).await {
+                    continue;
+                }
                 return Ok(fact);
             };
             if reported.as_ref() != Some(&waiting) {
@@ -61,6 +69,52 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<
                 reported = Some(waiting);
             }
         }
+    }
+
+    /// Makes one attempt for each run. Returns whether the checks must be repeated.
+    async fn attach_spare_ackers(
+        &self,
+        given: &ReceivedCommand<ProbeGrant>,
+        group: &Group,
+        fact: &Fact,
+        cancel: &CancelFlag,
+    ) -> bool {
+        let (ctx, key, run) = (&self.ctx, &given.about.group, given.about.run_id);
+        let Fact::Granted(granted) = fact else { return false };
+        let has_time = given.command.deadline.since(ctx.clock.now()) > ADMISSION_TIMEOUT / 2;
+        if !has_time || !spare_ackers::may_have_spares(group, &given.command.target) {
+            return false;
+        }
+        // The repeated checks refuse a command that was replaced, and its successor makes the attempt.
+        if cancel.is_set() {
+            return !cancel.is_shutting_down();
+        }
+        let has_tried = ctx
+            .admissions
+            .with_state(run, |seen| std::mem::replace(&mut seen.has_tried_spares, true));
+        if has_tried {
+            return false;
+        }
+        let Some(target) = group.site(&given.command.target) else {
+            return false;
+        };
+        let pause = |time| self.steps.pause_convergence(key, ctx.clock.monotonic() + time);
+        pause(ATTACH_TIMEOUT);
+        let attachment = Attachment {
+            ctx,
+            group,
+            run,
+            target,
+            granted,
+            cancel,
+        };
+        let is_attached = Box::pin(attachment.run()).await;
+        pause(if is_attached {
+            SPARE_RETURN_DELAY
+        } else {
+            Duration::ZERO
+        });
+        true
     }
 }
 

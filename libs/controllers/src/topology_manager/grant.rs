@@ -30,7 +30,7 @@ const CONTROLLERS_NEEDED_AFTER_FENCE: [&str; 4] = ["fencer", "lag-watcher", "pro
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Repeats the checks until the claim can be granted (PF-ADM-11). Each new wait reason is reported once, and the grant
-/// clears it.
+/// clears it. Returns the result with the group that it applies to.
 ///
 /// # Errors
 /// [`Refused`] when the status no longer calls for this command.
@@ -40,7 +40,7 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
     sidecars: &P,
     given: &ReceivedCommand<ProbeGrant>,
     cancel: &CancelFlag,
-) -> Result<Fact, Refused> {
+) -> Result<(Fact, Group), Refused> {
     let mut group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     claim::check_live(&group, &given.about, Some(given.command.deadline), ctx.clock.now())?;
     let last_reported = ctx
@@ -67,7 +67,7 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
                 // The status may have advanced because of this command's earlier reports. The current result still
                 // holds.
                 if has_same_assessment_inputs(&now, &group) {
-                    return Ok(Fact::Granted(granted));
+                    return Ok((Fact::Granted(granted), now));
                 }
                 // A site that was added, paused or found unfit in the meantime has not been considered.
                 claim::check_live(&now, &given.about, Some(given.command.deadline), ctx.clock.now())?;
@@ -77,7 +77,7 @@ pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sideca
             // The command that replaced this one reports the wait reason. Two commands that reported different reasons
             // would replace each other forever.
             Err(_) if is_superseded() => return Err(Refused::Cancelled),
-            Err(NotGranted::Refused(refused)) => return Ok(Fact::Refused(refused)),
+            Err(NotGranted::Refused(refused)) => return Ok((Fact::Refused(refused), group)),
             Err(NotGranted::Waiting(wait)) => {
                 let same = reported.take().filter(|reported| wait.is_same_as(reported));
                 let is_new = same.is_none();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::{self, Tracker};
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDetector};
+use bloodraven_failover::health::readers::Readers;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::history;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, SitesUpdate};
@@ -117,8 +118,13 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
         tasks.push((format!("follower {key} {}", site.name), follows));
         tasks.push((
             format!("prober {key} {}", site.name),
-            on().run_probes([answered, inspected], lease_released, seen.subscribe())
-                .boxed(),
+            on().run_probes(
+                [answered, inspected],
+                lease_released,
+                seen.subscribe(),
+                generation.clone(),
+            )
+            .boxed(),
         ));
     }
     let maintenance = Maintenance {
@@ -179,6 +185,7 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     /// Each site's semi-sync problem, if it cannot meet `spec.durability`.
     semi_sync: BTreeMap<SiteName, String>,
     fitness: Tracker,
+    readers: Readers,
     /// The topology generation at which each site's last successful probe began.
     generations: BTreeMap<SiteName, u64>,
     /// Each site's sidecar problem, if any.
@@ -227,6 +234,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             .collect();
         Self {
             written_at: ctx.clock.monotonic(),
+            readers: Readers::new(first, ctx.clock.monotonic()),
             ctx,
             losses,
             report,
@@ -257,17 +265,19 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     ) {
         let Some(mut presence) = presence.await else { return };
         loop {
+            let is_ready = self.has_probed_every_site();
             let update = tokio::select! {
                 biased;
                 () = cancel.cancelled() => break,
                 // Presence requests go first. They are rare, site updates never let up when the API server is slow, and
                 // a manager that does not reply counts as absent.
-                open = presence.reply(self.has_probed_every_site()) => {
+                open = presence.reply(is_ready) => {
                     if open {
                         continue;
                     }
                     break;
                 }
+                () = self.losses.wait_for_turn() => continue,
                 update = news.recv() => match update {
                     Some(update) => update,
                     None => break,
@@ -282,7 +292,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 news.try_recv().into_iter().for_each(|update| self.apply_update(update));
             }
             let group = self.group.borrow().clone();
-            let sight = Box::pin(self.losses.evaluate_primary(&group, &self.detectors, &self.fitness)).await;
+            let sight = Box::pin(self.losses.evaluate_primary(&group, &mut self.detectors, &self.fitness)).await;
             let has_changed = self.primary_sight.send_if_modified(|known| {
                 let other = *known != sight;
                 *known = sight;

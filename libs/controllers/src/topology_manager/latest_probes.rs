@@ -42,6 +42,16 @@ pub enum LossEvidence {
 }
 
 impl LatestProbes {
+    /// Forgets the probes of an earlier term of leadership. What the watch has delivered stays true.
+    pub fn begin_term(&self) {
+        for group in self.lock().values_mut() {
+            *group = GroupObservation {
+                watched_lease: group.watched_lease.take(),
+                ..GroupObservation::default()
+            };
+        }
+    }
+
     /// Records the primary's observed state. Call this before reporting a loss, so that the lease revocation finds it.
     pub fn record_primary_state(&self, group: &GroupKey, sight: &PrimaryState) {
         let mut latest_probes = self.lock();
@@ -75,9 +85,7 @@ impl LatestProbes {
 
     fn record_lease_change(&self, change: LeaseChange, now: MonotonicTime) {
         let mut latest_probes = self.lock();
-        let Some(group) = latest_probes.get_mut(&change.group) else {
-            return;
-        };
+        let group = latest_probes.entry(change.group).or_default();
         if group
             .watched_lease
             .as_ref()

@@ -4,12 +4,14 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bloodraven_failover::health::detection::LastPrimary;
+use bloodraven_failover::health::renewals::LastRenewal;
 use bloodraven_ports::{Clock, Database, GroupStore, LeaseError};
 use bloodraven_types::emergency::LeaseSight;
-use bloodraven_types::{Group, LeaseState, MonotonicTime, ResourceVersion, WriteLease};
+use bloodraven_types::{Group, GroupKey, LeaseDuration, LeaseState, MonotonicTime, ResourceVersion, WriteLease};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use super::latest_probes::LatestProbes;
 use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 use crate::common::time::timeout;
@@ -39,6 +41,10 @@ pub(super) struct LeaseWatch {
     seen: Option<ObservedLease>,
     /// When a read of the lease last failed.
     failed_at: Option<Duration>,
+    /// Whether a read has failed since the primary last responded. Its sidecar may have been unable to renew then.
+    has_failed: bool,
+    /// The recorded duration, if the known primary held the lease at the last read.
+    held_for: Option<LeaseDuration>,
 }
 
 /// The last observed version of the lease.
@@ -73,6 +79,8 @@ impl LeaseWatch {
             sight: None,
             seen: None,
             failed_at: None,
+            has_failed: false,
+            held_for: None,
         }
     }
 
@@ -87,6 +95,18 @@ impl LeaseWatch {
         self.pending = None;
         self.sight = None;
         self.seen = None;
+        self.has_failed = false;
+    }
+
+    /// The primary's last renewal as of the last read. The watch has usually seen that version earlier.
+    pub(super) fn last_renewal(&self, group: &GroupKey, latest_probes: &LatestProbes) -> Option<LastRenewal> {
+        let (seen, duration) = (self.seen.as_ref()?, self.held_for?);
+        let watched = latest_probes.lease_read_at(group, &seen.version);
+        let since = watched
+            .filter(|_| !self.has_failed)
+            .unwrap_or(MonotonicTime::new(seen.since));
+        let age = MonotonicTime::new(seen.read_at).since(since);
+        Some(LastRenewal { age, duration })
     }
 
     /// The last observed version, and when it was first seen.
@@ -138,8 +158,12 @@ impl LeaseWatch {
         };
         let sight = match answer {
             Some(Ok(Some(lease))) => self.evaluate_lease(lease, last, ctx.clock.monotonic()),
-            Some(Ok(None)) => LeaseSight::None,
+            Some(Ok(None)) => {
+                self.held_for = None;
+                LeaseSight::None
+            }
             Some(Err(_)) => {
+                self.has_failed = true;
                 self.failed_at = Some(ctx.clock.monotonic());
                 LeaseSight::Unknown
             }
@@ -159,6 +183,8 @@ impl LeaseWatch {
                 server_uuid: Some(lease.holder.server_uuid),
             };
         }
+        let is_held = lease.state == LeaseState::Held && last.site.as_ref() == Some(&lease.holder.site);
+        self.held_for = is_held.then_some(lease.duration);
         if lease.state == LeaseState::Released {
             return LeaseSight::Released;
         }

@@ -12,6 +12,7 @@ use bloodraven_failover::emergency;
 use bloodraven_failover::fitness::Tracker;
 use bloodraven_failover::health::blocked_primary;
 use bloodraven_failover::health::detection::{LastPrimary, PrimaryState, SiteDetector, derive_primary_state};
+use bloodraven_failover::health::renewals::LastRenewal;
 use bloodraven_failover::health::without_writer::{self, WriteOutage};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::history;
@@ -21,9 +22,11 @@ use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::FailoverRecord;
 use bloodraven_types::{
-    EmergencyFailover, Epoch, EventReason, Fact, Group, Revision, RunId, RunRef, SiteName, SiteState,
+    EmergencyFailover, Epoch, EventReason, Fact, Group, Revision, RunId, RunRef, SiteName, SiteState, StepState,
+    Timestamp,
 };
 
+use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 
 /// How often an ongoing loss is reported again, so that it is recorded as soon as any obstacle is gone.
@@ -49,8 +52,11 @@ pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     last: LastPrimary,
     /// The latest recorded failover, and when it appeared in the status. The time is `None` if it was there at startup.
     failover: (Option<FailoverRecord>, Option<Duration>),
+    /// The same for the intent time of the latest re-assert that succeeded.
+    reassert: (Option<Timestamp>, Option<Duration>),
     lease: LeaseWatch,
-    reported_at: Option<Duration>,
+    /// When the loss was last reported, and with which state of the lease.
+    last_report: Option<(Duration, LeaseSight)>,
     /// The run ID under which the loss is reported.
     reported: Option<ReportedLoss>,
     /// Since when the loss has been reported without being recorded.
@@ -67,6 +73,7 @@ pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     latest_probes: LatestProbes,
     slots: FailoverSlots,
     turn: Turn,
+    pace: Pace,
 }
 
 /// A loss that has been reported.
@@ -106,10 +113,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             ids: Arc::clone(&context.ids),
             slots: context.slots.clone(),
             turn: Turn::default(),
+            pace: context.pace.clone(),
             last: recorded_primary(group),
             failover: (group.status.last_failover.clone(), None),
+            reassert: (last_reassert(group), None),
             lease: LeaseWatch::new(context.pace.clone()),
-            reported_at: None,
+            last_report: None,
             reported: None,
             unrecorded_since: None,
             reminded_at: None,
@@ -125,7 +134,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
     pub async fn evaluate_primary(
         &mut self,
         group: &Group,
-        detectors: &BTreeMap<SiteName, SiteDetector>,
+        detectors: &mut BTreeMap<SiteName, SiteDetector>,
         fitness: &Tracker,
     ) -> PrimaryState {
         let now = self.ctx.clock.monotonic();
@@ -133,7 +142,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             self.failover = (group.status.last_failover.clone(), Some(now));
             self.unrecorded_since = None;
         }
-        self.turn.release_if_stuck(group, now);
+        if let Some(time) = last_reassert(group).filter(|time| self.reassert.0 != Some(*time)) {
+            self.reassert = (Some(time), Some(now));
+        }
         let healthy = derive_primary_state(&group.spec, detectors, &self.last, LeaseSight::Unknown, now);
         let (sight, lease) = match healthy {
             PrimaryState::Present(ref site) => {
@@ -156,9 +167,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
                     self.lease.read_at_next_poll();
                 }
                 // A loss that the probes show on their own needs no news of the lease while it is queued.
-                let is_queued = matches!((&healthy, &self.turn), (PrimaryState::Lost(_), Turn::Queued { .. }));
-                let is_idle = is_queued || healthy == PrimaryState::TotalLoss;
+                let is_idle = self.turn.is_queued() && matches!(healthy, PrimaryState::Lost(_))
+                    || healthy == PrimaryState::TotalLoss;
                 let lease = self.lease.poll(&self.ctx, group, &mut self.last, is_idle).await;
+                self.skip_first_debounce(group, detectors);
                 (
                     derive_primary_state(&group.spec, detectors, &self.last, lease, now),
                     lease,
@@ -169,23 +181,41 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         self.latest_probes.record_lease(&group.key, self.lease.last_observed());
         self.log_state_change(group, &sight, now);
         let lasting = self.without.record_primary_state(group, &sight, now);
-        if let Some(lost) = without_writer::detect_loss(group, detectors, &self.last, &sight, lease, lasting) {
+        let lost = if let PrimaryState::Lost(lost) = &sight {
+            Some(lost.clone()).filter(|lost| emergency::can_handle_loss(group, lost))
+        } else {
+            // Until its next probes, a primary that has just been re-asserted still appears read-only.
+            let is_outdated = |since| now.saturating_sub(since) < without_writer::debounce_period(&group.spec);
+            without_writer::detect_loss(group, detectors, &self.last, &sight, lease, lasting)
+                .filter(|_| !self.reassert.1.is_some_and(is_outdated))
+        };
+        self.turn.release_if_stuck(group, lost.is_some(), &self.pace, now);
+        if let Some(lost) = lost {
             self.report_loss(group, lost, now).await;
         }
-        match sight.clone() {
-            PrimaryState::Present(site) => self.handle_present(group, detectors, site).await,
-            PrimaryState::Lost(lost) if emergency::can_handle_loss(group, &lost) => {
-                self.report_loss(group, lost, now).await
-            }
-            PrimaryState::Lost(_)
-            | PrimaryState::Undecided
-            | PrimaryState::Alive { .. }
-            | PrimaryState::NoPrimary
-            | PrimaryState::TotalLoss
-            | PrimaryState::SplitBrain(_)
-            | PrimaryState::ForeignWritable(_) => {}
+        if let PrimaryState::Present(site) = &sight {
+            self.handle_present(group, detectors, site.clone()).await;
         }
+        self.pace.set_queued(self.turn.is_queued());
         sight
+    }
+
+    /// Completes when it is a queued group's turn. Its probes then resume, and report the loss if it has lasted. Cancel safe.
+    pub(super) async fn wait_for_turn(&mut self) {
+        self.turn.wait_for_slot(&self.ctx.clock).await;
+        self.pace.set_queued(false);
+    }
+
+    /// Lets the lease stand in for the probes of a topology manager that died together with the primary.
+    fn skip_first_debounce(&self, group: &Group, detectors: &mut BTreeMap<SiteName, SiteDetector>) {
+        if let Some(renewal) = self.lease.last_renewal(&group.key, &self.latest_probes)
+            && renewal.replaces_debounce(&group.spec)
+            && let Some(site) = &self.last.site
+            && detectors.get_mut(site).is_some_and(SiteDetector::skip_first_debounce)
+        {
+            let (from, to) = (SiteState::Unknown, SiteState::Unreachable);
+            tracing::info!(group = %group.key, %site, %from, %to, last_renewal = ?renewal.age, "state transition");
+        }
     }
 
     /// Handles a healthy primary. Reports it to an emergency failover that has changed nothing yet,
@@ -196,7 +226,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             site: Some(site.clone()),
         };
         self.turn = Turn::NotNeeded;
-        self.reported_at = None;
+        self.last_report = None;
         self.reported = None;
         self.unrecorded_since = None;
         let waiting = group
@@ -209,13 +239,16 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         }
     }
 
-    async fn report_loss(&mut self, group: &Group, lost: PrimaryLost, now: Duration) {
+    async fn report_loss(&mut self, group: &Group, mut lost: PrimaryLost, now: Duration) {
+        let renewal = self.lease.last_renewal(&group.key, &self.latest_probes);
+        if renewal.is_some_and(LastRenewal::is_expiring) {
+            lost.lease = LeaseSight::Lapsed;
+        }
         let is_news = emergency::should_report_loss(group, &lost) && !self.was_replaced(group, &lost, now);
-        if !is_news
-            || self
-                .reported_at
-                .is_some_and(|at| now.saturating_sub(at) < LOSS_REPORT_INTERVAL)
-        {
+        let is_repeat = self
+            .last_report
+            .is_some_and(|(at, lease)| lease == lost.lease && now.saturating_sub(at) < LOSS_REPORT_INTERVAL);
+        if !is_news || is_repeat {
             return;
         }
         if !self.turn.try_begin(&self.slots, group, now) {
@@ -225,7 +258,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             }
             return;
         }
-        self.reported_at = Some(now);
+        self.last_report = Some((now, lost.lease));
         if let Claim::Planned { run_id } = claim::holder(group)
             && self.deferred_by != Some(run_id)
         {
@@ -348,6 +381,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             }
         }
     }
+}
+
+fn last_reassert(group: &Group) -> Option<Timestamp> {
+    let reassert = group.status.reassert.as_deref()?;
+    (reassert.state == StepState::Applied).then_some(reassert.time)
 }
 
 fn state_name(sight: &PrimaryState) -> &'static str {

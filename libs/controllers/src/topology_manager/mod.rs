@@ -26,6 +26,7 @@ mod routine;
 pub mod semi_sync;
 mod sidecars;
 mod site;
+mod spare_ackers;
 pub mod steps;
 pub mod survey;
 mod table_comparison;

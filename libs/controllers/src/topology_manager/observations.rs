@@ -9,7 +9,7 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_ports::{Clock, Database, GroupStore, SitesUpdate, StoreError};
-use bloodraven_types::{EventReason, Group};
+use bloodraven_types::{EventReason, Group, SiteState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -77,9 +77,17 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
         if may_refresh && self.ctx.clock.monotonic() >= self.refresh_at {
             return true;
         }
-        // A planned failover reads the servers itself. A write now would only cause a conflict during its write outage.
+        // A planned failover reads the servers itself. A write now would only cause a conflict during its write outage,
+        // but clients must not be sent to a dead replica while the run waits for it.
         if matches!(claim::holder(&group), Claim::Planned { .. }) {
-            return false;
+            let mut lost = update.sites.iter().filter(|site| site.state == SiteState::Unreachable);
+            return lost.any(|site| {
+                group
+                    .status
+                    .sites
+                    .iter()
+                    .any(|known| known.name == site.name && known.serves_reads)
+            });
         }
         let differs = |written| decision_fields(written) != decision_fields(update);
         group.status.active_site != update.active_site || self.written.as_ref().is_none_or(differs)

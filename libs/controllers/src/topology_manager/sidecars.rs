@@ -46,7 +46,7 @@ pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidec
         // The number of groups is known only now. Each poll is a TLS handshake, and a new leader that made them all
         // within one nominal interval would be too busy to complete them in time.
         let has_problem = all.values().any(|known| known.had_problem);
-        if std::mem::take(&mut is_first) && !has_problem && pace.is_large_fleet() {
+        if std::mem::take(&mut is_first) && !has_problem && pace.is_large_fleet() || pace.is_dormant() {
             pause = pace.until_routine(POLL_INTERVAL, ctx.clock.monotonic());
             continue;
         }

@@ -87,6 +87,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         signals: [watch::Sender<ProbeSignal>; 2],
         lease_released: Arc<Notify>,
         primary: watch::Receiver<PrimaryState>,
+        generation: Generation,
     ) {
         let interval = self
             .group
@@ -128,6 +129,9 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
             if is_regular && is_early && changes.can_skip_probe(&known.spec, &self.site.name, &primary.borrow()) {
                 continue;
             }
+            if is_regular && self.pace.is_dormant() && began < probed_at + self.pace.stretch(interval) {
+                continue;
+            }
             probed_at = began;
             let deadline = known
                 .spec
@@ -147,6 +151,9 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                 ProbeOutcome::Responded(observation) => Some(observation),
                 ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => None,
             });
+            if !signal.has_responded && is_semi_sync_target(&known, site) {
+                generation.resume_convergence();
+            }
             if !self
                 .send_update(SiteChange::Probed(look, known.status.topology_generation))
                 .await
@@ -247,7 +254,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         loop {
             self.cancel.run_until_cancelled(signals.changed()).await?.ok()?;
             let (signal, known) = (*signals.borrow_and_update(), self.group.borrow().clone());
-            if routine.is_due(signal, &known, self.ctx.clock.monotonic()) {
+            if !self.pace.is_dormant() && routine.is_due(signal, &known, self.ctx.clock.monotonic()) {
                 let slot = self.cancel.run_until_cancelled(self.pace.site_check_slot()).await?;
                 return Some((slot, signal, self.group.borrow().clone()));
             }
@@ -262,6 +269,11 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         };
         self.updates.send(news).await.is_ok()
     }
+}
+
+/// Whether spare acknowledgers may have moved to the site. If it is lost, commits wait until convergence brings them back.
+fn is_semi_sync_target(group: &Group, site: &SiteName) -> bool {
+    durability::wait_count(&group.spec).is_some() && claim::live_run(group).is_some_and(|run| run.target_site == *site)
 }
 
 /// Whether an inspection shows none of the conditions that become a problem by lasting for several probes.

@@ -86,6 +86,11 @@ impl Steps {
 }
 
 impl Generation {
+    /// Ends a pause of replica convergence.
+    pub(super) fn resume_convergence(&self) {
+        self.steps.state().paused_until.remove(&self.group);
+    }
+
     /// Begins a convergence step, which is repeated after every probe anyway. Returns `None` while convergence is
     /// [paused](Steps::pause_convergence).
     pub fn begin_convergence(&self, site: &SiteName, now: Duration) -> Option<Step> {

@@ -56,13 +56,17 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     let source = run
         .and_then(|run| run.source_site.as_ref())
         .filter(|source| given.command.stopped || (!given.command.paced && is_unreachable(source)));
-    // The wait for the lease to expire probed the old primary until a moment ago. If it has returned since, the gate
-    // finds it, and the next survey includes it.
-    let has_waited = run.is_some_and(|run| {
+    // The revocation probed the old primary a moment ago. If it has returned since, the gate finds it, and the next survey
+    // includes it.
+    let was_probed = run.is_some_and(|run| {
         let proof = run.lease.as_ref().and_then(|lease| lease.proof.as_ref());
-        run.candidates.is_empty() && matches!(proof, Some(StopProof::LeaseEnded { .. }))
+        run.candidates.is_empty()
+            && matches!(
+                proof,
+                Some(StopProof::LeaseEnded { .. } | StopProof::AckersStopped { .. })
+            )
     });
-    let skipped = source.filter(|source| has_waited && is_unreachable(source));
+    let skipped = source.filter(|source| was_probed && is_unreachable(source));
     let looks = group.spec.sites.iter().map(|site| async {
         let probe_timeout = if source == Some(&site.name) {
             OPTIONAL_PROBE_TIMEOUT
@@ -71,7 +75,10 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
         };
         let look = async {
             if skipped == Some(&site.name) {
-                return ProbeOutcome::Unresponsive(format!("{} did not respond while its lease expired", site.name));
+                return ProbeOutcome::Unresponsive(format!(
+                    "{} did not respond while its lease was revoked",
+                    site.name
+                ));
             }
             probe::probe_for_detector(ctx, &group, site, probe_timeout).await
         };

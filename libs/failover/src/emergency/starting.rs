@@ -138,7 +138,7 @@ fn check_cooldown(group: &Group, lost: &PrimaryLost, now: Timestamp) -> Result<(
                 return Ok(());
             }
             let detail = format!(
-                "\"{}\" was promoted at {}; until {until} it is replaced only if its lease expires or is released",
+                "\"{}\" was promoted at {}; until {until} it is replaced only if its lease is about to expire or is released",
                 record.target, record.time
             );
             waits(EmergencyWaitReason::CooldownActive, detail)

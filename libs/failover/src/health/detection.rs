@@ -71,6 +71,7 @@ pub(crate) struct RelayLogState {
     /// See [`durability::has_contacted_source`].
     pub(crate) has_contacted_source: bool,
     pub(crate) is_applier_failing: bool,
+    pub(crate) is_applier_running: bool,
 }
 
 /// A replica's last contact with its source.
@@ -106,6 +107,16 @@ pub enum PrimaryState {
     SplitBrain(Vec<SiteName>),
     /// A site whose role never allows promotion accepts writes.
     ForeignWritable(Vec<SiteName>),
+}
+
+impl PrimaryState {
+    /// Whether there is evidence that some site accepts writes.
+    pub(super) const fn may_accept_writes(&self) -> bool {
+        match self {
+            Self::Present(_) | Self::Alive { .. } | Self::SplitBrain(_) | Self::ForeignWritable(_) => true,
+            Self::Undecided | Self::Lost(_) | Self::NoPrimary | Self::TotalLoss => false,
+        }
+    }
 }
 
 /// The last primary, according to the record, the lease and earlier probes.
@@ -176,6 +187,16 @@ impl SiteDetector {
         self.failures > 0
     }
 
+    /// Skips the debounce for a site that has never responded to this process, because other evidence shows that it
+    /// has been gone for as long. Returns whether the state changed.
+    pub fn skip_first_debounce(&mut self) -> bool {
+        let applies = self.status.state == SiteState::Unknown && self.is_failing();
+        if applies {
+            self.status.state = SiteState::Unreachable;
+        }
+        applies
+    }
+
     /// Records a probe and returns whether the state changed. `monotonic` is the prober's clock when the probe
     /// completed.
     pub fn record_probe(
@@ -237,6 +258,7 @@ impl SiteDetector {
         self.relay_log = RelayLogState {
             has_contacted_source: durability::has_contacted_source(observation),
             is_applier_failing: observation.channels.iter().any(|channel| channel.sql_error.is_some()),
+            is_applier_running: observation.channels.first().is_some_and(|channel| channel.sql_running),
         };
         self.shuts_out = observation.offline_mode;
         if !observation.is_writable() {

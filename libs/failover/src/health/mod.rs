@@ -2,5 +2,7 @@
 
 pub mod blocked_primary;
 pub mod detection;
+pub mod readers;
+pub mod renewals;
 pub mod topology;
 pub mod without_writer;

@@ -86,14 +86,21 @@ pub fn missing_purged_transactions(follower: &GtidSet, purged: &GtidSet) -> Opti
 /// Whether to route reads to a site: it is read-only, both threads are running, it replicates directly from the
 /// primary, and its lag is within the limit for readers. A site with unknown lag does not qualify (PF-TOP-05).
 pub fn can_serve_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
-    let distorts_reads = [code::PAUSED, code::UNTIL_CONDITION, code::SOURCE_HISTORY_SHRANK];
-    !distorts_reads
-        .iter()
-        .any(|code| fitness::has_problem(&site.problems, code))
-        && site.state == SiteState::ReadOnly
+    !is_unfit_for_reads(spec, site)
         && site.replicating
         && site.source_convergence_state == Some(ConvergenceState::Converged)
-        && site
+        && site.seconds_behind_source.is_some()
+}
+
+/// Whether a site must not serve reads, whatever the state of the primary.
+pub(super) fn is_unfit_for_reads(spec: &GroupSpec, site: &SiteStatus) -> bool {
+    let distorts_reads = [code::PAUSED, code::UNTIL_CONDITION, code::SOURCE_HISTORY_SHRANK];
+    distorts_reads
+        .iter()
+        .any(|code| fitness::has_problem(&site.problems, code))
+        || site.state != SiteState::ReadOnly
+        || site.source_convergence_state == Some(ConvergenceState::Blocked)
+        || site
             .seconds_behind_source
-            .is_some_and(|behind| behind <= spec.replication.readers_limit())
+            .is_some_and(|behind| behind > spec.replication.readers_limit())
 }

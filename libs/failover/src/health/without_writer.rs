@@ -33,16 +33,7 @@ impl WriteOutage {
     /// The count starts at the first probe. It restarts while a run or an administrator owns the sites, because the
     /// owner is then responsible for restoring writes.
     pub fn record_primary_state(&mut self, group: &Group, sight: &PrimaryState, now: Duration) -> Duration {
-        let writes = match sight {
-            PrimaryState::Present(_)
-            | PrimaryState::Alive { .. }
-            | PrimaryState::SplitBrain(_)
-            | PrimaryState::ForeignWritable(_) => true,
-            PrimaryState::Undecided | PrimaryState::Lost(_) | PrimaryState::NoPrimary | PrimaryState::TotalLoss => {
-                false
-            }
-        };
-        if writes || is_owned(group) {
+        if sight.may_accept_writes() || is_owned(group) {
             self.0 = Some(now);
         }
         now.saturating_sub(*self.0.get_or_insert(now))

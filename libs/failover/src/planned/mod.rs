@@ -20,6 +20,7 @@ mod refusal;
 mod request;
 mod rollback;
 pub(crate) mod settlement;
+pub mod spare_ackers;
 pub(crate) mod stage;
 pub mod stall;
 pub mod termination;

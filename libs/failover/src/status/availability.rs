@@ -67,6 +67,12 @@ pub struct Readiness {
 impl Readiness {
     /// Returns why the site is not ready, given the next version of its group.
     pub fn update(&mut self, group: &Group, site: &SiteName) -> Option<&'static str> {
+        // An unready pod would leave the replicas' Service while it connects to a new primary.
+        if self.could_take_over
+            && status_of(group, site).is_some_and(|status| status.serves_reads && !status.replicating)
+        {
+            return None;
+        }
         if let Some(problem) = unavailability(group, site) {
             self.could_take_over = false;
             return Some(problem);

@@ -144,19 +144,16 @@ pub fn read_only_nodes(group: &Group) -> Option<BTreeMap<SiteName, bool>> {
     Some(sites.map(|site| (site.name.clone(), site.name != *primary)).collect())
 }
 
-/// Returns, for each site, whether to route reads to it. Only replicas that passed their latest probe qualify
-/// (PF-TOP-05), which excludes sites that the topology manager has not probed yet.
+/// Returns, for each site, whether to route reads to it. That excludes sites that the topology manager has not probed
+/// yet (PF-TOP-05). Replicas also serve while the roles are unknown.
 pub fn readable_sites(group: &Group) -> BTreeMap<SiteName, bool> {
-    let of = |site: &SiteName| group.status.sites.iter().find(|known| known.name == site.as_str());
-    published_roles(group)
-        .into_iter()
-        .map(|(site, role)| {
-            let serves = of(&site).is_some_and(|known| known.serves_reads && known.state == SiteState::ReadOnly);
-            let readable = match role {
-                PublishedRole::Replica => serves && !fitness::is_paused(group, &site),
-                PublishedRole::Primary | PublishedRole::Fenced => false,
-            };
-            (site, readable)
-        })
-        .collect()
+    let roles = published_roles(group);
+    let is_readable = |site: &SiteName| {
+        roles.get(site).is_none_or(|role| *role == PublishedRole::Replica)
+            && fitness::status_of(group, site)
+                .is_some_and(|known| known.serves_reads && known.state == SiteState::ReadOnly)
+            && !fitness::is_paused(group, site)
+    };
+    let sites = group.spec.sites.iter();
+    sites.map(|site| (site.name.clone(), is_readable(&site.name))).collect()
 }

@@ -45,7 +45,7 @@ pub enum LeaseSight {
     Unknown,
     /// The lease is being renewed, so the holder's sidecar is alive.
     Renewed,
-    /// The lease has not been renewed for longer than its duration.
+    /// The lease has not been renewed for longer than its duration or, in a reported loss, for two thirds of it.
     Lapsed,
     /// The holder released the lease, because its server is read-only or has exited.
     Released,

@@ -133,7 +133,7 @@ pub struct SiteStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tables_verified: bool,
     /// Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
-    /// running and its lag within the limit (PF-TOP-05).
+    /// running and its lag within the limit (PF-TOP-05). It keeps receiving reads while the group has no primary.
     #[serde(default)]
     pub serves_reads: bool,
     /// The server's `gtid_executed`.

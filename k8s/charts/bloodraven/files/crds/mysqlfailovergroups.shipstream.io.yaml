@@ -2223,7 +2223,7 @@ spec:
                     servesReads:
                       description: |-
                         Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
-                        running and its lag within the limit (PF-TOP-05).
+                        running and its lag within the limit (PF-TOP-05). It keeps receiving reads while the group has no primary.
                       type: boolean
                     sidecarCertificateEnd:
                       description: |-

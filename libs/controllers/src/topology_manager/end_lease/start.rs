@@ -1,6 +1,7 @@
 //! The start of a revocation: verifies that the primary is still lost, and then revokes its lease.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::lease::{Waiter, change};
@@ -16,6 +17,10 @@ use bloodraven_types::{
 use super::{LOSS_CONFIRMATION_TIMEOUT, LeaseRevocation, PROBE_TIMEOUT, RevocationStart, lease_unreachable_wait};
 use crate::common::probe;
 use crate::topology_manager::latest_probes::LossEvidence;
+
+/// Timeout for probing a primary that responds. A re-assert may just have made it writable, as in every new group, and a slow
+/// response must not get it fenced again.
+const RESPONDING_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<'_, D, S, C, X, B> {
     /// Revokes the lease with a write conditional on the version just read, and creates the waiter from the response.
@@ -179,11 +184,18 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             .flatten()
             .chain(holder)
             .collect();
+        let run = group.status.emergency.as_deref();
+        let responds = run.is_some_and(|run| run.cause == EmergencyCause::NoWriter);
+        let limit = if responds {
+            RESPONDING_PROBE_TIMEOUT
+        } else {
+            PROBE_TIMEOUT
+        };
         let looks = may_be
             .into_iter()
             .filter_map(|name| group.site(name))
             .map(|site| async {
-                match probe::probe_for_detector(self.ctx, group, site, PROBE_TIMEOUT).await {
+                match probe::probe_for_detector(self.ctx, group, site, limit).await {
                     ProbeOutcome::Responded(answer) if answer.serves_writes() => Some(site.name.clone()),
                     ProbeOutcome::Responded(_)
                     | ProbeOutcome::TooManyConnections(_)

@@ -74,7 +74,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         self.updates.send_replace(Some(update));
     }
 
-    pub(super) fn build_sites_update(&self, group: &Group) -> SitesUpdate {
+    pub(super) fn build_sites_update(&mut self, group: &Group) -> SitesUpdate {
         let mut sites: Vec<SiteStatus> = group
             .spec
             .sites
@@ -99,10 +99,15 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                 status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
                 status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
                 status.saved_tail = self.saved_tails.get(&site.name).cloned().flatten();
-                status.serves_reads = !detector.is_offline() && topology::can_serve_reads(&group.spec, &status);
                 Some(status)
             })
             .collect();
+        let now = self.ctx.clock.monotonic();
+        self.readers.record_primary(group, &self.primary_sight.borrow(), now);
+        for site in &mut sites {
+            let detector = self.detectors.get(&SiteName::new(&site.name));
+            site.serves_reads = detector.is_some_and(|detector| self.readers.update(group, site, detector, now));
+        }
         topology::report_duplicate_uuids(&mut sites);
         SitesUpdate {
             active_site: topology::active_site(group, &sites),

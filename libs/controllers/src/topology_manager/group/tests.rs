@@ -10,7 +10,7 @@ use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::annotation::EMERGENCY_WITHOUT_LEASE;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{FailoverRecord, PlannedFailoverHold, SiteStatus};
-use bloodraven_types::{Phase, Reason, RecloneRequest, RunId};
+use bloodraven_types::{Phase, Reason, Reassert, RecloneRequest, RunId, StepState};
 use futures::future::ready;
 use uuid::Uuid;
 
@@ -322,7 +322,7 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
             .run(
                 topology
                     .losses
-                    .evaluate_primary(group, &topology.detectors, &topology.fitness),
+                    .evaluate_primary(group, &mut topology.detectors, &topology.fitness),
             )
             .unwrap();
         world.journal().facts().len()
@@ -336,4 +336,44 @@ fn a_replaced_primary_is_not_lost_a_second_time() {
     });
     assert_eq!(told_after(&group, 2), 1);
     assert_eq!(told_after(&group, 30), 2);
+}
+
+/// A new group has been without a writer for long when its primary is first made writable. Probes from before that
+/// start no emergency failover, which would also start the cooldown.
+#[test]
+fn a_reasserted_primary_is_not_reported_as_lost() {
+    let world = WorldBuilder::new(1).build();
+    let mut group = world.group();
+    group.spec.write_lease.enabled = true;
+    let (_sender, watched) = watch::channel(Arc::new(group.clone()));
+    let (seen, updates) = (watch::channel(PrimaryState::Undecided).0, watch::channel(None).0);
+    let mut topology = Topology::new(context(&world), watched, &group, seen, updates);
+    for site in &group.spec.sites {
+        let mut server = world
+            .run(probe::probe_site(&topology.ctx, &group, site))
+            .unwrap()
+            .unwrap();
+        (server.read_only, server.super_read_only) = (true, true);
+        topology.apply_probe(&site.name, &ProbeOutcome::Responded(Box::new(server)), 0);
+    }
+    let mut reports_after = |group: &Group, seconds| {
+        world.run(world.time.sleep(Duration::from_secs(seconds))).unwrap();
+        world
+            .run(
+                topology
+                    .losses
+                    .evaluate_primary(group, &mut topology.detectors, &topology.fitness),
+            )
+            .unwrap();
+        world.journal().facts().len()
+    };
+    assert_eq!([0, 30].map(|seconds| reports_after(&group, seconds)), [0, 1]);
+    group.status.reassert = Some(Box::new(Reassert {
+        site: SOURCE.into(),
+        server_uuid: uuid_of(SOURCE),
+        run_id: None,
+        time: world.wall_clock(),
+        state: StepState::Applied,
+    }));
+    assert_eq!([2, 30].map(|seconds| reports_after(&group, seconds)), [1, 2]);
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_stack::lab::Direction;
-use bloodraven_stack::{SiteLink, StackOptions};
+use bloodraven_stack::{Component, SiteLink, StackOptions};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::EmergencyCause;
 
@@ -36,6 +36,28 @@ async fn a_partitioned_primary_fences_itself() -> TestResult {
     assert_outage_within(&report, MAX_OUTAGE);
     assert!(!is_writable(&stack, FIRST).await?, "and stays fenced");
     assert_loss_within_divergence(&stack, &report, FIRST, SECOND).await?;
+    stack.down().await?;
+    Ok(())
+}
+
+/// When the topology manager's leader is lost together with the primary, its standby counts from the last renewal that it
+/// saw, and there is still only one writer.
+/// spec: PF-TOP-01, X-LEASE-01
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_knows_the_last_renewal() -> TestResult {
+    let options = StackOptions::for_test("cut-leader").with_defaults().with_lines();
+    let mut fixture = Fixture::start(options.with_replica(Component::TopologyManager)).await?;
+    let leader = fixture.stack.wait_for_leader(Component::TopologyManager).await?;
+    fixture.stack.site_links()?.cut(&SiteLink::ALL);
+    fixture.stack.kill_replica(leader).await?;
+    fixture.wait_for_promotion().await?;
+    let logs = fixture.stack.logs(Component::TopologyManager);
+    assert!(
+        logs.iter().any(|line| line.fields.contains_key("lastRenewal")),
+        "the new leader waited for all of its probes"
+    );
+    let (stack, report) = fixture.verify_ledger(SECOND, &[]).await?;
+    assert_one_writer(&report);
     stack.down().await?;
     Ok(())
 }

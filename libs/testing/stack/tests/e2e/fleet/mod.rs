@@ -8,4 +8,5 @@ pub(crate) mod fixture;
 mod handover;
 mod health;
 mod manual_work;
+mod spare_ackers;
 mod waits;

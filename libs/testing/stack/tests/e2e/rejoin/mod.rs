@@ -89,7 +89,7 @@ async fn wait_until_redundant(stack: &Stack) -> TestResult<Group> {
             .status
             .sites
             .iter()
-            .filter(|site| site.serves_reads && site.problems.is_empty());
+            .filter(|site| site.serves_reads && site.replicating && site.problems.is_empty());
         replicas.count() + 1 == group.spec.sites.len()
             && group
                 .status

@@ -1,0 +1,97 @@
+//! Under `SemiSync`, a spare acknowledger follows a planned failover's target from before the fence.
+
+use bloodraven_stack::{Component, FailoverRequest, HeldStatement, RunningLedger, Stack};
+use bloodraven_types::Outcome;
+
+use crate::fleet::fixture::*;
+use crate::support::{
+    outcome_and_reason, replica_source, request_and_hold_before_fence, set_delay, wait_for_run, wait_for_write,
+    wait_until_active,
+};
+
+async fn start_with_ledger(hint: &str) -> TestResult<(Stack, RunningLedger)> {
+    let stack = start(options(hint).with_semi_sync().with_gates()).await?;
+    let ledger = stack.start_ledger().await?;
+    wait_for_write(&ledger).await?;
+    Ok((stack, ledger))
+}
+
+async fn follows(stack: &Stack, site: &str, source: &str) -> TestResult<bool> {
+    let server = status(&stack.read_group().await?, source).and_then(|status| status.server_uuid);
+    let found = replica_source(stack, site).await?.filter(|found| found.running);
+    Ok(found.map(|found| found.source_uuid) == Some(server.ok_or("the source was not probed")?.to_string()))
+}
+
+async fn assert_nothing_lost(stack: &Stack, ledger: RunningLedger, primary: &str) -> TestResult {
+    wait_for_commit(stack, primary).await?;
+    wait_for_write(&ledger).await?;
+    let report = stack.verify_ledger_against(ledger, primary, &[ORD]).await?;
+    assert!(report.is_clean(), "{report}");
+    Ok(())
+}
+
+async fn complete(stack: &Stack, asked: &FailoverRequest, fence: HeldStatement) -> TestResult {
+    drop(fence);
+    let ended = wait_for_run(stack, asked, SCENARIO_TIMEOUT).await?;
+    assert_eq!(outcome_and_reason(&ended), Some((Outcome::Succeeded, None)));
+    wait_until_active(stack, ended.target_site.as_str()).await?;
+    Ok(stack.wait_until_settled().await.map(drop)?)
+}
+
+/// Holds a failover to the second site before its fence, with the spare following that site. Slow servers are not moved,
+/// so on a busy machine this can take several failovers.
+async fn hold_with_moved_spare(stack: &Stack) -> TestResult<(FailoverRequest, HeldStatement)> {
+    for _ in 0..4 {
+        stack.wait_until_settled().await?;
+        let (asked, fence) = request_and_hold_before_fence(stack, PDX).await?;
+        if follows(stack, ORD, PDX).await? {
+            return Ok((asked, fence));
+        }
+        complete(stack, &asked, fence).await?;
+        fail_over_to(stack, IAD).await?;
+    }
+    Err("the spare never followed the target before the fence".into())
+}
+
+/// The spare follows the target while the source still commits. A delayed replica is no spare.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_spare_acknowledger_moves_before_the_fence() -> TestResult {
+    let (stack, ledger) = start_with_ledger("spare-moves").await?;
+    let (asked, fence) = hold_with_moved_spare(&stack).await?;
+    wait_for_write(&ledger).await?;
+    complete(&stack, &asked, fence).await?;
+
+    set_delay(&stack, ORD, 1).await?;
+    let (asked, fence) = request_and_hold_before_fence(&stack, IAD).await?;
+    assert!(!follows(&stack, ORD, IAD).await?);
+    complete(&stack, &asked, fence).await?;
+    assert_nothing_lost(&stack, ledger, IAD).await
+}
+
+/// If the target dies while it is the source's only acknowledger, the spare returns to the source, and writes resume.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_spare_returns_when_the_target_dies() -> TestResult {
+    let (stack, ledger) = start_with_ledger("spare-target").await?;
+    let (asked, fence) = hold_with_moved_spare(&stack).await?;
+    stack.lab().kill(&mysqld(PDX)).await?;
+    drop(fence);
+    let ended = wait_for_run(&stack, &asked, SCENARIO_TIMEOUT).await?;
+    assert_eq!(
+        outcome_and_reason(&ended).map(|end| end.0),
+        Some(Outcome::RolledBack),
+        "{ended:#?}"
+    );
+    assert_nothing_lost(&stack, ledger, IAD).await
+}
+
+/// If the source dies while the spare follows the target, an emergency failover loses nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emergency_failover_copes_with_a_moved_spare() -> TestResult {
+    let (stack, ledger) = start_with_ledger("spare-source").await?;
+    let (_, fence) = hold_with_moved_spare(&stack).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    drop(fence);
+    stack.restart(Component::TopologyManager).await?;
+    wait_for_promotion(&stack, PDX).await?;
+    assert_nothing_lost(&stack, ledger, PDX).await
+}
