@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bloodraven_failover::checks::SitePair;
+use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, PromotionBinding, TargetState};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
@@ -148,6 +149,14 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         }
         if target.channels.is_empty() {
             return self.make_writable(locked, target, None).await;
+        }
+        // A fence stops neither `XA PREPARE` nor `FLUSH LOGS`. The reset refuses to discard them from the relay log, and
+        // would be retried until the deadline.
+        if let Some(past) = executed_or_received(&target).map(|all| all.subtract(&self.fenced))
+            && !past.is_empty()
+        {
+            let detail = format!("the target has received transactions outside the fenced GTID set: {past}");
+            return Ok(self.failed(Reason::DivergentTarget, detail));
         }
         // Without its channel, the target changes only through writes that the gate allows.
         let (target, guard) = locked.session.detach_and_observe().await?;

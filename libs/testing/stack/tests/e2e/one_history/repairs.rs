@@ -4,10 +4,14 @@ use std::time::Duration;
 
 use bloodraven_stack::lab::LinkFault;
 use bloodraven_stack::{Component, HoldPoint, Stack};
+use bloodraven_types::{Outcome, Reason};
 use mysql_async::prelude::Queryable as _;
 
 use crate::fleet::fixture::*;
-use crate::support::{executed_gtids, wait_until_active};
+use crate::support::{
+    after_admission, executed_gtids, outcome_and_reason, replica_source, request_and_hold_before_fence, wait_for_run,
+    wait_until_active,
+};
 
 const ROWS: u64 = 200;
 
@@ -174,13 +178,51 @@ async fn an_unrepaired_memory_table_does_not_block_a_failover() -> TestResult {
     catch_up(&stack, PDX, ORD).await
 }
 
+/// A transaction from after the fence that the target has only received rolls the run back at once, and is not discarded.
+async fn a_received_transaction_rolls_the_promotion_back(stack: &Stack) -> TestResult {
+    let mut detach = stack.gate(PDX)?.hold_next("RESET REPLICA ALL", HoldPoint::Before);
+    let asked = stack.request_failover(PDX).await?;
+    after_admission(stack, &asked, async || Ok(detach.wait_until_reached().await?)).await?;
+    as_root(stack, PDX, &["STOP REPLICA SQL_THREAD"]).await?;
+    let received = async || replica_status(stack, PDX, "Retrieved_Gtid_Set").await;
+    let before = received().await?;
+    as_root(stack, IAD, &["FLUSH ERROR LOGS"]).await?;
+    eventually("the transaction to arrive", WAIT_TIMEOUT, async || {
+        Ok((received().await? != before).then_some(()))
+    })
+    .await?;
+    drop(detach);
+    let ended = wait_for_run(stack, &asked, SCENARIO_TIMEOUT).await?;
+    assert_eq!(
+        outcome_and_reason(&ended),
+        Some((Outcome::RolledBack, Some(Reason::DivergentTarget))),
+        "{ended:#?}"
+    );
+    catch_up(stack, PDX, IAD).await?;
+    let primary = status(&stack.read_group().await?, IAD)
+        .and_then(|site| site.server_uuid)
+        .ok_or("no primary")?;
+    eventually("the third site to return", WAIT_TIMEOUT, async || {
+        Ok(replica_source(stack, ORD)
+            .await?
+            .filter(|source| source.running && source.source_uuid == primary.to_string()))
+    })
+    .await?;
+    wait_until_active(stack, IAD).await?;
+    Ok(stack.wait_until_settled().await.map(drop)?)
+}
+
 /// A write that is forced on the former primary before the third site is repointed does not reach that site.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forced_write_does_not_reach_the_third_site() -> TestResult {
     let stack = start(options("forced-write").with_semi_sync().with_gates()).await?;
+    a_received_transaction_rolls_the_promotion_back(&stack).await?;
     let mut former = stack.lab().mysql(IAD).await?;
     let mut opened = stack.gate(PDX)?.hold_next("super_read_only = OFF", HoldPoint::After);
-    stack.request_failover(PDX).await?;
+    // Without its role lock, the third site cannot be attached to the target before the fence.
+    let lock = stack.gate(ORD)?.hold_next("AS taken", HoldPoint::Before);
+    let (_, fence) = request_and_hold_before_fence(&stack, PDX).await?;
+    drop((lock, fence));
     opened.wait_until_reached().await?;
     // Both controllers repoint replicas. The promoter first compares the third site with the new primary.
     stack.pause(Component::TopologyManager)?;
