@@ -374,7 +374,11 @@ impl WorldState {
         };
         if let Claim::Other { kind, holder } = claim::holder(before)
             && before.status.claim != after.status.claim
-            && before.status.claim.as_ref().is_some_and(is_in_effect)
+            && before
+                .status
+                .claim
+                .as_ref()
+                .is_some_and(|claim| claim.kind == Some(kind) && is_in_effect(claim))
         {
             self.record_violation(
                 Invariant::OneClaim,

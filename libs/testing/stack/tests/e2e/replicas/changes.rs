@@ -165,6 +165,8 @@ async fn a_resumed_leader_becomes_the_standby(stack: &Stack) -> TestResult {
         let held = own.then_some(held);
         expect_success(stack, &asked, &target).await?;
         drop(held);
+        // A run can complete before the frozen leader's Lease expires.
+        stack.wait_for_leader(point.component).await?;
         stack.resume_replica(leader)?;
         let woken = Instant::now();
         let next = stack.wait_for_leader(point.component).await?;
