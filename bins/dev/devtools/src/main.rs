@@ -32,6 +32,7 @@ fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<()> {
             BenchKind::Clients(options) => bench::proxy::run(workspace, options),
             BenchKind::Proxy(options) => bench::proxy::overhead::run(workspace, options),
             BenchKind::Rejoin { megabytes } => bench::rejoin::run(workspace, megabytes),
+            BenchKind::NodeLoss(options) => cluster::bench_node_loss(workspace, options),
             BenchKind::Emergency { runs } => emergency::run(workspace, *runs),
         },
         Task::Compose(task) => compose::run(workspace, task),

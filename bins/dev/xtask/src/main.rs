@@ -18,11 +18,13 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use bloodraven_server_binaries::Part;
-use bloodraven_tasks::bench::Bench;
+use bloodraven_tasks::bench::{Bench, BenchKind};
 use bloodraven_tasks::cli::{Arguments, Chaos, Cluster, Demo, Experiment, Lab, Soak, Task};
 use bloodraven_tasks::{LongTests, Workspace};
 
 use prepare::{Build, DEVTOOLS, Prerequisites};
+
+const CLUSTER_PARTS: &[Part] = &[Part::Kube, Part::Helm, Part::Node];
 
 fn main() -> ExitCode {
     bloodraven_tasks::main(run)
@@ -72,13 +74,13 @@ fn install(workspace: &Workspace, parts: &[Part]) -> anyhow::Result<()> {
 /// Installs the local cluster's dependencies, and executes devtools to manage the cluster.
 fn cluster(workspace: &Workspace, task: &Cluster) -> anyhow::Result<()> {
     let parts: &[Part] = match task {
-        Cluster::Up { .. } | Cluster::Test(_) => &[Part::Kube, Part::Helm, Part::Node],
+        Cluster::Up { .. } | Cluster::Test(_) | Cluster::Faults(_) => CLUSTER_PARTS,
         Cluster::Down { .. } | Cluster::Node { .. } | Cluster::Inside { .. } => &[],
     };
     let needed = Prerequisites {
         what: "the cluster",
         parts,
-        build: if matches!(task, Cluster::Test(_)) {
+        build: if matches!(task, Cluster::Test(_) | Cluster::Faults(_)) {
             Build::ClusterTest
         } else {
             Build::Devtools
@@ -119,11 +121,22 @@ fn soak(workspace: &Workspace, options: &Soak) -> anyhow::Result<()> {
 
 /// Installs the servers, builds the binaries, and executes devtools to run a benchmark.
 fn bench(workspace: &Workspace, options: &Bench) -> anyhow::Result<()> {
-    let needed = Prerequisites {
-        what: "the benchmark",
-        parts: &[Part::Nats, Part::Mysql, Part::Kube, Part::Valkey],
-        build: Build::Demonstration,
-        release: !options.dev,
+    let what = "the benchmark";
+    let needed = if matches!(options.kind, BenchKind::NodeLoss(_)) {
+        // It measures the binaries in the image.
+        Prerequisites {
+            what,
+            parts: CLUSTER_PARTS,
+            build: Build::ClusterTest,
+            release: false,
+        }
+    } else {
+        Prerequisites {
+            what,
+            parts: &[Part::Nats, Part::Mysql, Part::Kube, Part::Valkey],
+            build: Build::Demonstration,
+            release: !options.dev,
+        }
     };
     let programs = prepare::prepare(workspace, &needed)?;
     helper::exec_with_same_arguments(&mut Command::new(programs.join(DEVTOOLS)))

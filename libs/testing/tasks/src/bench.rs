@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::nodes::NodeLoss;
+
 /// The options of `cargo xtask bench`.
 #[derive(Debug, Args)]
 pub struct Bench {
@@ -27,6 +29,9 @@ pub enum BenchKind {
         #[arg(long, default_value_t = 10)]
         runs: usize,
     },
+    /// Measure the outages after the primary's node loses power, on three Kubernetes nodes. Requires root, and the images of
+    /// `cargo xtask images --from-packages`.
+    NodeLoss(NodeLoss),
     /// Measure what many groups cost the controllers: at rest, when half of them lose their primary, and when no site
     /// responds. MySQL and the sidecars are simulated; the controllers, NATS and the API server are real.
     Fleet(Fleet),

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use bloodraven_server_binaries::Part;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::nodes::{NodeAction, NodeFaults};
+
 /// Development tasks for Bloodraven: checks, code generation, the lab, tests and the demo.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", version)]
@@ -29,7 +31,7 @@ pub enum Task {
     /// Install, start, stop and inspect the lab's servers.
     #[command(subcommand)]
     Lab(Lab),
-    /// Run both Helm charts on a local single-node Kubernetes cluster or on an existing cluster.
+    /// Run both Helm charts on a local Kubernetes cluster or on an existing cluster.
     #[command(subcommand)]
     Cluster(Cluster),
     /// Run the ledger, which verifies acknowledged writes.
@@ -128,7 +130,12 @@ pub enum Cluster {
         /// The Bloodraven image in the local Docker daemon.
         #[arg(long, value_name = "IMAGE", default_value = "bloodraven:dev")]
         image: String,
+        /// The number of nodes. Each is in a zone of its own.
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=3))]
+        nodes: u8,
     },
+    /// Install both charts on three nodes, and check the group through shutdowns, power losses and partitions.
+    Faults(NodeFaults),
     /// Install both charts, write, run a planned failover, delete the primary's pod, upgrade and uninstall.
     Test(ClusterTest),
     /// Stop the cluster and remove its files.
@@ -137,17 +144,23 @@ pub enum Cluster {
         #[arg(long, default_value = "default")]
         name: String,
     },
-    /// Run the node's parent process. Started by `up`.
-    #[command(hide = true)]
+    /// Inject a fault into a node of a running cluster, or end it.
     Node {
+        /// What to do.
+        action: NodeAction,
+        /// The node, such as `node-1`.
+        node: String,
         /// The cluster's name.
+        #[arg(long, default_value = "default")]
         name: String,
     },
-    /// Run PID 1 of the node's namespaces. Started by `node`.
+    /// Run PID 1 of a machine's namespaces. Started by `up`.
     #[command(hide = true)]
     Inside {
         /// The cluster's name.
         name: String,
+        /// The machine's number.
+        machine: u8,
     },
 }
 

@@ -13,6 +13,7 @@ mod binaries;
 pub mod cli;
 pub mod heartbeat;
 mod long;
+pub mod nodes;
 mod workspace;
 
 use std::process::ExitCode;

@@ -11,7 +11,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// An administrator's client for a cluster, using the charts in the checkout.
 #[derive(Clone, Debug)]
-pub(super) struct Client {
+pub(crate) struct Client {
     kubeconfig: PathBuf,
     kubectl: PathBuf,
     helm: PathBuf,

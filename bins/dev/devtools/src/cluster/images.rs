@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use bloodraven_server_binaries::{SilentProgress, files, install_mysql_lts, run, static_shell};
 use bloodraven_tasks::Workspace;
 
-use super::node::Node;
+use super::local::Machine;
 
 /// The MySQL image of `cargo xtask images --from-packages`.
 const MYSQL: &str = "mysql:9.7";
@@ -23,7 +23,7 @@ const COMMANDS: [&str; 6] = ["cat", "dd", "rm", "sh", "sleep", "wc"];
 
 /// Image references. `None` selects the chart's default.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Images {
+pub(crate) struct Images {
     /// The image with all Bloodraven binaries.
     pub(super) bloodraven: Option<String>,
     /// The image of the release from which the test upgrades.
@@ -52,6 +52,7 @@ impl Images {
             .args([
                 "run",
                 "--rm",
+                "--pull=never",
                 "--network=none",
                 "--entrypoint=/bin/sh",
                 MYSQL,
@@ -77,11 +78,31 @@ impl Images {
         })
     }
 
+    /// The values that select the images of the `bloodraven` chart.
+    pub(super) fn controller_values(&self) -> Vec<String> {
+        [
+            helm_values("image", self.bloodraven.as_ref()),
+            helm_values("nats.image", self.nats.as_ref()),
+        ]
+        .concat()
+    }
+
+    /// The values that select the images of the `mysql-group` chart, and let its pods fit on any node.
+    pub(super) fn group_values(&self, mysql: Option<&String>) -> Vec<String> {
+        let memory = vec!["mysql.resources.requests.memory=256Mi".to_owned()];
+        [
+            helm_values("sidecar.image", self.bloodraven.as_ref()),
+            helm_values("mysql.image", mysql),
+            memory,
+        ]
+        .concat()
+    }
+
     /// Loads the images into the node, which has no registry access.
     ///
     /// # Errors
     /// When docker or the node fails.
-    pub(super) fn load(&self, node: &Node) -> anyhow::Result<()> {
+    pub(super) fn load(&self, node: &Machine) -> anyhow::Result<()> {
         let images = [
             &self.bloodraven,
             &self.older_bloodraven,
@@ -145,7 +166,7 @@ fn build(tag: &str, context: &Path, dockerfile: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns the Helm values `<key>.repository` and `<key>.tag`.
-pub(super) fn helm_values(key: &str, image: Option<&String>) -> Vec<String> {
+fn helm_values(key: &str, image: Option<&String>) -> Vec<String> {
     let Some(image) = image else { return Vec::new() };
     // A registry's port has a colon too.
     let (repository, tag) = match image.rsplit_once(':') {

@@ -157,7 +157,10 @@ impl Group<'_> {
     }
 
     /// Checks that `action` moves the primary by exactly one planned failover, and by no emergency failover.
-    fn expect_one_planned_failover(self, action: impl FnOnce() -> anyhow::Result<String>) -> anyhow::Result<()> {
+    pub(super) fn expect_one_planned_failover(
+        self,
+        action: impl FnOnce() -> anyhow::Result<String>,
+    ) -> anyhow::Result<()> {
         let state = || {
             let generation: u64 = self.field("{.status.topologyGeneration}")?.parse().unwrap_or(0);
             anyhow::Ok((generation, self.field("{.status.emergency.runID}")?))

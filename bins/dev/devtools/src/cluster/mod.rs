@@ -2,8 +2,9 @@
 
 mod client;
 mod images;
+mod local;
 mod maintenance;
-mod node;
+mod nodes;
 pub(crate) mod rejoin;
 mod secrets;
 mod test;
@@ -11,47 +12,84 @@ mod writer;
 
 use anyhow::bail;
 use bloodraven_tasks::heartbeat::Heartbeat;
+use bloodraven_tasks::nodes::{NodeAction, NodeLoss, ThreeNodes};
 use bloodraven_tasks::{Workspace, cli};
 
 use client::Client;
 use images::Images;
-use node::Node;
+use local::Cluster;
+use nodes::Testbed;
 
 /// Runs a `cluster` subcommand.
 pub(crate) fn run(workspace: &Workspace, task: &cli::Cluster) -> anyhow::Result<()> {
     match task {
-        cli::Cluster::Up { name, image } => {
-            let (node, _) = up(workspace, name, image, None)?;
-            print_usage_hints(&node, name);
+        cli::Cluster::Up { name, image, nodes } => {
+            let cluster = up(name, *nodes, &Images::from_local_build(workspace, image)?)?;
+            print_usage_hints(&cluster, name);
             Ok(())
         }
         cli::Cluster::Down { name } => {
-            Node::attach(name)?.down()?;
+            Cluster::attach(name)?.down()?;
             println!("cluster {name} is down");
             Ok(())
         }
         cli::Cluster::Test(options) => run_test(workspace, options),
-        cli::Cluster::Node { name } => node::enter(name),
-        cli::Cluster::Inside { name } => node::run_as_init(name),
+        cli::Cluster::Faults(options) => {
+            with_three_nodes(workspace, &options.cluster, |bed| nodes::faults::run(bed, options))
+        }
+        cli::Cluster::Node { action, node, name } => {
+            let cluster = Cluster::attach(name)?;
+            let node = cluster.node(node)?;
+            match action {
+                NodeAction::PowerOff => cluster.power_off(node),
+                NodeAction::Boot => cluster.boot(node),
+                NodeAction::Partition => cluster.partition(node),
+                NodeAction::Reconnect => cluster.reconnect(node),
+            }
+        }
+        cli::Cluster::Inside { name, machine } => local::run_as_init(name, *machine),
     }
 }
 
-fn up(workspace: &Workspace, name: &str, image: &str, old_image: Option<String>) -> anyhow::Result<(Node, Images)> {
-    let _heartbeat = Heartbeat::begin("starting the node");
-    let images = Images {
-        older_bloodraven: old_image,
-        ..Images::from_local_build(workspace, image)?
+/// Runs `cargo xtask bench node-loss`.
+pub(crate) fn bench_node_loss(workspace: &Workspace, options: &NodeLoss) -> anyhow::Result<()> {
+    with_three_nodes(workspace, &options.cluster, |bed| nodes::bench::run(bed, options))
+}
+
+/// Installs both charts on three nodes and runs `work`. A cluster that was started for this is removed afterwards.
+fn with_three_nodes(
+    workspace: &Workspace,
+    options: &ThreeNodes,
+    work: impl FnOnce(&Testbed<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let images = Images::from_local_build(workspace, &options.image)?;
+    let cluster = match &options.running {
+        Some(name) => Cluster::attach(name)?,
+        None => up("three-nodes", 3, &images)?,
     };
-    let node = Node::up(name)?;
-    if let Err(error) = images.load(&node) {
-        node.down()?;
+    let _heartbeat = Heartbeat::begin("working on three nodes");
+    let outcome = Client::new(workspace, &cluster.kubeconfig())
+        .and_then(|client| work(&Testbed::install(&cluster, &client, &images)?));
+    let down = if options.running.is_some() {
+        Ok(())
+    } else {
+        cluster.down()
+    };
+    outcome.and(down)
+}
+
+fn up(name: &str, nodes: u8, images: &Images) -> anyhow::Result<Cluster> {
+    let _heartbeat = Heartbeat::begin("starting the cluster");
+    let cluster = Cluster::up(name, nodes)?;
+    if let Err(error) = cluster.nodes.iter().try_for_each(|node| images.load(node)) {
+        cluster.down()?;
         return Err(error);
     }
-    Ok((node, images))
+    Ok(cluster)
 }
 
-fn print_usage_hints(node: &Node, name: &str) {
-    println!("export KUBECONFIG={}", node.kubeconfig().display());
+fn print_usage_hints(cluster: &Cluster, name: &str) {
+    println!("export KUBECONFIG={}", cluster.kubeconfig().display());
     println!("stop it with: cargo xtask cluster down --name {name}");
 }
 
@@ -68,12 +106,16 @@ fn run_test(workspace: &Workspace, options: &cli::ClusterTest) -> anyhow::Result
         };
         return test::run(&Client::new(workspace, kubeconfig)?, &images, options);
     }
-    let (node, images) = up(workspace, &options.name, &options.image, options.old_image.clone())?;
-    let outcome = test::run(&Client::new(workspace, &node.kubeconfig())?, &images, options);
+    let images = Images {
+        older_bloodraven: options.old_image.clone(),
+        ..Images::from_local_build(workspace, &options.image)?
+    };
+    let cluster = up(&options.name, 1, &images)?;
+    let outcome = test::run(&Client::new(workspace, &cluster.kubeconfig())?, &images, options);
     if options.keep {
-        print_usage_hints(&node, &options.name);
+        print_usage_hints(&cluster, &options.name);
         return outcome;
     }
-    let down = node.down();
+    let down = cluster.down();
     outcome.and(down)
 }

@@ -9,7 +9,7 @@ use bloodraven_tasks::cli::ClusterTest;
 use bloodraven_tasks::heartbeat::Heartbeat;
 
 use super::client::{Client, capture_stdout};
-use super::images::{self, Images};
+use super::images::Images;
 use super::maintenance::{GROUP, Group};
 use super::secrets;
 use super::writer::Writer;
@@ -208,19 +208,15 @@ impl<'a> Steps<'a> {
     }
 
     fn install_controllers(&self, more: &[&str]) -> anyhow::Result<String> {
-        let mut values = images::helm_values("image", self.images.bloodraven.as_ref());
-        values.extend(images::helm_values("nats.image", self.images.nats.as_ref()));
+        let mut values = self.images.controller_values();
         values.extend(more.iter().map(|value| (*value).to_owned()));
         self.client.install(CONTROLLERS, "bloodraven", &values)?;
         Ok(String::new())
     }
 
     fn install_group(&self, mysql: Option<&String>, more: &[&str]) -> anyhow::Result<String> {
-        let mut values = images::helm_values("sidecar.image", self.images.bloodraven.as_ref());
-        values.extend(images::helm_values("mysql.image", mysql));
-        // Request little memory, so that the pods fit on any node.
-        let own = ["mysql.resources.requests.memory=256Mi"];
-        values.extend(own.iter().chain(more).map(|value| (*value).to_owned()));
+        let mut values = self.images.group_values(mysql);
+        values.extend(more.iter().map(|value| (*value).to_owned()));
         self.client.install(GROUP, "mysql-group", &values)?;
         let group = Group(self.client);
         group.wait_until_ready()?;

@@ -1,15 +1,25 @@
-//! The configuration files of the node's components. All addresses are in the node's isolated network.
+//! The configuration files of the machines' components. All addresses are in the cluster's isolated network.
 
 use std::fmt::Write as _;
 
-/// The node's address.
+use super::layout::MachineId;
+
+/// The label in error messages.
+pub(super) const ERROR_LABEL: &str = "cluster";
+/// The search path in a machine.
+pub(super) const PATH: &str = "/usr/local/bin:/usr/sbin:/usr/bin";
+/// Each machine's interface to the others. The control plane's is the bridge that connects them.
+pub(super) const LINK: &str = "node0";
+/// The number of PersistentVolumes on each node. A deleted claim uses one up.
+pub(super) const VOLUME_COUNT: usize = 16;
+/// The control plane's address.
 pub(super) const ADDRESS: &str = "10.99.0.1";
-/// Where the API server listens in the node.
+/// Where the API server listens.
 pub(super) const API_PORT: u16 = 6443;
 /// The Service CIDR.
 pub(super) const SERVICES: &str = "10.97.0.0/16";
 /// The API server's cluster IP, the first address in the Service CIDR.
-const API_SERVICE: &str = "10.97.0.1";
+pub(super) const API_SERVICE: &str = "10.97.0.1";
 /// The pod CIDR.
 const PODS: &str = "10.98.0.0/16";
 /// The pod sandbox image.
@@ -22,11 +32,14 @@ const FAIL_CGROUP_V1_SINCE: u32 = 31;
 const NFTABLES_BY_DEFAULT_SINCE: u32 = 31;
 
 /// Every file for this minor version of Kubernetes, by its path in the node.
-pub(super) fn files(token: &str, minor: u32) -> [(&'static str, String); 13] {
+pub(super) fn files(id: MachineId, token: &str, minor: u32) -> [(&'static str, String); 13] {
     [
         ("etc/passwd", "root:x:0:0:root:/root:/bin/sh\n".to_owned()),
         ("etc/group", "root:x:0:\n".to_owned()),
-        ("etc/hosts", format!("127.0.0.1 localhost\n{ADDRESS} node\n")),
+        (
+            "etc/hosts",
+            format!("127.0.0.1 localhost\n{} {}\n", id.address(), id.name()),
+        ),
         ("etc/resolv.conf", String::new()),
         ("etc/nsswitch.conf", "hosts: files\n".to_owned()),
         (
@@ -42,10 +55,10 @@ pub(super) fn files(token: &str, minor: u32) -> [(&'static str, String); 13] {
                 token,
             ),
         ),
-        ("etc/kubernetes/kubelet.yaml", kubelet(minor)),
-        ("etc/kubernetes/proxy.yaml", proxy(minor)),
+        ("etc/kubernetes/kubelet.yaml", kubelet(&id.address(), minor)),
+        ("etc/kubernetes/proxy.yaml", proxy(&id.name(), &id.address(), minor)),
         ("etc/containerd/config.toml", containerd()),
-        ("etc/cni/net.d/pods.conflist", pod_network()),
+        ("etc/cni/net.d/pods.conflist", pod_network(id)),
         ("etc/Corefile", corefile()),
     ]
 }
@@ -76,7 +89,7 @@ fn certificates() -> String {
     )
 }
 
-fn kubelet(minor: u32) -> String {
+fn kubelet(address: &str, minor: u32) -> String {
     let allow_cgroup_v1 = if minor >= FAIL_CGROUP_V1_SINCE {
         "failCgroupV1: false\n"
     } else {
@@ -85,7 +98,7 @@ fn kubelet(minor: u32) -> String {
     format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n\
          {allow_cgroup_v1}failSwapOn: false\n\
-         address: {ADDRESS}\n\
+         address: {address}\n\
          authentication: {{anonymous: {{enabled: true}}, webhook: {{enabled: false}}}}\n\
          authorization: {{mode: AlwaysAllow}}\n\
          containerRuntimeEndpoint: unix:///run/containerd/containerd.sock\n\
@@ -97,7 +110,7 @@ fn kubelet(minor: u32) -> String {
     )
 }
 
-fn proxy(minor: u32) -> String {
+fn proxy(name: &str, address: &str, minor: u32) -> String {
     let gates = if minor >= NFTABLES_BY_DEFAULT_SINCE {
         ""
     } else {
@@ -106,7 +119,7 @@ fn proxy(minor: u32) -> String {
     format!(
         "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n\
          clientConnection: {{kubeconfig: /etc/kubernetes/admin.conf}}\n\
-         bindAddress: {ADDRESS}\nhostnameOverride: node\nclusterCIDR: {PODS}\n\
+         bindAddress: {address}\nhostnameOverride: {name}\nclusterCIDR: {PODS}\n\
          {gates}mode: nftables\nnftables: {{minSyncPeriod: 100ms}}\n\
          conntrack: {{maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}}\n"
     )
@@ -121,7 +134,7 @@ fn containerd() -> String {
     )
 }
 
-fn pod_network() -> String {
+fn pod_network(id: MachineId) -> String {
     let content = serde_json::json!({
         "cniVersion": "1.0.0",
         "name": "pods",
@@ -130,7 +143,7 @@ fn pod_network() -> String {
             "bridge": "pods0",
             "isGateway": true,
             "hairpinMode": true,
-            "ipam": { "type": "host-local", "ranges": [[{ "subnet": PODS }]], "routes": [{ "dst": "0.0.0.0/0" }] },
+            "ipam": { "type": "host-local", "ranges": [[{ "subnet": id.pod_subnet() }]], "routes": [{ "dst": "0.0.0.0/0" }] },
         }],
     });
     format!("{content:#}\n")
@@ -144,20 +157,20 @@ fn corefile() -> String {
     )
 }
 
-/// The StorageClass and `count` PersistentVolumes, each backed by a directory on the node.
-pub(super) fn volumes(count: usize) -> String {
+/// The StorageClass and the PersistentVolumes, each backed by a directory on a node.
+pub(super) fn volumes(nodes: impl Iterator<Item = String>) -> String {
     let mut text = "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata:\n  name: node\n  annotations:\n    \
                     storageclass.kubernetes.io/is-default-class: \"true\"\nprovisioner: kubernetes.io/no-provisioner\n\
                     volumeBindingMode: WaitForFirstConsumer\n"
         .to_owned();
-    for number in 0..count {
+    for (node, number) in nodes.flat_map(|node| std::iter::repeat(node).zip(0..VOLUME_COUNT)) {
         // Writing to a String cannot fail.
         let _ = write!(
             text,
-            "---\napiVersion: v1\nkind: PersistentVolume\nmetadata:\n  name: volume-{number}\nspec:\n  capacity: {{storage: 20Gi}}\n  \
+            "---\napiVersion: v1\nkind: PersistentVolume\nmetadata:\n  name: {node}-{number}\nspec:\n  capacity: {{storage: 20Gi}}\n  \
              accessModes: [ReadWriteOnce]\n  persistentVolumeReclaimPolicy: Retain\n  storageClassName: node\n  \
              local: {{path: {VOLUMES}/{number}}}\n  nodeAffinity:\n    required:\n      nodeSelectorTerms:\n        \
-             - matchExpressions: [{{key: kubernetes.io/hostname, operator: In, values: [node]}}]\n"
+             - matchExpressions: [{{key: kubernetes.io/hostname, operator: In, values: [{node}]}}]\n"
         );
     }
     text

@@ -1,4 +1,4 @@
-//! PID 1 of the node's namespaces: mounts the file system, configures the network, starts the components, and exits
+//! PID 1 of a machine's namespaces: mounts the file system, configures the network, starts the components, and exits
 //! when one of them exits. When PID 1 exits for any reason, the kernel kills all processes in the node.
 
 use std::fs;
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bloodraven_server_binaries::{files, run};
+use nix::sched::{CloneFlags, unshare};
 
-use super::configuration::{ADDRESS, API_PORT, SERVICES};
-use super::{ERROR_LABEL, Layout, cgroups, programs};
+use super::configuration::{ADDRESS, API_PORT, ERROR_LABEL, LINK, PATH, SERVICES};
+use super::layout::{Layout, MachineId};
+use super::{cgroups, programs};
 
-/// The search path in the node.
-const PATH: &str = "/usr/local/bin:/usr/sbin:/usr/bin";
 /// Sysctls that the kubelet writes. Private files are mounted over them to protect the host.
 const KUBELET_SETTINGS: [&str; 6] = [
     "kernel/keys/root_maxbytes",
@@ -26,27 +26,34 @@ const KUBELET_SETTINGS: [&str; 6] = [
     "vm/overcommit_memory",
     "vm/panic_on_oom",
 ];
-/// How long to wait for the API server to become ready.
-const API_READY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long to wait for the network or the API server.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs until a component exits, which is an error. Standard input is the listening socket through which the host
-/// reaches the API server; the socket stays in the host's network namespace.
+/// Runs until a component exits, which is an error. The control plane's standard input is the listening socket
+/// through which the host reaches the API server; the socket stays in the host's network namespace.
 pub(super) fn supervise(layout: &Layout) -> anyhow::Result<()> {
     let socket = io::stdin()
         .as_fd()
         .try_clone_to_owned()
         .context("duplicating the listening socket")?;
+    cgroups::enter(&layout.cgroup_name())?;
+    unshare(CloneFlags::CLONE_NEWCGROUP).context("creating the cgroup namespace")?;
     mount_root(layout)?;
-    configure_network()?;
+    configure_network(layout.id)?;
     let start = |(name, command): (&'static str, Vec<String>)| start(name, &command);
-    let mut running = programs::before_api()
+    let mut running = programs::before_api(layout.id)
         .into_iter()
         .map(start)
         .collect::<anyhow::Result<Vec<_>>>()?;
-    let socket = TcpListener::from(socket);
-    std::thread::spawn(move || relay(&socket));
-    await_api()?;
-    for program in programs::after_api() {
+    if !layout.id.is_node() {
+        std::thread::spawn(move || relay(&TcpListener::from(socket)));
+    }
+    retry(
+        "/opt/kube/kubectl",
+        "--kubeconfig=/etc/kubernetes/admin.conf get --raw=/readyz",
+    )
+    .context("the API server did not become ready; see control-plane/var/log/kube-apiserver.log")?;
+    for program in programs::after_api(layout.id) {
         running.push(start(program)?);
     }
     // PID 1 also reaps orphaned container processes.
@@ -121,17 +128,26 @@ pub(super) fn mount(arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates an interface for the node and Service addresses. There is no default route, so no traffic leaves the node.
-fn configure_network() -> anyhow::Result<()> {
-    let address = format!("{ADDRESS}/32");
-    for arguments in [
-        ["link", "set", "lo", "up"].as_slice(),
-        &["link", "add", "node0", "type", "bridge"],
-        &["address", "add", &address, "dev", "node0"],
-        &["link", "set", "node0", "up"],
-        &["route", "add", SERVICES, "dev", "node0"],
-    ] {
-        run(ERROR_LABEL, Command::new("/usr/bin/ip").args(arguments))?;
+/// Routes the addresses of the other machines, their pods and the Services. There is no default route, so no traffic leaves
+/// the cluster.
+fn configure_network(id: MachineId) -> anyhow::Result<()> {
+    let ip = |arguments: String| run(ERROR_LABEL, Command::new("/usr/bin/ip").args(arguments.split(' ')));
+    if id.is_node() {
+        retry("/usr/bin/ip", &format!("link show {LINK}")).context("the node was not connected to the bridge")?;
+    } else {
+        ip(format!("link add {LINK} address {} type bridge", id.mac_address()))?;
+        // A switch does not filter. The setting is absent if the kernel cannot.
+        let _ = fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", "0");
+    }
+    ip("link set lo up".to_owned())?;
+    ip(format!("address add {}/24 dev {LINK}", id.address()))?;
+    ip(format!("link set {LINK} up"))?;
+    ip(format!("route add {SERVICES} dev {LINK}"))?;
+    for other in MachineId::all().filter(|other| *other != id) {
+        let (address, mac) = (other.address(), other.mac_address());
+        // Like a host in another zone, a dead node is then silent instead of causing "no route to host".
+        ip(format!("neighbour add {address} lladdr {mac} dev {LINK} nud permanent"))?;
+        ip(format!("route add {} via {address}", other.pod_subnet()))?;
     }
     fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("enabling IP forwarding")
 }
@@ -154,16 +170,15 @@ fn start(name: &'static str, command: &[String]) -> anyhow::Result<(i32, &'stati
     Ok((i32::try_from(child.id()).context("process ID out of range")?, name))
 }
 
-fn await_api() -> anyhow::Result<()> {
+/// Runs a command until it succeeds.
+fn retry(program: &str, arguments: &str) -> anyhow::Result<()> {
     let started = Instant::now();
     loop {
-        let mut ask = Command::new("/opt/kube/kubectl");
-        ask.args(["--kubeconfig=/etc/kubernetes/admin.conf", "get", "--raw=/readyz"]);
-        let Err(error) = run(ERROR_LABEL, &mut ask) else {
+        let Err(error) = run(ERROR_LABEL, Command::new(program).args(arguments.split(' '))) else {
             return Ok(());
         };
-        if started.elapsed() > API_READY_TIMEOUT {
-            return Err(error).context("the API server did not become ready; see var/log/kube-apiserver.log");
+        if started.elapsed() > STARTUP_TIMEOUT {
+            return Err(error.into());
         }
         std::thread::sleep(Duration::from_millis(100));
     }

@@ -28,9 +28,9 @@ pub(super) fn enter(name: &str) -> anyhow::Result<()> {
         }
         // Otherwise, during a concurrent build, the whole node would get the CPU share of a single process.
         let weight = if hierarchy.is_unified {
-            ("cpu.weight", "800")
+            ("cpu.weight", "400")
         } else {
-            ("cpu.shares", "8192")
+            ("cpu.shares", "4096")
         };
         if group.join(weight.0).exists() {
             fs::write(group.join(weight.0), weight.1).with_context(|| format!("writing {}", weight.0))?;
@@ -62,6 +62,35 @@ pub(super) fn mount_own(target: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Suspends or resumes the processes of the cgroup `name`.
+pub(super) fn set_frozen(name: &str, is_frozen: bool) -> anyhow::Result<()> {
+    let (v1, v2) = if is_frozen { ("FROZEN", "1") } else { ("THAWED", "0") };
+    write_setting(name, [("freezer.state", v1), ("cgroup.freeze", v2)])
+}
+
+/// Sets or removes the limit of the cgroup `name`, in percent of one core.
+pub(super) fn limit_cpu(name: &str, percent: Option<u32>) -> anyhow::Result<()> {
+    // The default period is 100,000 microseconds.
+    let quota = percent.map(|percent| (percent * 1_000).to_string());
+    let or = |unlimited| quota.as_deref().unwrap_or(unlimited);
+    write_setting(name, [("cpu.cfs_quota_us", or("-1")), ("cpu.max", or("max"))])
+}
+
+/// Writes the first of the files that some hierarchy has.
+fn write_setting(name: &str, alternatives: [(&str, &str); 2]) -> anyhow::Result<()> {
+    let found = hierarchies()?;
+    let (path, value) = alternatives
+        .iter()
+        .flat_map(|(file, value)| {
+            found
+                .iter()
+                .map(move |hierarchy| (hierarchy.dir.join(name).join(file), value))
+        })
+        .find(|(path, _)| path.exists())
+        .with_context(|| format!("the control group {name} has none of the settings {alternatives:?}"))?;
+    fs::write(&path, value).with_context(|| format!("writing {}", path.display()))
 }
 
 /// Removes the cgroups called `name`, except those that still contain processes.

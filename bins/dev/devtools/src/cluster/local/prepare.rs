@@ -8,8 +8,8 @@ use std::process::Command;
 use anyhow::Context;
 use bloodraven_server_binaries::{KubernetesVersion, files, run};
 
-use super::configuration::{self, PAUSE_IMAGE};
-use super::{ERROR_LABEL, Layout, VOLUMES};
+use super::configuration::{self, ERROR_LABEL, PAUSE_IMAGE, VOLUME_COUNT};
+use super::layout::Layout;
 
 /// The mount points in the node's root.
 const MOUNT_POINTS: [&str; 9] = ["proc", "sys", "dev", "run", "tmp", "root", "var", "opt/kube", "machine"];
@@ -21,8 +21,21 @@ const LINKS: [(&str, &str); 4] = [
     ("usr/lib64", "lib64"),
 ];
 
-/// Writes the node's files and returns the administrator's token.
-pub(super) fn prepare(layout: &Layout) -> anyhow::Result<String> {
+/// Writes the files of every machine and returns the administrator's token.
+pub(super) fn prepare<'a>(control_plane: &Layout, nodes: impl Iterator<Item = &'a Layout>) -> anyhow::Result<String> {
+    let token = run(ERROR_LABEL, Command::new("openssl").args(["rand", "-hex", "16"]))?
+        .trim()
+        .to_owned();
+    write_files(control_plane, &token)?;
+    bloodraven_lab::make_kube_certificates(&control_plane.own_files().join("etc/kubernetes"))?;
+    for node in nodes {
+        write_files(node, &token)?;
+        fs::copy(control_plane.ca_file(), node.ca_file()).context("copying the CA certificate")?;
+    }
+    Ok(token)
+}
+
+fn write_files(layout: &Layout, token: &str) -> anyhow::Result<()> {
     let own = layout.own_files();
     for dir in MOUNT_POINTS {
         files::create_dir(&own.join(dir))?;
@@ -34,23 +47,19 @@ pub(super) fn prepare(layout: &Layout) -> anyhow::Result<String> {
         symlink(target, own.join(link)).with_context(|| format!("linking {link}"))?;
     }
     symlink("/run", layout.var().join("run")).context("linking var/run")?;
-    for number in 0..VOLUMES {
+    for number in 0..VOLUME_COUNT {
         let dir = configuration::VOLUMES.trim_start_matches("/var/");
         let dir = layout.var().join(dir).join(number.to_string());
         files::create_dir(&dir)?;
         // Containers run as several users.
         set_mode(&dir, 0o777)?;
     }
-    let token = run(ERROR_LABEL, Command::new("openssl").args(["rand", "-hex", "16"]))?
-        .trim()
-        .to_owned();
-    for (path, content) in configuration::files(&token, KubernetesVersion::selected()?.minor()) {
+    for (path, content) in configuration::files(layout.id, token, KubernetesVersion::selected()?.minor()) {
         let path = own.join(path);
         files::create_dir(path.parent().unwrap_or(&own))?;
         files::write_private(&path, content.as_bytes())?;
     }
-    bloodraven_lab::make_kube_certificates(&own.join("etc/kubernetes"))?;
-    Ok(token)
+    Ok(())
 }
 
 /// Builds the archive of the pause image, whose only process reaps orphans.

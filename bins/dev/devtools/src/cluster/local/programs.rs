@@ -1,16 +1,19 @@
-//! The command lines of the node's components.
+//! The command lines of the machines' components.
 
 use super::configuration::{ADDRESS, API_PORT, SERVICES};
+use super::layout::MachineId;
 
 /// A component's name and command line.
 type Program = (&'static str, Vec<String>);
 
 /// The components that start first.
-pub(super) fn before_api() -> [Program; 3] {
+pub(super) fn before_api(id: MachineId) -> Vec<Program> {
+    if id.is_node() {
+        return vec![program("containerd", "containerd", &[])];
+    }
     let etcd = "http://127.0.0.1:2379";
     let peers = "http://127.0.0.1:2380";
-    [
-        program("containerd", "containerd", &[]),
+    vec![
         program(
             "etcd",
             "/opt/kube/etcd",
@@ -50,9 +53,22 @@ pub(super) fn before_api() -> [Program; 3] {
 }
 
 /// The components that need the API server.
-pub(super) fn after_api() -> [Program; 5] {
+pub(super) fn after_api(id: MachineId) -> Vec<Program> {
     let administrator = "--kubeconfig=/etc/kubernetes/admin.conf";
-    [
+    // The tests' clients run on the control plane, so it needs the Services too.
+    let proxy = program("kube-proxy", "kube-proxy", &["--config=/etc/kubernetes/proxy.yaml"]);
+    if id.is_node() {
+        let arguments = [
+            administrator,
+            "--config=/etc/kubernetes/kubelet.yaml",
+            &format!("--hostname-override={}", id.name()),
+            &format!("--node-ip={}", id.address()),
+            &format!("--node-labels=topology.kubernetes.io/zone=zone-{}", id.0),
+            "--cert-dir=/var/lib/kubelet/pki",
+        ];
+        return vec![proxy, program("kubelet", "kubelet", &arguments)];
+    }
+    vec![
         program(
             "kube-controller-manager",
             "kube-controller-manager",
@@ -77,18 +93,7 @@ pub(super) fn after_api() -> [Program; 5] {
                 "--cert-dir=/var/lib/kube-scheduler",
             ],
         ),
-        program("kube-proxy", "kube-proxy", &["--config=/etc/kubernetes/proxy.yaml"]),
-        program(
-            "kubelet",
-            "kubelet",
-            &[
-                administrator,
-                "--config=/etc/kubernetes/kubelet.yaml",
-                "--hostname-override=node",
-                &format!("--node-ip={ADDRESS}"),
-                "--cert-dir=/var/lib/kubelet/pki",
-            ],
-        ),
+        proxy,
         program("coredns", "coredns", &["-conf", "/etc/Corefile"]),
     ]
 }

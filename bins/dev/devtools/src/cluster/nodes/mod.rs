@@ -1,0 +1,8 @@
+//! Tests and benchmarks on three nodes in three zones.
+
+pub(super) mod bench;
+mod clients;
+pub(super) mod faults;
+mod testbed;
+
+pub(super) use testbed::Testbed;
