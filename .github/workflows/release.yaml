@@ -30,6 +30,10 @@ jobs:
     needs: version
     uses: ./.github/workflows/ci.yaml
 
+  nightly:
+    needs: version
+    uses: ./.github/workflows/nightly.yaml
+
   build:
     needs: version
     strategy:
@@ -62,7 +66,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: [ci, build]
+    needs: [ci, nightly, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

@@ -8,12 +8,12 @@ use crate::apt::{self, PrivateApt};
 use crate::command::run;
 use crate::error::InstallError;
 use crate::files;
-use crate::mysql_lts;
+use crate::mysql_lts::Series;
 use crate::part::Part;
 use crate::progress::Progress;
 
 /// The environment variable for testing other MySQL versions. Set it to the directory of a MySQL release (`bin/mysqld`,
-/// `lib/plugin`, `share`), or to `8.4` to download that version.
+/// `lib/plugin`, `share`), or to `8.0` or `8.4` to download that version.
 pub const MYSQL_VARIABLE: &str = "BLOODRAVEN_MYSQL";
 
 /// The packages and files that make up a part.
@@ -222,11 +222,7 @@ impl ExtractedTree {
 /// The directory that [`MYSQL_VARIABLE`] names.
 pub(crate) fn given_mysql() -> Option<PathBuf> {
     let named = std::env::var_os(MYSQL_VARIABLE).filter(|value| !value.is_empty())?;
-    Some(if named == mysql_lts::VERSION {
-        mysql_lts::root()
-    } else {
-        PathBuf::from(named)
-    })
+    Some(Series::selected().map_or_else(|| PathBuf::from(named), Series::root))
 }
 
 /// Removes downloads of versions that are not used any more.

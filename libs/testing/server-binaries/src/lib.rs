@@ -2,7 +2,7 @@
 //! system. Installation is idempotent and resumable: `SHA256SUMS` marks a part as complete, and a lock serialises
 //! installations of the same part.
 //!
-//! Kubernetes, Helm and MySQL 8.4 come from conda-forge. Debian provides the servers that conda-forge lacks in the
+//! Kubernetes, Helm and MySQL 8 come from conda-forge. Debian provides the servers that conda-forge lacks in the
 //! tested version, and those that container images are built from, which need their own C library.
 //!
 //! This is a separate crate with almost no dependencies, so that `cargo xtask` can start downloading before anything
@@ -129,8 +129,8 @@ pub fn install(parts: &[Part], progress: &dyn Progress) -> Result<(), InstallErr
 /// The error of the step that failed.
 pub fn install_mysql_lts(progress: &dyn Progress) -> Result<PathBuf, InstallError> {
     let _lock = lock(Part::Mysql, progress)?;
-    mysql_lts::install(progress)?;
-    Ok(mysql_lts::root())
+    mysql_lts::Series::CHART.install(progress)?;
+    Ok(mysql_lts::Series::CHART.root())
 }
 
 /// Installs one part unless it is already installed. Call [`check_tools`] first to check the prerequisites.
@@ -146,8 +146,8 @@ pub fn install_part(part: Part, progress: &dyn Progress) -> Result<(), InstallEr
         return Ok(());
     }
     if part == Part::Mysql && extracted::given_mysql().is_some() {
-        if extracted::given_mysql() == Some(mysql_lts::root()) {
-            mysql_lts::install(progress)?;
+        if let Some(series) = mysql_lts::Series::selected() {
+            series.install(progress)?;
         }
         part.check()?;
         mysql_template()?;

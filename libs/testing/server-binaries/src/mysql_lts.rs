@@ -1,4 +1,4 @@
-//! Installs MySQL 8.4 LTS and its libraries from conda-forge, because Debian does not package it.
+//! Installs the older release series of MySQL and their libraries from conda-forge, because Debian does not package them.
 
 use std::path::PathBuf;
 
@@ -8,29 +8,52 @@ use crate::error::InstallError;
 use crate::part::Part;
 use crate::progress::Progress;
 
-/// The value of [`MYSQL_VARIABLE`](crate::MYSQL_VARIABLE) that selects this version instead of a directory.
-pub(crate) const VERSION: &str = "8.4";
-
-const RELEASE: &str = "8.4.2";
-
-/// The installation directory, which holds `bin`, `lib` and `share`.
-pub(crate) fn root() -> PathBuf {
-    Part::Mysql.dir().join(VERSION)
+/// A release series.
+#[derive(Clone, Copy)]
+pub(crate) struct Series {
+    /// The value of [`MYSQL_VARIABLE`](crate::MYSQL_VARIABLE) that selects it instead of a directory.
+    name: &'static str,
+    release: &'static str,
 }
 
-/// Installs MySQL 8.4 if it is missing. The directory is renamed last, so a partial installation is never used.
-pub(crate) fn install(progress: &dyn Progress) -> Result<(), InstallError> {
-    let root = root();
-    if root.is_dir() {
-        return Ok(());
+impl Series {
+    /// The series that the chart deploys.
+    pub(crate) const CHART: Self = Self {
+        name: "8.4",
+        release: "8.4.2",
+    };
+    const OLDEST: Self = Self {
+        name: "8.0",
+        release: "8.0.33",
+    };
+
+    /// The series that the environment selects.
+    pub(crate) fn selected() -> Option<Self> {
+        let named = std::env::var_os(crate::MYSQL_VARIABLE)?;
+        [Self::CHART, Self::OLDEST]
+            .into_iter()
+            .find(|series| named == series.name)
     }
-    let begun = Part::Mysql.dir().join("8.4-begun");
-    let specs = ["mysql-server", "mysql-client"].map(|package| format!("{package}={RELEASE}"));
-    conda::create_environment(Part::Mysql, &begun, &specs, progress)?;
-    let version = run(
-        "mysql",
-        std::process::Command::new(begun.join("bin/mysqld")).arg("--version"),
-    )?;
-    progress.step(Part::Mysql, version.trim());
-    std::fs::rename(&begun, &root).map_err(|source| InstallError::io("rename", &begun, source))
+
+    /// The installation directory, which holds `bin`, `lib` and `share`.
+    pub(crate) fn root(self) -> PathBuf {
+        Part::Mysql.dir().join(self.name)
+    }
+
+    /// Installs the series if it is missing. The directory is renamed last, so a partial installation is never used.
+    pub(crate) fn install(self, progress: &dyn Progress) -> Result<(), InstallError> {
+        let root = self.root();
+        if root.is_dir() {
+            return Ok(());
+        }
+        let begun = Part::Mysql.dir().join(format!("{}-begun", self.name));
+        let specs = ["mysql-server", "mysql-client"].map(|package| format!("{package}={}", self.release));
+        conda::create_environment(Part::Mysql, &begun, &specs, progress)?;
+        let version = run(
+            "mysql",
+            std::process::Command::new(begun.join("bin/mysqld")).arg("--version"),
+        )?;
+        progress.step(Part::Mysql, version.trim());
+        std::fs::rename(&begun, &root).map_err(|source| InstallError::io("rename", &begun, source))
+    }
 }
