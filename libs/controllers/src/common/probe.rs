@@ -15,11 +15,6 @@ use crate::common::time::{timeout, timeout_allowing_for_load};
 /// How long a site may take to respond to a probe. Probes run during the write outage, so a hung site must not add its
 /// statement and connect timeouts to it (report B34). A caller that needs the response probes again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Probe results older than this are refreshed before a server is made writable: another site may have become writable
-/// while the API server was unresponsive. The value covers the slowest probe plus a prompt read of the claim.
-const MAX_PROBE_AGE: Duration = Duration::from_secs(3);
-/// How long a site may take to respond to the refresh, which reuses the session of the first probe.
-pub(crate) const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 /// `ER_CON_COUNT_ERROR` and `ER_TOO_MANY_USER_CONNECTIONS`.
 const TOO_MANY_CONNECTIONS_ERRORS: [u16; 2] = [1040, 1203];
 
@@ -52,21 +47,6 @@ pub async fn probe_site<D: Database, S: GroupStore, C: Clock>(
     site: &SiteSpec,
 ) -> ProbeResult {
     probe_site_within(ctx, group, site, PROBE_TIMEOUT).await
-}
-
-/// Probes again if the results requested at `began` are too old to make a server writable. A slow API server would age
-/// them on every attempt, so the refresh comes after the lease is written. Its timeout is short, because the opening
-/// window is already running.
-pub(crate) async fn refresh_if_stale<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    except: &[&SiteName],
-    began: Duration,
-) -> Option<ProbeResults> {
-    if ctx.clock.monotonic().saturating_sub(began) <= MAX_PROBE_AGE {
-        return None;
-    }
-    Some(probe_sites_within(ctx, group, except, REFRESH_TIMEOUT).await)
 }
 
 /// The site state that a probe result corresponds to in the status.

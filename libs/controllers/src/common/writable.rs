@@ -20,11 +20,17 @@ use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::{Group, HolderIdentity, LeaseEpoch, SiteName};
 
 use crate::common::lease::{self, GrantError};
-use crate::common::probe::{self, REFRESH_TIMEOUT};
+use crate::common::probe;
 use crate::common::role_lock::LockedSession;
 use crate::common::step_context::{CLAIM_READ_MAX_AGE, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::time::timeout;
+
+/// Older observations are refreshed, because any server may have changed while the API server was unresponsive. The value
+/// covers the slowest probe plus a prompt read of the claim.
+const MAX_OBSERVATION_AGE: Duration = Duration::from_secs(3);
+/// How long another site or the API server may take to respond to the refresh. The lease's opening window is already running.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Why the former writer is known to have stopped.
 #[derive(Clone, Copy, Debug, Default)]
@@ -155,11 +161,17 @@ impl MakeWritable<'_> {
                 is_stale(claimed_at).then_some(())?;
                 timeout(&ctx.clock, REFRESH_TIMEOUT, read_claim()).await
             };
-            let (claimed, newer) = futures::join!(claimed, probe::refresh_if_stale(ctx, group, &except, began));
+            // It would also age the observations on every attempt, so they are refreshed after the lease is written.
+            let newer = async {
+                (ctx.clock.monotonic().saturating_sub(began) > MAX_OBSERVATION_AGE).then_some(())?;
+                let peers = probe::probe_sites_within(ctx, group, &except, REFRESH_TIMEOUT);
+                Some(futures::join!(session.observe(), peers))
+            };
+            let (claimed, newer) = futures::join!(claimed, newer);
             let claimed = claimed.transpose().map_err(NotWritable::Claim)?;
             if claimed.is_some() || newer.is_some() {
-                let (group, answers) = (claimed.as_ref().unwrap_or(group), newer.unwrap_or(answers));
-                passed = gate(group, &server, &answers).map_err(NotWritable::Gate)?;
+                let (server, answers) = newer.unwrap_or_else(|| (Ok(server.clone()), answers));
+                passed = gate(claimed.as_ref().unwrap_or(group), &server?, &answers).map_err(NotWritable::Gate)?;
             }
             window.check(&ctx.clock)?;
             send(session, group, progress).await?

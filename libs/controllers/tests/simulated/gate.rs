@@ -227,6 +227,24 @@ fn stale_probes_are_repeated() {
     assert_eq!(world.journal().count_applied(TARGET, Kind::OpenForWrites), 0);
 }
 
+/// The target is read again after such a stall too, and is not promoted with a transaction that it has logged meanwhile.
+/// spec: PF-PRO-02
+#[test]
+fn a_stale_observation_of_the_target_is_repeated() {
+    let world = world_in_phase(Phase::Promoting);
+    world.at(after(TARGET, Kind::ResetReplicaAll), |state| {
+        state.api.is_reachable = false
+    });
+    let fact = execute_concurrently(&world, async {
+        world.time.sleep(Duration::from_secs(6)).await;
+        let mut state = world.state();
+        state.commit(TARGET);
+        state.api.is_reachable = true;
+    });
+    assert_eq!(reason(&fact), (DivergentTarget, NothingWritten));
+    assert_eq!(world.journal().count_applied(TARGET, Kind::OpenForWrites), 0);
+}
+
 /// Statements that keep failing or hanging on the target are retried for two minutes, and then the run rolls back with
 /// nothing written. A failed `STOP` or `RESET` never counts as a possible write, even for a second process, and a
 /// process that starts after the deadline only probes. spec: PF-PRO-07
