@@ -1,7 +1,6 @@
 //! A proxy that injects faults for one caller of a server. All callers on one machine share an address, so the proxy
 //! identifies a connection by the process that owns the client socket.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::socket_owner::Connection;
 use super::tcp::TcpFaultProxy;
 use crate::error::LabError;
 
@@ -92,13 +92,10 @@ async fn accept(listener: TcpListener, routes: Routes, end: CancellationToken) {
 }
 
 async fn relay(mut client: TcpStream, from: SocketAddr, routes: Routes) {
-    let (of_caller, of_others) = (routes.of_caller, routes.of_others);
-    let is_caller =
-        tokio::task::spawn_blocking(move || is_from(&routes.caller, from.port(), routes.listen.port())).await;
-    let upstream = if is_caller.unwrap_or(false) {
-        of_caller
+    let upstream = if Connection::accepted(from, routes.listen).is_from(&routes.caller).await {
+        routes.of_caller
     } else {
-        of_others
+        routes.of_others
     };
     let Ok(mut server) = TcpStream::connect(upstream).await else {
         let _ = client.set_zero_linger();
@@ -109,33 +106,6 @@ async fn relay(mut client: TcpStream, from: SocketAddr, routes: Routes) {
     if tokio::io::copy_bidirectional(&mut client, &mut server).await.is_err() {
         let _ = client.set_zero_linger();
     }
-}
-
-/// Whether the local connection between two ports belongs to a process whose command line contains `caller`.
-pub(super) fn is_from(caller: &str, from: u16, to: u16) -> bool {
-    let Some(inode) = socket_inode(from, to) else {
-        return false;
-    };
-    let link = format!("socket:[{inode}]");
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    processes
-        .filter(|process| {
-            let line = fs::read(process.path().join("cmdline")).unwrap_or_default();
-            line.windows(caller.len()).any(|window| window == caller.as_bytes())
-        })
-        .flat_map(|process| fs::read_dir(process.path().join("fd")).into_iter().flatten().flatten())
-        .any(|fd| fs::read_link(fd.path()).is_ok_and(|target| target.as_os_str() == link.as_str()))
-}
-
-/// The inode of the socket with local port `own` and remote port `other`.
-fn socket_inode(own: u16, other: u16) -> Option<u64> {
-    let port = |address: &str| u16::from_str_radix(address.rsplit_once(':')?.1, 16).ok();
-    let table = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let matches = port(fields.get(1)?)? == own && port(fields.get(2)?)? == other;
-        matches.then(|| fields.get(9)?.parse().ok()).flatten()
-    })
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod caller;
 mod http;
 mod network;
 mod rule;
+mod socket_owner;
 mod tcp;
 
 pub use caller::CallerProxy;

@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::caller::is_from;
+use super::socket_owner::Connection;
 use crate::error::LabError;
 
 const READ_BUFFER_BYTES: usize = 64 * 1024;
@@ -105,8 +105,7 @@ impl FaultNetwork {
                 };
                 let link = Link {
                     relay: name.clone(),
-                    caller_port: from.port(),
-                    relay_port: address.port(),
+                    connection: Connection::accepted(from, address),
                     rules: rules.clone(),
                     callers: Mutex::default(),
                 };
@@ -139,8 +138,7 @@ impl Drop for LinkHandle {
 /// One connection through a relay.
 struct Link {
     relay: String,
-    caller_port: u16,
-    relay_port: u16,
+    connection: Connection,
     rules: watch::Receiver<Rules>,
     /// Whether the connection belongs to each caller that a rule has named so far.
     callers: Mutex<HashMap<String, bool>>,
@@ -283,9 +281,7 @@ impl Link {
         if let Some(known) = callers.get(caller) {
             return *known;
         }
-        let (text, from, to) = (caller.clone(), self.caller_port, self.relay_port);
-        let search = tokio::task::spawn_blocking(move || is_from(&text, from, to));
-        let found = search.await.unwrap_or(false);
+        let found = self.connection.is_from(caller).await;
         callers.insert(caller.clone(), found);
         found
     }
