@@ -29,6 +29,11 @@ pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {
     }
 }
 
+/// Whether the spec or the status shows that Bloodraven manages semi-sync. Otherwise users may have configured it themselves.
+pub const fn manages_semi_sync(group: &Group) -> bool {
+    wait_count(&group.spec).is_some() || group.status.semi_sync.is_some()
+}
+
 /// Whether a site should acknowledge commits while another site is primary.
 pub fn is_acker(spec: &GroupSpec, site: &SiteSpec) -> bool {
     wait_count(spec).is_some() && site.role.may_acknowledge()

@@ -7,6 +7,8 @@ use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, SiteState};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 
 use crate::common::sessions::SessionPool;
 use crate::common::step_context::StepContext;
@@ -66,14 +68,13 @@ async fn probe_site_within<D: Database, S: GroupStore, C: Clock>(
     limit: Duration,
 ) -> ProbeResult {
     let address = ServerAddress::administrative(group, site);
-    let answer = timeout(&ctx.clock, limit, observe_server(&ctx.sessions, &address)).await;
-    match drop_sessions_if_hung(&ctx.sessions, &address, answer) {
-        Some(answer) => answer.map_err(|error| ProbeError::Failed(error.to_string())),
-        None => Err(ProbeError::TimedOut {
-            site: site.name.clone(),
-            limit,
-        }),
-    }
+    let mut prober = Prober::default();
+    let Some(answer) = timeout(&ctx.clock, limit, prober.observe(&ctx.sessions, &address)).await else {
+        prober.handle_timeout(&ctx.sessions, &address);
+        let site = site.name.clone();
+        return Err(ProbeError::TimedOut { site, limit });
+    };
+    answer.map_err(|error| ProbeError::Failed(error.to_string()))
 }
 
 /// The current state of one site's server, on behalf of a controller that has no database connections.
@@ -96,49 +97,96 @@ pub async fn probe_for_detector<D: Database, S: GroupStore, C: Clock>(
     site: &SiteSpec,
     deadline: Duration,
 ) -> ProbeOutcome {
-    let address = ServerAddress::administrative(group, site);
-    let answer = timeout_allowing_for_load(&ctx.clock, deadline, observe_server(&ctx.sessions, &address)).await;
-    match drop_sessions_if_hung(&ctx.sessions, &address, answer) {
-        Some(Ok(observation)) => ProbeOutcome::Responded(Box::new(observation)),
-        Some(Err(error @ DatabaseError::Refused { code, .. })) if TOO_MANY_CONNECTIONS_ERRORS.contains(&code) => {
-            ProbeOutcome::TooManyConnections(error.to_string())
+    Prober::default().probe(ctx, group, site, deadline).await
+}
+
+/// Probes one server repeatedly.
+///
+/// A login takes about six round trips, and may outlast the deadline of a probe that takes one. The next probe then
+/// waits for that login. If each probe started its own, a distant or busy server would stay unreachable for ever.
+#[derive(Default)]
+pub(crate) struct Prober {
+    /// An unfinished login with its first read, which adds the session to the pool.
+    login: Option<BoxFuture<'static, Result<ServerObservation, DatabaseError>>>,
+}
+
+impl Prober {
+    /// See [`probe_for_detector`].
+    pub(crate) async fn probe<D: Database, S: GroupStore, C: Clock>(
+        &mut self,
+        ctx: &StepContext<D, S, C>,
+        group: &Group,
+        site: &SiteSpec,
+        deadline: Duration,
+    ) -> ProbeOutcome {
+        let address = ServerAddress::administrative(group, site);
+        let answer = match self.finish_login(&ctx.clock, deadline).await {
+            Some(limit) => timeout_allowing_for_load(&ctx.clock, limit, self.observe(&ctx.sessions, &address)).await,
+            None => None,
+        };
+        match answer {
+            Some(Ok(observation)) => ProbeOutcome::Responded(Box::new(observation)),
+            Some(Err(error @ DatabaseError::Refused { code, .. })) if TOO_MANY_CONNECTIONS_ERRORS.contains(&code) => {
+                ProbeOutcome::TooManyConnections(error.to_string())
+            }
+            Some(Err(error @ DatabaseError::Unsupported { .. })) => ProbeOutcome::TooManyConnections(error.to_string()),
+            Some(Err(error)) => ProbeOutcome::Unresponsive(error.to_string()),
+            None => {
+                self.handle_timeout(&ctx.sessions, &address);
+                ProbeOutcome::Unresponsive(format!("{} did not respond within {deadline:?}", site.name))
+            }
         }
-        Some(Err(error @ DatabaseError::Unsupported { .. })) => ProbeOutcome::TooManyConnections(error.to_string()),
-        Some(Err(error)) => ProbeOutcome::Unresponsive(error.to_string()),
-        None => ProbeOutcome::Unresponsive(format!("{} did not respond within {deadline:?}", site.name)),
+    }
+
+    /// Waits for an earlier probe's login, whose own result is outdated. Returns the time limit for a new read, or `None`
+    /// if the login continues. Only a server that has responded gets the full time again.
+    async fn finish_login(&mut self, clock: &impl Clock, deadline: Duration) -> Option<Duration> {
+        let Some(login) = &mut self.login else {
+            return Some(deadline);
+        };
+        let end = clock.monotonic() + deadline;
+        let has_responded = timeout(clock, deadline, login).await?.is_ok();
+        self.login = None;
+        Some(if has_responded {
+            deadline
+        } else {
+            end.saturating_sub(clock.monotonic())
+        })
+    }
+
+    /// If an idle session hung, so do the server's other ones. A slow login says nothing about them.
+    fn handle_timeout<D: Database>(&self, sessions: &SessionPool<D>, address: &ServerAddress) {
+        if self.login.is_none() {
+            sessions.drop_idle(address);
+        }
+    }
+
+    /// Reads the server's state. A session that was dropped while idle says nothing about the server, so the read is
+    /// retried on another.
+    async fn observe<D: Database>(
+        &mut self,
+        sessions: &SessionPool<D>,
+        address: &ServerAddress,
+    ) -> Result<ServerObservation, DatabaseError> {
+        if let Some(session) = sessions.pop_idle(address) {
+            match observe_and_keep(sessions, session).await {
+                Err(error) if error.is_unresponsive() => {}
+                answer => return answer,
+            }
+        }
+        let (sessions, address) = (sessions.clone(), address.clone());
+        let login = async move { observe_and_keep(&sessions, sessions.take_verified(&address).await?).await };
+        let answer = self.login.insert(login.boxed()).await;
+        self.login = None;
+        answer
     }
 }
 
-/// After a timeout, drops the server's other idle sessions, which are hung too.
-fn drop_sessions_if_hung<D: Database, T>(
+async fn observe_and_keep<D: Database>(
     sessions: &SessionPool<D>,
-    address: &ServerAddress,
-    answer: Option<T>,
-) -> Option<T> {
-    if answer.is_none() {
-        sessions.drop_idle(address);
-    }
-    answer
-}
-
-/// Reads the server's state. A session that was dropped while idle says nothing about the server, so the read is
-/// retried on another.
-async fn observe_server<D: Database>(
-    sessions: &SessionPool<D>,
-    address: &ServerAddress,
+    mut session: D::Session,
 ) -> Result<ServerObservation, DatabaseError> {
-    let mut session = sessions.take(address).await?;
-    match session.observe().await {
-        Ok(observation) => {
-            sessions.put(session);
-            Ok(observation)
-        }
-        Err(error) if error.is_unresponsive() => {
-            let mut session = sessions.take_verified(address).await?;
-            let observation = session.observe().await?;
-            sessions.put(session);
-            Ok(observation)
-        }
-        Err(error) => Err(error),
-    }
+    let observation = session.observe().await?;
+    sessions.put(session);
+    Ok(observation)
 }

@@ -88,10 +88,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         session: &mut D::Session,
         found: SemiSync,
     ) -> Result<Option<String>, SemiSyncError> {
-        // Change nothing unless the spec or status shows that Bloodraven manages semi-sync. Users may have configured
-        // it themselves.
-        let ours = durability::wait_count(&group.spec).is_some() || group.status.semi_sync.is_some();
-        if ours && found.source.is_some_and(|source| source.enabled) {
+        if durability::manages_semi_sync(group) && found.source.is_some_and(|source| source.enabled) {
             // Do not disable semi-sync on a former primary that is not fenced yet. Its commits would complete at once
             // and be reported to clients as durable, while another site accepts writes.
             if !session.observe().await?.is_fenced() {

@@ -10,8 +10,9 @@ use super::login_check::LoginCheck;
 use super::routine::{ChangeCounter, ProbeSignal, Routine};
 use super::semi_sync::{self, SemiSyncError};
 use super::table_comparison::TableComparison;
+use crate::common::inspection;
 use crate::common::pace::{BackgroundSlot, Pace};
-use crate::common::{inspection, probe};
+use crate::common::probe::Prober;
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::tables::ComparedTables;
 use bloodraven_failover::fitness::{self, Inspection};
@@ -99,7 +100,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         let clock = self.ctx.clock.clone();
         let mut due = clock.monotonic() + self.pace.offset(interval);
         let (mut changes, mut probed_at) = (ChangeCounter::default(), Duration::ZERO);
-        let mut cleanup_at = due;
+        let (mut prober, mut cleanup_at) = (Prober::default(), due);
         let mut recorded = recorded_primary(&self.group.borrow());
         let (cancel, releases) = (self.cancel.clone(), self.group.clone());
         loop {
@@ -143,7 +144,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                 let address = ServerAddress::administrative(&known, &self.site);
                 self.ctx.sessions.close_unused(&address);
             }
-            let look = Box::pin(probe::probe_for_detector(&self.ctx, &known, &self.site, deadline)).await;
+            let look = Box::pin(prober.probe(&self.ctx, &known, &self.site, deadline)).await;
             let took = clock.monotonic().saturating_sub(began);
             let site = &self.site.name;
             (self.report)(&known.key, Report::Polled { site, took });
@@ -378,7 +379,7 @@ async fn reconcile_semi_sync<D: Database, S: GroupStore, C: Clock>(
     site: &SiteSpec,
     generation: &Generation,
 ) -> Option<Option<String>> {
-    if durability::wait_count(&group.spec).is_none() && group.status.semi_sync.is_none() {
+    if !durability::manages_semi_sync(group) {
         return Some(None);
     }
     let _step = begin_convergence(ctx, group, site, generation)?;

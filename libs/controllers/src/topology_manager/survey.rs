@@ -51,10 +51,12 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
     let run = group.status.emergency.as_deref();
-    let is_unreachable =
-        |site| fitness::status_of(&group, site).is_some_and(|site| site.state == SiteState::Unreachable);
+    let state = |site| fitness::status_of(&group, site).map(|site| site.state);
+    let is_unreachable = |site| state(site) == Some(SiteState::Unreachable);
+    // A former primary that is back may be the only way out, so it gets as much time as any other site.
     let source = run
         .and_then(|run| run.source_site.as_ref())
+        .filter(|source| state(source) != Some(SiteState::ReadOnly))
         .filter(|source| given.command.stopped || (!given.command.paced && is_unreachable(source)));
     // The revocation probed the old primary a moment ago. If it has returned since, the gate finds it, and the next survey
     // includes it.

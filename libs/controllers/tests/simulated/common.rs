@@ -25,6 +25,24 @@ pub(crate) type Change = fn(&mut Server);
 /// An expected duration range, in seconds.
 pub(crate) type Seconds = RangeInclusive<f64>;
 
+/// Fences the server, as a restart would, and makes it refuse connections.
+pub(crate) fn crash_server(world: &World, site: &str) {
+    world.state().change(site, |server| {
+        server.fence();
+        server.disconnect();
+        server.link = Link::Refusing;
+    });
+}
+
+/// Starts a server that has crashed. It is read-only.
+pub(crate) fn start_server(world: &World, site: &str) {
+    let now = world.time.now();
+    world.state().change(site, |server| {
+        server.restart(now);
+        server.link = Link::Up;
+    });
+}
+
 /// A group with a site of each role, and a run advanced to `phase`.
 pub(crate) fn world_in_phase(phase: Phase) -> World {
     let world = WorldBuilder::new(1).with_reader().build();

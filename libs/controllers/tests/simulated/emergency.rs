@@ -7,7 +7,7 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Bus, LeaseStore};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, run_id, uuid_of};
 use bloodraven_sim::network::Node;
-use bloodraven_sim::server::{Link, Server};
+use bloodraven_sim::server::Link;
 use bloodraven_sim::{Event, Kind, Work, World, WorldBuilder};
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
@@ -18,7 +18,7 @@ use bloodraven_types::{
     SiteName, WriteLease, annotation,
 };
 
-use crate::common::assert_took;
+use crate::common::{assert_took, crash_server, start_server};
 use crate::scenario::{run_scenario, run_scenario_with_repairs, wait_for};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -48,15 +48,6 @@ async fn lease(world: &World) -> WriteLease {
 fn outcome(group: &Group) -> Option<(EmergencyCause, EmergencyOutcome)> {
     let run = group.status.emergency.as_deref()?;
     Some((run.cause, run.result.as_ref()?.outcome))
-}
-
-/// Fences the server, as a restart would, and makes it refuse connections.
-fn crash_server(world: &World, site: &str) {
-    world.state().change(site, |server| {
-        server.fence();
-        server.disconnect();
-        server.link = Link::Refusing;
-    });
 }
 
 /// Records a failover to the source at the current time.
@@ -91,14 +82,7 @@ fn lose_primary_under_backup(world: &World) {
 async fn cut_power(world: &World) {
     [SOURCE, TARGET, PEER].iter().for_each(|site| crash_server(world, site));
     world.time.sleep(20 * SECOND).await;
-    let now = world.time.now();
-    let restart = |server: &mut Server| {
-        server.restart(now);
-        server.link = Link::Up;
-    };
-    [SOURCE, TARGET]
-        .iter()
-        .for_each(|site| world.state().change(site, restart));
+    [SOURCE, TARGET].iter().for_each(|site| start_server(world, site));
 }
 
 /// A candidate with every committed transaction accepts writes again within the lease duration plus 15 s, whatever

@@ -41,5 +41,6 @@ mod round_trips;
 mod scenario;
 mod semi_sync;
 mod single_writer;
+mod slow_sites;
 mod stale_commands;
 mod writable;

@@ -71,7 +71,7 @@ impl Database for SimDatabase {
             state.connect(address, self.0.process_name())
         };
         match opened {
-            Ok((site, id)) => {
+            Ok((site, id, delay)) => {
                 // From here on, a caller that is dropped leaves a session behind, as on a real server.
                 let session = SimSession {
                     world: self.0.clone(),
@@ -82,7 +82,11 @@ impl Database for SimDatabase {
                     may_hold_role_lock: false,
                     continues_batch: false,
                 };
-                self.0.time.sleep(latency).await;
+                if delay > CONNECT_TIMEOUT {
+                    self.0.time.sleep_until(sent + CONNECT_TIMEOUT).await;
+                    return Err(unreachable("no answer"));
+                }
+                self.0.time.sleep(latency + delay).await;
                 Ok(session)
             }
             Err(Some(error)) => Err(error),
@@ -110,8 +114,13 @@ impl SimDatabase {
 }
 
 impl WorldState {
-    /// Opens a session. `Err(None)` means that the server does not respond.
-    fn connect(&mut self, address: &ServerAddress, by: &'static str) -> Result<(SiteName, u64), Option<DatabaseError>> {
+    /// Opens a session, and returns how much longer than usual its login takes. `Err(None)` means that the server does
+    /// not respond.
+    fn connect(
+        &mut self,
+        address: &ServerAddress,
+        by: &'static str,
+    ) -> Result<(SiteName, u64, Duration), Option<DatabaseError>> {
         let wanted = (address.host.clone(), address.port);
         let found = self.servers.values().find(|server| server.address == wanted);
         let Some((site, link)) = found.map(|server| (server.site.clone(), server.reachability())) else {
@@ -120,14 +129,15 @@ impl WorldState {
         if !self.can_reach_site(by, &site) || !self.can_receive_from_site(by, &site) {
             return Err(None);
         }
-        match (self.match_fault(&site, Kind::Open), link) {
+        let delay = match (self.match_fault(&site, Kind::Open), link) {
             (Some(Fault::Refuse(code)), Link::Up) => {
                 return Err(Some(refused(&site, Kind::Open, code, "injected fault")));
             }
-            (Some(Fault::Slow(_)) | None, Link::Up) => {}
+            (Some(Fault::Slow(delay)), Link::Up) => delay,
+            (None, Link::Up) => Duration::ZERO,
             (Some(_), Link::Up) | (_, Link::Unresponsive) => return Err(None),
             (_, Link::Refusing) => return Err(Some(no_response_error(&site, Kind::Open, "connection refused"))),
-        }
+        };
         let id = self.next_session;
         self.next_session += 1;
         if let Some(server) = self.servers.get_mut(&site) {
@@ -136,7 +146,7 @@ impl WorldState {
             }
             server.sessions.insert(id, ServerSession::default());
         }
-        Ok((site, id))
+        Ok((site, id, delay))
     }
 
     fn match_fault(&mut self, site: &SiteName, kind: Kind) -> Option<Fault> {

@@ -64,6 +64,19 @@ async fn the_drain_time_does_not_grow_with_the_sessions() -> TestResult {
     Ok(())
 }
 
+/// A primary that restarts becomes writable again across 300 ms, where a login takes longer than a probe may, although
+/// the other candidate is down.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_distant_primary_returns() -> TestResult {
+    let stack = start(options("far-return").with_network()).await?;
+    let _far = stack.network()?.delay_sites(Duration::from_millis(150));
+    for site in [PDX, IAD] {
+        stack.lab().kill(&mysqld(site)).await?;
+    }
+    stack.lab().start(&mysqld(IAD)).await?;
+    wait_for_commit(&stack, IAD).await
+}
+
 /// An idle session that the controllers may not kill does not hold up the next planned failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_protected_session_does_not_delay_the_next_failover() -> TestResult {
