@@ -4,7 +4,9 @@
 //! commits. Disabling takes a second, so the receiver is started first.
 
 use bloodraven_failover::durability;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource};
+use bloodraven_ports::{
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerObservation,
+};
 use bloodraven_types::Group;
 
 use crate::common::applier_locks::{self, ApplierChange};
@@ -20,6 +22,19 @@ pub(crate) async fn stop_for_emergency<D: Database, S: GroupStore, C: Clock>(
 ) -> Result<(), DatabaseError> {
     drop_partial_transaction(session, &ctx.clock, others).await?;
     applier_locks::force_change(ctx, group, session, ApplierChange::Stop).await
+}
+
+/// Disables the source side of semi-sync on a fenced server that must apply transactions in an emergency failover. A former
+/// primary still has it enabled, and its applier would wait for acknowledgements. The promotion enables it again.
+pub(crate) async fn let_applier_commit<S: DatabaseSession>(
+    session: &mut S,
+    group: &Group,
+    server: &ServerObservation,
+) -> Result<(), DatabaseError> {
+    if durability::manages_semi_sync(group) && server.is_fenced() {
+        session.set_semi_sync_source(false).await?;
+    }
+    Ok(())
 }
 
 /// Enables semi-sync acknowledgements, from the next connection on, if the replica is recorded as an acknowledger.

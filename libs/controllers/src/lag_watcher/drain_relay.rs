@@ -150,6 +150,9 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             })));
         }
         let missing = self.goal.subtract(&executed);
+        if let Some(group) = &self.group {
+            role::let_applier_commit(session, group, &target).await?;
+        }
         if self.fetch_from_donor(session, &target).await? {
             return Ok(None);
         }
@@ -241,6 +244,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
             .ctx
             .acquire_role_lock(from, &self.given.about, deadline, self.cancel)
             .await?;
+        role::let_applier_commit(&mut session, group, &seen).await?;
         let delays = seen.channels.iter().any(|channel| channel.delay_seconds > 0);
         if delays || seen.channels.iter().any(|channel| !channel.sql_running) {
             tracing::warn!(run = %self.given.about.run_id, site = %from, delays, "starting the applier to apply the relay log");

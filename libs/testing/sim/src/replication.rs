@@ -153,7 +153,12 @@ impl WorldState {
         let Some(server) = self.servers.get_mut(site) else {
             return false;
         };
-        if server.applier_blocker().is_some() {
+        // As on a real server, the applier's commits wait for acknowledgements too, and a replica gets none.
+        let awaits_acks = server
+            .examination
+            .semi_sync
+            .is_some_and(|source| source.enabled && source.lossless);
+        if server.applier_blocker().is_some() || awaits_acks {
             return false;
         }
         let mut due = Vec::new();
