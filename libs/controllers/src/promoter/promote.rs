@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, PromotionBinding, TargetState};
+use bloodraven_failover::checks::{SitePair, promotion_writes};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
@@ -138,8 +138,20 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     ) -> Result<Fact, StepError> {
         let group = &locked.group;
         self.target_loss.record_response();
-        match judge::classify_target(&target, self.binding()) {
-            TargetState::Changed { reason, detail } => return self.handle_changed_target(group, reason, detail).await,
+        let state = judge::classify_target(&target, self.binding());
+        let mut answers = ProbeResults::new();
+        if self.reached != PromotionReach::NothingWritten
+            && matches!(state, TargetState::Changed { .. } | TargetState::Detached)
+        {
+            answers = probe::probe_sites(self.ctx, group, &[&self.given.command.target]).await;
+            if let Some(fact) = self.check_earlier_writes(&target, &answers) {
+                return Ok(fact);
+            }
+        }
+        match state {
+            TargetState::Changed { reason, detail } => {
+                return self.handle_changed_target(group, reason, detail, &answers);
+            }
             TargetState::UnexpectedlyWritable { detail } => return Ok(self.unexplained_writable(detail)),
             TargetState::Writable => self.reached = PromotionReach::Writable,
             TargetState::Detached | TargetState::Replica => self.reached = PromotionReach::NothingWritten,
@@ -171,19 +183,30 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         self.make_writable(locked, target, Some(guard)).await
     }
 
+    /// The failure for a target that accepted writes after an earlier attempt, and no longer does.
+    fn check_earlier_writes(&self, target: &ServerObservation, others: &ProbeResults) -> Option<Fact> {
+        let detail = promotion_writes::describe(target, others, self.binding())?;
+        Some(failed(
+            Reason::PromotionUnconfirmed,
+            detail,
+            PromotionReach::MayBeWritable,
+            Vec::new(),
+        ))
+    }
+
     /// Handles a target that differs from the recorded intent. A restarted promoter may find a replacement for a server
-    /// that its predecessor made writable. Any data that only that server had was written after the fence, so the run
-    /// rolls back if the source is still fenced, has the whole fenced set, and no other site is writable (PF-PRO-10).
-    async fn handle_changed_target(
+    /// that its predecessor made writable. No other site has a write of that server, so the run rolls back if the source
+    /// is still fenced, has the whole fenced set, and no other site is writable (PF-PRO-10).
+    fn handle_changed_target(
         &mut self,
         group: &Group,
         reason: Reason,
         detail: String,
+        answers: &ProbeResults,
     ) -> Result<Fact, StepError> {
         let command = &self.given.command;
         if self.reached == PromotionReach::MayBeWritable && !self.sent && reason == Reason::TargetChanged {
-            let answers = probe::probe_sites(self.ctx, group, &[&command.target]).await;
-            let peers = judge::classify_peers(group, &[&command.source, &command.target], &answers);
+            let peers = judge::classify_peers(group, &[&command.source, &command.target], answers);
             let intact = answers.get(&command.source).is_some_and(|answer| {
                 answer.as_ref().is_ok_and(|source| {
                     let executed = source.gtid_executed.parse::<GtidSet>();
@@ -337,7 +360,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 Err(StepError::Retry(detail.to_owned()))
             }
             TargetState::Changed { reason, detail } => {
-                Ok(failed(reason, detail, PromotionReach::MayBeWritable, Vec::new()))
+                let unexplained = || failed(reason, detail, PromotionReach::MayBeWritable, Vec::new());
+                Ok(self.check_earlier_writes(opened, answers).unwrap_or_else(unexplained))
             }
             TargetState::UnexpectedlyWritable { detail } => Ok(self.unexplained_writable(detail)),
         }

@@ -298,6 +298,30 @@ fn a_successor_rolls_back_only_with_proof() {
     }
 }
 
+/// Writes that the target accepted before it was restarted or replaced cause neither a rollback nor a hold.
+/// spec: PF-PRO-08, PF-PRO-10
+#[test]
+fn writes_of_an_unconfirmed_promotion_are_kept() {
+    let cases: [(&str, InjectFault); 2] = [
+        ("restarted", |world| world.state().restart_server(TARGET)),
+        ("replaced", replace_target),
+    ];
+    for (name, fault) in cases {
+        let world = world_in_phase(Phase::Promoting);
+        let own = write_to_target(&world);
+        world.state().change(PEER, |server| server.apply(own, Duration::ZERO));
+        world.state().change(TARGET, Server::fence);
+        fault(&world);
+        let fact = execute_command(&world, redelivered_command(&world)).unwrap();
+        let ended = ending(&apply_fact(&world, fact));
+        assert_eq!(
+            ended,
+            (Outcome::PromotedUnconfirmed, Some(PromotionUnconfirmed)),
+            "{name}"
+        );
+    }
+}
+
 /// After a lost response, the next probe settles whether the write took effect, and it is resent only if not; a late
 /// write dies with its session. spec: PF-PRO-06, X-AUTH-01
 #[test]

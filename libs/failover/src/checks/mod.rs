@@ -8,6 +8,7 @@ pub mod judge;
 pub mod lag;
 pub mod preflight;
 pub(crate) mod probe_results;
+pub mod promotion_writes;
 pub mod rollback_gate;
 pub mod waits;
 

@@ -1,6 +1,6 @@
 //! Under `SemiSync`, a spare acknowledger follows a planned failover's target from before the fence.
 
-use bloodraven_stack::{Component, FailoverRequest, HeldStatement, RunningLedger, Stack};
+use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, RunningLedger, Stack};
 use bloodraven_types::Outcome;
 
 use crate::fleet::fixture::*;
@@ -94,4 +94,55 @@ async fn an_emergency_failover_copes_with_a_moved_spare() -> TestResult {
     stack.restart(Component::TopologyManager).await?;
     wait_for_promotion(&stack, PDX).await?;
     assert_nothing_lost(&stack, ledger, PDX).await
+}
+
+/// The rows that the target commits before its promotion is confirmed.
+const EARLY_ROWS: u64 = 20;
+
+/// Makes the target writable, commits rows that the spare acknowledges, and kills the target before the promoter has seen
+/// any of that. The promoter stays down.
+async fn kill_target_after_writes(hint: &str) -> TestResult<(Stack, FailoverRequest)> {
+    let stack = start(options(hint).with_semi_sync().with_gates()).await?;
+    let (asked, fence) = hold_with_moved_spare(&stack).await?;
+    let mut promotion = stack.gate(PDX)?.hold_next("super_read_only = OFF", HoldPoint::After);
+    drop(fence);
+    promotion.wait_until_reached().await?;
+    stack.kill(Component::Promoter).await?;
+    drop(promotion);
+    insert(&stack, PDX, EARLY_ROWS).await?;
+    stack.lab().kill(&mysqld(PDX)).await?;
+    Ok((stack, asked))
+}
+
+async fn assert_early_rows_survive(stack: &Stack, asked: &FailoverRequest, primary: &str) -> TestResult {
+    stack.start(Component::Promoter).await?;
+    let ended = wait_for_run(stack, asked, SCENARIO_TIMEOUT).await?;
+    let outcome = outcome_and_reason(&ended).map(|end| end.0);
+    assert_eq!(outcome, Some(Outcome::PromotedUnconfirmed), "{ended:#?}");
+    wait_for_commit(stack, primary).await?;
+    assert_eq!(count_rows(stack, primary).await?, EARLY_ROWS);
+    Ok(())
+}
+
+/// A target that restarts after its first writes becomes the primary without an administrator.
+#[tokio::test(flavor = "multi_thread")]
+async fn early_writes_survive_a_restart_of_the_target() -> TestResult {
+    let (stack, asked) = kill_target_after_writes("early-restart").await?;
+    stack.lab().start(&mysqld(PDX)).await?;
+    assert_early_rows_survive(&stack, &asked, PDX).await
+}
+
+/// If the target stays down, the source fetches its first writes from the spare and takes over again.
+#[tokio::test(flavor = "multi_thread")]
+async fn early_writes_survive_the_loss_of_the_target() -> TestResult {
+    let (stack, asked) = kill_target_after_writes("early-loss").await?;
+    assert_early_rows_survive(&stack, &asked, IAD).await
+}
+
+/// If the target returns empty, the run does not roll back to a source that lacks the target's first writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn early_writes_survive_a_new_volume_of_the_target() -> TestResult {
+    let (stack, asked) = kill_target_after_writes("early-volume").await?;
+    stack.replace_volume(PDX).await?;
+    assert_early_rows_survive(&stack, &asked, IAD).await
 }
