@@ -19,6 +19,7 @@ use futures::stream::unfold;
 use tokio::sync::{mpsc, watch};
 
 use crate::config::SidecarConfig;
+use crate::lifecycle::PendingStop;
 use crate::promises::PromiseFile;
 use crate::rewind::Rewinder;
 use crate::roles::Roles;
@@ -39,6 +40,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 struct RequestSender {
     requests: mpsc::Sender<IncomingRequest>,
     saved_tail: watch::Receiver<Option<SavedTail>>,
+    stop: PendingStop,
 }
 
 impl Responder for RequestSender {
@@ -56,6 +58,7 @@ impl Responder for RequestSender {
         let mut answer = answered.await.unwrap_or_else(|_| gone());
         if let Answer::Status(status) = &mut answer {
             status.saved_tail.clone_from(&self.saved_tail.borrow());
+            status.problems.extend(self.stop.problem());
         }
         answer
     }
@@ -100,9 +103,15 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let saved_tail = start_rewinder(context, store.clone(), &group, groups);
     let (requests, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     let (served, cancel) = (credentials.clone(), context.cancel.clone());
+    let stop = PendingStop::default();
+    let responder = RequestSender {
+        requests,
+        saved_tail,
+        stop: stop.clone(),
+    };
     context.tasks.spawn_loop("questions", async move {
         cancel
-            .run_until_cancelled(serve(listener, served, group, RequestSender { requests, saved_tail }))
+            .run_until_cancelled(serve(listener, served, group, responder))
             .await;
         Ok::<(), BoxError>(())
     });
@@ -114,7 +123,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let mut update_lifecycle = lifecycle::serve(
         &context.health,
         site.clone(),
-        start_hook_file(context, ctx.leases.clone()),
+        start_hook_file(context, ctx.leases.clone(), stop),
     );
     let on_read = move |group: Option<Group>| {
         roles.record_group(group.clone());
@@ -140,13 +149,16 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
 fn start_hook_file(
     context: &Context<SidecarConfig>,
     leases: KubernetesLeases,
+    stop: PendingStop,
 ) -> watch::Sender<lifecycle::LatestGroup> {
     let (own, (sender, groups)) = (&context.config.sidecar, watch::channel(None));
     if let Some(file) = own.pid_file.as_ref().map(|pid_file| pid_file.with_file_name("prestop")) {
         let (site, cancel) = (SiteName::new(&own.site), context.cancel.clone());
         context.tasks.spawn_loop("prestop", async move {
-            let answers =
-                lifecycle::serve_hook_file(&file, site, groups, |is_stopping| leases.announce_stop(is_stopping));
+            let answers = lifecycle::serve_hook_file(&file, site, groups, |is_stopping| {
+                stop.record_hook(is_stopping);
+                leases.announce_stop(is_stopping);
+            });
             cancel.run_until_cancelled(answers).await;
             Ok::<(), BoxError>(())
         });

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, stop_delay};
+use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
 use bloodraven_failover::status::availability::Readiness;
 use bloodraven_service::{Failing, Health};
 use bloodraven_types::{Group, SiteName};
@@ -24,6 +24,30 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub(crate) type LatestGroup = Option<Arc<Group>>;
 
 const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long after the answer the hook may take to return, and mysqld to begin its shutdown.
+const SHUTDOWN_START_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Keeps a server that is about to be stopped from becoming the target of a planned failover. Only the primary can
+/// announce its stop in the write lease, so two stopping candidates would hand the role back and forth.
+#[derive(Clone, Default)]
+pub(crate) struct PendingStop {
+    until: watch::Sender<Option<Instant>>,
+}
+
+impl PendingStop {
+    /// Records that the hook has begun or ended.
+    pub(crate) fn record_hook(&self, is_running: bool) {
+        let wait = if is_running { HANDOVER_TIMEOUT } else { Duration::ZERO };
+        self.until
+            .send_replace(Some(Instant::now() + wait + SHUTDOWN_START_TIMEOUT));
+    }
+
+    /// The problem to add to the sidecar's status.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let is_pending = self.until.borrow().is_some_and(|until| Instant::now() < until);
+        is_pending.then(|| "its server is about to be stopped".to_owned())
+    }
+}
 
 /// Adds both endpoints. Returns the function to call after each read of the group, with `None` if it does not exist.
 pub(crate) fn serve(
@@ -112,7 +136,6 @@ async fn wait_for_handover(site: SiteName, mut groups: watch::Receiver<LatestGro
 mod tests {
     use std::collections::BTreeMap;
 
-    use bloodraven_failover::planned::termination::HANDOVER_TIMEOUT;
     use bloodraven_types::annotation::TERMINATING_PRIMARY;
     use bloodraven_types::enums::Durability;
     use bloodraven_types::{ConfigDuration, GroupKey, GroupSpec, ObjectUid, ResourceVersion};

@@ -129,3 +129,21 @@ async fn a_pod_that_is_stopped_without_a_deletion_hands_over() -> TestResult {
     })
     .await
 }
+
+/// When the nodes of both candidates shut down, the primary stays where it is instead of moving back and forth.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_candidate_does_not_take_over() -> TestResult {
+    let stack = start(StackOptions::for_test("handover-both").with_defaults()).await?;
+    for site in [PDX, IAD] {
+        std::fs::write(stack.lab().site(site)?.socket.with_file_name("prestop"), "")?;
+    }
+    let waits_for_target = |group: &bloodraven_types::Group| {
+        let detail = group.run().and_then(|run| run.admission.wait_detail.as_ref());
+        detail.is_some_and(|detail| detail.contains("about to be stopped"))
+    };
+    let group = stack
+        .wait_until("the wait for the target", GRACE_PERIOD, waits_for_target)
+        .await?;
+    assert_eq!(group.status.last_failover, None);
+    wait_for_commit(&stack, IAD).await
+}
