@@ -103,9 +103,9 @@ enum ReplicaCheck {
 struct Repoint {
     /// The result of [`count_running_threads`] for the observation that was compared with the primary.
     running_threads: usize,
-    /// Why replication is stopped, if the replica already points to the primary.
-    stopped: Option<ConvergenceResult>,
-    /// The replica's divergence from the primary, if it does not require a reclone.
+    /// A problem that repointing may not solve, such as the error of a replica that already points to the primary.
+    problem: Option<ConvergenceResult>,
+    /// The part of the replica's divergence that does not prevent repointing it.
     harmless: GtidSet,
 }
 
@@ -216,6 +216,15 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
         if done.reason == ConvergenceReason::GTIDDiverged {
             apply_received(ctx, key, may_act, session).await?;
         }
+        if let Some(forced) =
+            (done.divergent.clone()).filter(|set| divergence::is_stranded_spare(known, &observed, set))
+        {
+            return Ok(ReplicaCheck::Repoint(Repoint {
+                running_threads: 0,
+                problem: Some(done),
+                harmless: forced,
+            }));
+        }
         let remark = if done.state == ConvergenceState::Converged && done.detail.is_none() {
             let (tls, configured) = (session.channel_tls().await?, ctx.sessions.configured_tls());
             tls.and_then(|tls| channel_tls::tls_status_note(&tls, &configured))
@@ -235,7 +244,7 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     let Some(stopped) = stop_reason(&observed, primary) else {
         return Ok(ReplicaCheck::Repoint(Repoint {
             running_threads,
-            stopped: None,
+            problem: None,
             harmless,
         }));
     };
@@ -263,7 +272,7 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
     Ok(if begins {
         ReplicaCheck::Repoint(Repoint {
             running_threads,
-            stopped: Some(stopped),
+            problem: Some(stopped),
             harmless,
         })
     } else {

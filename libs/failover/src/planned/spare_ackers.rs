@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::{Group, SiteName, SiteRole, SiteSpec};
+use bloodraven_types::{Group, Outcome, Phase, SiteName, SiteRole, SiteSpec};
 
 use crate::{durability, fitness};
 
@@ -36,4 +36,17 @@ pub fn choose<'a>(group: &'a Group, target: &SiteName, acknowledging: &BTreeSet<
 pub fn may_have_spares(group: &Group, target: &SiteName) -> bool {
     let all = group.spec.sites.iter().map(|site| site.name.clone()).collect();
     !choose(group, target, &all).is_empty()
+}
+
+/// The target of the latest run, if that run has promoted nothing and no failover has followed it. A spare may still
+/// replicate from that site.
+pub fn abandoned_target(group: &Group) -> Option<&SiteSpec> {
+    let run = group.run()?;
+    let has_promoted_nothing = run.result.as_ref().map_or(run.phase == Phase::Admitting, |result| {
+        matches!(result.outcome, Outcome::NotStarted | Outcome::RolledBack)
+    });
+    let last_failover = group.status.last_failover.as_ref();
+    let is_latest = last_failover.is_none_or(|failover| failover.time <= run.start_time);
+    let target = group.site(&run.target_site)?;
+    (has_promoted_nothing && is_latest && group.status.active_site.as_ref() != Some(&target.name)).then_some(target)
 }

@@ -3,13 +3,14 @@
 
 use bloodraven_failover::durability::{ackers_to_stop, quorum, with_acker_listed};
 use bloodraven_failover::emergency::{Choice, choose_target};
+use bloodraven_failover::planned::spare_ackers::abandoned_target;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
-use bloodraven_types::{EmergencyFailover, EventReason, Group, SiteName, SiteSpec};
+use bloodraven_types::{EmergencyFailover, EventReason, Group, Phase, SiteName, SiteSpec};
 
-use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
+use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, servers, site};
 
 /// A group in which commits on `iad` wait for `wait_count` of `pdx` and `fra`.
 fn semi_sync_group(wait_count: u32) -> Group {
@@ -364,4 +365,20 @@ fn empty_ackers_count_only_after_an_empty_primary() {
     for executed in [None, Some(gtids(PDX, "1-5"))] {
         assert_eq!(lose_primary_with(executed), Err(EmergencyWaitReason::AckersSilent));
     }
+}
+
+/// A diverged spare may leave the target of a run only if that run and no later failover can have made the target writable.
+#[test]
+fn a_target_is_abandoned_only_if_it_was_never_promoted() {
+    let target = |world: &World| abandoned_target(&world.group).map(|site| site.name.clone());
+    assert_eq!(target(&World::orders()), None);
+    assert_eq!(target(&World::at_phase(Phase::Admitting)), Some(site(PDX)));
+    assert_eq!(target(&World::at_phase(Phase::Promoting)), None);
+    assert_eq!(target(&World::at_phase(Phase::Succeeded)), None);
+
+    let mut world = World::at_phase(Phase::RollingBack);
+    world.deliver(facts::unfenced());
+    assert_eq!(target(&world), Some(site(PDX)));
+    groups::record_failover(&mut world.group, IAD, 3_600);
+    assert_eq!(target(&world), None);
 }

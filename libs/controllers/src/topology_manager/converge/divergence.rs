@@ -1,15 +1,17 @@
-//! Divergence that needs no reclone: errant transactions that change no data, and unacknowledged ones in a delayed
-//! replica's relay log.
+//! Divergence that does not keep a replica from the primary: errant transactions that change no data, unacknowledged ones
+//! in a delayed replica's relay log, and those that a spare acknowledger received from a failover's target.
 
 use std::time::Duration;
 
 use bloodraven_failover::durability;
+use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
+use super::judge::points_to;
 use crate::common::step_context::StepContext;
 
 /// How long an empty transaction gets to reach the binary log before the transaction that releases it is committed, and
@@ -35,6 +37,21 @@ pub(super) async fn find_harmless_divergence<D: Database, S: GroupStore, C: Cloc
                 .has_no_data_changes(group, session, server, &errant)
                 .await?);
     Ok(is_harmless.then_some(errant))
+}
+
+/// Whether the replica is a spare acknowledger that has executed a write which was forced on the target of an abandoned
+/// planned failover. It needs a reclone, but must first return to the primary, whose commits would otherwise depend on the
+/// target alone. It already applies the primary's transactions through the target, so returning changes no data.
+pub(super) fn is_stranded_spare(group: &Group, replica: &ServerObservation, divergent: &GtidSet) -> bool {
+    let (Some(target), [channel]) = (spare_ackers::abandoned_target(group), replica.channels.as_slice()) else {
+        return false;
+    };
+    let is_from_source = |source: ServerUuid| divergent.without(source.as_uuid()).is_empty();
+    durability::wait_count(&group.spec).is_some()
+        && points_to(channel, target)
+        && channel.sql_running
+        && channel.source_uuid.is_some_and(is_from_source)
+        && (replica.gtid_executed.parse::<GtidSet>()).is_ok_and(|executed| executed.contains(divergent))
 }
 
 /// Commits empty transactions with these GTIDs on the primary, so that they are no longer errant.

@@ -74,7 +74,7 @@ pub(super) async fn repoint<D: Database, S: GroupStore, C: Clock>(
         judged
     };
     ctx.release_role_lock(session).await;
-    Ok(obstacle.or(work.stopped).unwrap_or_else(starting))
+    Ok(obstacle.or(work.problem).unwrap_or_else(starting))
 }
 
 /// Makes a server without a channel a replica. The session holds the role lock, and the primary has all of the server's

@@ -84,6 +84,32 @@ async fn the_spare_returns_when_the_target_dies() -> TestResult {
     assert_nothing_lost(&stack, ledger, IAD).await
 }
 
+/// A spare that has executed a write which root forced on the target returns to the source, whose commits then survive the
+/// loss of the target.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_spare_returns_after_a_write_was_forced_on_the_target() -> TestResult {
+    let stack = start(options("spare-forced").with_semi_sync().with_gates()).await?;
+    let (asked, fence) = hold_with_moved_spare(&stack).await?;
+    let write =
+        "SET GLOBAL super_read_only = OFF; INSERT INTO app.orders (id) VALUES (1000); SET GLOBAL super_read_only = ON";
+    execute_with_retries(&stack, PDX, &[write]).await?;
+    catch_up(&stack, ORD, PDX).await?;
+    drop(fence);
+    let ended = wait_for_run(&stack, &asked, SCENARIO_TIMEOUT).await?;
+    assert_eq!(
+        outcome_and_reason(&ended).map(|end| end.0),
+        Some(Outcome::RolledBack),
+        "{ended:#?}"
+    );
+    stack.lab().kill(&mysqld(PDX)).await?;
+    wait_for_commit(&stack, IAD).await?;
+    assert!(follows(&stack, ORD, IAD).await?);
+    wait_for_site(&stack, ORD, "diverged", |status| {
+        status.divergent_transaction_count == Some(1) && !status.serves_reads
+    })
+    .await
+}
+
 /// If the source dies while the spare follows the target, an emergency failover loses nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_emergency_failover_copes_with_a_moved_spare() -> TestResult {
