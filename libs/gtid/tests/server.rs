@@ -29,7 +29,9 @@ mod comparison {
     /// report: B05, B04
     #[tokio::test]
     async fn random_pairs_agree_with_the_server() {
-        let (_lab, mut connection) = server("gtid-pairs").await;
+        let Some((_lab, mut connection)) = server("gtid-pairs").await else {
+            return;
+        };
         let pairs = samples(pair(), PAIRS);
         let mut contained = 0;
         for batch in pairs.chunks(BATCH) {
@@ -61,7 +63,9 @@ mod comparison {
     /// report: B04, B08
     #[tokio::test]
     async fn corrupted_texts_are_never_parsed_differently() {
-        let (_lab, mut connection) = server("gtid-damaged").await;
+        let Some((_lab, mut connection)) = server("gtid-damaged").await else {
+            return;
+        };
         let (mut same, mut stricter, mut refused) = (0, 0, 0);
         for text in samples(corrupted_text(), DAMAGED_TEXTS) {
             let query = format!("SELECT GTID_SUBTRACT({}, '')", quote_literal(&text));
@@ -170,8 +174,8 @@ mod comparison {
         text.replace('\n', "")
     }
 
-    /// Starts a server and opens a session. The server stops when the lab is dropped.
-    async fn server(name: &str) -> (Lab, Conn) {
+    /// Starts a server and opens a session. The server stops when the lab is dropped. `None` if it cannot parse tags.
+    async fn server(name: &str) -> Option<(Lab, Conn)> {
         let sites = vec![SiteOptions::new("iad", SiteRole::PrimaryCandidate)];
         let lab = Lab::up(LabOptions {
             sites,
@@ -180,6 +184,10 @@ mod comparison {
         .await
         .unwrap();
         let connection = lab.mysql("iad").await.unwrap();
-        (lab, connection)
+        if connection.server_version() < (8, 3, 0) {
+            println!("skipped: the sets have tags, which GTIDs have since MySQL 8.3");
+            return None;
+        }
+        Some((lab, connection))
     }
 }

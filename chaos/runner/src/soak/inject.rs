@@ -112,7 +112,13 @@ pub(super) async fn apply(bed: &Testbed, action: Action, site: &str) -> anyhow::
             Undo::Nothing
         }
         Action::ResetBinaryLogs => {
-            bed.execute(site, &["RESET BINARY LOGS AND GTIDS"]).await?;
+            let is_renamed = bed.connect(site).await?.server_version() >= (8, 2, 0);
+            let reset = if is_renamed {
+                "RESET BINARY LOGS AND GTIDS"
+            } else {
+                "RESET MASTER"
+            };
+            bed.execute(site, &[reset]).await?;
             Undo::Nothing
         }
         Action::RotatePassword(length) => {

@@ -73,7 +73,7 @@ async fn accounts_have_least_privilege() {
         "SET SESSION lock_wait_timeout = 1",
         "SHOW REPLICA STATUS",
         "SHOW REPLICAS",
-        "SHOW BINARY LOG STATUS",
+        "/*!80200 SHOW BINARY LOG STATUS */",
         "SELECT * FROM performance_schema.replication_connection_status",
         "SELECT * FROM information_schema.processlist",
         "STOP REPLICA",

@@ -190,8 +190,16 @@ async fn moved_sessions_match_direct_ones() {
         let setup = "STOP REPLICA; SET GLOBAL read_only = OFF, sync_binlog = 0, innodb_flush_log_at_trx_commit = 0";
         run(&mut fixture.lab.mysql(site).await.unwrap(), setup).await;
     }
-    let lines = include_str!("scripts.txt").lines();
-    let scripts: Vec<&str> = lines
+    let mut text = include_str!("scripts.txt").to_owned();
+    // After `SET ROLE`, 8.0.33 ignores the account's own privileges on the default database until it is selected again. A
+    // move selects it, so a moved session would succeed where a direct one fails.
+    if fixture.root().await.server_version() < (8, 1, 0) {
+        for statement in ["SET ROLE ALL", "SET ROLE NONE", "SET ROLE DEFAULT"] {
+            text = text.replace(statement, &format!("{statement} | \\init-db $db"));
+        }
+    }
+    let scripts: Vec<&str> = text
+        .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .collect();
     let (mut random, mut lanes) = (Random(seed), Vec::new());

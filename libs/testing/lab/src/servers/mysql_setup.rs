@@ -111,14 +111,18 @@ impl LocalServer<'_> {
     /// `MySql` if a statement fails.
     pub async fn create_accounts(&self, credentials: &Credentials, guarded: bool) -> Result<(), LabError> {
         let mut conn = self.connect().await?;
-        let (definer, reset) = version_specific_sql(conn.server_version());
+        let reset = if conn.server_version() < (8, 2, 0) {
+            "RESET MASTER"
+        } else {
+            "RESET BINARY LOGS AND GTIDS"
+        };
         let mut statements = Vec::new();
         if guarded {
             // Without the lock, the guard would fence the server during setup.
             statements.push("DO GET_LOCK('bloodraven.lease', 0)".to_owned());
         }
         statements.extend(["SET SESSION sql_log_bin = 0", "SET GLOBAL read_only = OFF"].map(str::to_owned));
-        statements.extend(account_statements(credentials, definer));
+        statements.extend(account_statements(credentials));
         if guarded {
             statements.extend(guard_statements());
         }
@@ -209,15 +213,15 @@ impl LocalServer<'_> {
     }
 }
 
-/// An init file that creates the accounts, the schemas and, if `guarded`, the guard. Like the chart's, it needs MySQL 8.2.
+/// An init file that creates the accounts, the schemas and, if `guarded`, the guard.
 pub(crate) fn init_file(credentials: &Credentials, guarded: bool) -> String {
-    let accounts = account_statements(credentials, "SET_ANY_DEFINER").join(";\n");
+    let accounts = account_statements(credentials).join(";\n");
     let guard = if guarded { GUARD_SQL } else { "" };
     format!("SET SESSION sql_log_bin = 0;\n{accounts};\n{guard}")
 }
 
-/// The statements that create all accounts and schemas. `definer` is the privilege to set any definer.
-fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
+/// The statements that create all accounts and schemas.
+fn account_statements(credentials: &Credentials) -> Vec<String> {
     let accounts = [
         &credentials.bloodraven,
         &credentials.replication,
@@ -236,7 +240,12 @@ fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
     statements.extend([
         "CREATE DATABASE IF NOT EXISTS app".to_owned(),
         format!("CREATE DATABASE IF NOT EXISTS {CONTROLLER_SCHEMA}"),
-        format!("GRANT {CONTROLLER_PRIVILEGES}, {definer} ON *.* TO '{controller}'@'%'"),
+        format!("GRANT {CONTROLLER_PRIVILEGES} ON *.* TO '{controller}'@'%'"),
+        // The server chooses the name, because an init file is written before its version is known.
+        "SET @privilege = IF(@@version LIKE '8.0.%', 'SET_USER_ID', 'SET_ANY_DEFINER')".to_owned(),
+        format!("SET @statement = CONCAT('GRANT ', @privilege, ' ON *.* TO `{controller}`@`%`')"),
+        "PREPARE grant_definer FROM @statement".to_owned(),
+        "EXECUTE grant_definer".to_owned(),
         format!("GRANT SELECT ON performance_schema.* TO '{controller}'@'%'"),
         "CREATE ROLE IF NOT EXISTS bloodraven_kill".to_owned(),
         "GRANT CONNECTION_ADMIN, SYSTEM_USER ON *.* TO bloodraven_kill".to_owned(),
@@ -263,15 +272,6 @@ fn account_statements(credentials: &Credentials, definer: &str) -> Vec<String> {
         ),
     ]);
     statements
-}
-
-/// The privilege to set any definer and the statement that resets the binary log. Both were renamed in 8.2.
-fn version_specific_sql(version: (u16, u16, u16)) -> (&'static str, &'static str) {
-    if version < (8, 2, 0) {
-        ("SET_USER_ID", "RESET MASTER")
-    } else {
-        ("SET_ANY_DEFINER", "RESET BINARY LOGS AND GTIDS")
-    }
 }
 
 /// Splits `guard.sql` into statements, as the `mysql` client would.

@@ -169,7 +169,13 @@ async fn a_reset_primary_is_remembered_until_its_replicas_are_recloned() -> Test
         status.gtid_executed.as_ref().is_some_and(|set| set.ends_with("-31"))
     })
     .await?;
-    as_root(&stack, IAD, &["RESET BINARY LOGS AND GTIDS"]).await?;
+    let is_renamed = stack.lab().mysql(IAD).await?.server_version() >= (8, 2, 0);
+    let reset = if is_renamed {
+        "RESET BINARY LOGS AND GTIDS"
+    } else {
+        "RESET MASTER"
+    };
+    as_root(&stack, IAD, &[reset]).await?;
     insert(&stack, IAD, 50).await?;
 
     wait_for_problem(&stack, IAD, "HistoryShrank").await?;

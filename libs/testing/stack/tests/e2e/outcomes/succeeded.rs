@@ -25,6 +25,10 @@ const DNS_ENDPOINT_NAME: &str = "bloodraven-orders";
 async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
     let stack = Stack::up(StackOptions::for_test("succeeded")).await?;
     let ledger = stack.start_ledger().await?;
+    let has_tags = stack.lab().mysql("iad").await?.server_version() >= (8, 3, 0);
+    if !has_tags {
+        println!("skipped: the checks of tags, which GTIDs have since MySQL 8.3");
+    }
     let tagged = tagged_client(&stack).await?;
     tagged.wait_for_write().await?;
 
@@ -41,7 +45,7 @@ async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
         .as_ref()
         .and_then(|fence| fence.gtid_set.clone())
         .ok_or("no fenced set")?;
-    assert!(fenced.contains(":sometag:"), "{fenced}");
+    assert_eq!(fenced.contains(":sometag:"), has_tags, "{fenced}");
     wait_for_write(&ledger).await?;
     tagged.wait_for_write().await?;
     wait_for_replicas(&stack, "pdx", ["iad", "ord"]).await?;
@@ -52,7 +56,7 @@ async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
     let mut target = stack.lab().mysql("pdx").await?;
     written.assert_stored_on(&mut target, "tagged").await?;
     target.disconnect().await?;
-    assert!(executed_gtids(&stack, "pdx").await?.contains(":sometag:"));
+    assert_eq!(executed_gtids(&stack, "pdx").await?.contains(":sometag:"), has_tags);
 
     without_dns(&stack).await?;
     wait_for_write(&ledger).await?;
@@ -68,7 +72,7 @@ async fn tagged_client(stack: &Stack) -> TestResult<Writer> {
     let account = [
         "CREATE USER tagging@'%' IDENTIFIED BY 'tagging-only-here'",
         "GRANT SELECT, INSERT ON app.* TO tagging@'%'",
-        "GRANT TRANSACTION_GTID_TAG, SESSION_VARIABLES_ADMIN ON *.* TO tagging@'%'",
+        "GRANT /*!80300 TRANSACTION_GTID_TAG, */ SESSION_VARIABLES_ADMIN ON *.* TO tagging@'%'",
         "CREATE TABLE app.tagged (id BIGINT PRIMARY KEY)",
     ];
     as_root(stack, "iad", &account).await?;
@@ -82,7 +86,7 @@ async fn tagged_client(stack: &Stack) -> TestResult<Writer> {
     Ok(Writer::start(
         opts.into(),
         "tagged",
-        "SET SESSION gtid_next = 'AUTOMATIC:sometag'",
+        "/*!80300 SET SESSION gtid_next = 'AUTOMATIC:sometag' */",
     ))
 }
 
