@@ -122,7 +122,7 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
         .sessions
         .take_verified(&ServerAddress::administrative(known, replica))
         .await?;
-    let work = match check_replica(ctx, known, primary, may_act, &mut session).await? {
+    let mut work = match check_replica(ctx, known, primary, may_act, &mut session).await? {
         ReplicaCheck::Done(converged) => {
             ctx.sessions.put(session);
             // During a failover the replica may already have received transactions that the former primary lacks.
@@ -150,16 +150,20 @@ async fn try_converge<D: Database, S: GroupStore, C: Clock>(
         ctx.release_role_lock(session).await;
         return Ok(Some(starting()));
     }
-    if let Some(detail) = reason_to_skip(&group, &mut session).await? {
+    // Errant transactions stay in the status, whatever becomes of the attempt.
+    let divergence = work.problem.take_if(|problem| problem.divergent.is_some());
+    let result = if let Some(detail) = reason_to_skip(&group, &mut session).await? {
         ctx.release_role_lock(session).await;
-        return Ok(Some(ConvergenceResult {
+        ConvergenceResult {
             state: ConvergenceState::Blocked,
             reason: ConvergenceReason::SourceMismatch,
             divergent: None,
             detail: Some(detail),
-        }));
-    }
-    repoint(ctx, &group, primary, session, observed, work).await.map(Some)
+        }
+    } else {
+        repoint(ctx, &group, primary, session, observed, work).await?
+    };
+    Ok(divergence.or(Some(result)))
 }
 
 /// Why the replica's replication must not be touched, if there is a reason. Call this under the role lock: starting an
@@ -216,8 +220,10 @@ async fn check_replica<D: Database, S: GroupStore, C: Clock>(
         if done.reason == ConvergenceReason::GTIDDiverged {
             apply_received(ctx, key, may_act, session).await?;
         }
-        if let Some(forced) =
-            (done.divergent.clone()).filter(|set| divergence::is_stranded_spare(known, &observed, set))
+        let (site, now) = (&session.address().site, ctx.clock.monotonic());
+        if let Some(forced) = done.divergent.clone()
+            && divergence::is_stranded_spare(&ctx.admissions, known, site, &observed, &forced)
+            && (ctx.restarts).try_restart_with_max_backoff(STOPPED_RECEIVER_MAX_BACKOFF, key, site, now)
         {
             return Ok(ReplicaCheck::Repoint(Repoint {
                 running_threads: 0,

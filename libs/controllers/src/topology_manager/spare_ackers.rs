@@ -120,6 +120,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attachment<'_, D, S, C> {
         };
         if can_follow == Ok(true) {
             tracing::info!(group = %self.group.key, run = %self.run, site = %site.name, target = %self.target.name, "attaching an acknowledger to the target before the fence");
+            (self.ctx.admissions).with_state(self.run, |seen| seen.moved_spares.push(site.name.clone()));
             session.repoint_receiver(&replication_source(self.target)).await?;
             self.ctx.sessions.put(target);
         } else {

@@ -12,6 +12,7 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use super::judge::points_to;
+use crate::common::admissions::Admissions;
 use crate::common::step_context::StepContext;
 
 /// How long an empty transaction gets to reach the binary log before the transaction that releases it is committed, and
@@ -42,16 +43,27 @@ pub(super) async fn find_harmless_divergence<D: Database, S: GroupStore, C: Cloc
 /// Whether the replica is a spare acknowledger that has executed a write which was forced on the target of an abandoned
 /// planned failover. It needs a reclone, but must first return to the primary, whose commits would otherwise depend on the
 /// target alone. It already applies the primary's transactions through the target, so returning changes no data.
-pub(super) fn is_stranded_spare(group: &Group, replica: &ServerObservation, divergent: &GtidSet) -> bool {
-    let (Some(target), [channel]) = (spare_ackers::abandoned_target(group), replica.channels.as_slice()) else {
+///
+/// Only this process's own move counts. A replica that has the last copy of a former primary's writes looks the same.
+pub(super) fn is_stranded_spare(
+    admissions: &Admissions,
+    group: &Group,
+    site: &SiteName,
+    replica: &ServerObservation,
+    divergent: &GtidSet,
+) -> bool {
+    let (Some((run, target)), [channel]) = (
+        group.run().zip(spare_ackers::abandoned_target(group)),
+        replica.channels.as_slice(),
+    ) else {
         return false;
     };
     let is_from_source = |source: ServerUuid| divergent.without(source.as_uuid()).is_empty();
-    durability::wait_count(&group.spec).is_some()
-        && points_to(channel, target)
+    points_to(channel, target)
         && channel.sql_running
         && channel.source_uuid.is_some_and(is_from_source)
         && (replica.gtid_executed.parse::<GtidSet>()).is_ok_and(|executed| executed.contains(divergent))
+        && admissions.with_state(run.run_id, |seen| seen.moved_spares.contains(site))
 }
 
 /// Commits empty transactions with these GTIDs on the primary, so that they are no longer errant.
