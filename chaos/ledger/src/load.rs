@@ -20,6 +20,8 @@ type Sessions = HashMap<(String, i64), (SessionNumber, ServerUuid)>;
 /// different tables.
 pub fn load(path: &Path) -> Result<(History, TableName), LedgerError> {
     let (store, connection) = Store::open(path)?;
+    // A ledger may still be writing. Without one snapshot, an attempt could refer to a session that was not read.
+    (connection.execute_batch("BEGIN")).map_err(|source| store.sqlite_error(source))?;
     let mut reader = Reader {
         store,
         connection,
