@@ -39,7 +39,7 @@ async fn start(
     let sidecars = sidecars
         .with_allowed_hosts(clients.allowed_hosts.clone())
         .with_group_secrets(clients.secrets.clone());
-    latest_probes.begin_term();
+    latest_probes.begin_term(clients.api_failed_at);
     watch::spawn(
         &context,
         &clients,

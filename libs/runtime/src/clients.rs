@@ -47,6 +47,8 @@ pub struct Clients {
     pub leadership: Leadership,
     /// The end of the current term.
     pub(crate) deadline: LeaderDeadline,
+    /// When the election last failed to reach the API server before the current term, on the monotonic clock.
+    pub api_failed_at: Option<Duration>,
     instance: String,
     /// The hosts that a group's spec may direct this controller to.
     pub allowed_hosts: AllowedHosts,
@@ -112,6 +114,7 @@ impl Clients {
             client,
             leadership,
             deadline,
+            api_failed_at: None,
             instance: common.instance.clone(),
             allowed_hosts: common.mysql.allowed_hosts()?,
             store,

@@ -156,7 +156,8 @@ impl TermCallbacks for ProcessTerms {
         self.clients.deadline.set_term_end(until);
     }
 
-    fn begin_term(&mut self) {
+    fn begin_term(&mut self, api_failed_at: Option<Duration>) {
+        self.clients.api_failed_at = api_failed_at;
         let binary = self.process.binary;
         tracing::info!(binary, lease = self.lease, "this replica leads");
         metrics::gauge!(LEADER_METRIC, "binary" => binary).set(1.0);

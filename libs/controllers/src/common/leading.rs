@@ -29,8 +29,8 @@ pub trait TermCallbacks: Send {
     /// the term.
     fn set_term_end(&mut self, until: Duration);
 
-    /// A term begins.
-    fn begin_term(&mut self);
+    /// A term begins. `api_failed_at` is when a request for the Lease last failed, on the monotonic clock.
+    fn begin_term(&mut self, api_failed_at: Option<Duration>);
 
     /// The term expired or another replica leads. All work started in the term is dropped immediately.
     fn abort_term(&mut self) -> impl Future<Output = ()> + Send;
@@ -55,9 +55,11 @@ struct ElectionLoop<S, C, T> {
     terms: T,
     is_leading: bool,
     is_retiring: bool,
-    /// The leader last passed to [`TermCallbacks::report_other_leader`].
+    /// The leader last passed to [`TermCallbacks::on_other_leader`].
     reported_leader: Option<ReplicaIdentity>,
     is_failing: bool,
+    /// When a request last failed.
+    failed_at: Option<Duration>,
 }
 
 /// Leads whenever the Lease allows it, until `stop` completes and the Lease is released. `changes` yields hints that
@@ -79,6 +81,7 @@ pub async fn run_leader_election<S: LeaderStore, C: Clock, T: TermCallbacks>(
         is_retiring: false,
         reported_leader: None,
         is_failing: false,
+        failed_at: None,
     };
     let (mut changes, mut stop) = (pin!(changes), pin!(stop));
     let mut pending_request: Option<PendingRequest> = None;
@@ -121,7 +124,7 @@ impl<S: LeaderStore, C: Clock, T: TermCallbacks> ElectionLoop<S, C, T> {
         if !self.is_leading && !self.is_retiring {
             self.is_leading = true;
             self.reported_leader = None;
-            self.terms.begin_term();
+            self.terms.begin_term(self.failed_at);
         }
     }
 
@@ -159,6 +162,7 @@ impl<S: LeaderStore, C: Clock, T: TermCallbacks> ElectionLoop<S, C, T> {
                 if !self.is_failing {
                     self.terms.on_leader_unknown(&error);
                 }
+                self.failed_at = Some(self.clock.monotonic());
                 LeaseResponse::Failed
             }
         };

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_ports::{Clock, LeaseChange};
@@ -24,6 +25,8 @@ struct GroupObservation {
     lease: Option<(ResourceVersion, MonotonicTime)>,
     /// The last version that the watch delivered, and when.
     watched_lease: Option<(ResourceVersion, MonotonicTime)>,
+    /// When this process last failed to reach the API server before it became the leader.
+    api_failed_at: Option<MonotonicTime>,
     /// Whether the watch has delivered a release that the loss detector has not read yet.
     has_unread_release: bool,
     /// Wakes each site's prober.
@@ -43,10 +46,11 @@ pub enum LossEvidence {
 
 impl LatestProbes {
     /// Forgets the probes of an earlier term of leadership. What the watch has delivered stays true.
-    pub fn begin_term(&self) {
+    pub fn begin_term(&self, api_failed_at: Option<Duration>) {
         for group in self.lock().values_mut() {
             *group = GroupObservation {
                 watched_lease: group.watched_lease.take(),
+                api_failed_at: api_failed_at.map(MonotonicTime::new),
                 ..GroupObservation::default()
             };
         }
@@ -72,6 +76,13 @@ impl LatestProbes {
         let group = latest_probes.get(group)?;
         let sightings = group.lease.iter().chain(&group.watched_lease);
         sightings.filter(|(seen, _)| seen == version).map(|(_, at)| *at).min()
+    }
+
+    /// Since when the holder has left this version of the lease unrenewed, although it could have renewed it. During an
+    /// outage of the API server, a healthy primary relies on its peers' promises instead.
+    pub(super) fn lease_unrenewed_since(&self, group: &GroupKey, version: &ResourceVersion) -> Option<MonotonicTime> {
+        let read_at = self.lease_read_at(group, version)?;
+        self.lock().get(group)?.api_failed_at.max(Some(read_at))
     }
 
     /// Records the changes of the write leases until the stream ends. They only save time: a release is noticed before
@@ -139,5 +150,30 @@ impl LatestProbes {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupKey, GroupObservation>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An outage of the API server counts towards the expiry of a lease, but not as renewals that its holder has missed.
+    #[test]
+    fn renewals_are_not_missed_during_an_api_outage() {
+        let (probes, group) = (LatestProbes::default(), GroupKey::new("default", "orders"));
+        let (version, at) = (ResourceVersion::new("7"), |seconds| {
+            MonotonicTime::new(Duration::from_secs(seconds))
+        });
+        let change = LeaseChange {
+            group: group.clone(),
+            version: version.clone(),
+            released_by: None,
+        };
+        probes.record_lease_change(change, at(10));
+        for (failed_at, expected) in [(None, 10), (Some(5), 10), (Some(40), 40)] {
+            probes.begin_term(failed_at.map(Duration::from_secs));
+            assert_eq!(probes.lease_unrenewed_since(&group, &version), Some(at(expected)));
+            assert_eq!(probes.lease_read_at(&group, &version), Some(at(10)));
+        }
     }
 }

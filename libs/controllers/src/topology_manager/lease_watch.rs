@@ -45,6 +45,8 @@ pub(super) struct LeaseWatch {
     has_failed: bool,
     /// The recorded duration, if the known primary held the lease at the last read.
     held_for: Option<LeaseDuration>,
+    /// When a read last showed that the known primary had renewed the lease since the read before.
+    renewed_at: Option<Duration>,
 }
 
 /// The last observed version of the lease.
@@ -81,6 +83,7 @@ impl LeaseWatch {
             failed_at: None,
             has_failed: false,
             held_for: None,
+            renewed_at: None,
         }
     }
 
@@ -96,12 +99,18 @@ impl LeaseWatch {
         self.sight = None;
         self.seen = None;
         self.has_failed = false;
+        self.renewed_at = None;
+    }
+
+    /// When the primary was last seen to renew the lease, if it has since it stopped responding.
+    pub(super) const fn renewed_at(&self) -> Option<Duration> {
+        self.renewed_at
     }
 
     /// The primary's last renewal as of the last read. The watch has usually seen that version earlier.
     pub(super) fn last_renewal(&self, group: &GroupKey, latest_probes: &LatestProbes) -> Option<LastRenewal> {
         let (seen, duration) = (self.seen.as_ref()?, self.held_for?);
-        let watched = latest_probes.lease_read_at(group, &seen.version);
+        let watched = latest_probes.lease_unrenewed_since(group, &seen.version);
         let since = watched
             .filter(|_| !self.has_failed)
             .unwrap_or(MonotonicTime::new(seen.since));
@@ -211,6 +220,9 @@ impl LeaseWatch {
                 // A repair may grant the lease to the known primary while it is still read-only. That does not indicate
                 // a writer hidden from the topology manager.
                 let unseen = last.site.as_ref() != Some(&lease.holder.site);
+                if is_held {
+                    self.renewed_at = Some(now);
+                }
                 self.seen = Some(ObservedLease::new(lease.version, now, unseen));
                 LeaseSight::Renewed
             }

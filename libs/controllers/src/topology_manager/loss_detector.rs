@@ -200,6 +200,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         sight
     }
 
+    /// When the primary was last seen to renew its write lease, if it has since it stopped responding.
+    pub(super) const fn renewed_at(&self) -> Option<Duration> {
+        self.lease.renewed_at()
+    }
+
     /// Completes when it is a queued group's turn. Its probes then resume, and report the loss if it has lasted. Cancel safe.
     pub(super) async fn wait_for_turn(&mut self) {
         self.turn.wait_for_slot(&self.ctx.clock).await;

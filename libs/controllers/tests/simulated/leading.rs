@@ -345,7 +345,7 @@ impl TermCallbacks for Process {
         self.replica(|replica| replica.until = counted);
     }
 
-    fn begin_term(&mut self) {}
+    fn begin_term(&mut self, _: Option<Duration>) {}
 
     async fn abort_term(&mut self) {
         let continues = match self.deployment.mutant {

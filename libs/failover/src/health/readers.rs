@@ -29,6 +29,10 @@ pub struct Readers {
     unsettled_at: Duration,
     /// Whether the primary runs, but cannot be probed.
     is_primary_hidden: bool,
+    /// Whether probes of the primary have begun to fail.
+    is_primary_in_doubt: bool,
+    /// When an unreachable primary was last seen to renew its write lease.
+    renewed_at: Duration,
 }
 
 impl Readers {
@@ -41,6 +45,8 @@ impl Readers {
             is_unsettled: true,
             unsettled_at: now,
             is_primary_hidden: false,
+            is_primary_in_doubt: false,
+            renewed_at: Duration::ZERO,
         }
     }
 
@@ -48,12 +54,20 @@ impl Readers {
     pub fn record_primary(&mut self, group: &Group, primary: &PrimaryState, now: Duration) {
         let generation = std::mem::replace(&mut self.generation, group.status.topology_generation);
         let is_moving = generation != self.generation || matches!(claim::holder(group), Claim::Planned { .. });
+        self.is_primary_in_doubt = *primary == PrimaryState::Undecided;
+        // A link that loses a probe now and then must not keep renewing the time that replicas get to reconnect.
+        let has_no_primary = !primary.may_accept_writes() && (self.is_unsettled || !self.is_primary_in_doubt);
         // In a large fleet, the previous call can be long before the end of the outage.
-        let was_unsettled = std::mem::replace(&mut self.is_unsettled, is_moving || !primary.may_accept_writes());
+        let was_unsettled = std::mem::replace(&mut self.is_unsettled, is_moving || has_no_primary);
         if was_unsettled || self.is_unsettled {
             self.unsettled_at = now;
         }
         self.is_primary_hidden = matches!(primary, PrimaryState::Alive { .. });
+    }
+
+    /// Records that the unreachable primary has renewed its write lease, and so still accepts writes.
+    pub const fn record_renewal(&mut self, at: Duration) {
+        self.renewed_at = at;
     }
 
     /// Returns whether the site serves reads, given its latest status (PF-TOP-05).
@@ -62,7 +76,7 @@ impl Readers {
         if detector.is_offline() || !detector.relay_log().is_applier_running || is_unfit_for_reads(spec, site) {
             return false;
         }
-        if can_serve_reads(spec, site) {
+        if can_serve_reads(spec, site) || before.is_some() && self.is_primary_hidden && site.replicating {
             self.serving.insert(site.name.clone(), None);
             return true;
         }
@@ -71,11 +85,11 @@ impl Readers {
         };
         // A replica can notice that the primary is gone before a probe of the primary has failed.
         let is_recent = now.saturating_sub(since) < spec.poll_interval.get() * 2;
-        let max_staleness = Duration::from_secs(spec.replication.readers_limit());
-        let is_reconnecting = now.saturating_sub(self.unsettled_at) <= RECONNECT_PERIOD.min(max_staleness);
-        let is_attaching =
-            now.saturating_sub(since) <= RECONNECT_PERIOD.min(max_staleness) && claim::live_run(group).is_some();
-        let serves = is_recent || is_reconnecting || is_attaching || self.is_primary_hidden && site.replicating;
+        let limit = RECONNECT_PERIOD.min(Duration::from_secs(spec.replication.readers_limit()));
+        let is_reconnecting = self.is_primary_in_doubt || now.saturating_sub(self.unsettled_at) <= limit;
+        let is_attaching = now.saturating_sub(since) <= limit && claim::live_run(group).is_some();
+        let misses_writes = !site.replicating && self.renewed_at.saturating_sub(since) > limit;
+        let serves = is_recent || is_attaching || is_reconnecting && !misses_writes;
         if serves {
             self.serving.insert(site.name.clone(), Some(since));
         }

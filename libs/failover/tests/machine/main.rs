@@ -47,6 +47,7 @@ mod pairs;
 mod preview;
 mod promotion;
 mod random;
+mod readers;
 mod reassert;
 mod reclone;
 mod recovery;

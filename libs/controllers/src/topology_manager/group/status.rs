@@ -104,6 +104,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             .collect();
         let now = self.ctx.clock.monotonic();
         self.readers.record_primary(group, &self.primary_sight.borrow(), now);
+        if let Some(time) = self.losses.renewed_at() {
+            self.readers.record_renewal(time);
+        }
         for site in &mut sites {
             let detector = self.detectors.get(&SiteName::new(&site.name));
             site.serves_reads = detector.is_some_and(|detector| self.readers.update(group, site, detector, now));
