@@ -161,14 +161,14 @@ pub(crate) fn error(group: &Group, what: &str, detail: String) -> PublicationErr
 /// Whether the change adds the pod to the writer Service or removes it. Writing applications wait for such changes.
 fn affects_writers(pod: &Pod, wanted: &Labels) -> bool {
     let primary = Some(role_label_value(PodRole::Primary));
-    (pods::label_value(pod, ROLE_LABEL) == primary) != (wanted.get(ROLE_LABEL).copied().flatten() == primary)
+    let role = wanted.get(ROLE_LABEL);
+    role.is_some_and(|role| (pods::label_value(pod, ROLE_LABEL) == primary) != (*role == primary))
 }
 
 fn to_labels(labels: PodLabels) -> Labels {
-    Labels::from([
-        (ROLE_LABEL, Some(role_label_value(labels.role))),
-        (HEALTHY_LABEL, labels.readable.then_some(HEALTHY_VALUE)),
-    ])
+    let role = labels.role.map(|role| (ROLE_LABEL, Some(role_label_value(role))));
+    let healthy = (HEALTHY_LABEL, labels.readable.then_some(HEALTHY_VALUE));
+    role.into_iter().chain([healthy]).collect()
 }
 
 const fn role_label_value(role: PodRole) -> &'static str {

@@ -26,8 +26,8 @@ pub enum PodRole {
 /// The labels of one site's pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodLabels {
-    /// `shipstream.io/role`.
-    pub role: PodRole,
+    /// `shipstream.io/role`. `None` leaves that label as it is.
+    pub role: Option<PodRole>,
     /// `shipstream.io/healthy: yes`: whether the `-replicas` Service sends readers there (PF-TOP-05).
     pub readable: bool,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::roles::{self, PublishedRole};
 use bloodraven_ports::{
@@ -10,7 +11,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::command::PublishAuthority;
 use bloodraven_types::fact::Published;
-use bloodraven_types::{Group, SiteName, SiteSpec, StepState};
+use bloodraven_types::{Group, SiteName, SiteSpec, SiteState, StepState};
 use futures::FutureExt as _;
 
 use crate::common::step_context::{ReceivedCommand, Refused};
@@ -149,17 +150,20 @@ pub async fn reconcile_labels<P: Publication>(publication: &P, group: &Group) ->
     publication.set_labels(group, &labels).await
 }
 
-/// The desired labels for each site's pods. Empty while the primary is undetermined.
+/// The desired labels for each site's pods. While the primary is undetermined, the only change is that unfit sites stop
+/// receiving reads. An unreachable site keeps its labels then, since the controllers may be the ones that are cut off.
 pub fn pod_labels(group: &Group) -> BTreeMap<SiteName, PodLabels> {
-    let readable = roles::readable_sites(group);
-    let labels = roles::published_roles(group).into_iter().map(|(site, role)| {
-        let role = match role {
+    let roles = roles::published_roles(group);
+    let labels = roles::readable_sites(group).into_iter().filter_map(|(site, readable)| {
+        let role = roles.get(&site).map(|role| match role {
             PublishedRole::Primary => PodRole::Primary,
             PublishedRole::Replica => PodRole::Replica,
             PublishedRole::Fenced => PodRole::Fenced,
-        };
-        let readable = readable.get(&site).copied().unwrap_or_default();
-        (site, PodLabels { role, readable })
+        });
+        let responds = fitness::status_of(group, &site)
+            .is_some_and(|status| matches!(status.state, SiteState::ReadOnly | SiteState::Writable));
+        let is_unfit = !readable && (responds || fitness::is_paused(group, &site));
+        (role.is_some() || is_unfit).then_some((site, PodLabels { role, readable }))
     });
     labels.collect()
 }

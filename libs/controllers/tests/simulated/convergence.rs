@@ -355,7 +355,7 @@ fn a_failed_label_update_is_repaired_later() {
     assert_eq!(run.result.as_ref().unwrap().outcome, Outcome::Succeeded);
     assert_eq!(run.dns, None);
     let labels = world.state().published.labels.clone();
-    let role = |site: &str| labels.get(&SiteName::new(site)).map(|labels| labels.role);
+    let role = |site: &str| labels.get(&SiteName::new(site)).and_then(|labels| labels.role);
     assert_eq!(role(TARGET), Some(bloodraven_ports::PodRole::Primary));
     assert_eq!(role(SOURCE), Some(bloodraven_ports::PodRole::Replica));
 }

@@ -26,7 +26,10 @@ fn default_labels(component: &str, site: &str) -> String {
 }
 
 fn roles(of: &[(&str, PodRole)]) -> BTreeMap<SiteName, PodLabels> {
-    let labels = |role: PodRole| PodLabels { role, readable: false };
+    let labels = |role: PodRole| PodLabels {
+        role: Some(role),
+        readable: false,
+    };
     of.iter().map(|(site, role)| ((*site).into(), labels(*role))).collect()
 }
 

@@ -44,19 +44,23 @@ impl Publication for SimPublication {
             return Err(failed("the labels", group));
         }
         let known = &state.published.labels;
-        let role = |labels: Option<&PodLabels>| labels.map(|labels| labels.role);
+        let role = |labels: Option<&PodLabels>| labels?.role;
+        let labels: BTreeMap<SiteName, PodLabels> = (labels.iter())
+            .map(|(site, wanted)| {
+                let role = wanted.role.or(role(known.get(site)));
+                (site.clone(), PodLabels { role, ..*wanted })
+            })
+            .collect();
         let changed = labels
             .iter()
             .filter(|(site, wanted)| known.get(site) != Some(wanted))
             .count();
-        let moved = labels
-            .iter()
-            .any(|(site, wanted)| role(known.get(site)) != Some(wanted.role));
+        let moved = labels.iter().any(|(site, wanted)| role(known.get(site)) != wanted.role);
         state.published.labels.extend(labels.clone());
         if moved {
             let roles = labels
                 .iter()
-                .map(|(site, labels)| (site.clone(), labels.role))
+                .filter_map(|(site, labels)| Some((site.clone(), labels.role?)))
                 .collect();
             state.record_event(|| Event::Labelled(roles));
         }

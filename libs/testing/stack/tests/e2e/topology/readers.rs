@@ -75,6 +75,23 @@ async fn replicas_serve_reads_without_a_primary() -> TestResult {
     }
 }
 
+/// A replica whose applier stops loses its label even if the group has no primary and no failover has begun.
+/// spec: PF-TOP-05
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfit_replica_stops_serving_reads_without_a_failover() -> TestResult {
+    let stack = start(options("readers-unfit")).await?;
+    wait_for_reader_labels(&stack, &["ord", "pdx"]).await?;
+    stack.stop(Component::StatusWriter).await?;
+    stack.lab().kill(&mysqld("iad")).await?;
+    stack
+        .wait_until("no active site", WAIT_TIMEOUT, |group| {
+            group.status.active_site.is_none()
+        })
+        .await?;
+    execute_with_retries(&stack, "pdx", &["STOP REPLICA SQL_THREAD"]).await?;
+    wait_for_reader_labels(&stack, &["ord"]).await
+}
+
 /// Waits until exactly these sites' pods have both labels that the reader Service selects.
 async fn wait_for_reader_labels(stack: &Stack, sites: &[&str]) -> TestResult {
     let wanted: BTreeSet<String> = sites.iter().map(|site| (*site).to_owned()).collect();
