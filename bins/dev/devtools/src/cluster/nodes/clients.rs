@@ -20,6 +20,7 @@ use crate::cluster::maintenance::GROUP;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 const INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(90);
+const ROUTING_TIMEOUT: Duration = Duration::from_secs(15);
 const USER: &str = "app";
 
 /// The running applications.
@@ -63,7 +64,7 @@ impl<'a> Clients<'a> {
         let (writers, runtime) = bed.cluster.control_plane.in_network(|| {
             let runtime = start_runtime()?;
             let writers = runtime.block_on(async {
-                let mut connection = ledger::connect(&primary, USER, &options.password).await?;
+                let mut connection = connect_when_routed(&primary, &options).await?;
                 ledger::prepare(&mut connection, &options.table_name()?).await?;
                 anyhow::Ok(Ledger::start(&options, &store)?)
             })?;
@@ -143,6 +144,21 @@ impl<'a> Clients<'a> {
                 })
             })
         })
+    }
+}
+
+/// Logs in through a Service. kube-proxy follows the group's status with a delay, for example after a pod got a new address.
+async fn connect_when_routed(service: &str, options: &Options) -> anyhow::Result<Conn> {
+    let started = Instant::now();
+    loop {
+        match ledger::connect(service, USER, &options.password).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) if started.elapsed() > ROUTING_TIMEOUT => {
+                return Err(error).context("logging in through the primary's Service");
+            }
+            Err(error) => eprintln!("waiting for the primary's Service: {error}"),
+        }
+        sleep(CONNECT_TIMEOUT).await;
     }
 }
 
