@@ -26,7 +26,10 @@ const KUBELET_SETTINGS: [&str; 6] = [
     "vm/overcommit_memory",
     "vm/panic_on_oom",
 ];
-/// How long to wait for the network or the API server.
+/// The error with which the kubelet exits while containerd recovers the containers of an earlier boot. On a real node,
+/// systemd restarts the kubelet.
+const RUNTIME_NOT_READY: &str = "server is not initialized yet";
+/// How long to wait for the network, containerd or the API server.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs until a component exits, which is an error. The control plane's standard input is the listening socket
@@ -56,18 +59,23 @@ pub(super) fn supervise(layout: &Layout) -> anyhow::Result<()> {
     for program in programs::after_api(layout.id) {
         running.push(start(program)?);
     }
+    let booted = Instant::now();
     // PID 1 also reaps orphaned container processes.
     loop {
         let ended = nix::sys::wait::wait().context("waiting for the node's components")?;
-        let program = running
-            .iter()
-            .find(|(pid, _)| ended.pid().is_some_and(|ended| ended.as_raw() == *pid));
-        if let Some((_, program)) = program {
-            let log = fs::read_to_string(format!("/var/log/{program}.log")).unwrap_or_default();
-            bail!(
-                "{program} exited: {ended:?}; last lines of its log:\n{}",
-                files::last_lines(&log, 10)
-            );
+        let has_ended = |(pid, _): &&mut (i32, &str)| ended.pid().is_some_and(|ended| ended.as_raw() == *pid);
+        let Some(component) = running.iter_mut().find(has_ended) else {
+            continue;
+        };
+        let name = component.1;
+        let log = fs::read_to_string(format!("/var/log/{name}.log")).unwrap_or_default();
+        let log = files::last_lines(&log, 10);
+        let mut programs = programs::after_api(layout.id).into_iter();
+        match programs.find(|program| program.0 == name) {
+            Some(program) if log.contains(RUNTIME_NOT_READY) && booted.elapsed() < STARTUP_TIMEOUT => {
+                *component = start(program)?;
+            }
+            Some(_) | None => bail!("{name} exited: {ended:?}; last lines of its log:\n{log}"),
         }
     }
 }
