@@ -95,6 +95,31 @@ pub(crate) fn parse_observation(answer: &ResultSets) -> Result<ServerObservation
     })
 }
 
+/// Finds the error that made an applier's other workers stop with [`FOLLOW_UP_ERROR`].
+pub(crate) const WORKER_ERRORS_QUERY: &str = "SELECT CHANNEL_NAME AS channel_name, LAST_ERROR_NUMBER AS error_number, \
+     LAST_ERROR_MESSAGE AS error_message FROM performance_schema.replication_applier_status_by_worker \
+     WHERE LAST_ERROR_NUMBER NOT IN (0, 3030) ORDER BY LAST_ERROR_TIMESTAMP";
+
+/// The error of a worker that was waiting for its turn to commit when another one failed. `SHOW REPLICA STATUS` has only
+/// the most recent error, which may be this one.
+const FOLLOW_UP_ERROR: &str = "3030:";
+
+/// Whether the channel's error says nothing about why its applier has stopped.
+pub(crate) fn has_follow_up_error(channel: &Channel) -> bool {
+    let error = channel.sql_error.as_deref();
+    error.is_some_and(|error| error.starts_with(FOLLOW_UP_ERROR))
+}
+
+/// The first error of this channel in the result of [`WORKER_ERRORS_QUERY`].
+pub(crate) fn parse_worker_error(answer: &ResultSets, channel: &str) -> Result<Option<String>, RowParseError> {
+    for row in answer.first().into_iter().flatten() {
+        if column::<String>(row, "channel_name")? == channel {
+            return last_error(row, "error_number", "error_message");
+        }
+    }
+    Ok(None)
+}
+
 /// Reads the state of the replication channels without using the Performance Schema.
 pub(crate) const CHANNELS_QUERY: &str = "SHOW REPLICA STATUS";
 

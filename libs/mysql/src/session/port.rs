@@ -42,10 +42,24 @@ impl DatabaseSession for MysqlSession {
 
     async fn observe(&mut self) -> Result<ServerObservation, DatabaseError> {
         let statement = Statement::read_only(OBSERVATION_QUERY);
-        let seen = self
+        let mut seen = self
             .read(statement, self.statement_timeout(), rows::parse_observation)
             .await?;
         self.seen_at = Some(Instant::now());
+        for channel in seen
+            .channels
+            .iter_mut()
+            .filter(|channel| rows::has_follow_up_error(channel))
+        {
+            let statement = Statement::read_only(rows::WORKER_ERRORS_QUERY);
+            let parse = |answer: &ResultSets| rows::parse_worker_error(answer, &channel.name);
+            match self.read(statement, self.statement_timeout(), parse).await {
+                Ok(Some(cause)) => channel.sql_error = Some(cause),
+                // An account that may not read the workers' errors must still be able to probe.
+                Ok(None) | Err(DatabaseError::Refused { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(seen)
     }
 
