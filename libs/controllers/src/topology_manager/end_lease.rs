@@ -56,6 +56,8 @@ struct LeaseRevocation<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B:
     /// When the wait ends without a proof, as of the last evaluation.
     expires_at: Option<Duration>,
     has_stopped_receivers: bool,
+    /// The sites that did not respond to a probe earlier in this iteration.
+    unresponsive: Vec<SiteName>,
 }
 
 /// Revokes the old primary's lease and waits until it has provably stopped accepting writes (X-LEASE-01).
@@ -83,6 +85,7 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
         prepared_since: None,
         expires_at: None,
         has_stopped_receivers: false,
+        unresponsive: Vec::new(),
     };
     waits.drop_stale_wait(given);
     loop {
@@ -117,6 +120,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             .expires_at
             .take()
             .is_some_and(|at| at <= self.ctx.clock.monotonic());
+        self.unresponsive.clear();
         let mut waiter = match self.waits.get(self.given) {
             Some(waiter) => waiter,
             None => match self.begin(group).await? {
@@ -187,7 +191,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
         let former = waiter.former_holder();
         match ackers::stop_ackers(self.ctx, group, &self.given.about, self.cancel, former).await {
             Some(stopped) => (None, Some(stopped)),
-            None if answers => (None, None),
+            None if answers || self.unresponsive.contains(&former.site) => (None, None),
             None => (self.verify_former_holder_fenced(group, waiter).await, None),
         }
     }

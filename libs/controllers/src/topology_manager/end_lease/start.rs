@@ -146,7 +146,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
 
     /// The primary, if it is not lost after all: it accepts writes, or it holds the lease again although the loss was
     /// reported because its sidecar had released the lease.
-    async fn find_live_primary(&self, group: &Group, lease: &WriteLease) -> Option<SiteName> {
+    async fn find_live_primary(&mut self, group: &Group, lease: &WriteLease) -> Option<SiteName> {
         let run = group.status.emergency.as_deref();
         if run.is_some_and(|run| run.commits_blocked) {
             // A blocked primary is expected to look writable. `begin` has checked that its commits still hang.
@@ -178,7 +178,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
 
     /// The site that accepts writes, among the possible primaries: the site reported lost, the active site in the
     /// status, and the lease holder.
-    async fn find_writable_site(&self, group: &Group, holder: Option<&SiteName>) -> Option<SiteName> {
+    async fn find_writable_site(&mut self, group: &Group, holder: Option<&SiteName>) -> Option<SiteName> {
         let may_be: BTreeSet<&SiteName> = [&self.given.command.source, &group.status.active_site]
             .into_iter()
             .flatten()
@@ -195,13 +195,19 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             .into_iter()
             .filter_map(|name| group.site(name))
             .map(|site| async {
-                match probe::probe_for_detector(self.ctx, group, site, limit).await {
-                    ProbeOutcome::Responded(answer) if answer.serves_writes() => Some(site.name.clone()),
-                    ProbeOutcome::Responded(_)
-                    | ProbeOutcome::TooManyConnections(_)
-                    | ProbeOutcome::Unresponsive(_) => None,
-                }
+                (
+                    &site.name,
+                    probe::probe_for_detector(self.ctx, group, site, limit).await,
+                )
             });
-        futures::future::join_all(looks).await.into_iter().flatten().next()
+        let mut writable = None;
+        for (site, look) in futures::future::join_all(looks).await {
+            match look {
+                ProbeOutcome::Responded(answer) if answer.serves_writes() => _ = writable.get_or_insert(site),
+                ProbeOutcome::Responded(_) | ProbeOutcome::TooManyConnections(_) => {}
+                ProbeOutcome::Unresponsive(_) => self.unresponsive.push(site.clone()),
+            }
+        }
+        writable.cloned()
     }
 }
