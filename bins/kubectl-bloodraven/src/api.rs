@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::args::Cluster;
 use crate::kubeconfig::load_config;
+use crate::liveness::Liveness;
 use crate::render::GroupSnapshot;
 
 /// The message for a conditional write that has used up its attempts.
@@ -253,7 +254,11 @@ pub(crate) fn parse_snapshot(stored: Value) -> anyhow::Result<GroupSnapshot> {
         .to_owned();
     // The error's own message includes its source.
     let group = bloodraven_crd::read(stored).map_err(|error| anyhow!("reading group {name}: {error}"))?;
-    Ok(GroupSnapshot { group, created })
+    Ok(GroupSnapshot {
+        group,
+        created,
+        liveness: Liveness::default(),
+    })
 }
 
 /// Rejects a name that would change the meaning of a URL or a selector.

@@ -1,13 +1,16 @@
 //! Command-line arguments. The doc comments in this module are the `--help` text.
 
+mod values;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::names;
 use bloodraven_types::time::{ConfigDuration, Timestamp};
 use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum};
 
+use self::values::{parse_config_duration, parse_time};
+pub(crate) use self::values::{parse_duration, parse_group, parse_namespace};
 use crate::servers::args::{Access, Doctor, Prepare};
 
 /// Inspect and operate MySQL failover groups.
@@ -38,6 +41,9 @@ pub(crate) struct Cluster {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
     /// Show one group in detail, or list all groups.
+    ///
+    /// Begins with the verdict: whether applications can write, and whether the group would survive the loss of its primary.
+    /// For a healthy group, -o wide adds the timelines and the conditions.
     Status(Status),
     /// Serve a web console on this machine, with your own credentials.
     ///
@@ -149,12 +155,21 @@ pub(crate) enum Verb {
     /// This cannot be undone, and deletes no data. Exit codes: 0 retired, 1 refused, 64 usage error, 69 timed out, API server
     /// unreachable or request refused.
     Retire(Retire),
+    /// Print the version of the plugin.
+    Version,
+    /// Other tools' names for promote. It runs nothing, because their arguments mean other things.
+    #[command(hide = true, alias = "switchover", disable_help_flag = true)]
+    Failover {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
 }
 
 /// `retire`.
 #[derive(Debug, Args)]
 pub(crate) struct Retire {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Name of the site.
     pub(crate) site: String,
@@ -167,6 +182,7 @@ pub(crate) struct Retire {
 #[derive(Debug, Args)]
 pub(crate) struct Errant {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Name of the site.
     pub(crate) site: String,
@@ -184,6 +200,7 @@ pub(crate) struct Errant {
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Name of the group. Default: list all groups.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: Option<String>,
     /// List the groups in all namespaces.
     #[arg(long, short = 'A', conflicts_with = "group")]
@@ -200,6 +217,7 @@ pub(crate) struct Status {
 #[derive(Debug, Args)]
 pub(crate) struct Ui {
     /// Name of the only group to show. Default: all groups.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: Option<String>,
     /// Show all namespaces, and fail if that is forbidden.
     #[arg(long, short = 'A', conflicts_with = "group")]
@@ -207,7 +225,7 @@ pub(crate) struct Ui {
     /// Port on 127.0.0.1. Default: any free port.
     #[arg(long)]
     pub(crate) port: Option<u16>,
-    /// Disable dry run, promote and cancel.
+    /// Disable all actions.
     #[arg(long)]
     pub(crate) read_only: bool,
 }
@@ -229,11 +247,13 @@ pub(crate) enum Output {
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Site to promote. Default: the best candidate, by health, spec.splitBrainPolicy.sitePriorities and lag.
     pub(crate) site: Option<String>,
-    /// Schedule the failover for an RFC 3339 time, such as 2026-04-20T03:00:00+02:00. Replaces an earlier schedule.
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["wait", "dry_run"])]
+    /// Schedule the failover after a duration, such as 2h, or for a time with a zone, such as "2026-04-20 03:00 UTC",
+    /// 2026-04-20T03:00+02:00 or "03:00 Europe/Berlin". Replaces an earlier schedule.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["wait", "dry_run"])]
     pub(crate) at: Option<Timestamp>,
     /// Maximum time for the target to catch up with the source, 1s to 1h. Default: the group's setting.
     #[arg(long, value_name = "DURATION")]
@@ -264,6 +284,7 @@ pub(crate) struct Promote {
 #[derive(Debug, Args)]
 pub(crate) struct Rollout {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// List the outdated pods and the next step, and change nothing.
     #[arg(long)]
@@ -280,6 +301,7 @@ pub(crate) struct Rollout {
 #[command(mut_group("login", |group| group.required(true)))]
 pub(crate) struct Verify {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Compare only this schema or table. Can be repeated. Default: all but the system schemas.
     #[arg(long, value_name = "SCHEMA[.TABLE]")]
@@ -304,6 +326,7 @@ pub(crate) struct Verify {
 #[derive(Debug, Args)]
 pub(crate) struct Cancel {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
 }
 
@@ -311,6 +334,7 @@ pub(crate) struct Cancel {
 #[derive(Debug, Args)]
 pub(crate) struct Choose {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Site to promote.
     pub(crate) site: String,
@@ -323,6 +347,7 @@ pub(crate) struct Choose {
 #[derive(Debug, Args)]
 pub(crate) struct OneSite {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Name of the site.
     pub(crate) site: String,
@@ -332,6 +357,7 @@ pub(crate) struct OneSite {
 #[derive(Debug, Args)]
 pub(crate) struct Explain {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
 }
 
@@ -339,6 +365,7 @@ pub(crate) struct Explain {
 #[derive(Debug, Args)]
 pub(crate) struct Runs {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Run ID, a prefix of it, or `latest`. Default: list all runs.
     #[arg(value_name = "RUN-ID")]
@@ -362,6 +389,7 @@ pub(crate) struct Runs {
 #[derive(Debug, Args)]
 pub(crate) struct AckHold {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
 }
 
@@ -370,6 +398,7 @@ pub(crate) struct AckHold {
 #[command(group(ArgGroup::new("consent").required(true).args(["gtid_prefix", "cold"])))]
 pub(crate) struct Reclone {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Site whose data is replaced.
     pub(crate) site: String,
@@ -386,6 +415,7 @@ pub(crate) struct Reclone {
 #[derive(Debug, Args)]
 pub(crate) struct Claim {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Purpose of the claim.
     #[arg(long, value_enum)]
@@ -405,6 +435,7 @@ pub(crate) struct Claim {
 #[derive(Debug, Args)]
 pub(crate) struct Release {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Purpose for which the claim was acquired.
     #[arg(long, value_enum)]
@@ -469,6 +500,7 @@ pub(crate) struct Hold {
 #[derive(Debug, Args)]
 pub(crate) struct RevokeHold {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Operation of the hold, as `stability` lists it.
     #[arg(long)]
@@ -482,6 +514,7 @@ pub(crate) struct RevokeHold {
 #[derive(Debug, Args)]
 pub(crate) struct HoldName {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Name of the operation, such as deploy.
     #[arg(long)]
@@ -498,22 +531,9 @@ pub(crate) struct HoldName {
 #[derive(Debug, Args)]
 pub(crate) struct Stability {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     /// Output format.
     #[arg(long, short, value_enum, default_value = "table")]
     pub(crate) output: Output,
-}
-
-pub(crate) fn parse_namespace(text: &str) -> Result<String, String> {
-    names::namespace_problem(text).map_or_else(|| Ok(text.to_owned()), |problem| Err(problem.to_owned()))
-}
-
-fn parse_config_duration(text: &str) -> Result<ConfigDuration, String> {
-    text.parse::<ConfigDuration>().map_err(|error| error.to_string())
-}
-
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    text.parse::<ConfigDuration>()
-        .map(ConfigDuration::get)
-        .map_err(|error| error.to_string())
 }

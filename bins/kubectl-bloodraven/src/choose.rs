@@ -4,6 +4,7 @@ use anyhow::{Context as _, bail};
 use bloodraven_types::annotation::EMERGENCY_CHOICE;
 use bloodraven_types::emergency::CandidateStatus;
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
+use bloodraven_types::text::counted;
 use bloodraven_types::{EmergencyFailover, Group, RunId, SiteName};
 
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
@@ -20,6 +21,12 @@ pub(crate) struct Choice {
     pub(crate) run_id: RunId,
     /// A description of the data that would be lost.
     pub(crate) loss: String,
+}
+
+impl Choice {
+    pub(crate) fn annotation_value(&self, site: &SiteName) -> String {
+        format!("{}:site={site}", self.run_id)
+    }
 }
 
 /// Runs `choose`. Writes the annotation only if `--accept-loss` is given.
@@ -40,7 +47,7 @@ pub(crate) async fn run(server: &Server, options: &Choose) -> anyhow::Result<u8>
             eprintln!("to accept the loss, run: kubectl bloodraven choose {name} {site} --accept-loss");
             return Ok(exit::NOT_STARTED);
         }
-        let value = format!("{}:site={site}", choice.run_id);
+        let value = choice.annotation_value(&site);
         if server.annotate(&group, EMERGENCY_CHOICE, Some(&value)).await? == WriteOutcome::Done {
             println!("chose {site}; accepted loss: {}", choice.loss);
             println!("follow it with: kubectl bloodraven status {name}");
@@ -122,8 +129,9 @@ fn describe_loss(run: &EmergencyFailover, chosen: &SiteName) -> String {
     let ahead = ahead.map(|most| {
         let count = counts(&most.name) - counts(chosen);
         format!(
-            "{count} transactions that {} and others have, if they cannot be fetched",
-            most.name
+            "{count} that {} and others have, if they cannot be fetched",
+            most.name,
+            count = counted(count, "transaction")
         )
     });
     let losses: Vec<String> = lacks
@@ -147,9 +155,10 @@ fn describe_extra_transactions(site: &CandidateStatus) -> Option<String> {
     let count = site.extra_transaction_count?;
     let set = site.extra_gtid.as_ref().map(|set| format!(" ({set})"));
     Some(format!(
-        "{count} transactions that only {} has{}",
+        "{count} that only {} has{}",
         site.name,
-        set.unwrap_or_default()
+        set.unwrap_or_default(),
+        count = counted(count, "transaction")
     ))
 }
 

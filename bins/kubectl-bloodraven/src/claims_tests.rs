@@ -9,8 +9,9 @@ use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
 
 use crate::args::{Arguments, Claim, Verb};
-use crate::deployment::{check_renewable, hold_message, stability_text, stability_value, usage_message};
+use crate::deployment::{StabilityReport, check_renewable, hold_message, usage_message};
 use crate::fixture::{Fixture, now};
+use crate::liveness::Liveness;
 
 fn parse_command_line(line: &str) -> Verb {
     Arguments::try_parse_from(line.split(' ')).unwrap().verb
@@ -188,8 +189,9 @@ fn stability_is_told_to_people_and_programs() {
     ];
     let mut output = String::new();
     for (group, holds) in cases {
-        output.push_str(&stability_text(&group, &holds, now()));
-        output.push_str(&serde_json::to_string(&stability_value(&group, &holds, now())).unwrap());
+        let report = StabilityReport::new(&group, &Liveness::default(), &holds, now());
+        output.push_str(&report.text());
+        output.push_str(&report.value().to_string());
         output.push('\n');
     }
     insta::assert_snapshot!(output);

@@ -10,10 +10,11 @@
 use anyhow::{Context, bail};
 use bloodraven_crd::{HoldError, HoldRequest, read_hold};
 use bloodraven_failover::ownership::hold::{
-    REVOKED_PREFIX, check_stability, describe_revocation, is_revoked, owner_of,
+    REVOKED_PREFIX, Unstable, check_stability, describe_revocation, is_revoked, owner_of,
 };
+use bloodraven_types::enums::UnstableReason;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::{ConfigDuration, Group};
+use bloodraven_types::{ConfigDuration, Group, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::{Value, json};
 
@@ -22,6 +23,9 @@ use crate::args::{Hold, HoldName, Output, RevokeHold, Stability};
 use crate::clock;
 use crate::exit::{self, report_error};
 use crate::leases::LeaseWriteOutcome;
+use crate::liveness::{Leases, Liveness};
+use crate::render::columns::fields;
+use crate::verdict::{Level, Verdict, verdict};
 
 /// The maximum number of attempts when concurrent updates of the Lease cause conflicts.
 const MAX_ATTEMPTS: u32 = 5;
@@ -115,16 +119,20 @@ pub(crate) async fn revoke(server: &Server, options: &RevokeHold) -> anyhow::Res
 pub(crate) async fn show_stability(server: &Server, options: &Stability) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
     let holds = server.holds(&group).await?;
-    let unstable = check_stability(&group, clock::now()).err();
-    let code = if unstable.is_some() {
+    let report = StabilityReport::new(
+        &group,
+        &Leases::read(server).await.liveness(&group),
+        &holds,
+        clock::now(),
+    );
+    let code = if report.unstable.is_some() {
         exit::NOT_STARTED
     } else {
         exit::SUCCESS
     };
     let text = match options.output {
-        Output::Table | Output::Wide => stability_text(&group, &holds, clock::now()),
-        Output::Json => serde_json::to_string_pretty(&stability_value(&group, &holds, clock::now()))?,
-        Output::Yaml => serde_saphyr::to_string(&stability_value(&group, &holds, clock::now()))?,
+        Output::Table | Output::Wide => report.text(),
+        Output::Json | Output::Yaml => options.output.serialize(&report.value())?,
     };
     println!("{}", text.trim_end());
     Ok(code)
@@ -270,30 +278,59 @@ pub(crate) fn hold_message(group: &Group, request: &HoldRequest, renewed: bool) 
     )
 }
 
-/// The stability report as text.
-pub(crate) fn stability_text(group: &Group, holds: &[DeploymentHold], now: bloodraven_types::Timestamp) -> String {
-    let mut text = match check_stability(group, now) {
-        Ok(()) => format!(
-            "{} is stable (topology generation {})\n",
-            group.key, group.status.topology_generation
-        ),
-        Err(unstable) => format!("{} is unstable ({}): {}\n", group.key, unstable.reason, unstable.detail),
-    };
-    for hold in holds {
-        text.push_str(&format!(
-            "held for operation \"{}\" on instance \"{}\" by {} for {} after each renewal\n",
-            hold.operation, hold.instance, hold.holder, hold.duration
-        ));
-    }
-    text
+/// Whether a deployment may start, and why not.
+pub(crate) struct StabilityReport<'a> {
+    group: &'a Group,
+    holds: &'a [DeploymentHold],
+    verdict: Verdict,
+    unstable: Option<Unstable>,
 }
 
-/// The machine-readable stability report (PF-OBS-07).
-pub(crate) fn stability_value(group: &Group, holds: &[DeploymentHold], now: bloodraven_types::Timestamp) -> Value {
-    let unstable = check_stability(group, now).err();
-    let holds: Vec<Value> = holds
-        .iter()
-        .map(|hold| {
+impl<'a> StabilityReport<'a> {
+    pub(crate) fn new(group: &'a Group, liveness: &Liveness, holds: &'a [DeploymentHold], now: Timestamp) -> Self {
+        let verdict = verdict(group, liveness, now);
+        // The status alone still shows a settled primary after the controllers have died with it.
+        let critical = (verdict.health.level == Level::Critical).then(|| Unstable {
+            reason: UnstableReason::AuthorityUnsettled,
+            detail: verdict.health.detail.clone(),
+        });
+        let unstable = check_stability(group, now).err().or(critical);
+        Self {
+            group,
+            holds,
+            verdict,
+            unstable,
+        }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let Self { group, verdict, .. } = self;
+        let mut text = match &self.unstable {
+            None => format!(
+                "{} is stable (topology generation {})\n",
+                group.key, group.status.topology_generation
+            ),
+            Some(unstable) => format!("{} is unstable ({}): {}\n", group.key, unstable.reason, unstable.detail),
+        };
+        text.push_str(&fields(
+            0,
+            [
+                ("Status", verdict.health.to_string()),
+                ("Failover", verdict.failover.to_string()),
+            ],
+        ));
+        for hold in self.holds {
+            text.push_str(&format!(
+                "held for operation \"{}\" on instance \"{}\" by {} for {} after each renewal\n",
+                hold.operation, hold.instance, hold.holder, hold.duration
+            ));
+        }
+        text
+    }
+
+    /// The machine-readable form (PF-OBS-07).
+    pub(crate) fn value(&self) -> Value {
+        let holds = self.holds.iter().map(|hold| {
             json!({
                 "operation": hold.operation,
                 "instance": hold.instance,
@@ -301,17 +338,18 @@ pub(crate) fn stability_value(group: &Group, holds: &[DeploymentHold], now: bloo
                 "ttl": hold.duration,
                 "topologyGeneration": hold.topology_generation,
             })
-        })
-        .collect();
-    let mut value = json!({
-        "stable": unstable.is_none(),
-        "activeSite": group.status.active_site,
-        "topologyGeneration": group.status.topology_generation,
-        "holds": holds,
-    });
-    if let (Some(fields), Some(unstable)) = (value.as_object_mut(), unstable) {
-        fields.insert("unstableReason".to_owned(), json!(unstable.reason));
-        fields.insert("message".to_owned(), json!(unstable.detail));
+        });
+        let mut value = json!({
+            "stable": self.unstable.is_none(),
+            "activeSite": self.group.status.active_site,
+            "topologyGeneration": self.group.status.topology_generation,
+            "holds": holds.collect::<Vec<_>>(),
+            "verdict": self.verdict,
+        });
+        if let (Some(fields), Some(unstable)) = (value.as_object_mut(), &self.unstable) {
+            fields.insert("unstableReason".to_owned(), json!(unstable.reason));
+            fields.insert("message".to_owned(), json!(unstable.detail));
+        }
+        value
     }
-    value
 }

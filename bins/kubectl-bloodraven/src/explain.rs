@@ -7,13 +7,15 @@ use crate::api::Server;
 use crate::args::Explain;
 use crate::clock;
 use crate::exit;
+use crate::liveness::Leases;
 use crate::render;
 
 /// Prints the explanation of the group's current state.
 pub(crate) async fn run(server: &Server, options: &Explain) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
     let event = last_refusal(server, &group).await?;
-    print!("{}", render::explain(&group, event.as_deref(), clock::now()));
+    let liveness = Leases::read(server).await.liveness(&group);
+    print!("{}", render::explain(&group, &liveness, event.as_deref(), clock::now()));
     Ok(exit::SUCCESS)
 }
 

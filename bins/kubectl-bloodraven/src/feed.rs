@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::{Server, parse_snapshot, validate_group_name};
 use crate::failure::explain_api_error;
+use crate::liveness::Leases;
 use crate::render::GroupSnapshot;
 
 const WATCH_SECONDS: u32 = 3;
@@ -25,6 +26,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(7);
 /// A thousand groups are about ten megabytes.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Leases are polled, because a Lease that expires sends no event.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// `410 Gone`: the API server no longer has the changes since the last version.
 const GONE: u16 = 410;
 
@@ -43,6 +46,7 @@ pub(crate) enum Change {
     Deleted(Value),
     /// Changes are being missed until the next `Listed`, for this reason.
     Lost(String),
+    Leases(Leases),
 }
 
 /// The latest version of each group.
@@ -52,15 +56,16 @@ pub(crate) struct Groups {
     pub(crate) by_key: BTreeMap<GroupKey, Result<GroupSnapshot, String>>,
     /// Why the groups may be out of date.
     pub(crate) problem: Option<String>,
+    leases: Leases,
 }
 
 impl Groups {
     pub(crate) fn apply(&mut self, change: Change) {
         let parse = |stored| {
-            (
-                key_of(&stored),
-                parse_snapshot(stored).map_err(|error| format!("{error:#}")),
-            )
+            let key = key_of(&stored);
+            let mut seen = parse_snapshot(stored).map_err(|error| format!("{error:#}"));
+            seen.iter_mut().for_each(|seen| seen.observe(&self.leases));
+            (key, seen)
         };
         match change {
             Change::Listed(all) => {
@@ -70,6 +75,13 @@ impl Groups {
             Change::Applied(stored) => self.by_key.extend([parse(stored)]),
             Change::Deleted(stored) => drop(self.by_key.remove(&key_of(&stored))),
             Change::Lost(problem) => self.problem = Some(problem),
+            Change::Leases(leases) => {
+                self.by_key
+                    .values_mut()
+                    .flatten()
+                    .for_each(|seen| seen.observe(&leases));
+                self.leases = leases;
+            }
         }
     }
 }
@@ -82,7 +94,7 @@ fn key_of(stored: &Value) -> GroupKey {
 /// A position in the stream of changes.
 pub(crate) struct Feed {
     api: Api<DynamicObject>,
-    address: String,
+    server: Server,
     selector: Option<String>,
     version: String,
 }
@@ -93,7 +105,7 @@ impl Feed {
         scope.group.as_deref().map(validate_group_name).transpose()?;
         let mut feed = Self {
             api: server.groups_in(scope.all_namespaces),
-            address: server.address().to_owned(),
+            server: server.clone(),
             selector: scope.group.as_ref().map(|name| format!("metadata.name={name}")),
             version: String::new(),
         };
@@ -102,7 +114,21 @@ impl Feed {
     }
 
     /// Reports every later change, and reconnects for as long as it takes.
-    pub(crate) async fn follow(mut self, mut report: impl FnMut(Change)) -> Infallible {
+    pub(crate) async fn follow(self, report: impl Fn(Change)) -> Infallible {
+        let server = self.server.clone();
+        let poll_leases = async {
+            loop {
+                sleep(LEASE_POLL_INTERVAL).await;
+                report(Change::Leases(Leases::read(&server).await));
+            }
+        };
+        tokio::select! {
+            never = poll_leases => never,
+            never = self.follow_groups(&report) => never,
+        }
+    }
+
+    async fn follow_groups(mut self, mut report: impl FnMut(Change)) -> Infallible {
         loop {
             let Err(mut error) = self.watch(&mut report).await else {
                 continue;
@@ -115,7 +141,10 @@ impl Feed {
                 continue;
             }
             loop {
-                report(Change::Lost(format!("{:#}", explain_api_error(error, &self.address))));
+                report(Change::Lost(format!(
+                    "{:#}",
+                    explain_api_error(error, self.server.address())
+                )));
                 sleep(RETRY_INTERVAL).await;
                 match self.list().await {
                     Ok(groups) => break report(Change::Listed(groups)),
@@ -175,7 +204,12 @@ impl Feed {
     }
 
     async fn within<T>(&self, limit: Duration, request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
-        let silent = |_| anyhow!("the API server {} did not respond within {limit:?}", self.address);
+        let silent = |_| {
+            anyhow!(
+                "the API server {} did not respond within {limit:?}",
+                self.server.address()
+            )
+        };
         Ok(timeout(limit, request).await.map_err(silent)??)
     }
 }

@@ -66,6 +66,32 @@ impl Fixture {
         }))
     }
 
+    /// A group whose sites are in these states, and were probed at these topology generations.
+    pub(crate) fn with_sites(states: [(&str, u64); 3]) -> Self {
+        let sites = ["iad", "pdx", "ord"].into_iter().zip(states).map(|(name, (state, generation))| {
+            json!({
+                "name": name, "state": state, "topologyGeneration": generation, "lastSeen": now(), "version": "8.4.6",
+                "replicating": state == "read-only", "sourceConvergenceState": "Converged",
+            })
+        });
+        Self::idle()
+            .status("sites", sites.collect())
+            .status("topologyGeneration", json!(1))
+    }
+
+    /// A primary and two replicas without a problem.
+    pub(crate) fn healthy() -> Self {
+        Self::with_sites([("writable", 1), ("read-only", 1), ("read-only", 1)])
+    }
+
+    /// Sets the `FailoverReady` condition.
+    pub(crate) fn with_readiness(self, status: &str, reason: &str, message: &str) -> Self {
+        let condition = json!({
+            "type": "FailoverReady", "status": status, "reason": reason, "message": message, "lastTransitionTime": now(),
+        });
+        self.status("conditions", json!([condition]))
+    }
+
     /// A successful run with every part of the record set.
     pub(crate) fn succeeded() -> Self {
         let mut fixture = Self::running("Succeeded");

@@ -31,6 +31,7 @@ mod follow;
 mod hold;
 mod kubeconfig;
 mod leases;
+mod liveness;
 mod pods;
 mod prepare;
 mod promote;
@@ -45,6 +46,7 @@ mod servers;
 mod site_work;
 mod status;
 mod ui;
+mod verdict;
 mod verify;
 mod watch;
 
@@ -59,7 +61,7 @@ mod tests;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory as _, Parser as _};
 
 use api::Server;
 use args::{Arguments, Verb};
@@ -98,12 +100,28 @@ fn run_in_runtime(work: impl Future<Output = anyhow::Result<u8>>) -> ExitCode {
 }
 
 async fn run(arguments: &Arguments) -> anyhow::Result<u8> {
-    if let Verb::Runs(options) = &arguments.verb {
-        return runs::run(&arguments.cluster, options).await;
+    if let Some(done) = run_without_server(arguments).await {
+        return done;
     }
     let server = Server::connect(&arguments.cluster).await?;
     let done = dispatch(&server, arguments).await;
     done.map_err(|error| failure::explain_api_error(error, server.address()))
+}
+
+/// Runs the command if it needs no API server.
+async fn run_without_server(arguments: &Arguments) -> Option<anyhow::Result<u8>> {
+    if let Verb::Runs(options) = &arguments.verb {
+        Some(runs::run(&arguments.cluster, options).await)
+    } else if matches!(arguments.verb, Verb::Version) {
+        print!("{}", Arguments::command().render_version());
+        Some(Ok(exit::SUCCESS))
+    } else if matches!(arguments.verb, Verb::Failover { .. }) {
+        let advice = "nothing was changed: to move the primary, run: kubectl bloodraven promote GROUP [SITE]\n\
+                      An emergency failover starts automatically; see: kubectl bloodraven explain GROUP";
+        Some(Ok(exit::report_error(exit::USAGE, advice)))
+    } else {
+        None
+    }
 }
 
 async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> {
@@ -115,7 +133,9 @@ async fn dispatch(server: &Server, arguments: &Arguments) -> anyhow::Result<u8> 
         Verb::Rollout(options) => rollout::run(server, options).await,
         Verb::Cancel(options) => cancel::run(server, options).await,
         Verb::Explain(options) => explain::run(server, options).await,
-        Verb::Runs(options) => runs::run(&arguments.cluster, options).await,
+        Verb::Runs(_) | Verb::Version | Verb::Failover { .. } => {
+            anyhow::bail!("the command does not use the API server")
+        }
         Verb::AckPlannedFailoverHold(options) => hold::run(server, options).await,
         Verb::Choose(options) => choose::run(server, options).await,
         Verb::Reclone(options) => reclone::run(server, options).await,

@@ -8,6 +8,7 @@ use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::args::Promote;
 use crate::clock;
 use crate::exit::{self, report_error};
+use crate::render::formatting::from_now;
 use crate::request::{Decision, validate_request};
 
 /// The maximum number of attempts when concurrent updates of the group cause conflicts.
@@ -46,8 +47,9 @@ pub(crate) async fn run(
             }
             let name = &group.key.name;
             println!(
-                "scheduled a planned failover of {} {schedule}; cancel it with: kubectl bloodraven cancel {name}",
-                group.key
+                "scheduled a planned failover of {} {schedule} ({}); cancel it with: kubectl bloodraven cancel {name}",
+                group.key,
+                from_now(time, now)
             );
             return Ok(exit::SUCCESS);
         }

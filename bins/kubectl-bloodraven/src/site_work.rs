@@ -18,10 +18,10 @@ const MAX_ATTEMPTS: u32 = 10;
 /// The change to one annotation.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Change {
-    annotation: &'static str,
+    pub(crate) annotation: &'static str,
     /// Empty removes the annotation.
-    value: String,
-    report: String,
+    pub(crate) value: String,
+    pub(crate) report: String,
 }
 
 impl Change {

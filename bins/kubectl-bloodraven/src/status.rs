@@ -7,6 +7,7 @@ use crate::api::{Server, parse_snapshot};
 use crate::args::{Output, Status};
 use crate::clock;
 use crate::exit;
+use crate::liveness::Leases;
 use crate::render::{Columns, detail, list};
 
 /// Prints one group or a list of groups in the requested format.
@@ -21,7 +22,9 @@ pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8>
             }
             Output::Table | Output::Wide if stored.is_empty() => eprintln!("no groups found"),
             Output::Table | Output::Wide => {
-                let groups: Vec<_> = stored.into_iter().map(parse_snapshot).collect();
+                let mut groups: Vec<_> = stored.into_iter().map(parse_snapshot).collect();
+                let leases = Leases::read(server).await;
+                groups.iter_mut().flatten().for_each(|seen| seen.observe(&leases));
                 // An unreadable group fails the command, but must not hide the others.
                 print!("{}", list(groups.iter().flatten(), columns, clock::now()));
                 groups.into_iter().try_for_each(|group| group.map(drop))?;
@@ -35,7 +38,11 @@ pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8>
     };
     match options.output {
         Output::Json | Output::Yaml => print!("{}", options.output.serialize(&stored)?),
-        Output::Table | Output::Wide => print!("{}", detail(&parse_snapshot(stored)?, columns, clock::now())),
+        Output::Table | Output::Wide => {
+            let mut seen = parse_snapshot(stored)?;
+            seen.observe(&Leases::read(server).await);
+            print!("{}", detail(&seen, columns, clock::now()));
+        }
     }
     Ok(exit::SUCCESS)
 }

@@ -11,7 +11,8 @@ use tokio::sync::mpsc;
 use crate::api::Server;
 use crate::args::{Output, Status};
 use crate::feed::{Change, Feed, Groups, Scope};
-use crate::render::{Columns, GroupSnapshot, detail, list, unmanaged_warning};
+use crate::liveness::Leases;
+use crate::render::{Columns, GroupSnapshot, detail, list};
 use crate::terminal::escape_lines;
 use crate::{clock, exit};
 
@@ -34,7 +35,7 @@ pub(crate) async fn run(server: &Server, options: &Status) -> anyhow::Result<u8>
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let show = async {
         let mut view = View::new(options);
-        let mut changes = vec![Change::Listed(listed)];
+        let mut changes = vec![Change::Leases(Leases::read(server).await), Change::Listed(listed)];
         loop {
             let text = view.update(std::mem::take(&mut changes))?;
             match io::stdout()
@@ -100,7 +101,7 @@ impl<'a> View<'a> {
         let objects = match change {
             Change::Listed(all) => all.as_slice(),
             Change::Applied(one) | Change::Deleted(one) => std::slice::from_ref(one),
-            Change::Lost(_) => &[],
+            Change::Lost(_) | Change::Leases(_) => &[],
         };
         let output = self.options.output;
         let separator = if output == Output::Yaml { "---\n" } else { "" };
@@ -126,11 +127,13 @@ impl<'a> View<'a> {
     }
 
     fn changed_groups(&mut self) -> String {
-        let mut before = std::mem::take(&mut self.printed);
+        let (mut before, now) = (std::mem::take(&mut self.printed), clock::now());
         let (mut text, mut changed) = (String::new(), Vec::new());
         for (key, seen) in &self.groups.by_key {
-            // At the epoch all ages are zero, so the passing of time is not a change.
-            let render = |seen| self.render(&[seen], Timestamp::from_unix_seconds(0));
+            // At the epoch all ages are zero, so the passing of time is not a change unless it changes the verdict.
+            let render = |seen: &GroupSnapshot| {
+                self.render(&[seen], Timestamp::from_unix_seconds(0)) + &seen.verdict(now).health.label
+            };
             let current = seen.as_ref().map_or_else(String::clone, render);
             if before.remove(key).as_ref() != Some(&current) {
                 match seen {
@@ -141,7 +144,6 @@ impl<'a> View<'a> {
             self.printed.insert(key.clone(), current);
         }
         text.extend(before.keys().map(|key| format!("{key} was deleted\n")));
-        let now = clock::now();
         text.push_str(&self.render(&changed, now));
         if text.is_empty() {
             return text;
@@ -152,11 +154,7 @@ impl<'a> View<'a> {
     fn render(&self, groups: &[&GroupSnapshot], now: Timestamp) -> String {
         match (groups.first(), &self.options.group) {
             (None, _) => String::new(),
-            (Some(seen), Some(_)) => format!(
-                "{}{}",
-                unmanaged_warning(&seen.group, now),
-                detail(seen, self.columns, now)
-            ),
+            (Some(seen), Some(_)) => detail(seen, self.columns, now),
             (Some(_), None) => list(groups.iter().copied(), self.columns, now),
         }
     }

@@ -71,6 +71,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let namespace = common.kubernetes.namespace.clone().unwrap_or_default();
     let group = GroupKey::new(namespace, own.group.clone());
     let site = SiteName::from(own.site.as_str());
+    report::export_identity(&group, &site);
     let client = bloodraven_kubernetes::connect(&ConnectOptions {
         kubeconfig: common.kubernetes.kubeconfig.clone(),
         component: "sidecar",

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::lease::sidecar::Notice;
 use bloodraven_failover::lease::{FenceCause, Holder, ServerState};
-use bloodraven_types::MonotonicTime;
+use bloodraven_types::{GroupKey, MonotonicTime, SiteName};
 
 const LEASE_AGE: &str = "bloodraven_sidecar_lease_news_age_seconds";
 const TIME_TO_DEADLINE: &str = "bloodraven_sidecar_seconds_to_deadline";
@@ -14,6 +14,7 @@ const KILLS: &str = "bloodraven_sidecar_kills_total";
 const UNACKNOWLEDGED_COMMITS: &str = "bloodraven_sidecar_unacknowledged_commits_total";
 const WRITABLE: &str = "bloodraven_sidecar_server_writable";
 const GUARD_HELD: &str = "bloodraven_sidecar_guard_held";
+const INFO: &str = "bloodraven_sidecar_info";
 const PROBLEMS: &str = "bloodraven_sidecar_problems";
 
 /// Describes the metrics.
@@ -39,6 +40,10 @@ pub(crate) fn describe_metrics() {
         UNACKNOWLEDGED_COMMITS,
         "Commits that a fence released without semi-sync acknowledgement, after their clients were disconnected."
     );
+    metrics::describe_gauge!(
+        INFO,
+        "Always 1. Join it to the sidecar's other metrics to name their group and site."
+    );
     metrics::describe_gauge!(WRITABLE, "1 while the server is writable.");
     metrics::describe_gauge!(GUARD_HELD, "1 while the guard's lock is held.");
     metrics::describe_gauge!(
@@ -51,6 +56,11 @@ pub(crate) fn describe_metrics() {
     }
     metrics::counter!(KILLS).absolute(0);
     metrics::counter!(UNACKNOWLEDGED_COMMITS).absolute(0);
+}
+
+/// Exports the sidecar's group and site.
+pub(crate) fn export_identity(group: &GroupKey, site: &SiteName) {
+    metrics::gauge!(INFO, "namespace" => group.namespace.clone(), "group" => group.name.clone(), "site" => site.to_string()).set(1.0);
 }
 
 /// Updates the gauges.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bloodraven_bus::{Connection, NatsBus, request_site_probe};
+use bloodraven_controllers::common::pace::Pace;
+use bloodraven_controllers::common::presence::ControllerPresence;
 use bloodraven_controllers::status_writer::group::{FactResult, GroupRecords, RecordInput, SITE_PROBE_TIMEOUT};
 use bloodraven_controllers::status_writer::record_writer::SiteProber;
 use bloodraven_controllers::status_writer::router::GroupInputs;
@@ -29,10 +31,12 @@ pub(crate) struct GroupTask {
     pub(crate) clock: SystemClock,
     messages: MessageCounter,
     cancel: CancellationToken,
+    controllers: ControllerPresence,
+    pace: Pace,
 }
 
 impl GroupTask {
-    pub(crate) fn of(context: &Context<BusOnlyConfig>, clients: &Clients) -> Self {
+    pub(crate) fn of(context: &Context<BusOnlyConfig>, clients: &Clients, controllers: ControllerPresence) -> Self {
         Self {
             tasks: context.tasks.clone(),
             store: clients.store.clone(),
@@ -41,6 +45,8 @@ impl GroupTask {
             clock: clients.clock,
             messages: context.messages.clone(),
             cancel: context.cancel.clone(),
+            controllers,
+            pace: Pace::default(),
         }
     }
 
@@ -49,6 +55,7 @@ impl GroupTask {
         let site_prober = self.site_prober(&key);
         let records = GroupRecords::new(self.store, self.bus, self.clock, key, Arc::new(report::report))
             .with_pending_facts(pending)
+            .with_presence(self.controllers, self.pace)
             .with_site_prober(site_prober);
         let inputs = mailbox.take_until(self.cancel.cancelled());
         let messages = self.messages;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_bus::{Delivery, Inbox, InboxOptions};
+use bloodraven_controllers::common::presence::ControllerPresence;
 use bloodraven_controllers::status_writer::router::Router;
 use bloodraven_kubernetes::{GroupEvent, watch_groups};
 use bloodraven_messages::latest::{Payload, SubjectFilter};
@@ -10,7 +11,7 @@ use bloodraven_ports::Clock as _;
 use bloodraven_runtime::{Acknowledgement, BusOnlyConfig, Clients};
 use bloodraven_service::{BoxError, Context};
 use bloodraven_types::GroupKey;
-use futures::StreamExt;
+use futures::{FutureExt as _, StreamExt as _};
 
 use crate::group::{GroupTask, Input};
 
@@ -30,8 +31,14 @@ pub(crate) async fn spawn(context: &Context<BusOnlyConfig>, clients: &Clients) -
     let heartbeat = context.health.register_heartbeat("facts", HEARTBEAT_TIMEOUT);
     let cancel = context.cancel.clone();
     let mut events = watch_groups(clients.client.clone(), clients.namespace.as_deref());
+    let controllers = ControllerPresence::default();
+    let checks = controllers
+        .clone()
+        .check_topology_manager(clients.bus.clone(), clients.clock);
+    let checks = cancel.clone().run_until_cancelled_owned(checks);
+    context.tasks.spawn("presence", checks.map(drop));
     let mut groups = Groups {
-        context: GroupTask::of(context, clients),
+        context: GroupTask::of(context, clients, controllers),
         router: Router::default(),
     };
     context.tasks.spawn_loop("facts", async move {

@@ -19,6 +19,8 @@ const PLANNED_FAILOVERS: &str = "bloodraven_planned_failovers_total";
 /// Cache promotions. Other controllers count into the same metric.
 const CACHE_PROMOTIONS: &str = "bloodraven_dragonfly_promotions_total";
 const FAILOVERS: &str = "bloodraven_failovers_total";
+/// The only counter of failovers that names the group. Adding labels to the others would break queries that match on them.
+const GROUP_FAILOVERS: &str = "bloodraven_group_failovers_total";
 const EMERGENCY_FAILOVERS: &str = "bloodraven_emergency_failovers_total";
 /// The duration of an emergency failover, from the first report of the loss to completion.
 pub(crate) const EMERGENCY_DURATION: &str = "bloodraven_emergency_failover_duration_seconds";
@@ -36,6 +38,10 @@ pub(crate) fn describe_metrics() {
         "Planned failovers that ended, by requested site and outcome."
     );
     metrics::describe_counter!(FAILOVERS, "Automatic failovers that promoted a site.");
+    metrics::describe_counter!(
+        GROUP_FAILOVERS,
+        "Failovers that ended, by group, kind (planned or emergency), target site and outcome."
+    );
     metrics::describe_counter!(
         EMERGENCY_FAILOVERS,
         "Emergency failovers that ended, by chosen site and outcome."
@@ -86,6 +92,7 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
         } => {
             metrics::counter!(PLANNED_FAILOVERS, "target_site" => target.to_string(), "result" => outcome.label())
                 .increment(1);
+            count_for_group(group, "planned", target.as_str(), outcome.label());
             if let Some(duration) = duration {
                 metrics::histogram!(RUN_DURATION, "target_site" => target.to_string()).record(duration.as_secs_f64());
             }
@@ -126,6 +133,7 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
             }
             let labels = [("target_site", target.clone()), ("result", outcome.label().to_owned())];
             metrics::counter!(EMERGENCY_FAILOVERS, &labels).increment(1);
+            count_for_group(group, "emergency", &target, outcome.label());
             metrics::histogram!(EMERGENCY_DURATION, &labels).record(duration.as_secs_f64());
             let run = group.status.emergency.as_deref();
             record_write_outage("emergency", &target, run.and_then(outage::of_emergency));
@@ -135,6 +143,15 @@ pub(crate) fn report(group: &Group, effect: &Effect) {
             tracing::info!(group = %group.key, run = run_id, why, "planned failover: claim released");
         }
     }
+}
+
+fn count_for_group(group: &Group, kind: &'static str, target: &str, result: &'static str) {
+    metrics::counter!(
+        GROUP_FAILOVERS,
+        "namespace" => group.key.namespace.clone(), "group" => group.key.name.clone(), "kind" => kind,
+        "target_site" => target.to_owned(), "result" => result
+    )
+    .increment(1);
 }
 
 fn record_write_outage(kind: &'static str, target: &str, outage: Option<Duration>) {

@@ -1,6 +1,7 @@
 //! `bloodraven-topology-manager`: monitors every site and runs the checks that precede a claim.
 
 mod group;
+mod presence;
 mod report;
 mod watch;
 
@@ -47,6 +48,7 @@ async fn start(
         sidecars.clone(),
         steps.clone(),
         latest_probes.clone(),
+        presence::spawn(&context, &clients).await?,
     );
     let work = TopologyManager::new(ctx, clients.bus.clone(), sidecars, steps, latest_probes);
     serve(&context, &clients, work).await

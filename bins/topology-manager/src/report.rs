@@ -23,6 +23,7 @@ const SIDECAR_UNREADY: &str = "bloodraven_site_sidecar_unready";
 const DELAY: &str = "bloodraven_replication_delay_seconds";
 const UNFIT: &str = "bloodraven_site_unfit";
 const AUTOMATION_HELD: &str = "bloodraven_automation_held";
+const FAILOVER_READY: &str = "bloodraven_failover_ready";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
 const RECLONES: &str = "bloodraven_reclone_operations_total";
 const SPLIT_BRAIN_RESOLUTIONS: &str = "bloodraven_split_brain_auto_resolve_total";
@@ -77,6 +78,10 @@ pub(crate) fn describe_metrics() {
         IN_FLIGHT,
         "1 while a failover is in progress, by kind: planned or emergency. A deferred failover does not count."
     );
+    metrics::describe_gauge!(
+        FAILOVER_READY,
+        "1 if another site would take over promptly if the primary died now, and 0 if not. NaN for a group that has no write lease by choice, or that this pod no longer manages."
+    );
     metrics::describe_counter!(RECLONES, "Clone operations started to replace a site's data.");
     metrics::describe_counter!(
         SPLIT_BRAIN_RESOLUTIONS,
@@ -123,6 +128,9 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
             metrics::gauge!(SIDECAR_UNREADY, &labels(group, &[("site", &site)])).set(f64::from(u8::from(is_unready)));
         }
         Report::Held(held) => metrics::gauge!(AUTOMATION_HELD, &labels(group, &[])).set(f64::from(u8::from(held))),
+        Report::FailoverReady(is_ready) => {
+            metrics::gauge!(FAILOVER_READY, &labels(group, &[])).set(is_ready.map_or(f64::NAN, f64::from));
+        }
         Report::InFlight(kind, is_live) => {
             metrics::gauge!(IN_FLIGHT, &labels(group, &[("kind", &kind)])).set(f64::from(u8::from(is_live)));
         }

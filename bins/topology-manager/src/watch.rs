@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bloodraven_controllers::common::presence::ControllerPresence;
 use bloodraven_controllers::common::watched_groups::{GroupWatchEvent, supervise_groups};
 use bloodraven_controllers::topology_manager::can_keep_tasks;
 use bloodraven_controllers::topology_manager::dry_run_requests::serve_dry_runs;
@@ -25,6 +26,7 @@ pub(crate) fn spawn(
     sidecars: SidecarClient,
     steps: Steps,
     latest_probes: LatestProbes,
+    controllers: ControllerPresence,
 ) {
     let news = watch_group_events(context, clients, "groups").inspect({
         let latest_probes = latest_probes.clone();
@@ -56,6 +58,7 @@ pub(crate) fn spawn(
             sidecars: sidecars.clone(),
             latest_probes: latest_probes.clone(),
             slots: slots.clone(),
+            controllers: controllers.clone(),
             pace: feed.pace(),
             ids: Arc::new(move || RunId::new(ids.next_id())),
             owner: format!("topology-manager {}", ids.next_id()),

@@ -40,6 +40,11 @@ use crate::status::StatusBlock;
         type_ = "string",
         json_path = ".status.plannedFailover.result.outcome"
     ),
+    printcolumn(
+        name = "Failover-Ready",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"FailoverReady\")].status"
+    ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]

@@ -54,6 +54,10 @@ fn names_and_columns_match_the_interface() {
             ("Active", ".status.activeSite"),
             ("Phase", ".status.plannedFailover.phase"),
             ("Outcome", ".status.plannedFailover.result.outcome"),
+            (
+                "Failover-Ready",
+                r#".status.conditions[?(@.type=="FailoverReady")].status"#
+            ),
             ("Age", ".metadata.creationTimestamp"),
         ]
     );

@@ -88,6 +88,14 @@ pub fn ack_duty(group: &Group, primary: &SiteName, site: &SiteSpec) -> AckDuty {
     }
 }
 
+/// Whether the claim's owner is not a failover, and the primary's commits hang. Most of the semi-sync settings are left
+/// alone under a claim, but a replica that stands by must still be enlisted: maintenance is when acknowledgers restart.
+pub fn needs_acker_despite_claim(group: &Group, primary: &SiteName) -> bool {
+    wait_count(&group.spec).is_some()
+        && matches!(claim::holder(group), Claim::Other { kind, .. } if kind != ClaimKind::Emergency)
+        && fitness::has_problem(&fitness::recorded_problems(group, primary), code::COMMITS_BLOCKED)
+}
+
 /// Whether a site that responds could replicate from a new primary and acknowledge its commits.
 pub fn could_acknowledge(group: &Group, site: &SiteSpec, problems: &[SiteProblem]) -> bool {
     let cannot = |problem: &SiteProblem| {

@@ -4,6 +4,7 @@ use bloodraven_failover::fitness;
 use bloodraven_types::SiteName;
 use bloodraven_types::inspection::ChannelSettings;
 use bloodraven_types::sql::quoted;
+use bloodraven_types::text::counted;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 
 use crate::accounts;
@@ -135,8 +136,8 @@ fn check_new_replica(view: &View<'_>, site: &SiteName, server: &Server, source: 
     let own = server.executed.subtract(&source.executed);
     if !own.is_empty() {
         let why = format!(
-            ", and has {} errant transactions that {primary} does not have: {own}",
-            own.count()
+            ", and has {} that {primary} does not have: {own}",
+            counted(own.count(), "errant transaction")
         );
         let fix = format!("kubectl bloodraven reclone {name} {site} --gtid-prefix …, which discards them");
         return Need::manual(finding(&why).with_fix(fix));

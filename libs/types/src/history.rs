@@ -54,10 +54,21 @@ pub struct RunSummary {
     /// The write outage, as in the run's record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_outage: Option<RecordedOutage>,
+    /// The part of an emergency failover's write outage that precedes `writeOutage`: the time from the last evidence that
+    /// the primary worked until the run began. Absent if there was no such evidence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detection_milliseconds: Option<u64>,
     /// The minimum number of transactions that an emergency failover lost. 0 if it provably lost no acknowledged write,
     /// and absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_transaction_count: Option<u64>,
+    /// The minimum number of transactions that an emergency failover dropped, and that no client had seen commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unacknowledged_transaction_count: Option<u64>,
+    /// The delayed replicas that an emergency failover made apply their whole backlog. They can no longer undo a mistake
+    /// from before the failover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undelayed_sites: Vec<SiteName>,
 }
 
 impl RunSummary {
@@ -73,7 +84,10 @@ impl RunSummary {
             outcome: None,
             reason: None,
             write_outage: None,
+            detection_milliseconds: None,
             lost_transaction_count: None,
+            unacknowledged_transaction_count: None,
+            undelayed_sites: Vec::new(),
         }
     }
 

@@ -135,14 +135,22 @@ impl Finding {
 
 /// `BackupLockHeld on "iad": session 12 of backup: FLUSH TABLES WITH READ LOCK`. The duration is omitted so that the
 /// text stays stable while the finding persists.
+impl Finding {
+    /// The name to show for the finding. `Check::Claim` also stands for site problems that have no check of their own.
+    pub fn label(&self) -> &str {
+        let code = self.code.as_deref().filter(|_| self.check == Check::Claim);
+        code.unwrap_or(self.check.as_str())
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.check)?;
+        write!(f, "{}", self.label())?;
         if let Some(site) = &self.site {
             write!(f, " on \"{site}\"")?;
         }
         write!(f, ": ")?;
-        if let Some(code) = &self.code {
+        if let Some(code) = self.code.as_ref().filter(|code| *code != self.label()) {
             write!(f, "{code}: ")?;
         }
         if let Some(session) = self.session {

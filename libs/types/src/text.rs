@@ -1,4 +1,11 @@
-//! Makes text from servers and users safe to display.
+//! Formats text for people, and makes text from servers and users safe to display.
+
+/// A count with its noun, such as `1 transaction` or `2 transactions`. The noun must have a regular plural.
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    let suffix = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{suffix}")
+}
 
 /// Replaces each character that a terminal would interpret, including line breaks, with a JSON escape such as `\u001b`.
 pub fn escape_controls(text: &str) -> String {

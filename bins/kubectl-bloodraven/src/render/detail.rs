@@ -1,5 +1,6 @@
 //! The detailed view of one group: its primary, its sites and its latest run.
 
+use bloodraven_failover::fitness::{self, code};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::{Group, Timestamp};
@@ -9,15 +10,27 @@ use super::columns::{fields, table};
 use super::emergency::emergency;
 use super::formatting::{PLACEHOLDER, ago, duration_between, list, or_placeholder};
 use super::recovery::recovery;
+use super::staleness::describe_stale_status;
 use super::timeline::timeline;
 use super::waterfall::{Waterfall, history};
-use super::{Columns, GroupSnapshot, hold_suffix};
+use super::{Columns, GroupSnapshot, compact, hold_suffix};
 use crate::ending::RunResult;
+use crate::verdict::{Level, Verdict};
 
-/// Renders the output of `status <group>`.
+/// Renders the output of `status <group>`. A healthy group gets the compact form, unless the output is wide.
 pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> String {
-    let group = &seen.group;
-    let mut text = header(group, now);
+    let (group, verdict) = (&seen.group, seen.verdict(now));
+    let mut header = header(seen, &verdict, now);
+    if verdict.health.level == Level::Healthy && !columns.wide {
+        header.extend(compact::header_rows(group));
+        return format!(
+            "{}\n{}{}",
+            fields(0, header),
+            sites(group, columns, now),
+            compact::latest_runs(group, now)
+        );
+    }
+    let mut text = fields(0, header);
     text.push('\n');
     text.push_str(&sites(group, columns, now));
     text.push_str(&unready_sites(group));
@@ -50,12 +63,16 @@ pub(crate) fn detail(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> 
             ],
         ));
     }
-    text.push_str(&history(group, now));
-    text.push_str(&conditions(group, now));
+    text.push_str(&history(group, usize::MAX, now));
+    // Conditions that nothing updates would contradict the verdict.
+    if describe_stale_status(group, &seen.liveness, now).is_none() {
+        text.push_str(&conditions(group, now));
+    }
     text
 }
 
-fn header(group: &Group, now: Timestamp) -> String {
+fn header(seen: &GroupSnapshot, verdict: &Verdict, now: Timestamp) -> Vec<(&'static str, String)> {
+    let group = &seen.group;
     let last = group.status.last_failover.as_ref();
     let last = last.map(|record| format!("to {} at {} ({})", record.target, record.time, ago(record.time, now)));
     let mark = hold_suffix(group);
@@ -64,28 +81,30 @@ fn header(group: &Group, now: Timestamp) -> String {
     } else {
         format!("{} {mark}", group.key)
     };
-    fields(
-        0,
-        [
-            ("Group", name),
-            ("Active site", or_placeholder(group.status.active_site.as_ref())),
-            ("Last failover", or_placeholder(last)),
-            ("DNS", dns(group)),
-        ],
-    )
+    let mut rows = vec![
+        ("Status", verdict.health.to_string()),
+        ("Failover", verdict.failover.to_string()),
+        ("Group", name),
+        ("Active site", or_placeholder(group.status.active_site.as_ref())),
+        ("Last failover", or_placeholder(last)),
+    ];
+    rows.extend(dns(group).map(|record| ("DNS", record)));
+    if seen.liveness.absent_controllers.is_none() {
+        let unknown = "their Leases are not visible, so their loss may show only after two minutes";
+        rows.push(("Controllers", unknown.to_owned()));
+    }
+    rows
 }
 
-fn dns(group: &Group) -> String {
-    let Some(dns) = &group.spec.dns else {
-        return PLACEHOLDER.to_owned();
-    };
+fn dns(group: &Group) -> Option<String> {
+    let dns = group.spec.dns.as_ref()?;
     let active = group.status.active_site.as_ref().and_then(|name| group.site(name));
     let address = or_placeholder(active.and_then(|site| site.lb_ip.as_ref()));
-    format!("{} ─► {address} (ttl {}s)", dns.hostname, dns.ttl)
+    Some(format!("{} ─► {address} (ttl {}s)", dns.hostname, dns.ttl))
 }
 
 fn sites(group: &Group, columns: Columns, now: Timestamp) -> String {
-    let mut heading = vec!["NAME", "ROLE", "STATE", "REPL", "LAG", "SOURCE", "LAST-SEEN"];
+    let mut heading = vec!["NAME", "ROLE", "STATE", "REPL", "LAG", "SOURCE", "LAST-SEEN", "VERSION"];
     if columns.wide {
         heading.extend(["CONVERGENCE", "DIVERGENT", "SERVER-UUID", "GTID-EXECUTED", "MESSAGE"]);
     }
@@ -121,7 +140,14 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
         .find(|status| status.name == site.name.as_str());
     let status = found.unwrap_or(&unknown);
     let replicates = status.replicating || status.source_host.is_some();
-    let running = if status.replicating { "yes" } else { "no" };
+    let is_stalled = [code::APPLIER_STALLED, code::RECEIVER_STALLED]
+        .iter()
+        .any(|code| fitness::has_problem(&status.problems, code));
+    let running = match (status.replicating, is_stalled) {
+        (true, false) => "yes",
+        (true, true) => "stalled",
+        (false, _) => "no",
+    };
     let mut cells = vec![
         site.name.to_string(),
         site.role.to_string(),
@@ -134,6 +160,7 @@ fn site_row(group: &Group, site: &SiteSpec, columns: Columns, now: Timestamp) ->
         or_placeholder(status.seconds_behind_source.map(|seconds| format!("{seconds}s"))),
         or_placeholder(status.source_host.as_ref()),
         or_placeholder(status.last_seen.map(|seen| ago(seen, now))),
+        or_placeholder(status.version.as_ref()),
     ];
     if columns.wide {
         let convergence = match (status.source_convergence_state, status.source_convergence_reason) {

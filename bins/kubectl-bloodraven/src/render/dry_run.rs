@@ -43,9 +43,10 @@ pub(crate) fn dry_run(answer: &DryRun) -> String {
 }
 
 fn row(finding: &Finding) -> Vec<String> {
+    let code = finding.code.as_ref().filter(|code| *code != finding.label());
     vec![
         finding.severity.to_string(),
-        finding.check.to_string(),
+        finding.label().to_owned(),
         or_placeholder(finding.site.as_ref()),
         or_placeholder(finding.session),
         or_placeholder(finding.user.as_ref()),
@@ -54,10 +55,7 @@ fn row(finding: &Finding) -> Vec<String> {
                 .seconds
                 .map(|seconds| duration_text(Duration::from_secs(seconds))),
         ),
-        finding
-            .code
-            .as_ref()
-            .map_or_else(|| finding.detail.clone(), |code| format!("{code}: {}", finding.detail)),
+        code.map_or_else(|| finding.detail.clone(), |code| format!("{code}: {}", finding.detail)),
     ]
 }
 

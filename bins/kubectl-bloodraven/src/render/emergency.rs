@@ -1,7 +1,9 @@
 //! Renders the latest emergency failover: its cause, its target and the reason it is waiting.
 
+use bloodraven_failover::emergency::describe_unpromotable;
 use bloodraven_failover::status::run_history::is_false_alarm;
 use bloodraven_types::emergency::CandidateStatus;
+use bloodraven_types::text::counted;
 use bloodraven_types::{EmergencyFailover, Group, Timestamp};
 
 use super::columns::fields;
@@ -40,11 +42,12 @@ pub(crate) fn emergency(group: &Group, now: Timestamp) -> String {
         }
         None => rows.push(("Running for", duration_between(run.start_time, now.whole_seconds()))),
     }
-    rows.extend(super::formatting::outage_row(run.write_outage));
+    let outage = waterfall.as_ref().and_then(Waterfall::outage_row);
+    rows.extend(outage.or_else(|| super::formatting::outage_row(run.write_outage)));
     if let Some(left_behind) = &run.left_behind {
         rows.push(("Left behind", left_behind.clone()));
     }
-    rows.extend(known_loss(run).map(|loss| ("Lost", loss)));
+    rows.extend(loss_rows(run, waterfall.as_ref()));
     if !run.phase.is_terminal() {
         rows.extend(run.candidates.iter().filter_map(candidate_row));
     }
@@ -68,10 +71,28 @@ pub(super) fn cause(run: &EmergencyFailover) -> String {
     }
 }
 
-/// The transactions that the former primary was seen to have and the new one lacks.
-pub(super) fn known_loss(run: &EmergencyFailover) -> Option<String> {
-    let (count, set) = (run.lost_transaction_count?, run.lost_gtid.as_ref()?);
-    Some(format!("at least {count} transactions ({set})"))
+/// The rows for what the run has cost: acknowledged writes, unacknowledged ones, and the backlog of delayed replicas.
+pub(super) fn loss_rows(run: &EmergencyFailover, waterfall: Option<&Waterfall>) -> Vec<(&'static str, String)> {
+    let unacknowledged = waterfall.and_then(|waterfall| waterfall.unacknowledged.as_ref());
+    let known = run
+        .lost_transaction_count
+        .zip(run.lost_gtid.as_ref())
+        .filter(|_| unacknowledged.is_none());
+    let known = known.map(|(count, set)| format!("at least {} ({set})", counted(count, "transaction")));
+    let rows = [
+        ("Lost", known.or_else(|| waterfall?.loss.clone())),
+        (
+            "Unacknowledged",
+            unacknowledged.map(|count| format!("{count}, which no client saw commit")),
+        ),
+        (
+            "Delayed replica",
+            waterfall.and_then(|waterfall| waterfall.undelayed.clone()),
+        ),
+    ];
+    rows.into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect()
 }
 
 fn wait_row(run: &EmergencyFailover, now: Timestamp) -> Option<(&'static str, String)> {
@@ -84,10 +105,6 @@ fn wait_row(run: &EmergencyFailover, now: Timestamp) -> Option<(&'static str, St
 
 /// The row that shows why a site was not promoted.
 fn candidate_row(site: &CandidateStatus) -> Option<(&'static str, String)> {
-    let reason = site.reason?;
-    let detail = site.detail.as_ref().map(|detail| format!(": {detail}"));
-    Some((
-        "Not promoted",
-        format!("{} {reason}{}", site.name, detail.unwrap_or_default()),
-    ))
+    let obstacle = describe_unpromotable(site.reason?, site.detail.as_deref());
+    Some(("Not promoted", format!("{} {obstacle}", site.name)))
 }

@@ -31,6 +31,18 @@ pub(crate) fn ago(moment: Timestamp, now: Timestamp) -> String {
     format!("{} ago", age(moment, now))
 }
 
+/// The time until `moment` to the nearest minute, such as `in 2 h` or `in 3 d 4 h 30 min`.
+pub(crate) fn from_now(moment: Timestamp, now: Timestamp) -> String {
+    let seconds = moment.since(now.whole_seconds()).as_secs();
+    if seconds < 60 {
+        return format!("in {seconds} s");
+    }
+    let minutes = (seconds + 30) / 60;
+    let units = [(minutes / 1440, "d"), (minutes / 60 % 24, "h"), (minutes % 60, "min")];
+    let parts = units.iter().filter(|(count, _)| *count > 0);
+    parts.fold("in".to_owned(), |text, (count, unit)| format!("{text} {count} {unit}"))
+}
+
 /// The exact duration between two record timestamps, which are whole seconds.
 pub(crate) fn duration_between(from: Timestamp, to: Timestamp) -> String {
     ConfigDuration::new(to.since(from)).to_string()

@@ -1,20 +1,24 @@
 //! The list of groups.
 
+use bloodraven_failover::status::run_history::is_false_alarm;
 use bloodraven_types::enums::SiteState;
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::{EmergencyFailover, Group, Outcome, PlannedFailover, Timestamp};
 
 use super::columns::table;
 use super::formatting::{PLACEHOLDER, age, ago, or_placeholder};
 use super::{Columns, GroupSnapshot, hold_suffix};
 use crate::ending::RunResult;
 
-/// Renders `NAME ACTIVE PHASE OUTCOME SITES AGE` for each group. `SITES` is reachable sites out of all sites.
+/// Renders a row for each group. `PHASE` and `OUTCOME` are those of the latest run of either kind, and `SITES` is
+/// reachable sites out of all sites.
 pub(crate) fn list<'a>(
     groups: impl IntoIterator<Item = &'a GroupSnapshot>,
     columns: Columns,
     now: Timestamp,
 ) -> String {
-    let mut heading = vec!["NAME", "ACTIVE", "PHASE", "OUTCOME", "SITES", "AGE"];
+    let mut heading = vec![
+        "NAME", "ACTIVE", "STATUS", "FAILOVER", "PHASE", "OUTCOME", "SITES", "AGE",
+    ];
     if columns.namespace {
         heading.insert(0, "NAMESPACE");
     }
@@ -30,11 +34,20 @@ fn row(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> Vec<String> {
     if columns.namespace {
         cells.push(group.key.namespace.clone());
     }
-    let outcome = RunResult::of(group).map_or_else(|| PLACEHOLDER.to_owned(), |ending| ending.to_string());
+    let (verdict, emergency) = (seen.verdict(now), latest_emergency(group));
+    let (phase, outcome) = match emergency {
+        Some(run) => (
+            run.phase.to_string(),
+            or_placeholder(run.result.as_ref().map(|result| result.outcome)),
+        ),
+        None => (planned_phase(group), or_placeholder(RunResult::of(group))),
+    };
     cells.extend([
         group.key.name.clone(),
         or_placeholder(group.status.active_site.as_ref()),
-        format!("{}{}", phase(group), hold_suffix(group)),
+        verdict.health.label,
+        verdict.failover.label,
+        phase + hold_suffix(group),
         outcome,
         format!("{}/{}", count_reachable_sites(group), group.spec.sites.len()),
         or_placeholder(seen.created.map(|created| age(created, now))),
@@ -42,7 +55,10 @@ fn row(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> Vec<String> {
     if columns.wide {
         let last = group.status.last_failover.as_ref();
         cells.extend([
-            or_placeholder(group.run().map(|run| &run.target_site)),
+            or_placeholder(emergency.map_or_else(
+                || group.run().map(|run| &run.target_site),
+                |run| run.target_site.as_ref(),
+            )),
             or_placeholder(last.map(|record| ago(record.time, now))),
             or_placeholder(group.spec.dns.as_ref().map(|dns| &dns.hostname)),
         ]);
@@ -50,9 +66,29 @@ fn row(seen: &GroupSnapshot, columns: Columns, now: Timestamp) -> Vec<String> {
     cells
 }
 
-/// The phase of the latest run, or `unreadable` for a record that an older release wrote.
-fn phase(group: &Group) -> String {
+/// The emergency failover that is in progress, or that ended after the latest planned failover.
+pub(super) fn latest_emergency(group: &Group) -> Option<&EmergencyFailover> {
+    let emergency = group.status.emergency.as_deref().filter(|run| !is_false_alarm(run))?;
+    let Some(result) = &emergency.result else {
+        return Some(emergency);
+    };
+    let is_later = |run: &PlannedFailover| {
+        let time = run
+            .result
+            .as_ref()
+            .map_or(run.start_time, |result| result.completion_time);
+        time > result.completion_time || RunResult::of(group).is_none()
+    };
+    (!group.run().is_some_and(is_later)).then_some(emergency)
+}
+
+/// The phase of the latest planned failover, or `unreadable` for a record that an older release wrote. A request that was
+/// refused or canceled has the phase `Failed`, which would look like a fault of the group.
+fn planned_phase(group: &Group) -> String {
     match (group.run(), &group.status.legacy_run) {
+        (Some(_), _) if RunResult::of(group).is_some_and(|ending| ending.outcome == Outcome::NotStarted) => {
+            PLACEHOLDER.to_owned()
+        }
         (Some(run), _) => run.phase.to_string(),
         (None, Some(_)) => "unreadable".to_owned(),
         (None, None) => PLACEHOLDER.to_owned(),

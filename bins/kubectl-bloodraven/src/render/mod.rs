@@ -2,6 +2,7 @@
 
 mod caches;
 pub(crate) mod columns;
+mod compact;
 mod detail;
 mod dry_run;
 mod emergency;
@@ -27,10 +28,11 @@ pub(crate) use explain::{PastRuns, explain, explanation};
 pub(crate) use findings::findings;
 pub(crate) use list::list;
 pub(crate) use run_history::{message_log, runs};
-pub(crate) use staleness::unmanaged_warning;
 pub(crate) use waterfall::waterfalls;
 
 use crate::hold::held_run;
+use crate::liveness::{Leases, Liveness};
+use crate::verdict::{Verdict, verdict};
 
 /// A group as returned by one API server response.
 #[derive(Clone, Debug)]
@@ -39,6 +41,19 @@ pub(crate) struct GroupSnapshot {
     pub(crate) group: Group,
     /// The object's creation time.
     pub(crate) created: Option<Timestamp>,
+    /// The evidence from the Leases.
+    pub(crate) liveness: Liveness,
+}
+
+impl GroupSnapshot {
+    /// Replaces the evidence from the Leases.
+    pub(crate) fn observe(&mut self, leases: &Leases) {
+        self.liveness = leases.liveness(&self.group);
+    }
+
+    pub(crate) fn verdict(&self, now: Timestamp) -> Verdict {
+        verdict(&self.group, &self.liveness, now)
+    }
 }
 
 /// Selects the optional columns.

@@ -2,13 +2,11 @@
 
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, Timestamp};
 
 use super::formatting::{ago, or_placeholder};
 use super::report::Report;
-
-/// The length of the GTID prefix in the suggested command: one server UUID.
-const GTID_PREFIX_LEN: usize = 36;
 
 /// Renders a block for each site that is not replicating, and one for the latest reclone. Empty if there are none.
 pub(crate) fn recovery(group: &Group, now: Timestamp) -> Report {
@@ -60,9 +58,12 @@ fn explain_recovery_state(group: &Group, site: &SiteStatus, state: RecoveryState
         RecoveryState::RecoveryBlocked => {
             let set = site.divergent_gtid.as_deref().unwrap_or_default();
             let count = site.divergent_transaction_count.unwrap_or_default();
-            let prefix = set.get(..GTID_PREFIX_LEN).unwrap_or(set);
+            let prefix = crate::reclone::gtid_prefix(set);
             (
-                format!("the site has {count} errant transactions that the primary does not have: {set}"),
+                format!(
+                    "the site has {count} that the primary does not have: {set}",
+                    count = counted(count, "errant transaction")
+                ),
                 format!(
                     "save any data that you need from them, then run: kubectl bloodraven reclone {name} {of} \
                      --gtid-prefix {prefix}"

@@ -13,6 +13,7 @@ use crate::ending::RunResult;
 /// Runbook links for alerts that have no corresponding Event.
 const SITE_UNREACHABLE: &str = "k8s/runbook.md#mysqlsiteunreachable";
 const REPLICA_LAGS: &str = "k8s/runbook.md#mysqlreplicalags";
+const FAILOVER_NOT_READY: &str = "k8s/runbook.md#mysqlfailovernotready";
 const SITE_UNFIT: &str = "k8s/runbook.md#mysqlsiteunfit";
 /// The replication lag above which the alert fires.
 const LAG_ALERT_SECONDS: u64 = 300;
@@ -22,8 +23,10 @@ const LAG_ALERT_SECONDS: u64 = 300;
 pub(super) struct KnownFacts {
     /// Whether a site accepts writes, or a failover or hold accounts for the outage.
     pub(super) has_writer: bool,
-    /// Whether the controllers are updating the status.
-    pub(super) is_status_fresh: bool,
+    /// Whether the controllers are running and updating the status.
+    pub(super) has_controllers: bool,
+    /// Whether nothing else is known to block an emergency failover.
+    pub(super) can_fail_over: bool,
 }
 
 /// The links to the relevant sections, most urgent first.
@@ -64,7 +67,8 @@ pub(super) fn sections(group: &Group, seen: KnownFacts, now: Timestamp) -> Vec<&
             !seen.has_writer || emergency.is_some_and(|run| !run.phase.is_terminal()),
             Section::GroupWithoutWriter.link(),
         ),
-        (!seen.is_status_fresh || lacks_controller, Section::WithoutLeader.link()),
+        (!seen.has_controllers || lacks_controller, Section::WithoutLeader.link()),
+        (!seen.can_fail_over, FAILOVER_NOT_READY),
         (is_under_way, Section::FailoverStuck.link()),
         (is_any(RecoveryState::RecoveryBlocked), Section::SiteHasParted.link()),
         (is_any(RecoveryState::NeedsReclone), Section::SiteNeedsReclone.link()),
@@ -101,7 +105,8 @@ mod tests {
 
     const HEALTHY: KnownFacts = KnownFacts {
         has_writer: true,
-        is_status_fresh: true,
+        has_controllers: true,
+        can_fail_over: true,
     };
 
     /// A group with three reachable sites.
@@ -145,11 +150,11 @@ mod tests {
         later["status"]["sites"][1]["sidecarCertificateEnd"] = json!("2026-09-01T00:00:00Z");
         assert_eq!(headings(later, HEALTHY), [""; 0]);
 
-        let is_status_fresh = false;
+        let has_controllers = false;
         let alone = headings(
             healthy(Fixture::idle()),
             KnownFacts {
-                is_status_fresh,
+                has_controllers,
                 ..HEALTHY
             },
         );
@@ -163,7 +168,7 @@ mod tests {
     #[test]
     fn links_lead_to_headings() {
         let runbook = include_str!("../../../../k8s/runbook.md").to_lowercase();
-        for link in [SITE_UNREACHABLE, REPLICA_LAGS, SITE_UNFIT] {
+        for link in [SITE_UNREACHABLE, REPLICA_LAGS, SITE_UNFIT, FAILOVER_NOT_READY] {
             let (_, heading) = link.split_once('#').unwrap();
             assert!(runbook.contains(&format!("\n## {heading}\n")), "{link}");
         }

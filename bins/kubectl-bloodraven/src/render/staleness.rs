@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::fitness;
 use bloodraven_failover::status::history;
+use bloodraven_failover::status::readiness::{TOPOLOGY_MANAGER, is_failing_over};
+use bloodraven_failover::status::roles::published_primary;
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, SiteState, Timestamp};
 
 use super::formatting::ago;
 use super::report::Report;
+use crate::liveness::Liveness;
 
-/// The age at which a status counts as stale. A reachable site's `lastSeen` is updated every ten seconds; the rest
+/// The age at which a status counts as stale, even if no Lease shows that. A reachable site's `lastSeen` is updated every ten seconds; the rest
 /// allows for clock skew on this machine.
 const MAX_STATUS_AGE: Duration = Duration::from_secs(120);
 
@@ -27,8 +31,41 @@ pub(crate) fn writable_sites(group: &Group) -> Vec<&str> {
     writable.map(|site| site.name.as_str()).collect()
 }
 
+/// Describes controllers that have no leader.
+pub(crate) fn describe_absent(controllers: &[&str]) -> Option<String> {
+    let names: Vec<String> = controllers.iter().map(|name| format!("bloodraven-{name}")).collect();
+    match names.as_slice() {
+        [] => None,
+        [only] => Some(format!("{only} is not running")),
+        [first, second] => Some(format!("{first} and {second} are not running")),
+        many if controllers.contains(&TOPOLOGY_MANAGER) => Some(format!(
+            "{} controllers are not running, including bloodraven-{TOPOLOGY_MANAGER}",
+            many.len()
+        )),
+        many => Some(format!("these controllers are not running: {}", many.join(", "))),
+    }
+}
+
+/// Describes the end of the primary's write lease, unless the status is newer or a failover accounts for it.
+pub(crate) fn describe_ended_lease(group: &Group, liveness: &Liveness, now: Timestamp) -> Option<String> {
+    let lease = liveness.ended_lease.as_ref().filter(|_| !is_failing_over(group))?;
+    // A primary that cannot reach the API server keeps accepting writes while its peers promise not to take over.
+    let is_outdated = fitness::status_of(group, &lease.holder).is_some_and(|site| site.last_seen > Some(lease.time));
+    (published_primary(group) == Some(&lease.holder) && !is_outdated).then(|| {
+        format!(
+            "the write lease of {} {} {}",
+            lease.holder,
+            lease.how,
+            ago(lease.time, now)
+        )
+    })
+}
+
 /// Describes a status that no controller updates.
-pub(crate) fn describe_stale_status(group: &Group, now: Timestamp) -> Option<String> {
+pub(crate) fn describe_stale_status(group: &Group, liveness: &Liveness, now: Timestamp) -> Option<String> {
+    if liveness.absent().contains(&TOPOLOGY_MANAGER) {
+        return describe_absent(liveness.absent());
+    }
     let sites = &group.status.sites;
     // Only reachable sites count, because `last_seen` does not advance for an unreachable site.
     let answered = sites.iter().filter(|site| match site.state {
@@ -47,8 +84,8 @@ pub(crate) fn describe_stale_status(group: &Group, now: Timestamp) -> Option<Str
 }
 
 /// Renders a warning if no controller manages the group. Empty otherwise.
-pub(crate) fn unmanaged_warning(group: &Group, now: Timestamp) -> Report {
-    let Some(state) = describe_stale_status(group, now) else {
+pub(super) fn unmanaged_warning(group: &Group, liveness: &Liveness, now: Timestamp) -> Report {
+    let Some(state) = describe_stale_status(group, liveness, now) else {
         return Report::default();
     };
     let next = format!(
@@ -70,7 +107,12 @@ mod tests {
     #[test]
     fn a_status_that_no_controller_updates_is_reported() {
         let render = |fixture: Fixture, seconds| {
-            unmanaged_warning(&fixture.group(), now().after(Duration::from_secs(seconds))).to_string()
+            unmanaged_warning(
+                &fixture.group(),
+                &Liveness::default(),
+                now().after(Duration::from_secs(seconds)),
+            )
+            .to_string()
         };
         assert_eq!(render(Fixture::idle(), 100), "");
         assert!(render(Fixture::idle(), 600).contains("since 2026-04-20T14:39:59Z (10m ago)"));

@@ -232,3 +232,34 @@ fn a_new_group_shows_no_emergency() {
     let fresh = Fixture::idle().status("emergency", emergency);
     assert_eq!(render_detail(&fresh, NARROW), render_detail(&Fixture::idle(), NARROW));
 }
+
+/// A healthy group fits a screen, even with a cache, warnings and a full history.
+#[test]
+fn a_healthy_group_fits_one_screen() {
+    let mut sites = Fixture::healthy().value()["status"]["sites"].take();
+    sites[1]["problems"] = json!([{ "code": "NotCrashSafe", "message": "sync_binlog is 0" }]);
+    let older = (1..5).map(|number| {
+        json!({
+            "runID": format!("00000000-0000-4000-8000-00000000000{number}"), "kind": "Emergency", "startUnixMilliseconds": 1_776_690_000_000_i64,
+            "outcome": "Promoted", "lostTransactionCount": 0, "unacknowledgedTransactionCount": number, "undelayedSites": ["ord"],
+            "detectionMilliseconds": 100_000, "writeOutage": { "startUnixMilliseconds": 1_776_690_000_000_i64, "milliseconds": 9_000 },
+        })
+    });
+    let result = json!({ "outcome": "Succeeded", "completionTime": "2026-04-20T14:32:10Z" });
+    let fixture = Fixture::healthy()
+        .with_readiness("True", "Lossless", "pdx would take over")
+        .status("sites", sites);
+    let fixture = fixture.status(
+        "plannedFailover",
+        Fixture::succeeded().value()["status"]["plannedFailover"].take(),
+    );
+    let mut seen = fixture
+        .run(json!({ "result": result, "targetSite": "iad", "sourceSite": "pdx" }))
+        .status("history", older.collect())
+        .snapshot();
+    seen.liveness.absent_controllers = Some(Vec::new());
+    let text = detail(&seen, NARROW, now());
+    // The row of a cache takes one more line.
+    assert!(text.lines().count() < 24, "{text}");
+    insta::assert_snapshot!(text);
+}

@@ -5,14 +5,18 @@ use std::time::Duration;
 use bloodraven_failover::status::run_history::latest_runs;
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::{RunKind, RunSummary};
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, Outcome, RunId, Timestamp};
 use serde::Serialize;
 
 use super::columns::{columns, table};
-use super::formatting::{ago, or_placeholder};
+use super::formatting::{ago, list, or_placeholder};
 use crate::ending::RunResult;
 
-/// One run. All times are milliseconds since its start.
+/// The span before an emergency failover's first phase.
+const DETECTION: &str = "Detection";
+
+/// One run. All times are milliseconds since its first span.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Waterfall {
@@ -24,7 +28,11 @@ pub(crate) struct Waterfall {
     total: u64,
     outage: Option<Outage>,
     /// The data that the run lost. Absent unless it promoted a site.
-    loss: Option<String>,
+    pub(super) loss: Option<String>,
+    /// The dropped transactions that no client saw commit.
+    pub(super) unacknowledged: Option<String>,
+    /// The delayed replicas that applied their backlog.
+    pub(super) undelayed: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -65,6 +73,13 @@ impl Waterfall {
             let elapsed = u64::try_from(now.since(run.start_time()).as_millis()).unwrap_or(u64::MAX);
             starts.push(("", elapsed.max(last)));
         }
+        let detection = run.detection_milliseconds.unwrap_or_default();
+        if run.detection_milliseconds.is_some() && !starts.is_empty() {
+            starts
+                .iter_mut()
+                .for_each(|(_, start)| *start = start.saturating_add(detection));
+            starts.insert(0, (DETECTION, 0));
+        }
         let spans = starts.array_windows().map(|&[(phase, start), (_, end)]| Span {
             phase: phase.to_owned(),
             description: describe_phase(&run, phase),
@@ -77,7 +92,7 @@ impl Waterfall {
                 .saturating_sub(run.start_unix_milliseconds);
             Outage {
                 start: u64::try_from(start).unwrap_or(0),
-                length: outage.milliseconds,
+                length: outage.milliseconds.map(|length| length.saturating_add(detection)),
             }
         });
         Self {
@@ -86,6 +101,11 @@ impl Waterfall {
             total: starts.last().map_or(0, |(_, start)| *start),
             outage,
             loss: describe_loss(&run),
+            unacknowledged: run.unacknowledged_transaction_count.map(at_least),
+            undelayed: (!run.undelayed_sites.is_empty()).then(|| {
+                let sites = list(&run.undelayed_sites);
+                format!("{sites} had to apply the whole backlog, and cannot undo a mistake from before this failover")
+            }),
             run,
         }
     }
@@ -100,12 +120,27 @@ impl Waterfall {
         format!("{} ms", self.total)
     }
 
+    /// The row for the write outage, once it has ended.
+    pub(super) fn outage_row(&self) -> Option<(&'static str, String)> {
+        let length = self.outage.as_ref()?.length?;
+        let detection = self
+            .run
+            .detection_milliseconds
+            .map(|time| format!(", of which detection took {time} ms"));
+        Some(("Write outage", format!("{length} ms{}", detection.unwrap_or_default())))
+    }
+
     /// Renders a line for each phase: time of day, time since the start, length, and whether writes were interrupted.
     pub(super) fn timeline(&self) -> String {
         let width = self.total.to_string().len();
+        let detection = Duration::from_millis(self.run.detection_milliseconds.unwrap_or_default());
         let row = |start: u64, phase: &str| {
-            let time = self.run.start_time().after(Duration::from_millis(start));
-            let clock = time.inner().strftime("    %H:%M:%S%.3fZ").to_string();
+            let time = self.run.start_time().after(Duration::from_millis(start)).inner();
+            let clock = time
+                .checked_sub(detection)
+                .unwrap_or(time)
+                .strftime("    %H:%M:%S%.3fZ")
+                .to_string();
             vec![clock, format!("{start:>+0$} ms", width + 1), phase.to_owned()]
         };
         let phases = self.spans.iter().map(|span| {
@@ -126,28 +161,45 @@ impl Waterfall {
     }
 }
 
-/// Renders the table of the latest runs. Empty unless there is more than the run that is shown in full.
-pub(super) fn history(group: &Group, now: Timestamp) -> String {
-    let runs = waterfalls(group, now);
+/// Renders the table of the latest `limit` runs. Empty unless there is more than the run that is shown in full.
+pub(super) fn history(group: &Group, limit: usize, now: Timestamp) -> String {
+    let mut runs = waterfalls(group, now);
+    runs.truncate(limit);
     if runs.len() < 2 {
         return String::new();
     }
-    let rows = runs.into_iter().map(|Waterfall { run, outage, loss, .. }| {
-        vec![
-            ago(run.start_time(), now),
-            format!("{:?}", run.kind),
-            or_placeholder(run.source_site),
-            or_placeholder(run.target_site),
-            run.outcome.unwrap_or_else(|| "in progress".to_owned()),
-            or_placeholder(run.reason),
-            or_placeholder(
-                outage
-                    .and_then(|outage| outage.length)
-                    .map(|length| format!("{length} ms")),
-            ),
-            or_placeholder(loss),
-        ]
-    });
+    let rows = runs.into_iter().map(
+        |Waterfall {
+             run,
+             outage,
+             loss,
+             unacknowledged,
+             ..
+         }| {
+            let undelayed =
+                (!run.undelayed_sites.is_empty()).then(|| format!("delay of {} given up", list(&run.undelayed_sites)));
+            let notes: Vec<String> = unacknowledged
+                .map(|count| format!("unacknowledged: {count}"))
+                .into_iter()
+                .chain(undelayed)
+                .collect();
+            vec![
+                ago(run.start_time(), now),
+                format!("{:?}", run.kind),
+                or_placeholder(run.source_site),
+                or_placeholder(run.target_site),
+                run.outcome.unwrap_or_else(|| "in progress".to_owned()),
+                or_placeholder(run.reason),
+                or_placeholder(
+                    outage
+                        .and_then(|outage| outage.length)
+                        .map(|length| format!("{length} ms")),
+                ),
+                or_placeholder(loss),
+                list(&notes),
+            ]
+        },
+    );
     let heading = [
         "STARTED",
         "KIND",
@@ -157,6 +209,7 @@ pub(super) fn history(group: &Group, now: Timestamp) -> String {
         "REASON",
         "WRITE-OUTAGE",
         "DATA-LOSS",
+        "NOTES",
     ];
     format!("\nHistory\n{}", table(&heading, rows))
 }
@@ -169,9 +222,12 @@ fn describe_loss(run: &RunSummary) -> Option<String> {
     (outcome == EmergencyOutcome::Promoted.as_str()).then(|| match run.lost_transaction_count {
         None => "unknown".to_owned(),
         Some(0) => "none".to_owned(),
-        Some(1) => "at least 1 transaction".to_owned(),
-        Some(count) => format!("at least {count} transactions"),
+        Some(count) => at_least(count),
     })
+}
+
+fn at_least(count: u64) -> String {
+    format!("at least {}", counted(count, "transaction"))
 }
 
 /// The phase is text, because a newer release may have recorded one that this one does not know.
@@ -190,6 +246,7 @@ fn describe_phase(run: &RunSummary, phase: &str) -> String {
         "Publishing" if run.kind == RunKind::Emergency => format!("routing clients to {target}"),
         "Publishing" => format!("{target} accepts writes"),
         "RollingBack" => format!("making {source} writable again"),
+        DETECTION => format!("from the last sign that {source} worked"),
         "Detected" => "waiting to start".to_owned(),
         "Revoking" => "revoking the write lease".to_owned(),
         "WaitingForLease" => format!("proving that {source} has stopped"),

@@ -8,12 +8,13 @@ use bloodraven_prerequisites::wire::Encryption;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use clap::{ArgGroup, Args, ValueEnum};
 
-use crate::args::{Output, parse_duration, parse_namespace};
+use crate::args::{Output, parse_duration, parse_group, parse_namespace};
 
 /// `prepare`.
 #[derive(Debug, Args)]
 pub(crate) struct Prepare {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     #[command(flatten)]
     pub(crate) access: Access,
@@ -59,6 +60,7 @@ pub(crate) enum Certificates {
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Name of the group.
+    #[arg(value_parser = parse_group)]
     pub(crate) group: String,
     #[command(flatten)]
     pub(crate) access: Access,

@@ -7,6 +7,7 @@ use anyhow::{Context, anyhow, bail};
 use bloodraven_prerequisites::{Action, Role, Sql, Step, Table};
 use bloodraven_types::SiteName;
 use bloodraven_types::sql::quoted;
+use bloodraven_types::text::counted;
 use secrecy::{ExposeSecret as _, SecretString};
 
 use super::client::{Client, Refusal};
@@ -291,8 +292,9 @@ impl StepExecutor<'_> {
             }
             if started.elapsed() > WAIT_TIMEOUT {
                 bail!(
-                    "{count} transactions without a GTID are still running on {site}; kill their sessions and run \
-                     prepare again"
+                    "{site} is still running {count} without a GTID; kill their sessions and run \
+                     prepare again",
+                    count = counted(count, "transaction")
                 );
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! Dry run, promote and cancel. Each applies only to the state that the user saw when confirming it.
+//! Carries out the console's actions. Each applies only to the state that the user saw when confirming it.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use bloodraven_types::{Group, GroupKey, ObjectUid, SiteName};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::site_actions;
 use super::state::Console;
 use crate::api::{CONFLICT_MESSAGE, Server, WriteOutcome};
 use crate::cancel::{Withdrawal, plan_withdrawal, withdraw};
@@ -44,6 +45,12 @@ enum Action {
     },
     /// `subject` is the result of [`cancelable`] that the page showed.
     Cancel {
+        subject: String,
+    },
+    /// One of the site's [offers](site_actions::offers).
+    Site {
+        site: SiteName,
+        verb: String,
         subject: String,
     },
 }
@@ -91,6 +98,10 @@ async fn apply(server: &Server, name: &str, request: &ActionRequest) -> anyhow::
                 let value = promotion_request(&group, source, target)?;
                 let written = server.annotate(&group, PLANNED_FAILOVER, Some(&value)).await?;
                 (written, format!("Requested a planned failover to {target}."))
+            }
+            Action::Site { site, verb, subject } => {
+                let change = site_actions::confirmed_change(&group, site, verb, subject)?;
+                (change.write(server, &group).await?, change.report)
             }
             Action::Cancel { subject } => {
                 let withdrawal = plan_withdrawal(&group)?;

@@ -2,18 +2,18 @@
 //!
 //! ```text
 //! API server ─ one watch ─► groups in memory ─► view (JSON) ◄─ polled by each tab
-//!            ◄─ the annotations that `promote` and `cancel` write ◄─ actions
+//!            ◄─ the annotations that the commands write ◄─ actions
 //! ```
 //!
 //! Tabs poll instead of holding a stream, because a browser opens only six connections to one address.
 
 mod access;
 mod actions;
-mod health;
 mod lookups;
 mod related;
 mod routes;
 mod runbook;
+mod site_actions;
 mod sites;
 mod state;
 mod view;
@@ -31,6 +31,7 @@ use crate::api::Server;
 use crate::args::{Cluster, Ui};
 use crate::exit::{self, report_error};
 use crate::feed::{Change, Feed, Scope, has_status};
+use crate::liveness::Leases;
 
 /// Serves the console until Ctrl-C.
 pub(crate) async fn run(server: &Server, cluster: &Cluster, options: &Ui) -> anyhow::Result<u8> {
@@ -75,6 +76,8 @@ pub(crate) async fn run(server: &Server, cluster: &Cluster, options: &Ui) -> any
     println!("  http://{}/#/{page}?token={}", listener.local_addr()?, token.expose());
 
     let console = Arc::new(Console::new(server.clone(), shown, options.read_only));
+    let leases = Leases::read(server).await;
+    console.groups().apply(Change::Leases(leases));
     console.groups().apply(Change::Listed(listed));
     tokio::select! {
         never = feed.follow(|change| console.groups().apply(change)) => match never {},

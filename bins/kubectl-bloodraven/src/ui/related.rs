@@ -15,9 +15,9 @@ use kube::api::{ApiResource, DynamicObject, ListParams, PostParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
-use super::health::{Badge, Level};
 use super::lookups::{Lookups, Reading};
 use crate::api::Server;
+use crate::verdict::{Badge, Level};
 
 const LEASE_INTERVAL: Duration = Duration::from_millis(400);
 const PROXY_INTERVAL: Duration = Duration::from_secs(3);

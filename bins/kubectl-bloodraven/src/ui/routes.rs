@@ -84,7 +84,7 @@ async fn show_group(
             if console.is_read_only {
                 related.denial = Some(actions::READ_ONLY);
             }
-            view::group(&seen.group, &related, clock::now())
+            view::group(seen, &related, clock::now())
         }
         Some(Err(problem)) => json!({ "unreadable": problem }),
         None => json!({ "missing": true }),

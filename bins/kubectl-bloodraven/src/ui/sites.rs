@@ -11,14 +11,17 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, Phase, SiteName, SiteRole, SiteSpec, SiteState, Timestamp};
 use serde_json::{Value, json};
 
-use super::health::{Badge, Level, is_settling};
+use super::site_actions;
+use crate::render::GroupSnapshot;
 use crate::render::formatting::{ago, duration_text};
-use crate::render::staleness::{describe_stale_status, is_awaiting_probe, writable_sites};
+use crate::render::staleness::{describe_ended_lease, describe_stale_status, is_awaiting_probe, writable_sites};
+use crate::verdict::{Badge, Level, is_settling};
 
-pub(super) fn site(group: &Group, spec: &SiteSpec, now: Timestamp) -> Value {
+pub(super) fn site(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Value {
+    let group = &seen.group;
     let unknown = SiteStatus::default();
     let status = fitness::status_of(group, &spec.name).unwrap_or(&unknown);
-    let is_monitored = describe_stale_status(group, now).is_none();
+    let is_monitored = describe_stale_status(group, &seen.liveness, now).is_none();
     let fault = if is_settling(group, now) {
         Level::Changing
     } else {
@@ -56,15 +59,23 @@ pub(super) fn site(group: &Group, spec: &SiteSpec, now: Timestamp) -> Value {
         "name": spec.name,
         "role": spec.role,
         "address": address(spec),
-        "badge": state(group, spec, now),
+        "version": status.version,
+        "badge": state(seen, spec, now),
+        "actions": site_actions::offers(group, &spec.name),
         "seen": status.last_seen.map(|time| ago(time, now)),
         "link": link,
         "parts": parts,
     })
 }
 
-pub(super) fn state(group: &Group, spec: &SiteSpec, now: Timestamp) -> Badge {
-    let status = fitness::status_of(group, &spec.name).filter(|_| describe_stale_status(group, now).is_none());
+pub(super) fn state(seen: &GroupSnapshot, spec: &SiteSpec, now: Timestamp) -> Badge {
+    let (group, liveness) = (&seen.group, &seen.liveness);
+    let is_primary = published_primary(group) == Some(&spec.name);
+    if is_primary && describe_ended_lease(group, liveness, now).is_some() {
+        return Level::Critical.badge("No write lease");
+    }
+    let status =
+        fitness::status_of(group, &spec.name).filter(|_| describe_stale_status(group, liveness, now).is_none());
     let Some(status) = status else {
         return Level::Neutral.badge("Unknown");
     };
@@ -73,7 +84,6 @@ pub(super) fn state(group: &Group, spec: &SiteSpec, now: Timestamp) -> Badge {
         .run()
         .filter(|_| matches!(claim::holder(group), Claim::Planned { .. }));
     let demotion = run.filter(|run| run.source_site.as_ref() == Some(&spec.name));
-    let is_primary = published_primary(group) == Some(&spec.name);
     match (status.state, demotion) {
         (SiteState::Unreachable, _) => Level::Critical.badge("Unreachable"),
         (_, Some(run)) if run.phase == Phase::Fencing => Level::Changing.badge("Fencing"),
@@ -119,6 +129,8 @@ fn link(group: &Group, status: &SiteStatus, fault: Level) -> Badge {
         } else {
             "stopped"
         }),
+        _ if fitness::has_problem(&status.problems, code::APPLIER_STALLED) => Level::Warning.badge("not applying"),
+        _ if fitness::has_problem(&status.problems, code::RECEIVER_STALLED) => Level::Warning.badge("not receiving"),
         None => Level::Neutral.badge("lag unknown"),
         Some(lag) => {
             let level = if is_caught_up(group, status) {

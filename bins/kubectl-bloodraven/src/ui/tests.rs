@@ -1,14 +1,13 @@
-//! Tests of the console's verdicts, access checks and actions. `libs/testing/stack` tests the page in a browser.
+//! Tests of the console's list, access checks and actions. `libs/testing/stack` tests the page in a browser.
 
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::Request;
 use bloodraven_types::lease::STATE_ANNOTATION;
-use serde_json::{Value, from_value, json};
+use serde_json::{from_value, json};
 
 use super::access::{self, Token};
-use super::health::{Level, health};
 use super::lookups::Reading;
 use super::state::Console;
 use super::{actions, related, view};
@@ -16,72 +15,18 @@ use crate::api_server::{api_server, error_response};
 use crate::feed::{Change, Groups};
 use crate::fixture::{Fixture, now};
 
-/// A group whose sites are in these states, and were probed at these topology generations.
-fn with_sites(states: [(&str, u64); 3]) -> Fixture {
-    let sites = ["iad", "pdx", "ord"]
-        .into_iter()
-        .zip(states)
-        .map(|(name, (state, generation))| {
-            json!({
-                "name": name, "state": state, "topologyGeneration": generation, "lastSeen": now(),
-                "replicating": state == "read-only", "sourceConvergenceState": "Converged",
-            })
-        });
-    Fixture::idle()
-        .status("sites", sites.collect())
-        .status("topologyGeneration", json!(1))
-}
-
-fn healthy() -> Fixture {
-    with_sites([("writable", 1), ("read-only", 1), ("read-only", 1)])
-}
-
-/// Each state of a group has its verdict, and a status that nothing updates is never healthy.
-#[test]
-fn groups_get_their_verdict() {
-    let without_writer = with_sites([("read-only", 1); 3]).status("activeSite", Value::Null);
-    for (fixture, seconds, expected) in [
-        (healthy(), 0, "Healthy"),
-        (healthy(), 600, "Not monitored"),
-        (healthy().request("pdx"), 0, "Failover pending"),
-        (Fixture::idle(), 0, "Degraded"),
-        (Fixture::running("WaitingForLag"), 0, "Planned failover"),
-        (Fixture::running("Failed").with_automation_hold(), 0, "Automation held"),
-        (without_writer, 0, "No primary"),
-    ] {
-        let now = now().after(Duration::from_secs(seconds));
-        assert_eq!(health(&fixture.group(), now).label, expected);
-    }
-}
-
-/// A planned failover becomes critical when it has interrupted writes for long.
-#[test]
-fn a_stuck_failover_is_critical() {
-    let stuck = Fixture::running("WaitingForLag");
-    assert_eq!(health(&stuck.group(), now()).level, Level::Critical);
-    let recent = stuck.run(json!({ "claimTime": now() }));
-    assert_eq!(health(&recent.group(), now()).level, Level::Changing);
-}
-
-/// A former primary counts as a second writer only once it has been probed after the failover.
-#[test]
-fn an_outdated_probe_is_no_split_brain() {
-    for (generation, expected) in [(0, "Settling"), (1, "Split brain")] {
-        let fixture = with_sites([("writable", generation), ("writable", 1), ("read-only", 1)])
-            .status("activeSite", Value::Null)
-            .status("lastFailover", json!({ "time": now(), "target": "pdx" }));
-        assert_eq!(health(&fixture.group(), now()).label, expected);
-    }
-}
-
 /// Among a thousand groups the unreadable and the degraded one come first, and the rest can be paged and searched.
 #[test]
 fn troubled_groups_come_first() {
     let mut all: Vec<Fixture> = (0..998)
-        .map(|number| healthy().with_name("a", &format!("g{number}")))
+        .map(|number| Fixture::healthy().with_name("a", &format!("g{number}")))
         .collect();
     all.push(Fixture::idle().with_name("z", "degraded"));
-    all.push(healthy().status("sites", json!(7)).with_name("z", "unreadable"));
+    all.push(
+        Fixture::healthy()
+            .status("sites", json!(7))
+            .with_name("z", "unreadable"),
+    );
     let mut groups = Groups::default();
     groups.apply(Change::Listed(all.iter().map(Fixture::value).collect()));
     let list = |query| view::list(&groups, &from_value(query).unwrap(), now());
@@ -152,24 +97,34 @@ fn only_the_own_page_is_served() {
 #[tokio::test]
 async fn outdated_or_forbidden_actions_are_refused() {
     const PATH: &str = "/apis/shipstream.io/v1alpha1/namespaces/default/mysqlfailovergroups/orders";
-    let (uid, key) = (healthy().group().uid, healthy().group().key);
+    let (uid, key) = (Fixture::healthy().group().uid, Fixture::healthy().group().key);
     let promote = |source, target| json!({ "uid": uid, "action": "promote", "source": source, "target": target });
     let cancel = json!({ "uid": uid, "action": "cancel", "subject": "the request \"iad\"" });
     let recreated = json!({ "uid": "other", "action": "dryRun", "target": "pdx" });
     for (fixture, is_read_only, request, expected) in [
-        (healthy(), true, promote("iad", "pdx"), "--read-only"),
-        (healthy(), false, promote("iad", "pdx"), "default/orders: refused"),
-        (healthy(), false, promote("ord", "pdx"), "no longer the primary"),
+        (Fixture::healthy(), true, promote("iad", "pdx"), "--read-only"),
         (
-            healthy(),
+            Fixture::healthy(),
+            false,
+            promote("iad", "pdx"),
+            "default/orders: refused",
+        ),
+        (
+            Fixture::healthy(),
+            false,
+            promote("ord", "pdx"),
+            "no longer the primary",
+        ),
+        (
+            Fixture::healthy(),
             false,
             promote("iad", "pdx:maxLagWait=1s"),
             "not a valid site name",
         ),
-        (healthy(), false, recreated, "created again"),
-        (healthy().request("pdx"), false, cancel, "has changed"),
+        (Fixture::healthy(), false, recreated, "created again"),
+        (Fixture::healthy().request("pdx"), false, cancel, "has changed"),
         (
-            healthy().with_name("default", "carts"),
+            Fixture::healthy().with_name("default", "carts"),
             false,
             promote("iad", "pdx"),
             "not found",

@@ -11,12 +11,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::actions::cancelable;
-use super::health::{Badge, Level, health};
 use super::related::RelatedView;
 use super::{runbook, sites};
 use crate::feed::Groups;
 use crate::render::formatting::{self, ago};
-use crate::render::{PastRuns, cache_problem, explanation, waterfalls};
+use crate::render::{GroupSnapshot, PastRuns, cache_problem, explanation, waterfalls};
+use crate::verdict::{Badge, Level, Verdict};
 
 const PAGE_SIZE: usize = 50;
 
@@ -36,20 +36,26 @@ pub(super) fn list(groups: &Groups, query: &Query, now: Timestamp) -> Value {
     let mut counts = BTreeMap::<Level, usize>::new();
     let mut matches = Vec::new();
     for (key, seen) in &groups.by_key {
-        let (group, badge) = match seen {
-            Ok(seen) => (Some(&seen.group), health(&seen.group, now)),
-            Err(problem) => (None, Level::Critical.explained("Unreadable", problem)),
-        };
+        let verdict = seen.as_ref().map_or_else(
+            |problem| Verdict {
+                health: Level::Critical.explained("Unreadable", problem),
+                failover: Level::Neutral.badge("Unknown"),
+            },
+            |seen| seen.verdict(now),
+        );
+        let (seen, badge) = (seen.as_ref().ok(), &verdict.health);
         *counts.entry(badge.level).or_default() += 1;
         let has_word = |word| {
-            let primary = group.and_then(published_primary).map_or("", |site| site.as_str());
+            let primary = seen
+                .and_then(|seen| published_primary(&seen.group))
+                .map_or("", |site| site.as_str());
             format!("{key} {primary} {}", badge.label).to_lowercase().contains(word)
         };
         if query.level.is_none_or(|level| level == badge.level) && text.split_whitespace().all(has_word) {
-            matches.push((key, group, badge));
+            matches.push((key, seen, verdict));
         }
     }
-    matches.sort_by_key(|(_, _, badge)| badge.level);
+    matches.sort_by_key(|(_, _, verdict)| verdict.health.level);
     let pages = matches.len().div_ceil(PAGE_SIZE).max(1);
     let page = query.page.min(pages - 1);
     let shown = matches.iter().skip(page * PAGE_SIZE).take(PAGE_SIZE);
@@ -59,26 +65,28 @@ pub(super) fn list(groups: &Groups, query: &Query, now: Timestamp) -> Value {
         "matches": matches.len(),
         "page": page,
         "pages": pages,
-        "rows": shown.map(|(key, group, badge)| row(key, *group, badge, now)).collect::<Vec<_>>(),
+        "rows": shown.map(|(key, seen, verdict)| row(key, *seen, verdict, now)).collect::<Vec<_>>(),
     })
 }
 
-fn row(key: &GroupKey, group: Option<&Group>, health: &Badge, now: Timestamp) -> Value {
-    let sites = group.into_iter().flat_map(|group| {
-        let describe = move |site: &SiteSpec| json!({ "name": site.name, "badge": sites::state(group, site, now) });
-        group.spec.sites.iter().map(describe)
+fn row(key: &GroupKey, seen: Option<&GroupSnapshot>, verdict: &Verdict, now: Timestamp) -> Value {
+    let sites = seen.into_iter().flat_map(|seen| {
+        let describe = move |site: &SiteSpec| json!({ "name": site.name, "badge": sites::state(seen, site, now) });
+        seen.group.spec.sites.iter().map(describe)
     });
     json!({
         "namespace": key.namespace,
         "name": key.name,
-        "health": health,
+        "health": verdict.health,
+        "failover": verdict.failover,
         "sites": sites.collect::<Vec<_>>(),
-        "lastFailover": group.and_then(|group| Some(ago(group.status.last_failover.as_ref()?.time, now))),
+        "lastFailover": seen.and_then(|seen| Some(ago(seen.group.status.last_failover.as_ref()?.time, now))),
     })
 }
 
-pub(super) fn group(group: &Group, related: &RelatedView, now: Timestamp) -> Value {
-    let (report, links) = explanation(group, related.refusal.as_deref(), PastRuns::Omit, now);
+pub(super) fn group(seen: &GroupSnapshot, related: &RelatedView, now: Timestamp) -> Value {
+    let (group, verdict) = (&seen.group, seen.verdict(now));
+    let (report, links) = explanation(group, &seen.liveness, related.refusal.as_deref(), PastRuns::Omit, now);
     let runs = waterfalls(group, now).into_iter().map(|waterfall| {
         json!({
             "badge": outcome(&waterfall.run),
@@ -91,12 +99,13 @@ pub(super) fn group(group: &Group, related: &RelatedView, now: Timestamp) -> Val
         "namespace": group.key.namespace,
         "name": group.key.name,
         "uid": group.uid,
-        "health": health(group, now),
+        "health": verdict.health,
+        "failover": verdict.failover,
         "primary": published_primary(group),
         "durability": group.spec.durability,
         "dns": group.spec.dns.as_ref().map(|dns| &dns.hostname),
         "schedule": crate::schedule::describe(group),
-        "sites": group.spec.sites.iter().map(|site| sites::site(group, site, now)).collect::<Vec<_>>(),
+        "sites": group.spec.sites.iter().map(|site| sites::site(seen, site, now)).collect::<Vec<_>>(),
         "lease": related.lease,
         "proxies": related.proxies,
         "explanation": report,
@@ -161,7 +170,9 @@ fn notes(group: &Group, summary: &RunSummary) -> Vec<(&'static str, String)> {
         .as_deref()
         .filter(|run| run.run_id == summary.run_id)
     {
-        notes.extend(run.lost_gtid.clone().map(|set| ("Lost", set)));
+        let is_unacknowledged = summary.unacknowledged_transaction_count.is_some();
+        let name = if is_unacknowledged { "Dropped" } else { "Lost" };
+        notes.extend(run.lost_gtid.clone().map(|set| (name, set)));
         notes.extend(run.left_behind.clone().map(|set| ("Left behind", set)));
         notes.push(("Message", run.message.clone()));
         warnings = run.result.as_ref().map(|result| &result.warnings);

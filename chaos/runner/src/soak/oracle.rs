@@ -27,6 +27,8 @@ pub(super) enum Oracle {
     SafeAdvice,
     /// `Ready=True` implies that a commit succeeds.
     ReadyMeansWritable,
+    /// A steady `FailoverReady=True` implies that writes resume in time after the primary is killed.
+    ReadyMeansFailover,
 }
 
 /// A violated guarantee, with the evidence.

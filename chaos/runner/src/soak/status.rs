@@ -91,8 +91,12 @@ impl Snapshot {
     }
 
     pub(super) fn is_ready(&self) -> bool {
+        self.has_condition("Ready")
+    }
+
+    fn has_condition(&self, kind: &str) -> bool {
         self.list("/status/conditions")
-            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+            .any(|condition| condition["type"] == kind && condition["status"] == "True")
     }
 
     fn list(&self, pointer: &str) -> impl Iterator<Item = &Value> {
@@ -110,6 +114,7 @@ pub(super) struct GroupWatch {
 struct Seen {
     latest: Snapshot,
     ready_since: Option<Instant>,
+    failover_ready_since: Option<Instant>,
     /// The last `gtidExecuted` of each site. The status drops it when the site becomes unreachable.
     published_gtids: BTreeMap<String, String>,
     history: Vec<(Instant, Snapshot)>,
@@ -146,6 +151,10 @@ impl GroupWatch {
         lock(&self.seen).ready_since
     }
 
+    pub(super) fn failover_ready_since(&self) -> Option<Instant> {
+        lock(&self.seen).failover_ready_since
+    }
+
     pub(super) fn published_gtids(&self, site: &str) -> Option<String> {
         lock(&self.seen).published_gtids.get(site).cloned()
     }
@@ -160,6 +169,8 @@ impl Seen {
     fn update(&mut self, group: Snapshot) {
         let now = Instant::now();
         self.ready_since = group.is_ready().then(|| self.ready_since.unwrap_or(now));
+        let is_failover_ready = group.has_condition("FailoverReady");
+        self.failover_ready_since = is_failover_ready.then(|| self.failover_ready_since.unwrap_or(now));
         if group.json().is_null() {
             self.published_gtids.clear();
         }

@@ -23,12 +23,12 @@ groups:
       - alert: MysqlFailoverNeedsHuman
         # Treat a counter that did not exist 15 minutes ago as 0.
         expr: |-
-          bloodraven_planned_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"}
-            - (bloodraven_planned_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"} offset 15m or bloodraven_planned_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"} * 0) > 0
+          bloodraven_group_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"}
+            - (bloodraven_group_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"} offset 15m or bloodraven_group_failovers_total{result=~"source-left-fenced|promoted-unconfirmed|manual-recovery-required"} * 0) > 0
         labels:
           severity: critical
         annotations:
-          summary: 'A planned failover to {{ $labels.target_site }} ended as {{ $labels.result }}'
+          summary: 'A planned failover of {{ $labels.namespace }}/{{ $labels.group }} to {{ $labels.target_site }} ended as {{ $labels.result }}'
           runbook_url: k8s/runbook.md#mysqlfailoverneedshuman
       - alert: MysqlAutomationHeld
         expr: |-
@@ -51,13 +51,22 @@ groups:
       - alert: MysqlFailedOver
         # Treat a counter that did not exist 15 minutes ago as 0.
         expr: |-
-          bloodraven_failovers_total
-            - (bloodraven_failovers_total offset 15m or bloodraven_failovers_total * 0) > 0
+          bloodraven_group_failovers_total{result="promoted"}
+            - (bloodraven_group_failovers_total{result="promoted"} offset 15m or bloodraven_group_failovers_total{result="promoted"} * 0) > 0
         labels:
           severity: warning
         annotations:
-          summary: 'The primary failed and {{ $labels.target_site }} was promoted'
+          summary: 'The primary of {{ $labels.namespace }}/{{ $labels.group }} failed and {{ $labels.target_site }} was promoted'
           runbook_url: k8s/runbook.md#mysqlfailedover
+      - alert: MysqlFailoverNotReady
+        expr: |-
+          max by (namespace, group) ((bloodraven_failover_ready == 0) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.namespace }}/{{ $labels.group }} would not fail over promptly if its primary died now'
+          runbook_url: k8s/runbook.md#mysqlfailovernotready
       - alert: MysqlSiteUnreachable
         expr: |-
           (bloodraven_site_state{state="unreachable"} == 1) and on (job, instance) (bloodraven_leader{binary="topology-manager"} == 1)
@@ -110,7 +119,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} has diverged, with {{ $value }} errant transactions that the primary does not have'
+          summary: '{{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} has diverged, with {{ $value }} errant transaction{{ if ne $value 1.0 }}s{{ end }} that the primary does not have'
           runbook_url: k8s/runbook.md#mysqlsitehasparted
       - alert: MysqlVolumeFillingUp
         # Needs the kubelet's metrics, and finds the volumes by the names that the mysql-group chart gives them.
@@ -147,13 +156,16 @@ groups:
           summary: 'The sidecar of {{ $labels.site }} of {{ $labels.namespace }}/{{ $labels.group }} is down or not ready'
           runbook_url: k8s/runbook.md#mysqlsidecarnotready
       - alert: MysqlWriteLeaseWithoutNews
+        # The second half covers sidecars of earlier releases, which do not export their group.
         expr: |-
-          (bloodraven_sidecar_lease_news_age_seconds > 10) and on (job, instance) (bloodraven_sidecar_server_writable == 1)
+          ((bloodraven_sidecar_lease_news_age_seconds > 10) and on (job, instance) (bloodraven_sidecar_server_writable == 1))
+            * on (job, instance) group_left (namespace, group, site) bloodraven_sidecar_info
+            or on (job, instance) ((bloodraven_sidecar_lease_news_age_seconds > 10) and on (job, instance) (bloodraven_sidecar_server_writable == 1))
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: 'The write lease of the primary with sidecar {{ $labels.instance }} has not been confirmed for {{ $value | humanizeDuration }}'
+          summary: 'The write lease of the primary{{ with $labels.group }} of {{ $labels.namespace }}/{{ . }}{{ end }} with sidecar {{ $labels.instance }} has not been confirmed for {{ $value | humanizeDuration }}'
           runbook_url: k8s/runbook.md#mysqlwriteleasewithoutnews
       - alert: CacheWithoutMaster
         expr: |-
@@ -184,12 +196,15 @@ groups:
           summary: 'The cache master of {{ $labels.namespace }}/{{ $labels.group }} has failed, and sessions may be lost'
           runbook_url: k8s/runbook.md#cachesessionslost
       - alert: BloodravenCertificateEnds
+        # The second half covers sidecars of earlier releases, which do not export their group.
         expr: |-
-          bloodraven_sidecar_certificate_days_left < 14
+          (bloodraven_sidecar_certificate_days_left < 14)
+            * on (job, instance) group_left (namespace, group, site) bloodraven_sidecar_info
+            or on (job, instance) (bloodraven_sidecar_certificate_days_left < 14)
         labels:
           severity: warning
         annotations:
-          summary: 'A sidecar or controller certificate expires in {{ $value }} days'
+          summary: 'A sidecar or controller certificate{{ with $labels.group }} of {{ $labels.namespace }}/{{ . }}{{ end }} expires in {{ $value }} days'
           runbook_url: k8s/runbook.md#bloodravencertificateends
       - alert: BloodravenWithoutLeader
         # Deleted pods export no metrics, so expect a leader for every controller seen in the last 6 hours.

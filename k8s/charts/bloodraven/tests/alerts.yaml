@@ -49,26 +49,26 @@ tests:
   - name: The first failover alerts although the counter did not exist before, and the alert resolves after 15 minutes.
     interval: 1m
     input_series:
-      - series: bloodraven_failovers_total{job="b", instance="1", target_site="pdx"}
+      - series: bloodraven_group_failovers_total{job="b", instance="1", namespace="shop", group="orders", kind="emergency", target_site="pdx", result="promoted"}
         values: _ _ 1x40
-      - series: bloodraven_planned_failovers_total{job="b", instance="1", target_site="pdx", result="manual-recovery-required"}
+      - series: bloodraven_group_failovers_total{job="b", instance="1", namespace="shop", group="orders", kind="planned", target_site="pdx", result="manual-recovery-required"}
         values: _ _ 1x40
-      - series: bloodraven_planned_failovers_total{job="b", instance="1", target_site="pdx", result="succeeded"}
+      - series: bloodraven_group_failovers_total{job="b", instance="1", namespace="shop", group="orders", kind="planned", target_site="pdx", result="succeeded"}
         values: _ _ 1x40
     alert_rule_test:
       - eval_time: 3m
         alertname: MysqlFailedOver
         exp_alerts:
-          - exp_labels: {severity: warning, job: b, instance: "1", target_site: pdx}
+          - exp_labels: {severity: warning, job: b, instance: "1", namespace: shop, group: orders, kind: emergency, target_site: pdx, result: promoted}
             exp_annotations:
-              summary: The primary failed and pdx was promoted
+              summary: The primary of shop/orders failed and pdx was promoted
               runbook_url: k8s/runbook.md#mysqlfailedover
       - eval_time: 3m
         alertname: MysqlFailoverNeedsHuman
         exp_alerts:
-          - exp_labels: {severity: critical, job: b, instance: "1", target_site: pdx, result: manual-recovery-required}
+          - exp_labels: {severity: critical, job: b, instance: "1", namespace: shop, group: orders, kind: planned, target_site: pdx, result: manual-recovery-required}
             exp_annotations:
-              summary: A planned failover to pdx ended as manual-recovery-required
+              summary: A planned failover of shop/orders to pdx ended as manual-recovery-required
               runbook_url: k8s/runbook.md#mysqlfailoverneedshuman
       - eval_time: 20m
         alertname: MysqlFailedOver
@@ -371,3 +371,32 @@ tests:
             exp_annotations:
               summary: The volume of pdx of shop/orders is filling up, with 40% free
               runbook_url: k8s/runbook.md#mysqlvolumefillingup
+
+  - name: A group that would not fail over alerts, unless it is no longer managed, and a sidecar's alerts name its group.
+    interval: 1m
+    input_series:
+      - series: bloodraven_leader{job="b", instance="1", binary="topology-manager"}
+        values: 1x10
+      - series: bloodraven_failover_ready{job="b", instance="1", namespace="shop", group="orders"}
+        values: 0x10
+      - series: bloodraven_failover_ready{job="b", instance="1", namespace="shop", group="deleted"}
+        values: 0x2 NaN NaN NaN NaN NaN NaN NaN NaN
+      - series: bloodraven_sidecar_info{job="s", instance="9", namespace="shop", group="orders", site="iad"}
+        values: 1x10
+      - series: bloodraven_sidecar_certificate_days_left{job="s", instance="9"}
+        values: 13x10
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: MysqlFailoverNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, group: orders}
+            exp_annotations:
+              summary: shop/orders would not fail over promptly if its primary died now
+              runbook_url: k8s/runbook.md#mysqlfailovernotready
+      - eval_time: 7m
+        alertname: BloodravenCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, job: s, instance: "9", namespace: shop, group: orders, site: iad}
+            exp_annotations:
+              summary: A sidecar or controller certificate of shop/orders expires in 13 days
+              runbook_url: k8s/runbook.md#bloodravencertificateends

@@ -17,6 +17,7 @@ pub mod missing_data;
 pub mod pace;
 pub(crate) mod partial_transaction;
 pub(crate) mod prepared;
+pub mod presence;
 pub mod probe;
 pub(crate) mod proxies;
 pub mod restarts;

@@ -6,6 +6,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Bus, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
 use bloodraven_types::command::AwaitCatchUp;
 use bloodraven_types::fact::{CaughtUp, Fact, Lagging, StepFailed};
+use bloodraven_types::text::counted;
 use bloodraven_types::{Reason, SiteName};
 
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};
@@ -160,9 +161,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
         let extra = executed.subtract(&self.fenced);
         if !extra.is_empty() {
             let detail = format!(
-                "\"{}\" has {} transactions outside the fenced GTID set: {extra}",
+                "\"{}\" has {} outside the fenced GTID set: {extra}",
                 self.given.command.target,
-                extra.count()
+                counted(extra.count(), "transaction")
             );
             return Ok(Some(failed(Reason::DivergentTarget, detail)));
         }

@@ -7,6 +7,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
 use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
 use crate::common::role_lock::{LockedSession, StepError};
@@ -145,8 +146,8 @@ fn check_target(given: &ReceivedCommand<RestoreTarget>, target: &ServerObservati
     let extra = executed.subtract(&fenced);
     if target.is_writable() && !extra.is_empty() {
         let detail = format!(
-            "the target is writable and has {} transactions outside the fenced GTID set: {extra}",
-            extra.count()
+            "the target is writable and has {} outside the fenced GTID set: {extra}",
+            counted(extra.count(), "transaction")
         );
         return Some(obstacle(UnfenceObstacle::TargetHasOtherTransactions, detail, given));
     }

@@ -16,6 +16,8 @@ use futures::{FutureExt, select_biased};
 use super::emergency::EmergencyWriter;
 use super::record_writer::{EffectListener, InputResult, PendingFacts, RecordWriter, SiteProber};
 use crate::common::commands::Receipt;
+use crate::common::pace::Pace;
+use crate::common::presence::ControllerPresence;
 
 /// How often a live run's deadlines are checked.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -72,6 +74,8 @@ pub struct GroupRecords<S: GroupStore, B: Bus, C: Clock> {
     key: GroupKey,
     bus: B,
     clock: C,
+    controllers: ControllerPresence,
+    pace: Pace,
 }
 
 impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
@@ -90,6 +94,19 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
             key,
             bus,
             clock,
+            controllers: ControllerPresence::default(),
+            pace: Pace::default(),
+        }
+    }
+
+    /// Lets the loop withdraw `FailoverReady` when the topology manager is absent. All groups must share `pace`, which
+    /// limits how many of them do so at a time.
+    #[must_use]
+    pub fn with_presence(self, controllers: ControllerPresence, pace: Pace) -> Self {
+        Self {
+            controllers,
+            pace,
+            ..self
         }
     }
 
@@ -210,6 +227,10 @@ impl<S: GroupStore, B: Bus, C: Clock> GroupRecords<S, B, C> {
     /// group was deleted. An idle group costs nothing here.
     async fn tick(&mut self) -> bool {
         self.planned.expire_claim().await;
+        if self.controllers.is_topology_manager_absent() && !self.pace.is_background_busy() {
+            let slot = self.pace.background_slot().await;
+            slot.run(&self.clock, Box::pin(self.planned.withdraw_readiness())).await;
+        }
         self.planned.update_summary().await;
         if self.planned.cached_group().is_none_or(needs_ticks) && self.tick_planned().await {
             return true;

@@ -11,6 +11,7 @@ use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, RunId, SiteName, WaitReason};
 
 use crate::common::admissions::Admissions;
@@ -125,9 +126,9 @@ fn check_lag_limit(group: &Group, sites: SitePair<'_>, following: &ReplicationPr
     if following.lag.is_some_and(|behind| behind.upper_bound <= limit.get()) {
         return None;
     }
-    let missing = following
-        .missing
-        .map_or_else(String::new, |count| format!("; {count} transactions are missing"));
+    let missing = following.missing.map_or_else(String::new, |count| {
+        format!("; the target lacks {count}", count = counted(count, "transaction"))
+    });
     let detail = format!("replication lag behind \"{source}\" exceeds maxLagAtFence ({limit}){missing}");
     Some(Finding::blocks(Check::TargetLagging, detail).at(target))
 }

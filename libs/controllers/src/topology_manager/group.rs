@@ -12,6 +12,7 @@ use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDet
 use bloodraven_failover::health::readers::Readers;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::history;
+use bloodraven_failover::status::summary::ConditionState;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, SitesUpdate};
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::rejoin::SavedTail;
@@ -28,6 +29,7 @@ use super::loss_detector::{LossDetector, RunIdGenerator};
 use super::maintenance::Maintenance;
 use super::observations::ObservationWriter;
 use super::reader_locks;
+use super::readiness;
 use super::repairer::Repairer;
 use super::report::{GaugeReset, Report, Reporter};
 use super::routine::{ProbeSignal, Routine};
@@ -35,6 +37,7 @@ use super::sidecars;
 use super::site::{Site, SiteChange, SiteUpdate};
 use super::steps::Generation;
 use crate::common::pace::Pace;
+use crate::common::presence::ControllerPresence;
 use crate::common::step_context::StepContext;
 
 const UPDATE_QUEUE_CAPACITY: usize = 64;
@@ -59,6 +62,8 @@ pub struct GroupContext<D: Database, S: GroupStore, C: Clock, B, K> {
     pub latest_probes: LatestProbes,
     /// Limits the emergency failovers that this process starts at a time.
     pub slots: FailoverSlots,
+    /// Which of the other controllers respond.
+    pub controllers: ControllerPresence,
     /// The pace of the group's periodic work.
     pub pace: Pace,
     /// Generates run IDs for emergency failovers.
@@ -109,7 +114,7 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
         // One channel per task: a channel wakes several receivers in random order, and the simulation has to be
         // reproducible.
         let [(answered, answers), (inspected, to_inspect)] = [ProbeSignal::default(); 2].map(watch::channel);
-        let lease_released = context.latest_probes.subscribe_to_release(&key, &site.name);
+        let wake = context.latest_probes.subscribe_prober(&key, &site.name);
         tasks.push((
             format!("inspector {key} {}", site.name),
             on().run_inspections(to_inspect).boxed(),
@@ -118,13 +123,8 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
         tasks.push((format!("follower {key} {}", site.name), follows));
         tasks.push((
             format!("prober {key} {}", site.name),
-            on().run_probes(
-                [answered, inspected],
-                lease_released,
-                seen.subscribe(),
-                generation.clone(),
-            )
-            .boxed(),
+            on().run_probes([answered, inspected], wake, seen.subscribe(), generation.clone())
+                .boxed(),
         ));
     }
     let maintenance = Maintenance {
@@ -166,8 +166,10 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
         format!("observations {key}"),
         observations.run(observed, cancel.clone()).boxed(),
     ));
-    let cancel = cancel.clone();
+    let (ctx, pace, cancel) = (ctx.clone(), pace.clone(), cancel.clone());
     let topology = Topology::new(context, own, &first, seen, updates);
+    let forecasts = readiness::write_forecasts(ctx, watch(), topology.forecasts.subscribe(), pace, cancel.clone());
+    tasks.push((format!("readiness {key}"), forecasts.boxed()));
     tasks.push((format!("topology {key}"), topology.run(news, presence, cancel).boxed()));
     tasks
 }
@@ -205,6 +207,14 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     can_commit: bool,
     /// The latest site status, for the task that writes it.
     updates: watch::Sender<Option<SitesUpdate>>,
+    /// Each site's last successful probe.
+    probes: BTreeMap<SiteName, ProbeOutcome>,
+    login_errors: BTreeMap<SiteName, Option<String>>,
+    latest_probes: LatestProbes,
+    controllers: ControllerPresence,
+    pace: Pace,
+    /// The latest state of `FailoverReady`, for the task that writes it.
+    forecasts: watch::Sender<Option<ConditionState>>,
 }
 
 impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
@@ -216,7 +226,14 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         updates: watch::Sender<Option<SitesUpdate>>,
     ) -> Self {
         let losses = LossDetector::new(&context, first);
-        let GroupContext { ctx, report, pace, .. } = context;
+        let GroupContext {
+            ctx,
+            report,
+            pace,
+            latest_probes,
+            controllers,
+            ..
+        } = context;
         let reset = GaugeReset {
             group: group.borrow().clone(),
             report: Reporter::clone(&report),
@@ -249,11 +266,17 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             sidecars: sidecars::recorded_problems(first),
             certificates: BTreeMap::new(),
             saved_tails: BTreeMap::new(),
-            routine: Routine::new(pace),
+            routine: Routine::new(pace.clone()),
             changes: 0,
             unreported: BTreeSet::new(),
             can_commit: false,
             updates,
+            probes: BTreeMap::new(),
+            login_errors: BTreeMap::new(),
+            latest_probes,
+            controllers,
+            pace,
+            forecasts: watch::Sender::default(),
         }
     }
 
@@ -264,6 +287,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         cancel: CancellationToken,
     ) {
         let Some(mut presence) = presence.await else { return };
+        let key = self.group.borrow().key.clone();
         loop {
             let is_ready = self.has_probed_every_site();
             let update = tokio::select! {
@@ -277,7 +301,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
                     }
                     break;
                 }
-                () = self.losses.wait_for_turn() => continue,
+                () = self.losses.wait_for_turn(&key) => continue,
                 update = news.recv() => match update {
                     Some(update) => update,
                     None => break,
@@ -321,7 +345,12 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
     fn apply_update(&mut self, news: SiteUpdate) {
         self.changes += u64::from(!matches!(news.change, SiteChange::Probed(..)));
         match news.change {
-            SiteChange::Probed(look, generation) => self.apply_probe(&news.site, &look, generation),
+            SiteChange::Probed(look, generation) => {
+                self.apply_probe(&news.site, &look, generation);
+                if matches!(look, ProbeOutcome::Responded(_)) {
+                    self.probes.insert(news.site, look);
+                }
+            }
             SiteChange::Inspected(inspection) => {
                 let (group, clock) = (self.group.borrow().clone(), &self.ctx.clock);
                 self.fitness
@@ -355,6 +384,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
 
             SiteChange::Sidecar(problem) => {
                 self.sidecars.insert(news.site, problem);
+            }
+            SiteChange::LoginError(error) => {
+                self.login_errors.insert(news.site, error);
             }
             SiteChange::SavedTail(saved) => {
                 self.saved_tails.insert(news.site, saved);

@@ -111,8 +111,23 @@ impl LatestProbes {
         }
     }
 
-    /// A notification for each time that the site's sidecar releases the write lease.
-    pub(super) fn subscribe_to_release(&self, group: &GroupKey, site: &SiteName) -> Arc<Notify> {
+    /// Whether the watch has delivered any version of the group's write lease.
+    pub(super) fn has_seen_lease(&self, group: &GroupKey) -> bool {
+        self.lock()
+            .get(group)
+            .is_some_and(|group| group.watched_lease.is_some())
+    }
+
+    /// Asks for an immediate probe of each of the group's sites.
+    pub(super) fn wake_probers(&self, group: &GroupKey) {
+        if let Some(group) = self.lock().get(group) {
+            group.probers.values().for_each(|prober| prober.notify_one());
+        }
+    }
+
+    /// A notification for each time that the site must be probed ahead of time, as when its sidecar releases the write
+    /// lease.
+    pub(super) fn subscribe_prober(&self, group: &GroupKey, site: &SiteName) -> Arc<Notify> {
         let (mut latest_probes, prober) = (self.lock(), Arc::default());
         let group = latest_probes.entry(group.clone()).or_default();
         group.probers.insert(site.clone(), Arc::clone(&prober));

@@ -12,6 +12,7 @@ use bloodraven_failover::emergency;
 use bloodraven_failover::fitness::Tracker;
 use bloodraven_failover::health::blocked_primary;
 use bloodraven_failover::health::detection::{LastPrimary, PrimaryState, SiteDetector, derive_primary_state};
+use bloodraven_failover::health::last_working::LastWorking;
 use bloodraven_failover::health::renewals::LastRenewal;
 use bloodraven_failover::health::without_writer::{self, WriteOutage};
 use bloodraven_failover::ownership::claim::{self, Claim};
@@ -50,6 +51,7 @@ pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
     bus: B,
     ids: RunIdGenerator,
     last: LastPrimary,
+    last_working: LastWorking,
     /// The latest recorded failover, and when it appeared in the status. The time is `None` if it was there at startup.
     failover: (Option<FailoverRecord>, Option<Duration>),
     /// The same for the intent time of the latest re-assert that succeeded.
@@ -115,6 +117,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             turn: Turn::default(),
             pace: context.pace.clone(),
             last: recorded_primary(group),
+            last_working: LastWorking::from_status(group, &recorded_primary(group)),
             failover: (group.status.last_failover.clone(), None),
             reassert: (last_reassert(group), None),
             lease: LeaseWatch::new(context.pace.clone()),
@@ -180,6 +183,9 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
         self.latest_probes.record_primary_state(&group.key, &sight);
         self.latest_probes.record_lease(&group.key, self.lease.last_observed());
         self.log_state_change(group, &sight, now);
+        let clock = &self.ctx.clock;
+        self.last_working
+            .record(detectors, &self.last, fitness, clock.now(), clock.monotonic());
         let lasting = self.without.record_primary_state(group, &sight, now);
         let lost = if let PrimaryState::Lost(lost) = &sight {
             Some(lost.clone()).filter(|lost| emergency::can_handle_loss(group, lost))
@@ -206,9 +212,11 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
     }
 
     /// Completes when it is a queued group's turn. Its probes then resume, and report the loss if it has lasted. Cancel safe.
-    pub(super) async fn wait_for_turn(&mut self) {
+    pub(super) async fn wait_for_turn(&mut self, group: &GroupKey) {
         self.turn.wait_for_slot(&self.ctx.clock).await;
         self.pace.set_queued(false);
+        // Otherwise the slot would be idle until the next regular probe.
+        self.latest_probes.wake_probers(group);
     }
 
     /// Lets the lease stand in for the probes of a topology manager that died together with the primary.
@@ -264,6 +272,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
             return;
         }
         self.last_report = Some((now, lost.lease));
+        lost.last_working_unix_milliseconds = self.last_working.unix_milliseconds(group);
         if let Claim::Planned { run_id } = claim::holder(group)
             && self.deferred_by != Some(run_id)
         {

@@ -19,6 +19,7 @@ mod maintenance;
 mod observations;
 pub mod preflight;
 mod reader_locks;
+mod readiness;
 pub mod repair;
 mod repairer;
 pub mod report;

@@ -16,6 +16,7 @@ use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupSto
 use bloodraven_types::enums::Check;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
+use bloodraven_types::text::counted;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, RunId, SiteName};
 
@@ -130,9 +131,10 @@ async fn count_purged_missing<D: Database, S: GroupStore, C: Clock>(
 pub fn purged_gap_message(group: &Group, sites: SitePair<'_>, purged: u64) -> String {
     let SitePair { source, target } = sites;
     format!(
-        "\"{target}\" lacks {purged} transactions that \"{source}\" has purged from its binary logs (gtid_purged), and can never get them by \
+        "\"{target}\" lacks {purged} that \"{source}\" has purged from its binary logs (gtid_purged), and can never get them by \
          replication; replace its data: kubectl bloodraven reclone {} {target} --cold",
-        group.key.name
+        group.key.name,
+        purged = counted(purged, "transaction")
     )
 }
 

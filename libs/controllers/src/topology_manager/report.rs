@@ -49,6 +49,8 @@ pub enum Report<'a> {
     Held(bool),
     /// Whether a run of this kind, `planned` or `emergency`, is in progress. A deferred run does not count.
     InFlight(&'static str, bool),
+    /// Whether another site would take over if the primary died now. `None` if that is unknown or not wanted.
+    FailoverReady(Option<bool>),
     /// A clone was started to replace a site's data.
     CloneStarted(&'a SiteName),
 }
@@ -67,6 +69,7 @@ impl Drop for GaugeReset {
     fn drop(&mut self) {
         let tell = |report: Report<'_>| (self.report)(&self.group.key, report);
         tell(Report::Held(false));
+        tell(Report::FailoverReady(None));
         tell(Report::InFlight("planned", false));
         tell(Report::InFlight("emergency", false));
         tell(Report::WriteOutage(Duration::ZERO));

@@ -9,6 +9,8 @@
 //! waits for fewer replicas, and after the opposite changes. Nothing here stalls writes that were flowing: the primary
 //! starts waiting only once enough replicas acknowledge.
 
+mod under_claim;
+
 use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_failover::durability::{self, AckDuty};
 use bloodraven_failover::fitness;
@@ -64,8 +66,12 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
         key: &group.key,
         primary: &primary.name,
         site,
+        claim: claim::holder(group),
     };
-    let problem = if site.name == primary.name {
+    let problem = if step.claim != Claim::Free {
+        step.enlist_under_claim(group, &mut session, found).await?;
+        None
+    } else if site.name == primary.name {
         step.reconcile_primary(group, &mut session, found).await?
     } else {
         step.reconcile_replica(group, &mut session, found).await?
@@ -79,6 +85,8 @@ struct Reconciliation<'a, D: Database, S: GroupStore, C: Clock> {
     key: &'a GroupKey,
     primary: &'a SiteName,
     site: &'a SiteSpec,
+    /// The claim's holder when the pass began.
+    claim: Claim,
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
@@ -229,7 +237,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         let mut known = durability::possible_ackers(group, self.primary).len();
         if source.clients > known as u64 {
             // Another site may have been listed a moment ago.
-            known = durability::possible_ackers(&self.read_unclaimed_group().await?, self.primary).len();
+            known = durability::possible_ackers(&self.read_unchanged_group().await?, self.primary).len();
         }
         for site in self
             .retired_sites(group)
@@ -355,7 +363,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
             .restarts
             .try_restart(self.key, self.primary, self.ctx.clock.monotonic())
         {
-            self.read_unclaimed_group().await?;
+            self.read_unchanged_group().await?;
             tracing::info!(group = %self.key, site = %self.primary, gtid = %next, "committing an empty transaction to release commits that the replicas have already received");
             session.commit_empty_transactions(&next).await?;
         }
@@ -431,20 +439,21 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         .await
     }
 
-    /// Takes the role lock and verifies under it that the claim is still free. The claim is also checked first, because
+    /// Takes the role lock and verifies under it that nobody has taken the claim. The claim is also checked first, because
     /// taking the lock kills the session that holds it.
     async fn take_role_lock(&self, session: &mut D::Session) -> Result<(), SemiSyncError> {
         role_lock::wait_for_holder(session, &self.ctx.clock).await?;
-        self.read_unclaimed_group().await?;
+        self.read_unchanged_group().await?;
         session.acquire_role_lock().await?;
-        self.read_unclaimed_group().await.map(drop)
+        self.read_unchanged_group().await.map(drop)
     }
 
-    /// Reads the group, and fails unless the claim is free and the primary is unchanged.
-    async fn read_unclaimed_group(&self) -> Result<Group, SemiSyncError> {
+    /// Reads the group, and fails unless the claim's holder and the primary are unchanged.
+    async fn read_unchanged_group(&self) -> Result<Group, SemiSyncError> {
         let group = self.ctx.store.get(self.key).await?;
-        let same = group.status.active_site.as_ref() == Some(self.primary);
-        if same && claim::holder(&group) == Claim::Free {
+        // A renewal can move the claim to this site.
+        let same = group.status.active_site.as_ref() == Some(self.primary) && !self.is_claimed_site(&group);
+        if same && claim::holder(&group) == self.claim {
             Ok(group)
         } else {
             Err(SemiSyncError::Busy)
@@ -455,7 +464,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     /// waits.
     async fn update_status(&self, change: impl Fn(&mut SemiSyncStatus)) -> Result<(), SemiSyncError> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
-            let group = self.read_unclaimed_group().await?;
+            let group = self.read_unchanged_group().await?;
             let mut next = group.status.semi_sync.clone().unwrap_or_default();
             change(&mut next);
             let next = (next != SemiSyncStatus::default()).then_some(next);

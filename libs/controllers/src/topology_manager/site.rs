@@ -53,6 +53,8 @@ pub(crate) enum SiteChange {
     Probed(ProbeOutcome, u64),
     /// The site's commit activity and settings.
     Inspected(Box<Inspection>),
+    /// Why acknowledgers could not log in to the site after its promotion, if they could not.
+    LoginError(Option<String>),
     /// The result of comparing the site's tables with the primary's.
     TablesCompared(ComparedTables),
     /// The result of converging the site on the named primary.
@@ -81,12 +83,12 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
 }
 
 impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
-    /// Probes the site until cancelled, and signals each probe to the site's other tasks. `lease_released` asks for a
-    /// probe ahead of time.
+    /// Probes the site until cancelled, and signals each probe to the site's other tasks. `wake` asks for a probe
+    /// ahead of time.
     pub(super) async fn run_probes(
         mut self,
         signals: [watch::Sender<ProbeSignal>; 2],
-        lease_released: Arc<Notify>,
+        wake: Arc<Notify>,
         primary: watch::Receiver<PrimaryState>,
         generation: Generation,
     ) {
@@ -116,7 +118,7 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
                         true
                     }
                     changed = wait_for_primary_change(&mut self.group, &mut recorded) => changed,
-                    () = wait_for_unplanned_release(&lease_released, &releases) => true,
+                    () = wait_for_wakeup(&wake, &releases) => true,
                 }
             };
             match cancel.run_until_cancelled(next).await {
@@ -172,12 +174,16 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
     pub(super) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
         let mut routine = Routine::new(self.pace.clone());
         let (mut tables, mut login) = (TableComparison::default(), LoginCheck::default());
+        let mut login_error = None;
         while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
             let inspection = Box::pin(inspection::inspect_for_status(&self.ctx, &known, &self.site));
             match slot.run(&self.ctx.clock, inspection).await {
                 Ok(mut found) => {
                     if let Some(settings) = &mut found.settings {
-                        Box::pin(login.apply(&self.ctx, &known, &self.site, settings)).await;
+                        let error = Box::pin(login.apply(&self.ctx, &known, &self.site, settings)).await;
+                        if std::mem::replace(&mut login_error, error.clone()) != error {
+                            self.send_update(SiteChange::LoginError(error)).await;
+                        }
                     }
                     if is_unremarkable(&found)
                         && fitness::recorded_problems(&known, &self.site.name)
@@ -211,6 +217,9 @@ impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
         let mut routine = Routine::new(self.pace.clone());
         while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
             let Some(primary) = unclaimed_primary(&known) else {
+                if let Some(primary) = blocked_primary_under_claim(&known) {
+                    Box::pin(reconcile_semi_sync(&self.ctx, &known, primary, &self.site, &generation)).await;
+                }
                 continue;
             };
             // Boxed, because these futures are large and the task is nearly always idle.
@@ -310,11 +319,11 @@ async fn wait_for_primary_change(group: &mut watch::Receiver<Arc<Group>>, known:
     }
 }
 
-/// Waits for a release of the write lease that is not the result of a planned failover's fence. A probe would only
-/// compete with that failover during its write outage.
-async fn wait_for_unplanned_release(released: &Notify, group: &watch::Receiver<Arc<Group>>) {
+/// Waits for a request for an early probe, except during a planned failover. Its fence releases the write lease, and a
+/// probe would only compete with it during its write outage.
+async fn wait_for_wakeup(wake: &Notify, group: &watch::Receiver<Arc<Group>>) {
     loop {
-        released.notified().await;
+        wake.notified().await;
         if !matches!(claim::holder(&group.borrow()), Claim::Planned { .. }) {
             return;
         }
@@ -327,6 +336,11 @@ fn unclaimed_primary(group: &Group) -> Option<&SiteSpec> {
         return None;
     }
     group.site(group.status.active_site.as_ref()?)
+}
+
+fn blocked_primary_under_claim(group: &Group) -> Option<&SiteSpec> {
+    let primary = group.site(group.status.active_site.as_ref()?);
+    primary.filter(|primary| durability::needs_acker_despite_claim(group, &primary.name))
 }
 
 /// Begins a convergence step. Convergence pauses only while a run is waiting for the claim: after the run, every

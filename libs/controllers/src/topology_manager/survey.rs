@@ -5,20 +5,19 @@ use std::pin::pin;
 use std::time::Duration;
 
 use crate::common::time::timeout;
-use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, Sidecars};
-use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
+use bloodraven_ports::{Clock, Database, GroupStore, ServerAddress, Sidecars};
+use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState};
 use futures::future::{Either, select};
 
-use super::preflight::INIT_CONNECT_FAILED;
+use super::login_check::is_account_unusable;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{inspection, probe};
@@ -29,9 +28,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a site may take to read its errant transactions, once a survey has shown that no other site will do.
 const BINARY_LOG_TIMEOUT: Duration = Duration::from_secs(30);
-/// The errors for a locked account, an expired password, and an `init_connect` that fails. One that fails only because it
-/// writes would, after the promotion, wait for the acknowledgement of the replica that is logging in.
-const UNUSABLE_ACCOUNT_ERRORS: [u16; 4] = [3118, 1820, 1862, INIT_CONNECT_FAILED];
 /// The delay before repeating a survey that had no result.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -85,24 +81,7 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
             probe::probe_for_detector(ctx, &group, site, probe_timeout).await
         };
         let (look, consent) = probe_and_consent(look, request_consent(sidecars, &group, site, given)).await;
-        let channels = match &look {
-            ProbeOutcome::Responded(observation) => observation.channels.as_slice(),
-            ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => &[],
-        };
-        let delay = channels.iter().map(|channel| channel.delay_seconds).max();
-        let only_channel = channels.first().filter(|_| channels.len() == 1);
-        SurveyedSite {
-            site: site.name.clone(),
-            role: site.role,
-            source_server_uuid: only_channel.and_then(|channel| channel.source_uuid),
-            harmless_gtid: None,
-            answer: to_survey_response(look),
-            consent,
-            problems: None,
-            purged: None,
-            replication_login_error: None,
-            source_delay_seconds: delay.filter(|delay| *delay > 0),
-        }
+        bloodraven_failover::emergency::surveyed_site(site, &look, consent)
     });
     let mut sites = futures::future::join_all(looks).await;
     let responding: Vec<&SiteSpec> = group
@@ -167,8 +146,7 @@ async fn mark_harmless_transactions<D: Database, S: GroupStore, C: Clock>(
     futures::future::join_all(proofs).await;
 }
 
-/// Why a candidate would get no acknowledgements. Other login errors prove nothing, since the account may be limited to
-/// the replicas' hosts.
+/// Why a candidate would get no acknowledgements.
 async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
     ctx: &StepContext<D, S, C>,
     group: &Group,
@@ -183,8 +161,7 @@ async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
     )
     .await?
     .err()?;
-    matches!(&error, DatabaseError::Refused { code, .. } if UNUSABLE_ACCOUNT_ERRORS.contains(code))
-        .then(|| error.to_string())
+    is_account_unusable(&error).then(|| error.to_string())
 }
 
 /// Awaits a site's probe and its sidecar's consent. A site whose server is unreachable is never promoted, so its
@@ -200,25 +177,6 @@ async fn probe_and_consent(
             (look, Consent::Missing { detail })
         }
         Either::Right((consent, look)) => (look.await, consent),
-    }
-}
-
-fn to_survey_response(look: ProbeOutcome) -> SurveyAnswer {
-    match look {
-        ProbeOutcome::Responded(observation) => SurveyAnswer::Answered {
-            server_uuid: observation.server_uuid,
-            writable: observation.is_writable(),
-            received: retrieved_gtid_set(&observation),
-            heard_source: durability::has_contacted_source(&observation),
-            applier_error: observation
-                .channels
-                .iter()
-                .find_map(|channel| channel.sql_error.clone()),
-            executed: observation.gtid_executed,
-        },
-        ProbeOutcome::TooManyConnections(detail) | ProbeOutcome::Unresponsive(detail) => {
-            SurveyAnswer::Silent { detail }
-        }
     }
 }
 

@@ -153,6 +153,7 @@ fn an_emergency_failover_of_a_never_writable_group_ends() {
             lease: LeaseSight::Lapsed,
             detail: "it does not answer".to_owned(),
             commits_blocked: false,
+            last_working_unix_milliseconds: None,
         };
         world.bus().report_fact(&about, Fact::PrimaryLost(lost)).await.unwrap();
         let waits = |group: &Group| {
@@ -268,6 +269,7 @@ fn report_false_loss(source: Option<(&str, ServerUuid)>, epoch: impl Fn(&Group) 
             lease: LeaseSight::Lapsed,
             detail: "another client reports the loss".to_owned(),
             commits_blocked: false,
+            last_working_unix_milliseconds: None,
         };
         world.bus().report_fact(&about, Fact::PrimaryLost(lost)).await.unwrap();
         world.time.sleep(30 * SECOND).await;

@@ -9,6 +9,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::fact::{Granted, Waiting};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::observation::ServerObservation;
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, Reason, ServerUuid, SiteName, SiteRole, WaitReason};
 
 use crate::checks::SitePair;
@@ -257,8 +258,8 @@ pub fn classify_target(target: &ServerObservation, bound: PromotionBinding<'_>) 
     if !executed.contains(bound.fenced) {
         let missing = bound.fenced.subtract(&executed);
         let detail = format!(
-            "the target lacks {} transactions of the fenced GTID set: {missing}",
-            missing.count()
+            "the target lacks {} of the fenced GTID set: {missing}",
+            counted(missing.count(), "transaction")
         );
         return TargetState::Changed {
             reason: Reason::TargetChanged,
@@ -268,8 +269,8 @@ pub fn classify_target(target: &ServerObservation, bound: PromotionBinding<'_>) 
     let extra = executed.subtract(bound.fenced);
     if !extra.is_empty() {
         let detail = format!(
-            "the target holds {} transactions outside the fenced GTID set: {extra}",
-            extra.count()
+            "the target holds {} outside the fenced GTID set: {extra}",
+            counted(extra.count(), "transaction")
         );
         return TargetState::Changed {
             reason: Reason::DivergentTarget,
@@ -303,8 +304,8 @@ fn classify_writable_target(
         .without(bound.target_server_uuid.as_uuid());
     if !foreign.is_empty() {
         let detail = format!(
-            "the target is writable and holds {} transactions from other servers: {foreign}",
-            foreign.count()
+            "the target is writable and holds {} from other servers: {foreign}",
+            counted(foreign.count(), "transaction")
         );
         return TargetState::UnexpectedlyWritable { detail };
     }
@@ -510,8 +511,8 @@ fn check_source_fenced(
         return Ok(());
     }
     let detail = format!(
-        "the source holds {} transactions past the fenced GTID set: {past}",
-        past.count()
+        "the source holds {} past the fenced GTID set: {past}",
+        counted(past.count(), "transaction")
     );
     // Before the target was written to, this means that the fence was lifted and set again. Afterwards it means that
     // there were two writers (reference, "Outcomes and reasons").

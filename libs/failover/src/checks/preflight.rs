@@ -10,6 +10,7 @@ use bloodraven_types::enums::{Check, Severity};
 use bloodraven_types::fact::{Granted, Waiting};
 use bloodraven_types::observation::{BlockerKind, BlockingSession, EventStatus, ServerExamination};
 use bloodraven_types::preflight::{Finding, MissingRight, Rights};
+use bloodraven_types::text::counted;
 use bloodraven_types::tls::ChannelTls;
 use bloodraven_types::{Group, SiteName, WaitReason, Warning};
 
@@ -228,8 +229,9 @@ fn check_semi_sync_acks(source: &SiteName, server: &ServerExamination) -> Option
         .semi_sync
         .filter(|one| one.active && one.clients < one.wait_for)?;
     let detail = format!(
-        "each commit waits for {} acknowledgements, but only {} semi-synchronous replicas are connected",
-        semi_sync.wait_for, semi_sync.clients
+        "each commit waits for {}, but the number of connected semi-synchronous replicas is {}",
+        counted(semi_sync.wait_for, "acknowledgement"),
+        semi_sync.clients
     );
     Some(Finding::blocks(Check::SemiSyncAckMissing, detail).at(source))
 }
@@ -307,8 +309,7 @@ fn check_purged_transactions(group: &Group, evidence: Evidence<'_>) -> Vec<Findi
             let executed = answer.gtid_executed.parse::<GtidSet>().ok()?;
             let lost = purged.subtract(&executed);
             let detail = format!(
-                "needs {} transactions that \"{}\" has purged, and must be recloned unless it receives them before the failover: {lost}",
-                lost.count(),
+                "needs {} that \"{}\" has purged, and must be recloned unless it receives them before the failover: {lost}", counted(lost.count(), "transaction"),
                 evidence.target
             );
             (!lost.is_empty()).then(|| Finding::warns(Check::FollowersNeedReclone, detail).at(&site.name))

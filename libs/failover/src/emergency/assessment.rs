@@ -5,6 +5,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyWaitReason, RecoveryState, Unpromotable};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
 
 use crate::fitness::{self, code};
@@ -91,7 +92,7 @@ impl Assessment<'_> {
         Some(match self.standing.as_ref()? {
             Standing::Current | Standing::Behind => return None,
             Standing::Diverged(errant) => format!(
-                "it has diverged: {} are not part of the group's history",
+                "it has diverged: the group's history does not include {}",
                 describe_transactions(errant)
             ),
             Standing::Incomplete(Defect::Skipped(missing) | Defect::Holes(missing)) => {
@@ -126,6 +127,8 @@ pub(super) struct Survey<'a> {
     pub(super) group: &'a Group,
     pub(super) history: History<'a>,
     pub(super) sites: Vec<Assessment<'a>>,
+    /// Whether the primary is only assumed to be lost.
+    pub(super) is_forecast: bool,
 }
 
 impl<'a> Survey<'a> {
@@ -158,7 +161,21 @@ impl<'a> Survey<'a> {
             check_data(group, &history, site);
             site.remembered = ReceivedHistory::of(group, site);
         }
-        Self { group, history, sites }
+        Self {
+            group,
+            history,
+            sites,
+            is_forecast: false,
+        }
+    }
+
+    /// Adds the way out of a wait. A forecast gets none: nobody should accept a loss while the primary is running.
+    pub(super) fn with_advice(&self, problem: String, advice: impl FnOnce(&Self) -> String) -> String {
+        if self.is_forecast {
+            problem
+        } else {
+            format!("{problem}; {}", advice(self))
+        }
     }
 
     pub(super) fn site(&self, name: &SiteName) -> Option<&Assessment<'a>> {
@@ -346,8 +363,8 @@ pub(super) fn describe_transactions(set: &GtidSet) -> String {
     let text = set.to_string();
     match set.count() {
         0 => "an unknown number of transactions".to_owned(),
-        count if text.len() > MAX_GTID_SET_BYTES => format!("{count} transactions"),
-        count => format!("{count} transactions ({text})"),
+        count if text.len() > MAX_GTID_SET_BYTES => counted(count, "transaction"),
+        count => format!("{} ({text})", counted(count, "transaction")),
     }
 }
 

@@ -58,8 +58,11 @@ pub struct Selection {
 /// `stopped` means that promises to the former primary no longer have to expire first. `named` is an administrator's
 /// choice: it accepts data loss, but never makes an ineligible site eligible.
 pub fn choose_target(group: &Group, surveyed: &Surveyed, stopped: bool, named: Option<&SiteName>) -> Selection {
-    let survey = Survey::new(group, surveyed, stopped);
-    let choice = decide_choice(&survey, named);
+    select(&Survey::new(group, surveyed, stopped), named)
+}
+
+pub(super) fn select(survey: &Survey<'_>, named: Option<&SiteName>) -> Selection {
+    let choice = decide_choice(survey, named);
     let assessments = &survey.sites;
     let chosen = match &choice {
         Choice::Promote { site, .. } => Some(site),
@@ -67,7 +70,7 @@ pub fn choose_target(group: &Group, surveyed: &Surveyed, stopped: bool, named: O
     };
     let candidates = assessments
         .iter()
-        .map(|assessment| candidate_status(group, assessment, assessments, chosen))
+        .map(|assessment| candidate_status(survey.group, assessment, assessments, chosen))
         .collect();
     Selection { choice, candidates }
 }
@@ -137,7 +140,7 @@ fn promote(plan: Plan<'_>) -> Choice {
 /// The reason why the plan needs an administrator's consent, or more sites.
 fn check_plan(plan: &Plan<'_>) -> Option<Choice> {
     let incomplete = |loss: String| {
-        let detail = format!("{loss}; {}", suggest_way_out(plan.survey));
+        let detail = plan.survey.with_advice(loss, suggest_way_out);
         wait(EmergencyWaitReason::IncomparableCandidates, detail)
     };
     check_avoidable_loss(plan)
@@ -148,17 +151,17 @@ fn check_plan(plan: &Plan<'_>) -> Option<Choice> {
 
 /// The reason to wait under `SemiSync`: acknowledged writes may be missing, or the new primary could not commit.
 fn check_semi_sync_safety(plan: &Plan<'_>) -> Option<Choice> {
-    let group = plan.survey.group;
-    let unheard = known::check_acker_coverage(plan.survey, &plan.goal);
+    let survey = plan.survey;
+    let or_async = |way: &str| format!("{way} {}", durability::async_advice(survey.group));
+    let unheard = known::check_acker_coverage(survey, &plan.goal);
     let detail = match (unheard, plan.describe_missing_ackers()) {
         (None, None) => return None,
-        (Some(unheard), None) => format!("{unheard}; {}", suggest_way_out(plan.survey)),
-        (None, Some(lacking)) => format!("{lacking}; repair a site, or {}", durability::async_advice(group)),
+        (Some(unheard), None) => survey.with_advice(unheard, suggest_way_out),
+        (None, Some(lacking)) => survey.with_advice(lacking, |_| or_async("repair a site, or")),
         // Accepting the loss alone would give the group a primary that cannot commit.
-        (Some(unheard), Some(lacking)) => format!(
-            "{unheard}; also, {lacking}; bring a site back, or give up those writes and {}",
-            durability::async_advice(group)
-        ),
+        (Some(unheard), Some(lacking)) => survey.with_advice(format!("{unheard}; also, {lacking}"), |_| {
+            or_async("bring a site back, or give up those writes and")
+        }),
     };
     Some(wait(EmergencyWaitReason::AckersSilent, detail))
 }
@@ -259,12 +262,12 @@ fn check_avoidable_loss(plan: &Plan<'_>) -> Option<Choice> {
         }
         let why = assessment.detail.as_deref().unwrap_or("it cannot be promoted now");
         let detail = format!(
-            "\"{}\" has {} that \"{}\" lacks, and {why}; {}",
+            "\"{}\" has {} that \"{}\" lacks, and {why}",
             assessment.site.site,
             describe_transactions(&lost),
-            plan.target.site.site,
-            suggest_way_out(plan.survey)
+            plan.target.site.site
         );
+        let detail = plan.survey.with_advice(detail, suggest_way_out);
         // This wait reason records the failed fetch. Replacing it would repeat the fetch, and the advice would only be
         // visible between attempts.
         let failed = plan
@@ -297,27 +300,45 @@ fn wait_without_candidate(survey: &Survey<'_>) -> Choice {
         .collect();
     if !outdated.is_empty() {
         let detail = format!(
-            "no candidate is known to have the group's data: {}; {}",
-            outdated.join("; "),
-            suggest_way_out(survey)
+            "no candidate is known to have the group's data: {}",
+            outdated.join("; ")
         );
+        let detail = survey.with_advice(detail, suggest_way_out);
         return wait(EmergencyWaitReason::IncomparableCandidates, detail);
     }
     let reasons: Vec<String> = assessments
         .iter()
         .filter(|assessment| assessment.site.role == SiteRole::PrimaryCandidate)
+        .filter(|assessment| {
+            !survey.is_forecast
+                || survey
+                    .history
+                    .primary()
+                    .is_none_or(|lost| lost.site != assessment.site.site)
+        })
         .map(describe_obstacle)
         .collect();
     wait(EmergencyWaitReason::NoCandidate, reasons.join("; "))
 }
 
 fn describe_obstacle(assessment: &Assessment<'_>) -> String {
-    let reason = assessment.reason.map_or("state unknown", Unpromotable::as_str);
-    match &assessment.detail {
-        // The reason is `Recloning`, which would suggest that a reclone is running.
-        Some(detail) if assessment.is_only_missing_data => format!("\"{}\": {detail}", assessment.site.site),
-        Some(detail) => format!("\"{}\": {reason}: {detail}", assessment.site.site),
-        None => format!("\"{}\": {reason}", assessment.site.site),
+    let obstacle = assessment
+        .reason
+        .map(|reason| describe_unpromotable(reason, assessment.detail.as_deref()));
+    format!(
+        "\"{}\": {}",
+        assessment.site.site,
+        obstacle.as_deref().unwrap_or("state unknown")
+    )
+}
+
+/// Why a site cannot be promoted, for people. `Unpromotable` cannot grow while an earlier release has to read it, so two of
+/// its values also stand for a site's problems. Their names would then mislead.
+pub fn describe_unpromotable(reason: Unpromotable, detail: Option<&str>) -> String {
+    match detail {
+        Some(detail) if [Unpromotable::Recloning, Unpromotable::Role].contains(&reason) => detail.to_owned(),
+        Some(detail) => format!("{reason}: {detail}"),
+        None => reason.to_string(),
     }
 }
 

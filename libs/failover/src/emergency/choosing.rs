@@ -13,13 +13,16 @@ use bloodraven_types::emergency::{
 use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, SiteRole, Unpromotable};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::record::Promotion;
+use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, ServerUuid, SiteName, StepState, Timestamp};
 
 use super::choice::{self, Choice};
 use super::known;
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, write_next_revision};
+use super::survey::undelayed_sites;
 use crate::lineage::History;
-use crate::step::Verdict;
+use crate::status::run_history;
+use crate::step::{Step, Verdict};
 
 /// How long a site may stay writable despite the revoked lease before the emergency failover leaves it to split-brain
 /// handling. Its sidecar should fence it within one lease duration, and its guard soon after.
@@ -28,7 +31,7 @@ const WRITABLE_SITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a target applies its relay log before a candidate without its sidecar's consent is surveyed again.
 const RECONSIDER_DELAY: Duration = Duration::from_secs(5);
 
-/// The chosen target. The fields are those of [`Choice::Promote`].
+/// The chosen target, with the fields of [`Choice::Promote`].
 struct Target {
     site: SiteName,
     server_uuid: ServerUuid,
@@ -36,6 +39,8 @@ struct Target {
     applied: bool,
     from: Option<SiteName>,
     left_behind: GtidSet,
+    /// The delayed replicas that must apply their backlog.
+    undelayed: Vec<SiteName>,
 }
 
 pub(super) fn survey_command(run: &EmergencyFailover) -> Option<Command> {
@@ -186,6 +191,7 @@ pub(super) fn handle_survey(group: &Group, run: &EmergencyFailover, surveyed: &S
         } => {
             next.ackers_heard = known::responding_ackers(group, surveyed);
             let target = Target {
+                undelayed: undelayed_sites(surveyed, &site, from.as_ref(), &goal),
                 site,
                 server_uuid,
                 goal,
@@ -233,9 +239,9 @@ fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now:
     let lost = History::of_lost_primary(group).part_of(&target.left_behind);
     let lost = (!lost.is_empty()).then(|| {
         format!(
-            "promoting \"{}\" without {} transactions that other servers have{}: {}",
+            "promoting \"{}\" without {} that other servers have{}: {}",
             target.site,
-            lost.count(),
+            counted(lost.count(), "transaction"),
             if is_lossless {
                 " (no client saw them commit)"
             } else {
@@ -266,10 +272,26 @@ fn record_target(group: &Group, mut run: EmergencyFailover, target: Target, now:
         };
         write_next_revision(group, run)
     };
+    let step = target.undelayed.iter().fold(step, report_undelayed_site);
     Verdict::Write(match lost {
         Some(message) => add_event(step, EventReason::DataLossDetected, message),
         None => step,
     })
+}
+
+/// A delayed replica exists to undo mistakes, so its owners must learn that it no longer can.
+fn report_undelayed_site(mut step: Step, site: &SiteName) -> Step {
+    if let Some(summary) = run_history::emergency_summary(&mut step) {
+        if summary.undelayed_sites.contains(site) {
+            return step;
+        }
+        summary.undelayed_sites.push(site.clone());
+    }
+    let message = format!(
+        "the delayed replica \"{site}\" must apply its whole backlog, because the failover needs those transactions; it can \
+         no longer undo a mistake from before the failover"
+    );
+    add_event(step, EventReason::EmergencyFailoverWaiting, message)
 }
 
 /// Records the intent to promote, which must be durable before any statement is sent.

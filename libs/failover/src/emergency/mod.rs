@@ -14,6 +14,7 @@ mod advice;
 mod assessment;
 mod choice;
 mod choosing;
+pub mod forecast;
 mod known;
 mod loss;
 mod plan;
@@ -21,6 +22,7 @@ mod promoting;
 mod record;
 mod revoking;
 mod starting;
+mod survey;
 
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{EmergencyFailover, LeaseSight, PrimaryLost};
@@ -29,17 +31,18 @@ use bloodraven_types::{Group, RunId, SiteName, Timestamp, annotation};
 
 use self::record::{end_run, illegal_input};
 use crate::status::outage;
-use crate::status::run_history::with_history;
+use crate::status::run_history::{emergency_summary, with_history};
 use crate::status::summary::with_summary;
 use crate::step::Verdict;
 
 pub use crate::ownership::claim::{check_claimed_emergency as check_claimed, has_claim};
 pub use assessment::{errant_transactions, obstacle_to_promotion};
-pub use choice::{Choice, Selection, choose_target, was_just_promoted};
+pub use choice::{Choice, Selection, choose_target, describe_unpromotable, was_just_promoted};
 pub use choosing::{alternative_candidates, chosen_site};
 pub use known::has_errant_transactions;
 pub use record::{IllegalInput, Input};
 pub use starting::missing_lease_wait;
+pub use survey::surveyed_site;
 
 /// Decides how `input` changes `group` at `now`.
 ///
@@ -49,9 +52,23 @@ pub use starting::missing_lease_wait;
 /// # Errors
 /// [`IllegalInput`] for an input that does not belong to the record's phase.
 pub fn step(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {
+    let last_working = if let Input::PrimaryLost { run_id, lost } = &input {
+        lost.last_working_unix_milliseconds.map(|time| (*run_id, time))
+    } else {
+        None
+    };
     let verdict = apply_input(group, input, now.whole_seconds())?;
     let verdict = with_summary(group, verdict, now.whole_seconds());
-    Ok(with_history(group, outage::record_emergency(group, verdict, now), now))
+    let mut verdict = with_history(group, outage::record_emergency(group, verdict, now), now);
+    if let (Verdict::Write(step), Some((run_id, time))) = (&mut verdict, last_working)
+        && let Some(summary) = emergency_summary(step).filter(|summary| summary.run_id == run_id)
+    {
+        let detection = summary.start_unix_milliseconds.saturating_sub(time);
+        summary
+            .detection_milliseconds
+            .get_or_insert(u64::try_from(detection).unwrap_or(0));
+    }
+    Ok(verdict)
 }
 
 fn apply_input(group: &Group, input: Input, now: Timestamp) -> Result<Verdict, IllegalInput> {

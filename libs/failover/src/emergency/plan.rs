@@ -3,6 +3,7 @@
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteJob;
+use bloodraven_types::text::counted;
 
 use super::assessment::{Assessment, Survey, describe_transactions};
 use super::known;
@@ -150,10 +151,11 @@ impl<'a> Plan<'a> {
         let available = others.count() - obstacles.len();
         (available < wait_count as usize).then(|| {
             format!(
-                "no commit could succeed on \"{}\": it needs {wait_count} acknowledgements and only {available} sites can \
+                "no commit could succeed on \"{}\": it needs {wait_count} and only {available} can \
                  acknowledge ({})",
                 target.site.site,
-                obstacles.join("; ")
+                obstacles.join("; "),
+                wait_count = counted(wait_count, "acknowledgement")
             )
         })
     }

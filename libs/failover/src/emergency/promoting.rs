@@ -17,7 +17,7 @@ use super::choosing::survey_again;
 use super::loss::{describe_hidden_loss, record_loss};
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, release_claim, write_next_revision};
 use crate::lineage::{self, History};
-use crate::status::{history, roles};
+use crate::status::{history, roles, run_history};
 use crate::step::{Effect, Verdict, Write};
 
 /// How long publication may take before the run completes without it. The level-triggered publisher keeps trying.
@@ -132,7 +132,13 @@ pub(super) fn handle_promoted(
         // GTID sets prove nothing about this site's rows.
         next.ackers_heard = None;
     }
+    // If enough ackers responded and no administrator overruled them, the target has every acknowledged write.
+    let is_lossless = next.ackers_heard.is_some() && super::chosen_site(group, run).is_none();
+    let unacknowledged = next.lost_transaction_count.filter(|_| is_lossless && loss.is_none());
     let mut step = write_next_revision(group, next);
+    if let Some(summary) = run_history::emergency_summary(&mut step) {
+        summary.unacknowledged_transaction_count = unacknowledged;
+    }
     if let Some(loss) = loss {
         step = add_event(step, EventReason::DataLossDetected, format!("\"{target}\" {loss}"));
     }

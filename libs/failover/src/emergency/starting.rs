@@ -42,7 +42,7 @@ pub(super) fn retry_start(group: &Group, run: &EmergencyFailover, lost: &Primary
     begin_or_wait(group, run, lost, now)
 }
 
-fn new_run(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailover {
+pub(super) fn new_run(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailover {
     EmergencyFailover {
         run_id,
         revision: Revision::default(),
@@ -77,7 +77,7 @@ fn new_run(run_id: RunId, lost: &PrimaryLost, now: Timestamp) -> EmergencyFailov
 }
 
 /// Returns the status with the claim taken, or the reason to wait. A deployment hold never blocks this (PF-TOP-07).
-fn try_take_claim(
+pub(super) fn try_take_claim(
     group: &Group,
     run: &EmergencyFailover,
     lost: &PrimaryLost,

@@ -7,6 +7,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
 
 use super::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
@@ -131,8 +132,9 @@ impl ProblemHistory {
     /// images over newer rows, so the problem outlasts the hole.
     pub(super) fn record_skipped(&mut self, subject: Subject<'_>, count: u128) {
         let message = format!(
-            "it skipped {count} transactions of an earlier primary, as a server with that primary's server_id does; {}",
-            subject.suggested_fix()
+            "it skipped {count} of an earlier primary, as a server with that primary's server_id does; {}",
+            subject.suggested_fix(),
+            count = counted(count, "transaction")
         );
         let problem = SiteProblem::new(code::DATA_MAY_DIFFER, &[Target, Acknowledger, Donor], message);
         self.remember(subject, problem, None);

@@ -83,6 +83,8 @@ pub mod code {
     pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
     /// The replica receives nothing although the primary commits.
     pub const RECEIVER_STALLED: &str = "ReceiverStalled";
+    /// The replica applies none of the transactions that it has received, although its applier is running.
+    pub const APPLIER_STALLED: &str = "ApplierStalled";
     /// The replica is further behind than `spec.replication.maxDataLossSeconds`.
     pub const STALE: &str = "Stale";
     /// The site runs an older MySQL release series than the target of a planned failover. Only findings have this code.
@@ -133,9 +135,15 @@ fn apply_role(problems: &mut [SiteProblem], role: SiteRole) {
     }
 }
 
-/// Whether the problem may be an administrator's choice, and so is reported without making the group `Degraded`.
+/// Whether the problem may be an administrator's choice, and so is reported without making the group `Degraded`. A long
+/// `ALTER TABLE` stalls every applier, and must not fail the deployment that runs it.
 pub fn is_warning(problem: &SiteProblem) -> bool {
-    [code::CHANNEL_OPTIONS_MISSING, code::NOT_CRASH_SAFE].contains(&problem.code.as_str())
+    [
+        code::CHANNEL_OPTIONS_MISSING,
+        code::NOT_CRASH_SAFE,
+        code::APPLIER_STALLED,
+    ]
+    .contains(&problem.code.as_str())
 }
 
 /// The recorded problems of a site.

@@ -7,6 +7,7 @@ use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::requirements::Version;
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, SiteName};
 
 use super::rules::channels::options_statement;
@@ -186,9 +187,9 @@ pub fn check_errant_transactions(
     (!errant.is_empty() && on_source.channels.is_empty()).then(|| {
         let uuid = errant.uuids().next().unwrap_or_default();
         let detail = format!(
-            "it has {} errant transactions that \"{source}\" lacks; those that change no data are reconciled automatically, others need: \
+            "it has {} that \"{source}\" lacks; those that change no data are reconciled automatically, others need: \
              kubectl bloodraven reclone {} {target} --gtid-prefix {uuid}",
-            errant.count(),
+            counted(errant.count(), "errant transaction"),
             group.key.name
         );
         Finding::blocks(Check::FollowersNeedReclone, detail).at(target)

@@ -87,6 +87,11 @@ impl Stall {
             && self.seen.saturating_sub(self.cause_since) >= Duration::from_secs(limit.into()) + self.allowance
     }
 
+    /// When the commits were first seen to wait.
+    pub(crate) const fn first_seen(&self) -> Timestamp {
+        self.first_seen
+    }
+
     fn duration(&self) -> Duration {
         self.seen.saturating_sub(self.since)
     }

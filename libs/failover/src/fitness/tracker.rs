@@ -27,6 +27,8 @@ use crate::repair::reclone;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
 const RECEIVER_STALL_THRESHOLD: Duration = Duration::from_secs(10);
+/// A replica that has applied nothing for this long, while its relay log has transactions, has stalled.
+const APPLIER_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 /// Probes in a row that must find the primary's guard idle. A sidecar that restarts is back sooner.
 const IDLE_GUARD_PROBE_THRESHOLD: u32 = 5;
 
@@ -80,6 +82,8 @@ struct Sample {
     /// When the site was last probed, with or without success, and when `received` last changed. Both are monotonic.
     probed: Duration,
     progressed: Duration,
+    /// Since when `executed` has been the same, and less than `received`.
+    unapplied_since: Option<Duration>,
 }
 
 impl Tracker {
@@ -172,7 +176,10 @@ impl Tracker {
             self.primary = Some(name.clone());
         }
         let unchanged = before.as_ref().filter(|before| before.received == received);
+        let idle = before.as_ref().filter(|before| before.executed == executed);
+        let unapplied_since = idle.and_then(|before| before.unapplied_since).unwrap_or(monotonic);
         site.sample = Some(Sample {
+            unapplied_since: (executed != received).then_some(unapplied_since),
             server_uuid: observation.server_uuid,
             progressed: unchanged.map_or(monotonic, |before| before.progressed),
             executed,
@@ -260,7 +267,17 @@ impl Tracker {
         Some((name, site.stall.as_ref()?))
     }
 
-    /// Writes the problems and the measured lag into the status of a site.
+    /// The site's `gtid_purged` at its last inspection.
+    pub(crate) fn purged(&self, name: &SiteName) -> Option<&str> {
+        Some(&self.settings.get(name)?.purged)
+    }
+
+    /// The age of the oldest transaction that the site lacked at its last probe.
+    pub(crate) fn receive_lag(&self, name: &SiteName) -> Option<Duration> {
+        self.lag(self.sites.get(name)?)
+    }
+
+    /// Writes the problems, the version and the measured lag into the status of a site.
     pub fn fill_site_status(&self, group: &Group, spec: &SiteSpec, status: &mut SiteStatus) {
         let Some(site) = self.sites.get(&spec.name) else { return };
         let is_writable = site.sample.as_ref().is_some_and(|sample| sample.is_writable);
@@ -294,8 +311,15 @@ impl Tracker {
                 problems.push(SiteProblem::new(code::RECEIVER_STALLED, &[], message));
             }
         }
+        problems.extend(site.check_applier(status));
         apply_role(&mut problems, spec.role);
         status.problems = problems;
+        let version = self
+            .settings
+            .get(&spec.name)
+            .and_then(|settings| settings.variables.get("version"));
+        let recorded = || status_of(group, &spec.name)?.version.as_ref();
+        status.version = version.or_else(recorded).cloned();
         status.full_copy = self.full_copies.get(&spec.name);
         status.tables_verified = site.tables == TableCheck::Verified;
     }
@@ -368,6 +392,15 @@ impl Tracker {
 }
 
 impl Site {
+    fn check_applier(&self, status: &SiteStatus) -> Option<SiteProblem> {
+        let sample = self.sample.as_ref().filter(|_| self.responds && status.replicating)?;
+        let idle = sample.probed.saturating_sub(sample.unapplied_since?);
+        let message = "it applies none of the transactions that it has received; a lock or a long transaction holds up \
+                       its applier, which SHOW PROCESSLIST shows";
+        (status.source_delay_seconds == 0 && idle >= APPLIER_STALL_THRESHOLD)
+            .then(|| SiteProblem::new(code::APPLIER_STALLED, &[], message))
+    }
+
     fn from_status(status: &SiteStatus) -> Self {
         let sample = || {
             let executed: GtidSet = status.gtid_executed.as_deref()?.parse().ok()?;
@@ -379,12 +412,13 @@ impl Site {
                 time: status.last_seen?,
                 probed: Duration::ZERO,
                 progressed: Duration::ZERO,
+                unapplied_since: None,
             })
         };
         let is_inherited = |problem: &&SiteProblem| {
             problem.since.is_none()
                 && !is_persistent(problem)
-                && ![code::PAUSED, code::RECEIVER_STALLED].contains(&problem.code.as_str())
+                && ![code::PAUSED, code::RECEIVER_STALLED, code::APPLIER_STALLED].contains(&problem.code.as_str())
         };
         Self {
             sample: sample(),

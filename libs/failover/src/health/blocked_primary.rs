@@ -80,5 +80,6 @@ pub fn detect_loss(
             commits_blocked: true,
             lease: LeaseSight::Unknown,
             detail: stall.message(group),
+            last_working_unix_milliseconds: None,
         })
 }

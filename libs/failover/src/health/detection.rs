@@ -63,6 +63,8 @@ pub struct SiteDetector {
     relay_log: RelayLogState,
     /// When the last probe was recorded, successful or not, on the monotonic clock.
     probed_at: Option<Duration>,
+    /// When the server last responded. The status has this only in whole seconds.
+    pub(super) responded_at: Option<Timestamp>,
 }
 
 /// Whether an emergency failover could rely on a replica's relay log.
@@ -78,8 +80,9 @@ pub(crate) struct RelayLogState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SourceContact {
     source: ServerUuid,
-    /// The time on the prober's monotonic clock, derived from the age that the replica measured.
-    at: Duration,
+    /// The age that the replica measured. The contact may predate the start of the prober's monotonic clock.
+    age: Duration,
+    probed_at: Duration,
 }
 
 /// The state of the primary, derived from all sites.
@@ -246,6 +249,7 @@ impl SiteDetector {
         monotonic: Duration,
     ) {
         self.failures = 0;
+        self.responded_at = Some(now);
         // Report a wrong GTID mode at all times, because it blocks planned failovers (X-GTID-01).
         self.status.message = gtids::describe_gtid_mode_problem([(&site.name, observation.gtid_mode)]);
         self.status.last_seen = Some(now.whole_seconds());
@@ -294,7 +298,8 @@ impl SiteDetector {
             let age = Duration::from_millis(channel.source_heard_milliseconds?);
             Some(SourceContact {
                 source: channel.source_uuid?,
-                at: monotonic.checked_sub(age)?,
+                age,
+                probed_at: monotonic,
             })
         });
         self.heard = heard.collect();
@@ -313,11 +318,17 @@ impl SiteDetector {
         self.status.source_host = channel.map(|channel| format!("{}:{}", channel.source_host, channel.source_port));
     }
 
-    /// Whether this replica was recently in contact with `source`.
+    /// The time since this replica was last in contact with `source`.
+    pub(super) fn contact_age(&self, source: ServerUuid, now: Duration) -> Option<Duration> {
+        let contacts = self.heard.iter().filter(|heard| heard.source == source);
+        contacts
+            .map(|heard| now.saturating_sub(heard.probed_at).saturating_add(heard.age))
+            .min()
+    }
+
     fn has_recent_contact(&self, source: ServerUuid, now: Duration) -> bool {
-        self.heard
-            .iter()
-            .any(|heard| heard.source == source && now.saturating_sub(heard.at) <= SOURCE_CONTACT_MAX_AGE)
+        self.contact_age(source, now)
+            .is_some_and(|age| age <= SOURCE_CONTACT_MAX_AGE)
     }
 }
 
@@ -482,6 +493,7 @@ fn assess_loss(
         commits_blocked: false,
         lease,
         detail: detector.status.message.clone().unwrap_or_default(),
+        last_working_unix_milliseconds: None,
     })
 }
 

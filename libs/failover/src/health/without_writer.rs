@@ -108,5 +108,6 @@ pub fn detect_loss(
         lease,
         // The text must be constant: the loss is reported every second, and the history drops duplicates.
         detail: "no site accepts writes, and the primary could not be made writable again".to_owned(),
+        last_working_unix_milliseconds: None,
     })
 }

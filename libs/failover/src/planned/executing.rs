@@ -4,6 +4,7 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::command::{AwaitCatchUp, Command, DrainSource, FenceSource};
 use bloodraven_types::fact::{CaughtUp, Drained, Fenced, NamedSession};
 use bloodraven_types::record::{DragonflyRun, Drain, Fence, LagWait, PlannedFailover, Promotion};
+use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, Phase, Reason, ServerUuid, StepState, Timestamp, Warning};
 
 use super::ending::{end_inconsistent, roll_back};
@@ -265,9 +266,9 @@ fn handle_caught_up(
     let extra = executed.subtract(&fenced);
     if !extra.is_empty() {
         let detail = format!(
-            "\"{}\" holds {} transactions outside the fenced GTID set: {extra}",
+            "\"{}\" holds {} outside the fenced GTID set: {extra}",
             run.target_site,
-            extra.count()
+            counted(extra.count(), "transaction")
         );
         return Verdict::Write(roll_back(group, run, Reason::DivergentTarget, &detail, now));
     }

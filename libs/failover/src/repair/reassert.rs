@@ -88,7 +88,7 @@ pub enum ReassertObstacle {
         site: SiteName,
     },
     /// The site lacks transactions that another site has or that are recorded.
-    #[error("site \"{site}\" lacks {count} transactions of {of}: {missing}")]
+    #[error("site \"{site}\" lacks {} of {of}: {missing}", bloodraven_types::text::counted(.count, "transaction"))]
     Incomplete {
         /// The site.
         site: SiteName,

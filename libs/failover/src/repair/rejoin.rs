@@ -9,6 +9,7 @@ use bloodraven_types::enums::{
 };
 use bloodraven_types::group::SiteStatus;
 use bloodraven_types::rejoin::RejoinPolicy;
+use bloodraven_types::text::counted;
 use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
 
 use crate::fitness;
@@ -145,9 +146,10 @@ pub fn recovery_event(
             let count = now.divergent_transaction_count.unwrap_or_default();
             let tail = now.divergent_tail.unwrap_or(DivergentTail::AcknowledgedPossible);
             let message = format!(
-                "site \"{}\" has {count} transactions that primary \"{primary}\" lacks ({tail}): {set}; the site is \
+                "site \"{}\" has {count} that primary \"{primary}\" lacks ({tail}): {set}; the site is \
                  left unchanged until it is recloned",
-                now.name
+                now.name,
+                count = counted(count, "transaction")
             );
             Some((EventReason::DataLossDetected, message))
         }

@@ -9,15 +9,25 @@ use crate::repair::reclone::count_transactions;
 /// Adds the loss that became known when the former primary returned to the run's summary. The record of a completed run
 /// never changes.
 pub(super) fn add_late_loss(status: &mut GroupStatus) {
-    let (Some(lost), Some(run)) = (find_late_loss(status), status.emergency.as_deref()) else {
+    let (Some((lost, kind)), Some(run)) = (find_late_loss(status), status.emergency.as_deref()) else {
         return;
     };
     for summary in status.history.iter_mut().filter(|summary| summary.run_id == run.run_id) {
-        summary.lost_transaction_count = summary.lost_transaction_count.max(Some(count_transactions(&lost)));
+        // A tail that another site shares is never discarded automatically, but the run has proved as much about it.
+        let is_own = run
+            .source_server_uuid
+            .is_some_and(|source| lost.without(source.as_uuid()).is_empty());
+        let is_proven = is_own && summary.unacknowledged_transaction_count.is_some();
+        let count = if is_proven || kind == DivergentTail::NeverAcknowledged {
+            &mut summary.unacknowledged_transaction_count
+        } else {
+            &mut summary.lost_transaction_count
+        };
+        *count = (*count).max(Some(count_transactions(&lost)));
     }
 }
 
-fn find_late_loss(status: &GroupStatus) -> Option<GtidSet> {
+fn find_late_loss(status: &GroupStatus) -> Option<(GtidSet, DivergentTail)> {
     let run = status.emergency.as_deref()?;
     let source = run.source_server_uuid?;
     let site = status.sites.iter().find(|site| site.server_uuid == Some(source))?;
@@ -28,9 +38,8 @@ fn find_late_loss(status: &GroupStatus) -> Option<GtidSet> {
     let is_tail = run.result.as_ref()?.outcome == EmergencyOutcome::Promoted
         && (Some(last.server_uuid), previous.server_uuid) == (run.target_server_uuid, source)
         && status.last_failover.as_ref()?.time <= run.result.as_ref()?.completion_time
-        && site.source_host.is_none()
-        && site.divergent_tail == Some(DivergentTail::AcknowledgedPossible);
+        && site.source_host.is_none();
     let tail: GtidSet = site.divergent_gtid.as_deref().filter(|_| is_tail)?.parse().ok()?;
     let lost = tail.union(&run.lost_gtid.as_deref().unwrap_or_default().parse().ok()?);
-    (Some(count_transactions(&lost)) > run.lost_transaction_count).then_some(lost)
+    (Some(count_transactions(&lost)) > run.lost_transaction_count).then_some((lost, site.divergent_tail?))
 }

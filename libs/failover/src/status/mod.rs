@@ -4,6 +4,7 @@ pub mod availability;
 pub mod history;
 mod late_loss;
 pub mod outage;
+pub mod readiness;
 pub mod roles;
 pub mod run_history;
 pub mod semi_sync_events;

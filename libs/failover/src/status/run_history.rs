@@ -31,7 +31,9 @@ pub(crate) fn with_history(group: &Group, mut verdict: Verdict, now: Timestamp) 
     }) = &mut verdict
     {
         // This write may replace a record whose end is not in the history yet.
-        let mut history = latest_runs(&group.status);
+        let mut history = std::mem::take(&mut status.history);
+        merge_records(&mut history, &group.status, None);
+        prune(&mut history, &group.status);
         let started = records(status).filter(|record| records(&group.status).all(|old| old.run_id != record.run_id));
         for record in started {
             let mut summary = RunSummary::new(record.run_id, record.kind, now);
@@ -44,6 +46,15 @@ pub(crate) fn with_history(group: &Group, mut verdict: Verdict, now: Timestamp) 
         status.history = history;
     }
     verdict
+}
+
+/// The summary of the emergency failover in a step's status, for the figures that its record does not have.
+pub(crate) fn emergency_summary(step: &mut Step) -> Option<&mut RunSummary> {
+    let Write::Status(status) = &mut step.write else {
+        return None;
+    };
+    let run_id = status.emergency.as_ref()?.run_id;
+    status.history.iter_mut().find(|summary| summary.run_id == run_id)
 }
 
 /// The fields that the records of both kinds have.
@@ -119,6 +130,7 @@ fn summarize_emergency(summary: &mut RunSummary, run: &EmergencyFailover) {
     let is_promoted = run.result.as_ref().map(|result| result.outcome) == Some(EmergencyOutcome::Promoted);
     let is_lossless = run.ackers_heard.is_some() && (run.left_behind.is_none() || is_promoted);
     let known_loss = run.lost_transaction_count.filter(|count| *count > 0);
+    let known_loss = known_loss.filter(|_| summary.unacknowledged_transaction_count.is_none());
     // The summary also counts the transactions that were found after the run had ended.
     let late_loss = summary.lost_transaction_count.filter(|_| is_promoted);
     summary.lost_transaction_count = known_loss.max(late_loss).or(is_lossless.then_some(0));

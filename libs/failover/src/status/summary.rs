@@ -10,8 +10,8 @@
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{
-    CACHE_READY_CONDITION, ClaimKind, Condition, DEGRADED_CONDITION, GroupStatus, READY_CONDITION, SiteSpec,
-    SiteStatus, UnattributedFence,
+    CACHE_READY_CONDITION, ClaimKind, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, GroupStatus,
+    READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
 };
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
@@ -19,7 +19,7 @@ use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
-use crate::status::{late_loss, roles};
+use crate::status::{late_loss, readiness, roles};
 use crate::step::{Step, Verdict, Write};
 use crate::{cache_topology, lineage};
 
@@ -27,10 +27,14 @@ use crate::{cache_topology, lineage};
 const EMERGENCY_STUCK_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// The computed state of one condition.
-struct ConditionState {
-    holds: bool,
-    reason: &'static str,
-    message: String,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConditionState {
+    /// Whether the condition is true.
+    pub holds: bool,
+    /// The condition's reason.
+    pub reason: &'static str,
+    /// The condition's message.
+    pub message: String,
 }
 
 /// A site's spec and its observed status.
@@ -70,6 +74,9 @@ pub fn conditions(group: &Group, now: Timestamp) -> Vec<Condition> {
             degraded_condition(group),
             now,
         );
+    }
+    if let Some(finding) = readiness::withdrawal(group) {
+        set_condition(&mut conditions, group, FAILOVER_READY_CONDITION, finding, now);
     }
     match cache_ready_condition(group) {
         Some(finding) => set_condition(&mut conditions, group, CACHE_READY_CONDITION, finding, now),
@@ -139,7 +146,13 @@ fn has_summary(status: &GroupStatus) -> bool {
 }
 
 /// Sets a condition. Its transition time changes only when its status does.
-fn set_condition(conditions: &mut Vec<Condition>, group: &Group, kind: &str, finding: ConditionState, now: Timestamp) {
+pub(super) fn set_condition(
+    conditions: &mut Vec<Condition>,
+    group: &Group,
+    kind: &str,
+    finding: ConditionState,
+    now: Timestamp,
+) {
     let status = if finding.holds { "True" } else { "False" };
     let known = conditions.iter_mut().find(|condition| condition.kind == kind);
     let since = known

@@ -32,6 +32,7 @@ mod evidence;
 mod fencing;
 mod fitness;
 mod follow_up;
+mod forecast;
 mod gate;
 mod grant;
 mod history;

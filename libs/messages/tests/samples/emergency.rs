@@ -39,6 +39,7 @@ pub(crate) fn facts() -> Vec<Fact> {
             lease: LeaseSight::Lapsed,
             detail: "iad does not answer within 1s".to_owned(),
             commits_blocked: false,
+            last_working_unix_milliseconds: None,
         }),
         Fact::PrimaryBack(PrimaryBack { site: "iad".into() }),
         Fact::LeaseRevoked(lease_revoked()),

@@ -82,6 +82,7 @@ mod tests {
             lease: LeaseSight::Unknown,
             detail: String::new(),
             commits_blocked: false,
+            last_working_unix_milliseconds: None,
         };
         let written = serde_json::to_value(&lost).unwrap();
         assert_eq!(

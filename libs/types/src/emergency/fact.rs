@@ -35,6 +35,10 @@ pub struct PrimaryLost {
     pub lease: LeaseSight,
     /// A human-readable description of the evidence.
     pub detail: String,
+    /// The time of the last evidence that applications could write, in milliseconds since the Unix epoch. No decision
+    /// depends on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_working_unix_milliseconds: Option<i64>,
 }
 
 /// The state of the write lease, as observed over time.

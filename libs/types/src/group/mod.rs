@@ -19,9 +19,9 @@ pub use spec::{
     SiteCacheSpec, SiteSpec, SplitBrainPolicySpec, WriteLeaseSpec,
 };
 pub use status::{
-    CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION, FailoverRecord, GroupStatus,
-    HELD_CONDITION, PlannedFailoverHold, READY_CONDITION, SemiSyncInForce, SemiSyncStatus, SiteStatus,
-    UnattributedFence, UnconfirmedPromotion,
+    CACHE_READY_CONDITION, ClaimKind, ClaimStatus, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION,
+    FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold, READY_CONDITION, SemiSyncInForce, SemiSyncStatus,
+    SiteStatus, UnattributedFence, UnconfirmedPromotion,
 };
 
 /// One read of one `MysqlFailoverGroup`.

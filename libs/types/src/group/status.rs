@@ -110,6 +110,9 @@ pub struct SiteStatus {
     /// The `server_uuid` of the server that responded.
     #[serde(default, rename = "serverUUID", skip_serializing_if = "Option::is_none")]
     pub server_uuid: Option<ServerUuid>,
+    /// The server's version, when it last responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
     /// Whether both replication threads are running.
     #[serde(default)]
     pub replicating: bool,
@@ -386,6 +389,9 @@ pub const READY_CONDITION: &str = "Ready";
 
 /// The condition that at least one site has a problem.
 pub const DEGRADED_CONDITION: &str = "Degraded";
+
+/// The condition that another site would take over promptly, and without an administrator, if the primary died now.
+pub const FAILOVER_READY_CONDITION: &str = "FailoverReady";
 
 /// The condition that one cache is the master and all others replicate from it.
 pub const CACHE_READY_CONDITION: &str = "CacheReady";

@@ -9,6 +9,7 @@ pub(crate) const LABELS: &[(&str, &[&str])] = &[
         &["target_site", "result"],
     ),
     ("bloodraven_emergency_failovers_total", &["target_site", "result"]),
+    ("bloodraven_failover_ready", &["namespace", "group"]),
     ("bloodraven_poll_latency_seconds", &["namespace", "group", "site"]),
     ("bloodraven_primary_reassert_total", &["namespace", "group", "site"]),
     ("bloodraven_reclone_operations_total", &["namespace", "group", "site"]),

@@ -2,17 +2,20 @@
 
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::legacy;
+use bloodraven_failover::status::readiness::{is_failing_over, reason};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
+use bloodraven_types::emergency::EmergencyResult;
 use bloodraven_types::enums::{
     EmergencyOutcome, EmergencyWaitReason, Outcome, Phase, Reason, RecoveryState, WaitReason,
 };
-use bloodraven_types::group::{HELD_CONDITION, READY_CONDITION, SiteStatus};
+use bloodraven_types::group::{FAILOVER_READY_CONDITION, HELD_CONDITION, READY_CONDITION, SiteStatus};
 use bloodraven_types::record::PlannedFailover;
 use bloodraven_types::runbook::Section;
 use bloodraven_types::{EmergencyFailover, Group, SiteState, Timestamp};
 
-use super::emergency::{cause, known_loss};
+use super::emergency::{cause, loss_rows};
 use super::formatting::{ago, duration_between};
+use super::list::latest_emergency;
 use super::reasons::{
     Explanation, explain_deferral, explain_emergency_phase, explain_emergency_wait, explain_phase, explain_reason,
     explain_wait,
@@ -20,8 +23,11 @@ use super::reasons::{
 use super::recovery::recovery;
 use super::report::Report;
 use super::runbook::{KnownFacts, sections};
-use super::staleness::{is_awaiting_probe, unmanaged_warning, writable_sites};
+use super::staleness::{describe_absent, describe_ended_lease, is_awaiting_probe, unmanaged_warning, writable_sites};
+use super::waterfall::Waterfall;
 use crate::ending::RunResult;
+use crate::liveness::Liveness;
+use crate::verdict::describe_overdue_phase;
 
 /// Whether to explain a planned failover that no longer affects the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +37,8 @@ pub(crate) enum PastRuns {
 }
 
 /// Renders the explanation. `event` is the message of the newest refusal that left no run in the status.
-pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> String {
-    let (report, links) = explanation(group, event, PastRuns::Explain, now);
+pub(crate) fn explain(group: &Group, liveness: &Liveness, event: Option<&str>, now: Timestamp) -> String {
+    let (report, links) = explanation(group, liveness, event, PastRuns::Explain, now);
     let separator = if links.is_empty() { "" } else { "\n" };
     let links: Vec<String> = links.iter().map(|link| format!("Runbook: {link}\n")).collect();
     format!("{report}{separator}{}", links.concat())
@@ -41,12 +47,13 @@ pub(crate) fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> Str
 /// The explanation, and the links to the relevant sections of the runbook.
 pub(crate) fn explanation(
     group: &Group,
+    liveness: &Liveness,
     event: Option<&str>,
     past: PastRuns,
     now: Timestamp,
 ) -> (Report, Vec<&'static str>) {
-    let mut text = unmanaged_warning(group, now);
-    let is_status_fresh = text.is_empty();
+    let mut text = describe_controllers(group, liveness, now);
+    let has_controllers = text.is_empty();
     text.append(describe_hold(group));
     let emergency = current_emergency(group);
     if let Some(emergency) = emergency {
@@ -54,9 +61,16 @@ pub(crate) fn explanation(
         text.push_str("\n");
     }
     text.append(describe_split_brain(group));
-    let write_outage = describe_write_outage(group);
+    let mut write_outage = describe_write_outage(group);
+    if let Some(ended) = describe_ended_lease(group, liveness, now).filter(|_| write_outage.is_empty()) {
+        let next = "an emergency failover starts within seconds if the controllers are running";
+        write_outage = Report::block("no site accepts writes", &ended, None, next).with_blank_line();
+    }
     let has_writer = write_outage.is_empty();
     text.append(write_outage);
+    let obstacle = describe_failover_obstacle(group).filter(|_| has_writer && has_controllers);
+    let can_fail_over = obstacle.is_none();
+    text.append(obstacle.unwrap_or_default());
     if let Some(value) = unprocessed_request(group) {
         text.append(Report::block(
             &format!("request {value:?} has not been picked up yet"),
@@ -99,9 +113,40 @@ pub(crate) fn explanation(
     text.push_str(&describe_site_messages(group, &text.to_string()));
     let known = KnownFacts {
         has_writer,
-        is_status_fresh,
+        has_controllers,
+        can_fail_over,
     };
     (text, sections(group, known, now))
+}
+
+/// Describes missing controllers. Empty if there are none.
+fn describe_controllers(group: &Group, liveness: &Liveness, now: Timestamp) -> Report {
+    let unmanaged = unmanaged_warning(group, liveness, now);
+    let Some(absent) = describe_absent(liveness.absent()).filter(|_| unmanaged.is_empty()) else {
+        return unmanaged;
+    };
+    let why = "no pod renews the leader Lease, and a failover that needs the controller waits for it";
+    Report::block(&absent, why, None, "check the controller's pods and their logs").with_blank_line()
+}
+
+/// Describes why the loss of the primary would not lead to a prompt failover.
+fn describe_failover_obstacle(group: &Group) -> Option<Report> {
+    // The other blocks explain these.
+    let covered = [
+        reason::NO_PRIMARY,
+        reason::FAILOVER_IN_PROGRESS,
+        reason::WRITE_LEASE_DISABLED,
+    ];
+    let found = group
+        .condition(FAILOVER_READY_CONDITION)
+        .filter(|_| !is_failing_over(group))?;
+    (found.status == "False" && !covered.contains(&found.reason.as_str())).then(|| {
+        let state = format!(
+            "the group would not fail over promptly if its primary died now ({})",
+            found.reason
+        );
+        Report::block(&state, &found.message, None, "remove that cause").with_blank_line()
+    })
 }
 
 /// Renders the controllers' messages about sites, except those that `rendered` already contains.
@@ -117,6 +162,7 @@ fn describe_site_messages(group: &Group, rendered: &str) -> String {
             .filter(|said| !rendered.contains(*said))
         {
             match lines.iter_mut().find(|(_, text)| *text == said) {
+                Some((sites, _)) if sites.contains(&site.name.as_str()) => {}
                 Some((sites, _)) => sites.push(&site.name),
                 None => lines.push((vec![&site.name], said)),
             }
@@ -131,17 +177,8 @@ fn describe_site_messages(group: &Group, rendered: &str) -> String {
 
 /// The emergency failover that is in progress, or that promoted a site after the latest planned failover ended.
 fn current_emergency(group: &Group) -> Option<&EmergencyFailover> {
-    let emergency = group.status.emergency.as_deref()?;
-    let Some(result) = &emergency.result else {
-        return emergency.is_live().then_some(emergency);
-    };
-    let planned = group.run().map(|run| {
-        run.result
-            .as_ref()
-            .map_or(run.start_time, |result| result.completion_time)
-    });
-    let is_latest = planned.is_none_or(|planned| planned <= result.completion_time);
-    (is_latest && result.outcome == EmergencyOutcome::Promoted).then_some(emergency)
+    let has_promoted = |result: &EmergencyResult| result.outcome == EmergencyOutcome::Promoted;
+    latest_emergency(group).filter(|run| run.result.as_ref().is_none_or(has_promoted))
 }
 
 /// Suggests `cancel` for a waiting run. Removing the annotation is not reliable: validation may already have removed
@@ -310,12 +347,24 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
             "the primary has changed"
         };
         let left_behind = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
-        let detail = known_loss(run).map(|loss| format!("lost: {loss}")).or(left_behind);
+        let losses = loss_rows(run, Waterfall::find(group, run.run_id, now).as_ref()).into_iter();
+        let losses: Vec<String> = losses
+            .map(|(name, value)| format!("{}: {value}", name.to_lowercase()))
+            .collect();
+        let left_behind = left_behind.filter(|_| run.lost_gtid.is_none());
+        let detail =
+            Some(losses.into_iter().chain(left_behind).collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty());
         return Report::block(&state, why, detail.as_deref(), &next);
     }
     let Some(reason) = run.wait_reason else {
         let Explanation { why, next } = explain_emergency_phase(run.phase);
-        return Report::block(&format!("{lost}; {}", run.phase), why, None, next);
+        let overdue = describe_overdue_phase(group, now);
+        return Report::block(
+            &format!("{lost}; {}", run.phase),
+            why,
+            None,
+            overdue.as_deref().unwrap_or(next),
+        );
     };
     let Explanation { why, next } = explain_emergency_wait(reason);
     // Only an administrator can decide between incomparable candidates.
@@ -361,7 +410,12 @@ fn describe_run(group: &Group, run: &PlannedFailover, now: Timestamp) -> Report 
             let Explanation { why, next } = explain_phase(phase);
             let state = format!("{phase}, started {}", ago(run.start_time, now));
             let detail = Some(run.message.as_str()).filter(|message| !message.is_empty());
-            Report::block(&state, why, detail, next)
+            Report::block(
+                &state,
+                why,
+                detail,
+                describe_overdue_phase(group, now).as_deref().unwrap_or(next),
+            )
         }
     }
 }

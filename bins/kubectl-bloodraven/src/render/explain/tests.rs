@@ -6,6 +6,10 @@ use serde_json::json;
 use super::*;
 use crate::fixture::{Fixture, now};
 
+fn explain(group: &Group, event: Option<&str>, now: Timestamp) -> String {
+    super::explain(group, &Liveness::default(), event, now)
+}
+
 /// Every wait, deferral and failure reason has an explanation and a next step. spec: X-DRY-01, PF-ADM-12, PF-OBS-01
 #[test]
 fn every_reason_is_explained() {

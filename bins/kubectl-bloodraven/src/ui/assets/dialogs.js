@@ -81,9 +81,9 @@ export function openFailover(group, isPromotion) {
 }
 
 function findings({ wouldStart, targetLagMilliseconds: lag, findings }) {
-  const finding = ({ severity, check, site, session, user, seconds, detail }) => {
+  const finding = ({ severity, check, code, site, session, user, seconds, detail }) => {
     const about = [site, session && `session ${session}`, user, seconds && `for ${seconds} s`].filter(Boolean).join(" · ");
-    const label = `${severity}: ${check}`;
+    const label = `${severity}: ${code ?? check}`;
     return h("div", {}, h("div.parts", {}, badge({ level: severity === "Blocks" ? "critical" : "warning", label }, "plain"), about), h("p", {}, detail));
   };
   return [
@@ -100,6 +100,15 @@ export function openCancel(group) {
     title: `Cancel the failover of ${group.namespace}/${group.name}?`,
     body: h("p", {}, `This withdraws ${subject}. A failover that has begun to fence the primary cannot be canceled.`),
     buttons: button("button.danger", "confirm", "Cancel failover", state, () => run(() => act(group, { action: "cancel", subject }))),
+  }));
+}
+
+export function openSiteAction(group, site, { verb, effect, loss, subject }) {
+  const send = () => act(group, { action: "site", site, verb, subject });
+  open((state, run) => ({
+    title: `${verb} ${site} of ${group.namespace}/${group.name}?`,
+    body: [h("p", {}, effect), loss && h("p", { id: "loss" }, badge({ level: "critical", label: "This loses" }, "plain"), ` ${loss}`)],
+    buttons: button(loss ? "button.danger" : "button.primary", "confirm", `${verb} ${site}`, state, () => run(send)),
   }));
 }
 

@@ -49,6 +49,8 @@ export function badge({ level, label }, style = "pill") {
   return h(`span.badge.${style}.${level}`, {}, h("i", icon), h("span", {}, label));
 }
 
+export const readiness = ({ level, label }) => badge({ level, label: `Failover: ${label.toLowerCase()}` }, "plain");
+
 export function fields(rows) {
   const shown = rows.filter(([, value]) => value || value === 0);
   return shown.length > 0 && h("dl", {}, shown.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]));

@@ -1,7 +1,7 @@
 // The page of one group.
 
-import { openCancel, openFailover, openRunbook } from "./dialogs.js";
-import { badge, card, fields, h } from "./dom.js";
+import { openCancel, openFailover, openRunbook, openSiteAction } from "./dialogs.js";
+import { badge, card, fields, h, readiness } from "./dom.js";
 import { runsCard } from "./runs.js";
 
 const ROLES = { PrimaryCandidate: "Primary candidate", DisasterRecovery: "Disaster recovery", ReadOnly: "Read replica" };
@@ -24,11 +24,12 @@ export function groupPage(group, { path, scope, isLive }) {
     h("div.title", { key: "title" },
       h("div", {},
         h("div.headline", {}, h("h1", {}, name), h("span", { id: "health", role: "status" }, badge(group.health))),
-        h("p.muted.clamped", {}, group.health.detail)),
+        h("p.muted.clamped", {}, group.health.detail),
+        h("p.clamped", { id: "readiness" }, readiness(group.failover), h("span.muted", {}, ` · ${group.failover.detail}`))),
       actions(group, isLive)),
     isTroubled && explanation(group),
     h("div.columns", { key: "columns" },
-      card("sites", "Sites", topology(group.sites)),
+      card("sites", "Sites", topology(group, isLive)),
       h("div.side", {}, leaseCard(group.lease), clientsCard(group))),
     runsCard(group.runs),
     !isTroubled && explanation(group),
@@ -66,7 +67,10 @@ function runbookLink({ link, title }) {
 }
 
 /** Draws each replica below its source. A site in a replication cycle, or with an unknown source, starts a tree. */
-function topology(sites) {
+function topology(group, isLive) {
+  const { sites } = group;
+  const actionButtons = (site) => site.actions.map((offer) =>
+    h("button.link", { key: offer.verb, "data-verb": offer.verb, disabled: !isLive || Boolean(group.denial), onclick: () => openSiteAction(group, site.name, offer) }, `${offer.verb}…`));
   const drawn = new Set();
   const tree = (site, isRoot) => {
     if (drawn.has(site)) return null;
@@ -75,19 +79,20 @@ function topology(sites) {
     const replicas = sites.filter((other) => other.link?.source === site.name).map((other) => tree(other, false)).filter(Boolean);
     return h(link?.badge.level === "healthy" ? "li" : "li.broken", { key: site.name },
       !isRoot && h("div.edge", {}, h("span.unseen", {}, `Replica of ${link.source}: `), badge(link.badge, "plain")),
-      h("div.branch", {}, siteBox(site, isRoot), replicas.length > 0 && h("ul.replicas", {}, replicas)));
+      h("div.branch", {}, siteBox(site, isRoot, actionButtons(site)), replicas.length > 0 && h("ul.replicas", {}, replicas)));
   };
   const rank = (site) => (site.link?.source ? 2 : site.badge.level === "healthy" ? 0 : 1);
   return h("ul.topology", {}, sites.toSorted((one, other) => rank(one) - rank(other)).map((site) => tree(site, true)));
 }
 
-function siteBox(site, isRoot) {
+function siteBox(site, isRoot, buttons) {
   const { link, parts } = site;
   return h(`article.site.${site.badge.level}`, { "data-site": site.name },
     h("div.headline", {}, h("h3", {}, site.name), badge(site.badge), h("span.muted.last", {}, ROLES[site.role])),
-    h("p.muted", {}, h("code", {}, site.address), site.seen && ` · seen ${site.seen}`),
+    h("p.muted", {}, h("code", {}, site.address), site.version && ` · MySQL ${site.version}`, site.seen && ` · seen ${site.seen}`),
     isRoot && link && h("div.parts", {}, `Replica of ${link.source ?? link.address}`, badge(link.badge, "plain")),
-    parts.length > 0 && h("div.parts", {}, parts.map((part) => h("span", { title: part.detail }, badge(part, "plain")))));
+    parts.length > 0 && h("div.parts", {}, parts.map((part) => h("span", { title: part.detail }, badge(part, "plain")))),
+    buttons.length > 0 && h("div.parts", { key: "actions" }, buttons));
 }
 
 /** The placeholder for a value that has not been read, or cannot be. */

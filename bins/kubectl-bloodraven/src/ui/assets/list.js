@@ -1,6 +1,6 @@
 // The list of groups.
 
-import { badge, groupPath, h, number } from "./dom.js";
+import { badge, groupPath, h, number, readiness } from "./dom.js";
 
 const LEVELS = { critical: "Critical", warning: "Degraded", changing: "Changing", healthy: "Healthy" };
 
@@ -40,7 +40,8 @@ function row(group) {
   const site = ({ name, badge: { level, label } }) => badge({ level, label: [h("b", {}, name), " ", label.toLowerCase()] }, "plain");
   return h("tr", { key: path },
     h("td", {}, h("a.name", { href: `#/${path}` }, group.name), h("p.muted", {}, group.namespace)),
-    h("td", {}, badge(group.health), group.health.level !== "healthy" && h("p.muted.clamped", {}, group.health.detail)),
+    h("td", {}, badge(group.health), group.health.level !== "healthy" && h("p.muted.clamped", {}, group.health.detail),
+      h("p", { title: group.failover.detail }, readiness(group.failover))),
     h("td", {}, h("div.parts", {}, group.sites.map(site))),
     h("td.muted", {}, group.lastFailover ?? "–"));
 }

@@ -18,12 +18,15 @@ function runSection({ run, badge: outcome, started, notes }, index) {
       h("span.outcome", {}, badge(outcome)),
       figure("Write outage", outageText(run)),
       figure("Data loss", loss),
+      run.undelayed && badge({ level: "warning", label: "Delay given up" }, "plain"),
       h("span.muted.last", {}, started)),
     run.spans.length ? waterfall(run) : h("p.muted", {}, "No phases were recorded for this run."),
     fields([
       [isEmergency ? "Cause" : "Reason", run.reason],
       ...notes,
       ["Data loss", run.loss === "unknown" && "None was seen, but the former primary may have had writes that no other site received."],
+      ["Unacknowledged", run.unacknowledged && `${run.unacknowledged}, which no client saw commit`],
+      ["Delayed replica", run.undelayed],
       ["Started", run.startTime],
       ["Run", h("code", {}, run.runID)],
     ]));
@@ -52,5 +55,5 @@ function waterfall(run) {
   return h("div.waterfall", { role: "list" },
     h("div.step.axis", { "aria-hidden": "true" }, h("span.track", {}, ticks.map((tick) => h("span", {}, ms(tick))))),
     spans.map((span) => row("div.step", span.phase, span.description, bar(span), ms(span.length))),
-    outage && row("div.step.outage", "Write outage", run.kind === "Emergency" && "after the loss was detected", outagePlace, outageText(run)));
+    outage && row("div.step.outage", "Write outage", run.kind === "Emergency" && run.detectionMilliseconds == null && "after the loss was detected", outagePlace, outageText(run)));
 }

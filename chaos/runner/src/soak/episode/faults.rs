@@ -35,6 +35,7 @@ impl Episode<'_> {
         let sites = steps.iter().map(|step| self.bed.site(step.role));
         for (&step, site) in steps.iter().zip(sites.collect::<anyhow::Result<Vec<_>>>()?) {
             self.wait(step.delay).await?;
+            let is_promised = self.is_failover_promised(step, steps.len() == 1).await?;
             self.is_primary_sound &= step.is_harmless();
             match Box::pin(inject::apply(self.bed, step.action, &site)).await {
                 Ok(undo) => {
@@ -51,6 +52,7 @@ impl Episode<'_> {
                 Err(error) => self.log(format!("[{site}] skipped: {step}: {error:#}")),
             }
             self.last_disturbance = Instant::now();
+            self.promised_at = is_promised.then_some(self.last_disturbance);
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ mod faults;
 mod harm;
 mod lifecycle;
 mod outage;
+mod readiness;
 mod rows;
 
 use std::collections::BTreeMap;
@@ -79,6 +80,10 @@ struct Episode<'a> {
     last_disturbance: Instant,
     /// When `Ready` last had a reason to be outdated, such as a controller that was out of service.
     last_ready_excuse: Instant,
+    /// Whether to let `FailoverReady` settle before the primary is killed.
+    waits_for_readiness: bool,
+    /// When the primary was killed while `FailoverReady` was steadily true.
+    promised_at: Option<Instant>,
     /// Servers that have exited without being killed by the test, and since when.
     exited_servers: BTreeMap<String, Instant>,
     has_accepted_loss: bool,
@@ -105,6 +110,8 @@ pub(super) async fn run(bed: &Testbed, plan: &Plan, number: u32, slack: Duration
         active: Vec::new(),
         last_disturbance: started,
         last_ready_excuse: started,
+        waits_for_readiness: !number.is_multiple_of(2),
+        promised_at: None,
         exited_servers: BTreeMap::new(),
         has_accepted_loss: false,
         durability: plan.durability,
@@ -213,7 +220,8 @@ impl Episode<'_> {
         loop {
             let state = self.poll().await?;
             // The slack only protects against false alarms, so an outage that is permitted need not last that long.
-            let is_permitted = state.is_writer_overdue(PROMISED_OUTAGE) && self.is_waiting_for_site();
+            let is_permitted =
+                state.is_writer_overdue(PROMISED_OUTAGE) && self.is_waiting_for_site() && !self.has_open_promise();
             if !self.has_timed_steps() && (is_permitted || state.is_writer_overdue(self.outage_limit())) {
                 Box::pin(self.restore_writes()).await?;
                 continue;
@@ -262,6 +270,7 @@ impl Episode<'_> {
                 .map(|since| since.max(self.last_ready_excuse)),
         };
         self.record(state.check_ready_means_writable(self.detection_limit()));
+        self.check_promise(state.last_commit);
         Ok(state)
     }
 

@@ -26,6 +26,9 @@ spec:
     - jsonPath: .status.plannedFailover.result.outcome
       name: Outcome
       type: string
+    - jsonPath: .status.conditions[?(@.type=="FailoverReady")].status
+      name: Failover-Ready
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -1313,6 +1316,13 @@ spec:
                     The summary of a planned or an emergency failover. Its times are from the
                     status writer's clock.
                   properties:
+                    detectionMilliseconds:
+                      description: |-
+                        The part of an emergency failover's write outage that precedes `writeOutage`: the time from the last evidence that
+                        the primary worked until the run began. Absent if there was no such evidence.
+                      format: int64
+                      minimum: 0
+                      type: integer
                     kind:
                       description: The kind of run.
                       enum:
@@ -1353,6 +1363,21 @@ spec:
                     targetSite:
                       description: The site to promote.
                       type: string
+                    unacknowledgedTransactionCount:
+                      description: >-
+                        The minimum number of transactions that an emergency failover dropped, and that
+                        no client had seen commit.
+                      format: int64
+                      minimum: 0
+                      type: integer
+                    undelayedSites:
+                      description: |-
+                        The delayed replicas that an emergency failover made apply their whole backlog. They can no longer undo a mistake
+                        from before the failover.
+                      items:
+                        description: The name of a site, from `spec.sites[].name`.
+                        type: string
+                      type: array
                     writeOutage:
                       description: The write outage, as in the run's record.
                       properties:
@@ -2282,6 +2307,9 @@ spec:
                       format: int64
                       minimum: 0
                       type: integer
+                    version:
+                      description: The server's version, when it last responded.
+                      type: string
                   required:
                   - name
                   - state

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::{automation_hold, claim};
 use bloodraven_failover::planned::{marked, stall};
-use bloodraven_failover::status::summary;
+use bloodraven_failover::status::{readiness, summary};
 use bloodraven_failover::{Effect, Input, LogLine, Step, Verdict, Write, deadlines};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::marker::TerminalMarker;
-use bloodraven_types::{EventReason, Group, ObjectUid, RunId, annotation};
+use bloodraven_types::{EventReason, Group, GroupStatus, ObjectUid, RunId, Timestamp, annotation};
 
 use super::{InputResult, RecordWriter};
 
@@ -205,6 +205,19 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// Updates the status's summary of the sites. No decision depends on it, so a failed write is retried at its own
     /// pace.
     pub async fn update_summary(&mut self) {
+        self.write_conditions(summary::updated_summary).await;
+    }
+
+    /// Sets `FailoverReady` to false on behalf of an absent topology manager.
+    pub(in crate::status_writer) async fn withdraw_readiness(&mut self) {
+        let withdraw = |group: &Group, now| {
+            let state = readiness::without_controllers(&[readiness::TOPOLOGY_MANAGER]);
+            readiness::is_recorded_ready(group).then(|| readiness::with_condition(group, state, now))
+        };
+        self.write_conditions(withdraw).await;
+    }
+
+    async fn write_conditions(&mut self, update: fn(&Group, Timestamp) -> Option<GroupStatus>) {
         let Some(group) = self.record.cached_group.clone() else {
             return;
         };
@@ -213,7 +226,7 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
         if self.seen.summary_failed.is_some_and(waits) {
             return;
         }
-        let Some(status) = summary::updated_summary(&group, self.record.clock.now()) else {
+        let Some(status) = update(&group, self.record.clock.now()) else {
             return;
         };
         self.seen.summary_failed = match self.record.store.write_status(&group, &status).await {

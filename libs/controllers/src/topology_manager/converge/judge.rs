@@ -11,6 +11,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
 
 use crate::common::step_context::StepContext;
@@ -172,8 +173,8 @@ fn purged_gap_result(primary: &SiteSpec, lost: &GtidSet) -> ConvergenceResult {
         reason: ConvergenceReason::TransactionsPurged,
         divergent: None,
         detail: Some(format!(
-            "the replica lacks {} transactions that \"{}\" has purged from its binary logs: {lost}",
-            lost.count(),
+            "the replica lacks {} that \"{}\" has purged from its binary logs: {lost}",
+            counted(lost.count(), "transaction"),
             primary.name
         )),
     }

@@ -17,6 +17,7 @@ use bloodraven_ports::{
 };
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::text::counted;
 use bloodraven_types::{Group, SiteName};
 
 use super::judge::{compare_with_primary, parse_gtid_set, points_to};
@@ -297,9 +298,9 @@ fn waiting_for_relay_log(channel: &Channel, unapplied: &GtidSet) -> ConvergenceR
         .map(|error| format!("; fix the applier's error: {error}"));
     ConvergenceResult {
         detail: Some(format!(
-            "repointing the replica would delete {} transactions from its relay log, so it waits until it or another \
+            "repointing the replica would delete {} from its relay log, so it waits until it or another \
              replica has applied them{}",
-            unapplied.count(),
+            counted(unapplied.count(), "transaction"),
             fix.unwrap_or_default()
         )),
         ..starting()

@@ -1,9 +1,13 @@
 //! Builds a group's metrics and `status.sites` from what its tasks have observed.
 
+use bloodraven_failover::emergency::forecast::{self, Evidence};
 use bloodraven_failover::fitness::{self, code};
+use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::health::topology;
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::repair::{reclone, rejoin};
+use bloodraven_failover::status::readiness;
+use bloodraven_failover::status::summary::ConditionState;
 use bloodraven_ports::{Bus, Clock, Database, GroupStore, SitesUpdate};
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::fitness::SiteProblem;
@@ -11,6 +15,7 @@ use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState};
 
 use super::Topology;
+use crate::common::presence::Availability;
 use crate::topology_manager::converge;
 use crate::topology_manager::report::Report;
 
@@ -71,7 +76,43 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
             (self.report)(&group.key, Report::NeedsReclone(name, needs_reclone));
             (self.report)(&group.key, Report::Recloning(name, recloned == Some(name)));
         }
+        if let Some(forecast) = self.forecast(group, &update.sites) {
+            // A group that has opted out of emergency failovers must not alert forever.
+            let applies = group.spec.write_lease.enabled || forecast.holds;
+            (self.report)(&group.key, Report::FailoverReady(applies.then_some(forecast.holds)));
+            self.forecasts.send_replace(Some(forecast));
+        }
         self.updates.send_replace(Some(update));
+    }
+
+    /// The state of `FailoverReady`. `None` while the evidence is incomplete.
+    fn forecast(&self, group: &Group, sites: &[SiteStatus]) -> Option<ConditionState> {
+        match self.controllers.availability(&self.pace) {
+            Availability::Unknown => return None,
+            Availability::Blocked(state) => return Some(state),
+            Availability::Complete => {}
+        }
+        let primary = match &*self.primary_sight.borrow() {
+            PrimaryState::Present(primary) => primary.clone(),
+            PrimaryState::Undecided => return None,
+            PrimaryState::Alive { .. }
+            | PrimaryState::Lost(_)
+            | PrimaryState::NoPrimary
+            | PrimaryState::TotalLoss
+            | PrimaryState::SplitBrain(_)
+            | PrimaryState::ForeignWritable(_) => return Some(readiness::without_primary()),
+        };
+        // The primary's sidecar creates the Lease. The watch alone would miss that of an older release.
+        let has_ready_sidecar = self.sidecars.get(&primary).is_some_and(Option::is_none);
+        let evidence = Evidence {
+            primary: &primary,
+            sites,
+            probes: &self.probes,
+            login_errors: &self.login_errors,
+            fitness: &self.fitness,
+            has_lease: has_ready_sidecar || self.latest_probes.has_seen_lease(&group.key),
+        };
+        Some(forecast::forecast(group, &evidence, self.ctx.clock.now()))
     }
 
     pub(super) fn build_sites_update(&mut self, group: &Group) -> SitesUpdate {

@@ -38,6 +38,7 @@ fn context(world: &World) -> GroupContext<impl Database, impl GroupStore, impl C
         sidecars: (),
         latest_probes: LatestProbes::default(),
         slots: FailoverSlots::default(),
+        controllers: Default::default(),
         pace: Pace::default(),
         ids: Arc::new(|| RunId::new(Uuid::from_u128(1))),
         owner: "topology-manager 1".to_owned(),

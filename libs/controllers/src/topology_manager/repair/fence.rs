@@ -6,6 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::health::topology;
 use bloodraven_failover::repair::{self, Resolution, split};
 use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, SiteName, SiteRole};
 
 use super::{Blocked, HeldClaim, address, take_claim};
@@ -57,7 +58,8 @@ pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
     let ended = kill_application_sessions(ctx, &address(&group, site)?).await;
     let role = group.site(site).map_or("", |site| site.role.as_str());
     let message = format!(
-        "site \"{site}\" was writable but is not a primary candidate ({role}); fenced it and killed {ended} sessions"
+        "site \"{site}\" was writable but is not a primary candidate ({role}); fenced it and killed {ended}",
+        ended = counted(ended, "session")
     );
     report_fence(ctx, &group, site, &message).await;
     Ok(FenceResult { killed_sessions: ended })
@@ -81,9 +83,10 @@ pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
     taken.release(ctx, |_| {}).await;
     let ended = fenced?;
     let message = format!(
-        "site \"{site}\" was writable at the same time as \"{}\", which is kept ({}); fenced \"{site}\" and killed {ended} sessions",
+        "site \"{site}\" was writable at the same time as \"{}\", which is kept ({}); fenced \"{site}\" and killed {ended}",
         resolution.keep,
-        resolution.reason.as_str()
+        resolution.reason.as_str(),
+        ended = counted(ended, "session")
     );
     report_fence(ctx, &group, site, &message).await;
     Ok(FenceResult { killed_sessions: ended })

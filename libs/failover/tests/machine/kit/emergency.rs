@@ -122,6 +122,7 @@ pub(crate) fn loss(name: &str, cause: EmergencyCause, lease: LeaseSight) -> Prim
         lease,
         detail: format!("{name} does not answer within 1s"),
         commits_blocked: false,
+        last_working_unix_milliseconds: None,
     }
 }
 

@@ -73,6 +73,7 @@ fn begin(
         sidecars: world.sidecars(),
         latest_probes: latest_probes.clone(),
         slots: FailoverSlots::default(),
+        controllers: Default::default(),
         pace: feed.pace(),
         ids: Arc::new(ids),
         owner: owner.to_owned(),

@@ -150,6 +150,7 @@ impl WorldState {
             lease: LeaseSight::Lapsed,
             detail: "a false report".to_owned(),
             commits_blocked: false,
+            last_working_unix_milliseconds: None,
         };
         self.deliver(Body::Fact(about, Fact::PrimaryLost(lost)));
     }

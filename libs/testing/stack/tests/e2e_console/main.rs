@@ -5,6 +5,7 @@
 mod browser;
 mod failovers;
 mod faults;
+mod incidents;
 
 use std::error::Error;
 use std::process::Stdio;

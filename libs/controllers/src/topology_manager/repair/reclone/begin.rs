@@ -6,6 +6,7 @@ use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey
 use bloodraven_ports::{Clock, Database, GroupStore, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneConsent;
+use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, GroupKey, Reclone, RecloneRequest, SiteName};
 
 use super::evidence::{await_second_copy, read_inventories};
@@ -54,9 +55,9 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
         Ok(survey) if survey.errant.is_empty() || is_discard_confirmed(&request, &survey) => survey,
         Ok(survey) => {
             let why = format!(
-                "site \"{}\" has {} transactions that the primary lacks, and the request does not confirm discarding them: {}",
+                "site \"{}\" has {} that the primary lacks, and the request does not confirm discarding them: {}",
                 request.site,
-                survey.errant.count(),
+                counted(survey.errant.count(), "transaction"),
                 survey.errant
             );
             return refuse(&why).await;
@@ -180,9 +181,15 @@ fn request_message(begun: &Reclone) -> String {
         }
         (0, _) => format!("recloning site \"{site}\"; it has no errant transactions"),
         (count, Some(set)) => {
-            format!("recloning site \"{site}\"; {count} transactions are lost with its data: {set}")
+            format!(
+                "recloning site \"{site}\"; this discards {count} with its data: {set}",
+                count = counted(count, "transaction")
+            )
         }
-        (count, None) => format!("recloning site \"{site}\"; {count} transactions are lost with its data"),
+        (count, None) => format!(
+            "recloning site \"{site}\"; this discards {count} with its data",
+            count = counted(count, "transaction")
+        ),
     }
 }
 

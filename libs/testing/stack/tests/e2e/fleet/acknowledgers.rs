@@ -31,15 +31,7 @@ async fn lose_primary_with_target_behind(stack: &Stack) -> TestResult {
 
 async fn delay_dr_site(stack: &Stack) -> TestResult {
     set_delay(stack, ORD, 3_600).await?;
-    wait_for_site(stack, ORD, "delayed", |status| status.source_delay_seconds == 3_600).await
-}
-
-/// A delayed site stands by while another one acknowledges. After the primary's loss it acknowledges for the new
-/// primary, and has applied nothing early.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_delayed_site_keeps_its_delay() -> TestResult {
-    let stack = start(semi_sync_options("delayed")).await?;
-    delay_dr_site(&stack).await?;
+    wait_for_site(stack, ORD, "delayed", |status| status.source_delay_seconds == 3_600).await?;
     let is_standby = |group: &Group| {
         group
             .status
@@ -50,6 +42,32 @@ async fn a_delayed_site_keeps_its_delay() -> TestResult {
     stack
         .wait_until("the delayed site on standby", SCENARIO_TIMEOUT, is_standby)
         .await?;
+    Ok(())
+}
+
+/// While maintenance holds the claim and takes the acknowledger down, the delayed site is enlisted, and the commit that
+/// was waiting completes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_site_acknowledges_under_a_claim() -> TestResult {
+    let stack = start(semi_sync_options("delayed-claim")).await?;
+    delay_dr_site(&stack).await?;
+    run(&stack, "claim orders --kind update --owner alice").await?;
+    stack.lab().kill(&mysqld(PDX)).await?;
+    let waiting = insert_in_background(&stack, IAD).await?;
+    tokio::time::timeout(SCENARIO_TIMEOUT, waiting).await???;
+    wait_for_commit(&stack, IAD).await?;
+    assert_eq!(count_rows(&stack, ORD).await?, 0);
+    run(&stack, "release orders --kind update --owner alice")
+        .await
+        .map(drop)
+}
+
+/// A delayed site stands by while another one acknowledges. After the primary's loss it acknowledges for the new
+/// primary, and has applied nothing early.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_site_keeps_its_delay() -> TestResult {
+    let stack = start(semi_sync_options("delayed")).await?;
+    delay_dr_site(&stack).await?;
     insert(&stack, IAD, 20).await?;
 
     // The delayed site receives one more transaction than the target, which no client sees commit.
@@ -70,6 +88,12 @@ async fn a_delayed_site_keeps_its_delay() -> TestResult {
 
     wait_for_promotion(&stack, PDX).await?;
     assert!(unacknowledged.await?.is_err());
+    let summary = stack.read_group().await?.status.history.remove(0);
+    assert_eq!(
+        (summary.lost_transaction_count, summary.unacknowledged_transaction_count),
+        (Some(0), Some(1))
+    );
+    assert!(summary.undelayed_sites.is_empty(), "{summary:?}");
     assert_eq!(
         (count_rows(&stack, PDX).await?, count_rows(&stack, ORD).await?),
         (20, 0)
@@ -86,6 +110,7 @@ async fn writes_that_only_a_delayed_site_has_are_not_lost() -> TestResult {
     lose_primary_with_target_behind(&stack).await?;
 
     wait_for_promotion(&stack, PDX).await?;
+    wait_for_event(&stack, "EmergencyFailoverWaiting", "must apply its whole backlog").await?;
     assert_eq!(count_rows(&stack, PDX).await?, 20);
     assert_eq!(replica_status(&stack, ORD, "SQL_Delay").await?, "3600");
     Ok(())

@@ -8,5 +8,6 @@ pub(crate) mod fixture;
 mod handover;
 mod health;
 mod manual_work;
+mod readiness;
 mod spare_ackers;
 mod waits;

@@ -135,7 +135,7 @@ pub(super) async fn the_history_decides_a_split_brain(stack: &Stack) -> TestResu
     assert_eq!(known.divergent_tail, Some(DivergentTail::AcknowledgedPossible));
     let event = wait_for_event(stack, "DataLossDetected", &divergent).await?;
     assert!(
-        event.message.contains("1 transactions") && event.message.contains("acknowledged-possible"),
+        event.message.contains("1 transaction that") && event.message.contains("acknowledged-possible"),
         "{event:?}"
     );
     wait_for_fence_count(stack, "split-brain", "iad", 2).await?;

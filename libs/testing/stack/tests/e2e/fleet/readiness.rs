@@ -1,0 +1,105 @@
+//! `FailoverReady` follows the obstacles to an emergency failover, on real servers.
+
+use std::time::Duration;
+
+use bloodraven_stack::lab::ProcessName;
+use bloodraven_stack::{Component, Stack, metric};
+use bloodraven_types::Group;
+use bloodraven_types::group::{Condition, FAILOVER_READY_CONDITION};
+use mysql_async::prelude::Queryable as _;
+
+use crate::fleet::fixture::*;
+
+/// Waits for the condition, and returns it.
+async fn wait_for_readiness(stack: &Stack, status: &str, reason: &str, evidence: &str) -> TestResult<Condition> {
+    let holds = |group: &Group| {
+        let condition = group.condition(FAILOVER_READY_CONDITION);
+        condition
+            .is_some_and(|found| found.status == status && found.reason == reason && found.message.contains(evidence))
+    };
+    let group = stack
+        .wait_until(&format!("{status} ({reason}: {evidence})"), SCENARIO_TIMEOUT, holds)
+        .await?;
+    Ok(group
+        .condition(FAILOVER_READY_CONDITION)
+        .cloned()
+        .ok_or("no condition")?)
+}
+
+async fn wait_until_lossless(stack: &Stack) -> TestResult<Condition> {
+    wait_for_readiness(stack, "True", "Lossless", "\"pdx\" would take over").await
+}
+
+/// The condition is false while a controller or the bus is down, even if that is the controller that writes it. The
+/// controllers have only their shipped NATS permissions.
+#[tokio::test(flavor = "multi_thread")]
+async fn readiness_follows_the_controllers() -> TestResult {
+    let stack = start(options("ready-controllers").with_semi_sync().with_own_users()).await?;
+    for controller in [Component::Promoter, Component::StatusWriter, Component::TopologyManager] {
+        wait_until_lossless(&stack).await?;
+        stack.kill(controller).await?;
+        wait_for_readiness(&stack, "False", "ControllerAbsent", controller.name()).await?;
+        stack.start(controller).await?;
+    }
+    wait_until_lossless(&stack).await?;
+    for number in 1..=stack.lab().nats_nodes().len() {
+        stack.lab().kill(&ProcessName::Nats(u8::try_from(number)?)).await?;
+    }
+    wait_for_readiness(&stack, "False", "BusUnavailable", "NATS").await?;
+    let metrics = stack.fetch_admin(Component::TopologyManager, "/metrics").await?;
+    assert_eq!(
+        metric(
+            &metrics,
+            r#"bloodraven_failover_ready{namespace="default",group="orders"}"#
+        ),
+        Some(0.0)
+    );
+    let table = String::from_utf8(stack.kubectl(["get", "mfg"]).await?.stdout)?;
+    assert!(table.contains("FAILOVER-READY") && table.contains(" False "), "{table}");
+    Ok(())
+}
+
+/// The condition is steady under load, false during a claim, a blocked applier, a locked account and the loss of the second acknowledger,
+/// and its promise holds.
+#[tokio::test(flavor = "multi_thread")]
+async fn readiness_follows_the_sites() -> TestResult {
+    let stack = start(options("ready-sites").with_semi_sync()).await?;
+    let steady = wait_until_lossless(&stack).await?;
+    assert_holds_for("the same condition", Duration::from_secs(5), async || {
+        insert(&stack, IAD, 50).await?;
+        Ok(stack.read_group().await?.condition(FAILOVER_READY_CONDITION) == Some(&steady))
+    })
+    .await?;
+
+    run(&stack, "claim orders --kind update --owner alice").await?;
+    wait_for_readiness(&stack, "False", "ClaimHeld", "alice").await?;
+    run(&stack, "release orders --kind update --owner alice").await?;
+    wait_until_lossless(&stack).await?;
+
+    let mut dump = stack.lab().mysql(PDX).await?;
+    dump.query_drop("LOCK TABLES app.orders READ").await?;
+    insert(&stack, IAD, 5).await?;
+    wait_for_problem(&stack, PDX, "ApplierStalled").await?;
+    wait_for_readiness(&stack, "False", "TargetLagging", "apply its relay log").await?;
+    let status = run(&stack, "status orders").await?;
+    assert!(status.contains("Degraded: pdx: it applies none"), "{status}");
+    dump.disconnect().await?;
+    wait_until_lossless(&stack).await?;
+
+    let user = replica_status(&stack, PDX, "Source_User").await?;
+    as_root(&stack, IAD, &[&format!("ALTER USER '{user}'@'%' ACCOUNT LOCK")]).await?;
+    wait_for_readiness(&stack, "False", "AckersSilent", "locked").await?;
+    as_root(&stack, IAD, &[&format!("ALTER USER '{user}'@'%' ACCOUNT UNLOCK")]).await?;
+    wait_until_lossless(&stack).await?;
+
+    stack.lab().kill(&mysqld(ORD)).await?;
+    let blocked = wait_for_readiness(&stack, "False", "AckersSilent", "ord").await?;
+    assert!(!blocked.message.contains("kubectl"), "{blocked:?}");
+    stack.lab().start(&mysqld(ORD)).await?;
+    wait_until_lossless(&stack).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    wait_for_promotion(&stack, PDX).await?;
+    wait_for_readiness(&stack, "False", "NoCandidate", "iad")
+        .await
+        .map(drop)
+}
