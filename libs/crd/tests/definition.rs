@@ -136,3 +136,19 @@ fn the_schema_does_not_constrain_the_run_record() {
     assert_eq!(record["properties"]["phase"]["type"], "string");
     assert_eq!(record["properties"]["fence"]["properties"]["gtidSet"]["type"], "string");
 }
+
+/// Users read the descriptions in `kubectl explain`, so none of them names a rule id from `libs/RULES.md`.
+#[test]
+fn no_description_has_a_rule_id() {
+    let yaml = crd_yaml().unwrap();
+    let ids: Vec<&str> = yaml
+        .split(|c: char| !c.is_ascii_alphanumeric() && c != '-')
+        .filter(|word| is_rule_id(word))
+        .collect();
+    assert!(ids.is_empty(), "move {ids:?} from doc comments to `//` comments");
+}
+
+fn is_rule_id(word: &str) -> bool {
+    let family = word.trim_end_matches(|c: char| c.is_ascii_digit());
+    family != word && (family == "B" || ["PF-", "SB-", "X-"].iter().any(|prefix| family.starts_with(prefix)))
+}

@@ -265,8 +265,8 @@ pub struct DragonflyStatus {
     /// The site of the cache master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub active_site: Option<SiteName>,
-    /// The master's replication ID. A server at the same address with a different ID is a different server
-    /// (report B66).
+    /// The master's replication ID. A server at the same address with a different ID is a different server.
+    // report: B66
     #[serde(default, rename = "masterReplicationID", skip_serializing_if = "Option::is_none")]
     pub master_replication_id: Option<String>,
     /// The master's replication ID before its promotion. The master has all data that other caches hold under this ID.
@@ -351,7 +351,7 @@ pub enum CacheSiteRole {
     Unreachable,
 }
 
-/// `status.dragonfly.sites[]`.
+/// The observed state of one site's cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CacheSiteStatus {

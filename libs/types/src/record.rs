@@ -28,7 +28,8 @@ pub struct PlannedFailover {
     /// The primary that the run demotes. Set when the claim is taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_site: Option<SiteName>,
-    /// The settings for this run, fixed when the request was accepted (PF-SET-02).
+    /// The settings for this run, fixed when the request was accepted.
+    // spec: PF-SET-02
     pub settings: Settings,
     /// When the run ID was assigned.
     pub start_time: Timestamp,
@@ -112,14 +113,16 @@ pub struct Settings {
     pub max_lag_wait: ConfigDuration,
     /// The timeout for killing application sessions on the source, 1s to 10m.
     pub drain_timeout: ConfigDuration,
-    /// The maximum replication lag of the target at which the source is fenced. Omitted when it is the default
-    /// (PF-OBS-06).
+    /// The maximum replication lag of the target at which the source is fenced. Omitted when it is the default.
+    // spec: PF-OBS-06
     #[serde(default = "max_lag_at_fence", skip_serializing_if = "is_max_lag_at_fence")]
     pub max_lag_at_fence: ConfigDuration,
-    /// How long the fence waits for blocking sessions before it kills them. Omitted when it is the default (PF-OBS-06).
+    /// How long the fence waits for blocking sessions before it kills them. Omitted when it is the default.
+    // spec: PF-OBS-06
     #[serde(default = "fence_grace", skip_serializing_if = "is_fence_grace")]
     pub fence_grace: ConfigDuration,
-    /// Whether the run starts despite blocking sessions, which the fence then kills. Omitted when false (PF-OBS-06).
+    /// Whether the run starts despite blocking sessions, which the fence then kills. Omitted when false.
+    // spec: PF-OBS-06
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub end_blockers: bool,
     /// The cache settings. Absent if the group had no cache when the request was accepted.
@@ -172,7 +175,8 @@ pub struct Admission {
     /// When the request times out if the claim has not been granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_time: Option<Timestamp>,
-    /// When the request first passed validation. From then on, the request annotation is removed (PF-REQ-10).
+    /// When the request first passed validation. From then on, the request annotation is removed.
+    // spec: PF-REQ-10
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub validation_time: Option<Timestamp>,
     /// Why the claim is not granted yet.
@@ -207,13 +211,15 @@ pub struct Fence {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_time: Option<Timestamp>,
     /// The fenced set: the source's `gtid_executed` once it was verified read-only. It is stored as the server returned
-    /// it, so that an unparsable set is reported as `InvalidGTID`. An empty set is valid (PF-FEN-04).
+    /// it, so that an unparsable set is reported as `InvalidGTID`. An empty set is valid.
+    // spec: PF-FEN-04
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtid_set: Option<String>,
     /// Warnings from the probes around the fence. They are copied to `promotion.warnings`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
-    /// Sessions that were killed because they blocked the fence for longer than `fenceGrace` (X-FEN-01).
+    /// Sessions that were killed because they blocked the fence for longer than `fenceGrace`.
+    // spec: X-FEN-01
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended_sessions: Vec<NamedSession>,
 }
@@ -227,7 +233,8 @@ pub struct Drain {
     /// When the drain ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Timestamp>,
-    /// The number of sessions that remained. Absent if they could not be counted (PF-DRN-02).
+    /// The number of sessions that remained. Absent if they could not be counted.
+    // spec: PF-DRN-02
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remaining_connections: Option<u32>,
 }

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::RunId;
 
-/// `spec.replication.rejoin`.
+/// With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
+/// provably never acknowledged. The default is `Manual`, which discards nothing without a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub enum RejoinPolicy {

@@ -207,9 +207,11 @@ pub struct PlannedFailoverSpec {
     /// How to handle a request made during the failover cooldown.
     pub on_cooldown: OnCooldown,
     /// The maximum replication lag of the target at which the source is fenced, 1s to 1h. While the lag is higher, the
-    /// request waits in admission (X-LAG-01).
+    /// request waits in admission.
+    // spec: X-LAG-01
     pub max_lag_at_fence: ConfigDuration,
-    /// How long the fence waits for blocking sessions before it kills them, 1s to 20s (X-FEN-01).
+    /// How long the fence waits for blocking sessions before it kills them, 1s to 20s.
+    // spec: X-FEN-01
     pub fence_grace: ConfigDuration,
 }
 
@@ -325,8 +327,7 @@ pub struct ReplicationSpec {
     /// can commit. The default is 10, and 0 only reports the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_commit_stall_seconds: Option<u32>,
-    /// With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
-    /// provably never acknowledged. The default is `Manual`, which discards nothing without a request.
+    /// Whether a site that cannot replicate returns to the group without a request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejoin: Option<RejoinPolicy>,
 }

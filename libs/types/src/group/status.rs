@@ -37,8 +37,8 @@ pub struct GroupStatus {
     /// automatically.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lineage: Vec<LineageEntry>,
-    /// The number of times that the primary has changed. Deployment holds taken at an earlier generation are revoked
-    /// (PF-TOP-07).
+    /// The number of times that the primary has changed. Deployment holds taken at an earlier generation are revoked.
+    // spec: PF-TOP-07
     #[serde(default, skip_serializing_if = "is_zero")]
     pub topology_generation: u64,
     /// The claim: the exclusive right to change site roles, and its epoch.
@@ -55,7 +55,8 @@ pub struct GroupStatus {
     /// The observed state of the caches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dragonfly: Option<Box<DragonflyStatus>>,
-    /// The result of the latest dry run (X-DRY-01).
+    /// The result of the latest dry run.
+    // spec: X-DRY-01
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_failover_dry_run: Option<Box<DryRun>>,
     /// The latest emergency failover.
@@ -64,7 +65,8 @@ pub struct GroupStatus {
     /// Summaries of the last five planned and emergency failovers, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<RunSummary>,
-    /// The latest re-assert, which made a primary that was left read-only writable again (PF-HEA-02).
+    /// The latest re-assert, which made a primary that was left read-only writable again.
+    // spec: PF-HEA-02
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reassert: Option<Box<Reassert>>,
     /// The state of semi-synchronous replication.
@@ -73,17 +75,20 @@ pub struct GroupStatus {
     /// The latest reclone of a site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reclone: Option<Box<Reclone>>,
-    /// The application's Event Scheduler events, and the site where they run (report B75).
+    /// The application's Event Scheduler events, and the site where they run.
+    // report: B75
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event_schedule: Option<Box<EventSchedule>>,
-    /// The automation hold, which suspends automatic failover and repairs until it is acknowledged (PF-HLD-01).
+    /// The automation hold, which suspends automatic failover and repairs until it is acknowledged.
+    // spec: PF-HLD-01
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned_failover_hold: Option<PlannedFailoverHold>,
-    /// A target that a planned failover may have made writable but could not confirm (PF-HEA-03).
+    /// A target that a planned failover may have made writable but could not confirm.
+    // spec: PF-HEA-03
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unconfirmed_promotion: Option<UnconfirmedPromotion>,
-    /// A fence that remained after a planned failover but cannot be attributed to it. Only an administrator can lift it
-    /// (PF-HEA-01).
+    /// A fence that remained after a planned failover but cannot be attributed to it. Only an administrator can lift it.
+    // spec: PF-HEA-01
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattributed_fence: Option<UnattributedFence>,
     /// Standard conditions.
@@ -136,7 +141,8 @@ pub struct SiteStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tables_verified: bool,
     /// Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
-    /// running and its lag within the limit (PF-TOP-05). It keeps receiving reads while the group has no primary.
+    /// running and its lag within the limit. It keeps receiving reads while the group has no primary.
+    // spec: PF-TOP-05
     #[serde(default)]
     pub serves_reads: bool,
     /// The server's `gtid_executed`.
