@@ -17,6 +17,7 @@ use super::assessment::{Assessment, MAX_GTID_SET_BYTES, Survey, describe_transac
 use super::known;
 use super::plan::Plan;
 use crate::durability;
+use crate::repair::reclone::count_transactions;
 use crate::status::history;
 
 /// A site that loses its lease this soon after its promotion will probably lose the lease again.
@@ -400,14 +401,13 @@ fn candidate_status(
 ) -> CandidateStatus {
     let extra = exclusive_transactions(assessment, assessments);
     let text = extra.to_string();
-    let count = |set: &GtidSet| u64::try_from(set.count()).unwrap_or(u64::MAX);
     let passed_over = chosen.is_some_and(|chosen| *chosen != assessment.site.site);
     CandidateStatus {
         name: assessment.site.site.clone(),
         server_uuid: assessment.server_uuid,
-        transaction_count: assessment.received_or_executed.as_ref().map(count),
+        transaction_count: assessment.received_or_executed.as_ref().map(count_transactions),
         extra_gtid: (!extra.is_empty() && text.len() <= MAX_GTID_SET_BYTES).then_some(text),
-        extra_transaction_count: (!extra.is_empty()).then(|| count(&extra)),
+        extra_transaction_count: (!extra.is_empty()).then(|| count_transactions(&extra)),
         reason: match chosen {
             Some(chosen) if *chosen == assessment.site.site => None,
             Some(_) | None => assessment.reason.or(passed_over.then_some(Unpromotable::LessPreferred)),

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bloodraven_types::emergency::{LeaseSight, PrimaryLost};
 use bloodraven_types::enums::EmergencyCause;
-use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
 
@@ -66,7 +65,6 @@ pub fn detect_loss(
         site.role == SiteRole::PrimaryCandidate
             && !relay_log(site).is_applier_failing
             && emergency::obstacle_to_promotion(&fitness::recorded_problems(group, &site.name)).is_none()
-            && fitness::is_fit(group, &site.name, SiteJob::Donor)
             && status.is_some_and(|status| status.sidecar_problem.is_none() && durability::can_replicate(status))
     };
     let detector = detectors.get(primary)?;

@@ -307,7 +307,7 @@ fn hold_from_annotations(group: &Group) -> Option<ActiveHold> {
 }
 
 /// Whether a command belongs to the group's latest emergency failover rather than to a planned run.
-pub fn is_about_emergency(group: &Group, about: &RunRef) -> bool {
+fn is_about_emergency(group: &Group, about: &RunRef) -> bool {
     let latest = group.status.emergency.as_ref();
     latest.is_some_and(|run| run.run_id == about.run_id)
 }
@@ -325,7 +325,7 @@ pub fn has_claim(group: &Group, run: &EmergencyFailover) -> bool {
 ///
 /// # Errors
 /// Returns the mismatch, with the expected and actual values.
-pub fn check_live_emergency(group: &Group, about: &RunRef) -> Result<(), NotLive> {
+fn check_live_emergency(group: &Group, about: &RunRef) -> Result<(), NotLive> {
     if group.uid != about.uid {
         return Err(NotLive::Recreated {
             expected: about.uid.to_string(),
@@ -354,7 +354,7 @@ pub fn check_live_emergency(group: &Group, about: &RunRef) -> Result<(), NotLive
     Ok(())
 }
 
-/// Runs [`check_live_emergency`], and checks that the emergency failover holds the claim. Required before every
+/// Checks that the command may still be executed and that its emergency failover holds the claim. Required before every
 /// statement that changes a role (X-AUTH-01).
 ///
 /// # Errors

@@ -14,7 +14,7 @@ use crate::planned::follow_up;
 use crate::step::{Effect, LogLine, Step, Write};
 
 /// Reads the result of a run from the annotations, if its terminal record could not be written.
-pub fn read_marked_result(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<EndedRun> {
+fn read_marked_result(group: &Group, run: &PlannedFailover, now: Timestamp) -> Option<EndedRun> {
     if run.phase.is_terminal() {
         return None;
     }
