@@ -1,8 +1,13 @@
 //! `errant`: prints a site's errant transactions, or those that its sidecar saved before they were discarded.
 
-use anyhow::Context as _;
+use std::fs::File;
+use std::io::{self, BufReader, Write as _};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, anyhow};
 use bloodraven_failover::fitness;
-use bloodraven_prerequisites::wire::{Target, Transactions};
+use bloodraven_mysql::binlog::{PrintError, Printer};
+use bloodraven_ports::contain_panic;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName};
 
@@ -10,12 +15,21 @@ use crate::api::Server;
 use crate::args::Errant;
 use crate::exit;
 use crate::servers::args::Access;
-use crate::servers::client::Client;
+use crate::servers::client::Target;
 use crate::servers::connections::target;
 use crate::servers::download::download;
 use crate::servers::passwords;
 use crate::servers::route::{Route, open_routes};
 use crate::site_work::find_site;
+use crate::terminal::escape_lines;
+
+/// The transactions to print.
+enum Transactions {
+    /// This GTID set, from the server's binary logs.
+    OnServer(String),
+    /// All of this binary log file.
+    InFile(PathBuf),
+}
 
 pub(crate) async fn run(server: &Server, options: &Errant) -> anyhow::Result<u8> {
     let group = server.group(&options.group).await?;
@@ -53,13 +67,40 @@ pub(crate) async fn run(server: &Server, options: &Errant) -> anyhow::Result<u8>
         return Ok(exit::NOT_STARTED);
     };
     let (route, login) = open_login(server, &group, site, &options.access).await?.unzip();
-    let printed = Client::start().await?.print(source, login).await;
+    // The client library panics on some malformed events.
+    let printed = contain_panic(Box::pin(print_transactions(source, login))).await;
+    let printed = printed.context("cannot decode the binary log").flatten();
     printed.map_err(|error| {
         route
             .and_then(|route| route.forwarding_failure())
             .map_or(error, anyhow::Error::msg)
     })?;
     Ok(exit::SUCCESS)
+}
+
+/// Prints transactions as they are decoded. The server in `login` provides the column names.
+async fn print_transactions(source: Transactions, login: Option<Target>) -> anyhow::Result<()> {
+    let catalog = match &login {
+        Some(login) => Some(login.connect().await?),
+        None => None,
+    };
+    let mut printer = Printer::new(catalog, |line| writeln!(io::stdout(), "{}", escape_lines(&line)));
+    let printed = match source {
+        Transactions::InFile(path) => {
+            let file = File::open(&path).with_context(|| path.display().to_string())?;
+            printer.print_file(BufReader::new(file)).await
+        }
+        Transactions::OnServer(wanted) => {
+            let login = login.context("the transactions are on the server; pass --user or --secret")?;
+            printer.print_from_server(login.connect().await?, &wanted).await
+        }
+    };
+    match printed {
+        // The reader, such as a pager, has exited.
+        Err(PrintError::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        // The message already includes its source, which would otherwise be printed twice.
+        printed => printed.map_err(|error| anyhow!("{error}")),
+    }
 }
 
 /// `None` if no account was given. The route must outlive the connection.

@@ -1,4 +1,5 @@
-//! kubectl-bloodraven: the administrator's CLI. It uses only the API server, except for `runs`, which reads the bus.
+//! kubectl-bloodraven: the administrator's CLI. Most commands use only the API server. `runs` reads the bus, and
+//! commands that are given an administrator's credentials also connect to the MySQL servers.
 //!
 //! ```text
 //! status ─► read ─► render(group, now)
@@ -65,14 +66,26 @@ use clap::{CommandFactory as _, Parser as _};
 
 use api::Server;
 use args::{Arguments, Verb};
+use servers::download::{COPY_FLAG, copy_to_stdout};
 
 fn main() -> ExitCode {
-    // A panic in a background task must end the command too.
+    // A panic in a background task must end the command too. A contained panic becomes its connection's error.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
-        std::process::exit(exit::PANICKED);
+        if !bloodraven_ports::is_panic_contained() {
+            report(panic);
+            std::process::exit(exit::PANICKED);
+        }
     }));
+    if let [_, flag, path] = Vec::from_iter(std::env::args_os()).as_slice()
+        && flag == COPY_FLAG
+    {
+        if let Err(error) = copy_to_stdout(path.as_ref()) {
+            eprintln!("error: {}: {error}", path.display());
+            return ExitCode::FAILURE;
+        }
+        return ExitCode::SUCCESS;
+    }
     if let Some(words) = complete::words_to_complete(std::env::args_os()) {
         return run_in_runtime(async { Ok(complete::run(&words).await) });
     }
@@ -90,7 +103,12 @@ fn main() -> ExitCode {
 fn run_in_runtime(work: impl Future<Output = anyhow::Result<u8>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let code = match runtime {
-        Ok(runtime) => runtime.block_on(work),
+        Ok(runtime) => {
+            let code = runtime.block_on(work);
+            // Dropping the runtime would wait for the DNS lookup of a connection that has timed out.
+            runtime.shutdown_background();
+            code
+        }
         Err(error) => Err(error.into()),
     };
     ExitCode::from(code.unwrap_or_else(|error| {

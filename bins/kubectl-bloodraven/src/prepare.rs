@@ -75,7 +75,7 @@ pub(crate) async fn run(server: &Server, options: &Prepare) -> anyhow::Result<u8
     let found = survey_needs(&group, &sites, &known, options);
     let plan = steps(&found);
     print_plan(&found, &plan);
-    let certificates = certificates::plan(server, &group, options, &mut sites).await;
+    let certificates = certificates::plan(server, &group, options, &sites).await;
     print!("{}", certificates.render(options.dry_run)?);
     if plan.is_empty() && certificates.is_empty() {
         return Ok(report_remaining(&found));

@@ -28,7 +28,6 @@ mod sql;
 mod survey;
 mod taints;
 mod variables;
-pub mod wire;
 
 pub use caches::BREAK_ON_RESTART;
 pub use external_dns::ExternalDns;

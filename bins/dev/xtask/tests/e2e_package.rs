@@ -6,7 +6,13 @@ use std::process::Command;
 
 use serde_json::Value;
 
-const PROGRAMS: [&str; 2] = ["kubectl-bloodraven", "kubectl-bloodraven-mysql"];
+const PLUGIN: &str = "kubectl-bloodraven";
+/// The files that the install guide of any release extracts by name.
+const MEMBERS: [&str; 3] = [
+    "./kubectl-bloodraven",
+    "./kubectl-bloodraven-mysql",
+    "./kubectl_complete-bloodraven",
+];
 const URL: &str = "https://example.com/kubectl-bloodraven.tar.gz";
 
 /// Runs a command to completion and returns its standard output.
@@ -17,7 +23,7 @@ fn output(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The archive matches the checksum in the Krew manifest, and contains working binaries and shell completion.
+/// The archive matches the checksum in the Krew manifest, and contains a working plugin and shell completion.
 #[test]
 fn the_archive_is_the_one_that_krew_expects() {
     let xtask = Path::new(env!("CARGO_BIN_EXE_bloodraven-xtask"));
@@ -25,11 +31,10 @@ fn the_archive_is_the_one_that_krew_expects() {
     let [programs, out, unpacked] = ["programs", "out", "unpacked"].map(|name| dir.path().join(name));
     std::fs::create_dir(&programs).unwrap();
     std::fs::create_dir(&unpacked).unwrap();
-    for name in PROGRAMS {
-        // Debug information is three quarters of a dev binary, and compressing it would dominate the test.
-        let mut strip = Command::new("strip");
-        output(strip.arg("-o").arg(programs.join(name)).arg(xtask.with_file_name(name)));
-    }
+    // Debug information is three quarters of a dev binary, and compressing it would dominate the test.
+    let mut strip = Command::new("strip");
+    strip.arg("-o").arg(programs.join(PLUGIN));
+    output(strip.arg(xtask.with_file_name(PLUGIN)));
     let mut package = Command::new(xtask);
     package.args(["package", "--url", URL]).arg("--programs").arg(&programs);
     output(package.arg("--out").arg(&out));
@@ -45,11 +50,9 @@ fn the_archive_is_the_one_that_krew_expects() {
 
     let mut tar = Command::new("tar");
     tar.arg("--extract").arg("--file").arg(&archive);
-    output(tar.arg("--directory").arg(&unpacked));
+    output(tar.arg("--directory").arg(&unpacked).args(MEMBERS));
     let plugin = unpacked.join(platform["bin"].as_str().unwrap());
     assert!(output(Command::new(plugin).arg("--version")).contains(env!("CARGO_PKG_VERSION")));
-    // The helper exits at the end of its input, which is empty here.
-    assert!(!output(&mut Command::new(unpacked.join(PROGRAMS[1]))).is_empty());
     let mut completion = Command::new(unpacked.join("kubectl_complete-bloodraven"));
     let completed = output(completion.arg("sta").env("PATH", &unpacked));
     assert!(completed.starts_with("status\t"), "{completed}");

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bloodraven_mysql::ClientTls;
 use bloodraven_prerequisites::Role;
-use bloodraven_prerequisites::wire::Encryption;
 use bloodraven_types::tls::{ChannelCertificate, ChannelTls, TlsMode};
 use clap::{ArgGroup, Args, ValueEnum};
 
@@ -101,12 +101,12 @@ pub(crate) struct Access {
 
 impl Access {
     /// The effective TLS settings.
-    pub(crate) fn encryption(&self) -> Encryption {
+    pub(crate) fn tls(&self) -> ClientTls {
         match (self.ssl_mode, self.ssl_ca.clone()) {
-            (Some(SslMode::Disabled), _) => Encryption::Disabled,
-            (Some(SslMode::Required), _) | (None, None) => Encryption::Required,
-            (Some(SslMode::VerifyCa) | None, file) => Encryption::VerifyCa(file.unwrap_or_default()),
-            (Some(SslMode::VerifyIdentity), file) => Encryption::VerifyIdentity(file.unwrap_or_default()),
+            (Some(SslMode::Disabled), _) => ClientTls::new(TlsMode::Disabled, None),
+            (Some(SslMode::Required), _) | (None, None) => ClientTls::new(TlsMode::Required, None),
+            (Some(SslMode::VerifyCa) | None, file) => ClientTls::new(TlsMode::VerifyCa, file),
+            (Some(SslMode::VerifyIdentity), file) => ClientTls::new(TlsMode::VerifyIdentity, file),
         }
     }
 }

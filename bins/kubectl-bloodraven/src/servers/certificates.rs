@@ -2,13 +2,14 @@
 //! cert-manager objects.
 //!
 //! ```text
-//! existing Secrets ─► the MySQL client checks and signs ─► objects are printed, then written
+//! existing Secrets ─► check and sign ─► print the objects ─► write them
 //! ```
+
+mod signing;
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-use bloodraven_prerequisites::wire::{Certified, Issue, Made, Order, Outcome, Wanted};
 use bloodraven_types::{Group, names};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
@@ -16,6 +17,7 @@ use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams, Type
 use kube::core::GroupVersionKind;
 use serde_json::{Value, json};
 
+use self::signing::{Certified, Issue, Made, Order, Outcome, Wanted, issue_certificates};
 use super::args::{Certificates, Prepare};
 use super::ca::{find_signing_ca, own_controllers_secret};
 use super::certificate_secrets::{SecretLocation, entry};
@@ -49,7 +51,7 @@ struct Object {
 
 /// Plans the certificates that are missing or expire soon. An error becomes a note, so that it does not block the rest
 /// of `prepare`.
-pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, sites: &mut Sites) -> CertificatePlan {
+pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, sites: &Sites) -> CertificatePlan {
     if !group.spec.write_lease.enabled || options.certificates == Certificates::None {
         return CertificatePlan::default();
     }
@@ -61,12 +63,7 @@ pub(crate) async fn plan(server: &Server, group: &Group, options: &Prepare, site
         })
 }
 
-async fn try_plan(
-    server: &Server,
-    group: &Group,
-    options: &Prepare,
-    sites: &mut Sites,
-) -> anyhow::Result<CertificatePlan> {
+async fn try_plan(server: &Server, group: &Group, options: &Prepare, sites: &Sites) -> anyhow::Result<CertificatePlan> {
     let wanted = required_certificates(server, group, sites).await?;
     if wanted.is_empty() {
         return Ok(CertificatePlan::default());
@@ -101,7 +98,7 @@ async fn try_plan(
         is_own,
         wanted: asked,
     };
-    let mut issue = sites.client.issue_certificates(order).await?;
+    let mut issue = issue_certificates(&order)?;
     let mut planned = CertificatePlan::default();
     if !is_own && let Some(Outcome::Left(ends)) = issue.certificates.pop() {
         planned.notes.push(format!(
@@ -244,7 +241,7 @@ fn cert_manager_objects(namespace: &str, authority: &str, wanted: &[(String, Sec
 }
 
 impl CertificatePlan {
-    /// Records the client's outcome for each Secret, and returns the Secrets that cert-manager should fill.
+    /// Records the outcome for each Secret, and returns the Secrets that cert-manager should fill.
     fn record_issue(
         &mut self,
         issue: Issue,

@@ -1,33 +1,32 @@
 //! Connects to each site's server and reads its facts.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use bloodraven_prerequisites::wire::Target;
+use bloodraven_mysql::{AdministratorError, MysqlOptions};
+use bloodraven_ports::{Password, ServerAddress};
 use bloodraven_prerequisites::{
     Finding, PRODUCT_QUERY, Role, Server as Facts, Table, fact_queries, unsupported_reason,
 };
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::query;
 use bloodraven_types::{Group, SiteName};
-use secrecy::ExposeSecret as _;
 
 use super::args::Access;
-use super::client::{Client, Refusal};
+use super::client::{Client, Refusal, Target};
 use super::passwords::{Administrator, Credentials, KnownAccounts};
 use super::route::{Route, open_routes};
 use crate::api::Server;
 
 /// `ER_ACCESS_DENIED_ERROR`.
 const ACCESS_DENIED: u16 = 1045;
-/// The name of the session that tests the accounts' passwords.
-const TEST_SESSION: &str = "(trial)";
+/// The timeout for connecting and authenticating.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The connections to the servers, and the facts read from them.
-#[derive(Debug)]
 pub(crate) struct Sites {
-    /// The client, with a session for each connected site, named after the site.
+    /// A session with each connected site.
     pub(crate) client: Client,
     /// The facts of each server.
     pub(crate) facts: BTreeMap<SiteName, Facts>,
@@ -54,7 +53,7 @@ pub(crate) async fn connect_to_sites(
     let login = login.credentials_for(group, access)?;
     let routes = open_routes(server, group, access).await?;
     let mut sites = Sites {
-        client: Client::start().await?,
+        client: Client::default(),
         facts: BTreeMap::new(),
         refused: BTreeMap::new(),
         clocks: BTreeMap::new(),
@@ -65,7 +64,7 @@ pub(crate) async fn connect_to_sites(
     for site in &group.spec.sites {
         let route = routes.get(&site.name).context("a site has no route")?;
         let target = target(site, route, access, login);
-        match sites.client.connect(site.name.as_str(), target).await? {
+        match sites.client.connect(&target).await {
             Ok(()) => sites.reached.push(site.name.clone()),
             Err(refusal) => sites.unread.push(unreadable_site_finding(&site.name, route, &refusal)),
         }
@@ -96,13 +95,21 @@ fn unreadable_site_finding(site: &SiteName, route: &Route, refusal: &Refusal) ->
 
 /// The connection settings for a site. The certificate is verified against the site's own host, whatever the route.
 pub(crate) fn target(site: &SiteSpec, route: &Route, access: &Access, login: &Credentials) -> Target {
+    let password = Password::from(login.password.clone());
     Target {
-        host: route.host.clone(),
-        port: route.port,
+        address: ServerAddress {
+            site: site.name.clone(),
+            host: route.host.clone(),
+            port: route.port,
+            group: None,
+        },
         certificate_host: site.host.clone(),
-        encryption: access.encryption(),
-        user: login.user.clone(),
-        password: login.password.expose_secret().to_owned(),
+        options: MysqlOptions {
+            connect_timeout: CONNECT_TIMEOUT,
+            program_name: "kubectl-bloodraven".to_owned(),
+            tls: access.tls(),
+            ..MysqlOptions::new(&login.user, password.clone(), &login.user, password)
+        },
     }
 }
 
@@ -114,9 +121,9 @@ impl Sites {
         let started = Instant::now();
         self.facts.clear();
         for site in &self.reached {
-            let mut ask = async |text: &str| match self.client.query(site.as_str(), text).await {
-                Ok(answer) => answer.map_err(|refusal| anyhow!("inspecting {site}: {refusal}")),
-                Err(error) => Err(error),
+            let mut ask = async |text: &str| {
+                let answer = self.client.query(site, text).await;
+                answer.map_err(|refusal| anyhow!("inspecting {site}: {refusal}"))
             };
             if let Some(why) = unsupported_reason(&ask(PRODUCT_QUERY).await?) {
                 let fix = format!(
@@ -160,19 +167,20 @@ impl Sites {
                     user: login.user.clone(),
                     password: password.clone(),
                 };
-                let tried = self
-                    .client
-                    .connect(TEST_SESSION, target(site, route, access, &credentials))
-                    .await?;
-                // Only access denied indicates a wrong password. The account's facts explain any other error.
-                if let Err(refusal) = tried
-                    && refusal.code == Some(ACCESS_DENIED)
-                {
-                    self.refused.insert((site.name.clone(), login.role), refusal.detail);
+                match target(site, route, access, &credentials).connect().await {
+                    Ok(session) => session.close().await,
+                    Err(AdministratorError::Refused {
+                        code: ACCESS_DENIED,
+                        detail,
+                    }) => {
+                        self.refused.insert((site.name.clone(), login.role), detail);
+                    }
+                    // Only access denied indicates a wrong password. The account's facts explain any other error.
+                    Err(_) => {}
                 }
             }
         }
-        self.client.close(TEST_SESSION).await
+        Ok(())
     }
 }
 
@@ -201,7 +209,10 @@ mod tests {
         let group = crate::fixture::Fixture::idle().group();
         let site = &group.spec.sites[0];
         let target = target(site, &Route::direct("127.0.0.1", 40_000), &options.access, &login);
-        assert_eq!((target.host.as_str(), target.port), ("127.0.0.1", 40_000));
+        assert_eq!(
+            (target.address.host.as_str(), target.address.port),
+            ("127.0.0.1", 40_000)
+        );
         assert_eq!(target.certificate_host, site.host);
     }
 

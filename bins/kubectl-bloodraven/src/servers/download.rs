@@ -1,7 +1,10 @@
 //! Copies a file from a site's sidecar.
 
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+
 use anyhow::{Context as _, ensure};
-use bloodraven_prerequisites::wire::COPY_FLAG;
 use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
 use k8s_openapi::api::core::v1;
@@ -9,10 +12,18 @@ use kube::Api;
 use kube::api::{AttachParams, ListParams};
 use tempfile::NamedTempFile;
 
-use super::client::CLIENT_BINARY;
 use super::locate::locate_server;
 use crate::api::Server;
 use crate::pods;
+
+/// With this flag and a path, the plugin copies that file to its output. The sidecar's image has the plugin but no `cat`.
+pub(crate) const COPY_FLAG: &str = "--copy-to-stdout";
+
+/// The part of [`download`] that runs in the sidecar's container.
+pub(crate) fn copy_to_stdout(path: &Path) -> io::Result<()> {
+    io::copy(&mut File::open(path)?, &mut io::stdout())?;
+    io::stdout().flush()
+}
 
 /// Returns a local copy that only the user can read.
 pub(crate) async fn download(
@@ -35,7 +46,9 @@ pub(crate) async fn download(
         .container(container)
         .stderr(false)
         .max_stdout_buf_size(1 << 16);
-    let mut process = api.exec(&place.pod, [CLIENT_BINARY, COPY_FLAG, path], &streams).await?;
+    let mut process = api
+        .exec(&place.pod, ["kubectl-bloodraven", COPY_FLAG, path], &streams)
+        .await?;
     let (mut output, status) = process
         .stdout()
         .zip(process.take_status())

@@ -89,7 +89,7 @@ impl StepExecutor<'_> {
     }
 
     async fn query(&mut self, site: &SiteName, text: &str) -> anyhow::Result<Vec<Table>> {
-        let answer = self.client.query(site.as_str(), text).await?;
+        let answer = self.client.query(site, text).await;
         answer.map_err(|refusal| anyhow!("{text:?} at {site}: {refusal}"))
     }
 
@@ -100,12 +100,7 @@ impl StepExecutor<'_> {
         let text = sql.text(|role| passwords.get(&role).map(|secret| secret.expose_secret().to_owned()));
         let shown = sql.display_text();
         let text = text.ok_or_else(|| StatementFailure::other(anyhow!("the password for {shown} is not known")))?;
-        match self
-            .client
-            .query(site.as_str(), &text)
-            .await
-            .map_err(StatementFailure::other)?
-        {
+        match self.client.query(site, &text).await {
             Ok(_) => Ok(()),
             Err(Refusal {
                 code: Some(PARSE_ERROR),
@@ -247,7 +242,7 @@ impl StepExecutor<'_> {
             .query(site, "SELECT NOW(6) AS began, @@GLOBAL.performance_schema AS visible")
             .await?;
         println!("      watching for {:?}; applications can write as usual", self.watch);
-        self.client.keep_alive(self.watch).await?;
+        self.client.keep_alive(self.watch).await;
         if value(&began, "visible").as_deref() == Some("0") {
             println!(
                 "      the performance schema is off; search the error log of {site} for \"violates GTID consistency\""
@@ -303,7 +298,7 @@ impl StepExecutor<'_> {
 
     async fn await_applied(&mut self, site: &SiteName, source: &SiteName, channel: &str) -> anyhow::Result<()> {
         // `SHOW MASTER STATUS` is the statement's name before MySQL 8.2.
-        let status = match self.client.query(source.as_str(), "SHOW BINARY LOG STATUS").await? {
+        let status = match self.client.query(source, "SHOW BINARY LOG STATUS").await {
             Ok(status) => status,
             Err(_) => self.query(source, "SHOW MASTER STATUS").await?,
         };

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use bloodraven_prerequisites::wire::Encryption;
 use bloodraven_prerequisites::{AccountSpec, Role};
 use bloodraven_types::Group;
 use bloodraven_types::names::CREDENTIALS_LABEL;
+use bloodraven_types::tls::TlsMode;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, ResourceExt as _};
@@ -74,13 +74,13 @@ pub(crate) async fn administrator_credentials(
 ) -> anyhow::Result<Option<Administrator>> {
     let destinations = list_destinations(group, access);
     if access.user.is_some() || access.secret.is_some() {
-        let protection = match (access.encryption(), &access.ssl_ca) {
-            (Encryption::Disabled, _) => "WITHOUT TLS",
-            (Encryption::Required, None) => "WITHOUT verifying their certificates (see --ssl-ca)",
-            (Encryption::Required, Some(_)) => {
+        let protection = match (access.tls().mode, &access.ssl_ca) {
+            (TlsMode::Disabled, _) => "WITHOUT TLS",
+            (TlsMode::Required, None) => "WITHOUT verifying their certificates (see --ssl-ca)",
+            (TlsMode::Required, Some(_)) => {
                 "WITHOUT verifying their certificates (--ssl-mode required ignores --ssl-ca)"
             }
-            (Encryption::VerifyCa(_) | Encryption::VerifyIdentity(_), _) => "after verifying their certificates",
+            (TlsMode::VerifyCa | TlsMode::VerifyIdentity, _) => "after verifying their certificates",
         };
         eprintln!("passwords will be sent to these servers, {protection}:{destinations}");
     }

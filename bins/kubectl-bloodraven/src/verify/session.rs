@@ -1,14 +1,13 @@
-//! A read-only session on one site. Each has its own client process, so that the sites work in parallel.
+//! A read-only session on one site. Each has its own connection, so that the sites work in parallel.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use bloodraven_prerequisites::Table;
-use bloodraven_prerequisites::wire::Target;
 use bloodraven_types::inspection::query::Row;
 use bloodraven_types::{ServerUuid, SiteName};
 
-use crate::servers::client::{Client, Refusal};
+use crate::servers::client::{Client, Refusal, Target};
 
 /// Values must have the same text on every site. The timeouts release our locks if this process freezes.
 const SETTINGS: &str = "SET SESSION time_zone = '+00:00', transaction_isolation = 'REPEATABLE-READ', completion_type = NO_CHAIN, \
@@ -42,17 +41,17 @@ impl Session {
     }
 
     async fn connect(&self) -> anyhow::Result<Client> {
-        let (mut client, name) = (Client::start().await?, self.site.as_str());
-        client.connect(name, self.target.clone()).await??;
-        client.query(name, SETTINGS).await??;
-        let server = client.query(name, "SELECT @@server_uuid AS uuid").await??.concat();
+        let (mut client, site) = (Client::default(), &self.site);
+        client.connect(&self.target).await?;
+        client.query(site, SETTINGS).await?;
+        let server = client.query(site, "SELECT @@server_uuid AS uuid").await?.concat();
         let server = first(&server, "uuid");
         ensure!(
             server == self.server.to_string(),
             "it has server_uuid {server}, but the group's status has {}",
             self.server
         );
-        let grants = client.query(name, "SHOW GRANTS").await??.concat();
+        let grants = client.query(site, "SHOW GRANTS").await?.concat();
         let grants: Vec<&String> = grants.iter().flat_map(Row::values).flatten().collect();
         let global = grants
             .iter()
@@ -79,8 +78,8 @@ impl Session {
                 Some(client) => client,
                 None => self.connect().await?,
             };
-            let outcome = client.query(self.site.as_str(), text).await?;
-            if outcome.is_ok() || client.query(self.site.as_str(), RELEASE).await?.is_ok() {
+            let outcome = client.query(&self.site, text).await;
+            if outcome.is_ok() || client.query(&self.site, RELEASE).await.is_ok() {
                 self.client = Some(client);
             }
             anyhow::Ok(outcome?.concat())

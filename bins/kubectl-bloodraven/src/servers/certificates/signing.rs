@@ -3,10 +3,10 @@
 //! Valid certificates are kept. A certificate from another CA is never replaced, because the other sites may trust that
 //! CA.
 
+use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use bloodraven_prerequisites::wire::{Certified, Issue, Made, Order, Outcome, Wanted};
 use bloodraven_sidecar_api::{certificate_expiry, verify_certificate_chain, verify_certificate_identity};
 use bloodraven_types::Timestamp;
 use rcgen::{
@@ -25,8 +25,71 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
 /// The CA's common name. A renewed CA keeps its name and key, so that the certificates it signed stay valid.
 const CA_COMMON_NAME: &str = "bloodraven-sidecar-authority";
 
+/// A request for a set of certificates.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Order {
+    pub(super) now: Timestamp,
+    /// The signing CA. If `None`, one is created.
+    pub(super) authority: Option<Certified>,
+    /// Whether an earlier order created the CA. If so, it is renewed before it expires.
+    pub(super) is_own: bool,
+    pub(super) wanted: Vec<Wanted>,
+}
+
+/// One required certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Wanted {
+    /// The DNS name that the certificate must be valid for.
+    pub(super) name: String,
+    /// The existing certificate and the CA certificate stored with it, which is empty if it comes from elsewhere.
+    pub(super) present: Option<(Certified, String)>,
+}
+
+/// A certificate and its key, PEM. `Debug` does not show the key.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Certified {
+    pub(super) certificate: String,
+    pub(super) key: String,
+}
+
+impl fmt::Debug for Certified {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("…")
+    }
+}
+
+/// The result of an [`Order`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Issue {
+    /// The CA, if it was created or renewed.
+    pub(super) authority: Option<Made>,
+    /// The CA certificate to trust from now on. Empty if there is no CA and none was created.
+    pub(super) trusted: String,
+    /// The outcome for each name, in the sequence of [`Order::wanted`].
+    pub(super) certificates: Vec<Outcome>,
+}
+
+/// The outcome for one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The existing certificate is valid.
+    Sound,
+    /// A certificate was issued.
+    Made(Made),
+    /// The existing certificate was kept despite this problem.
+    Left(String),
+}
+
+/// A newly issued certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Made {
+    /// The reason for issuing it.
+    pub(super) why: String,
+    pub(super) certified: Certified,
+}
+
 /// Issues the certificates that are missing, invalid or about to expire.
-pub(crate) fn issue_certificates(order: &Order) -> anyhow::Result<Issue> {
+pub(super) fn issue_certificates(order: &Order) -> anyhow::Result<Issue> {
     let assessed: Vec<Assessment> = order.wanted.iter().map(|wanted| assess(order, wanted)).collect();
     let renewed = renew_ca_if_expiring(order)?;
     let is_needed = renewed.is_some() || assessed.iter().any(|one| matches!(one, Assessment::Stale(_)));
