@@ -79,13 +79,12 @@ fn layer_of(package: &Package) -> Option<Layer> {
         .iter()
         .find(|(name, _)| package.name == *name)
         .map(|(_, layer)| *layer);
-    let in_bins = package
-        .manifest_path
-        .iter()
-        .rev()
-        .nth(2)
-        .is_some_and(|dir| dir == "bins");
-    named.or(in_bins.then_some(Layer::Binary))
+    named.or(is_in(package, "bins").then_some(Layer::Binary))
+}
+
+/// Whether the crate's directory is directly inside a directory with this name.
+fn is_in(package: &Package, directory: &str) -> bool {
+    package.manifest_path.iter().rev().nth(2) == Some(directory)
 }
 
 fn check_internal(member: &Package, layer: Layer, dependency: &Package, shipped: bool) -> Option<String> {
@@ -96,7 +95,12 @@ fn check_internal(member: &Package, layer: Layer, dependency: &Package, shipped:
     if other == Layer::Binary {
         return Some(format!("{edge}: nothing may depend on a binary"));
     }
-    // Dev-dependencies are unrestricted: tests are not shipped, and nothing can depend on them.
+    if is_in(dependency, "chaos") && !is_in(member, "dev") {
+        return Some(format!(
+            "{edge}: only bins/dev may depend on chaos; move shared code to libs/testing"
+        ));
+    }
+    // Other dev-dependencies are unrestricted: tests are not shipped, and nothing can depend on them.
     if !shipped || EXTRA_DEPENDENCIES.contains(&(member.name.as_str(), dependency.name.as_str())) {
         return None;
     }
@@ -143,6 +147,9 @@ mod tests {
             ("bloodraven-bus", "libs/bus"),
             ("bloodraven-messages", "libs/messages"),
             ("bloodraven-lab", "libs/testing/lab"),
+            ("bloodraven-stack", "libs/testing/stack"),
+            ("bloodraven-chaos", "chaos/runner"),
+            ("bloodraven-devtools", "bins/dev/devtools"),
             ("bloodraven-fencer", "bins/fencer"),
         ];
         let others = ["tokio", "mio-like", "mysql_async"];
@@ -197,6 +204,8 @@ mod tests {
             ("bloodraven-bus", "bloodraven-messages", None),
             ("bloodraven-fencer", "bloodraven-mysql", None),
             ("bloodraven-types", "tokio", Some("dev")),
+            ("bloodraven-chaos", "bloodraven-stack", None),
+            ("bloodraven-devtools", "bloodraven-chaos", None),
             ("mysql_async", "tokio", None),
         ];
         assert_eq!(problems(&allowed), Vec::<String>::new());
@@ -228,6 +237,8 @@ mod tests {
             ),
             ("bloodraven-fencer", "bloodraven-lab", None, "layer binary may use"),
             ("bloodraven-lab", "bloodraven-types", None, "must stay independent"),
+            ("bloodraven-stack", "bloodraven-chaos", None, "only bins/dev"),
+            ("bloodraven-stack", "bloodraven-chaos", Some("dev"), "only bins/dev"),
             (
                 "bloodraven-fencer",
                 "mysql_async",

@@ -143,10 +143,10 @@ mod tests {
             Line::Ignored("fence::slow".to_owned(), "needs a day".to_owned())
         );
         assert_eq!(read_line("test fence::fast ... ok"), Line::Uninteresting);
-        let failed = "test chaos/ledger/src/lib.rs - (line 28) - compile ... FAILED";
+        let failed = "test libs/testing/ledger/src/lib.rs - (line 28) - compile ... FAILED";
         assert_eq!(
             read_line(failed),
-            Line::Failed("chaos/ledger/src/lib.rs - (line 28) - compile".to_owned())
+            Line::Failed("libs/testing/ledger/src/lib.rs - (line 28) - compile".to_owned())
         );
     }
 }
