@@ -8,9 +8,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
+use bloodraven_lab::Wait;
 use bloodraven_stack::certificates;
 use bloodraven_types::names::CONTROLLER_CERTIFICATE;
 
@@ -117,12 +118,9 @@ impl Holder {
     }
 
     async fn wait_for_reload(&self, group: &ComposeGroup<'_>, before: usize) -> anyhow::Result<()> {
-        let began = Instant::now();
+        let wait = Wait::new("the reload", RELOAD_TIMEOUT).every(POLL_INTERVAL);
         while self.reload_count(group)? <= before {
-            if began.elapsed() > RELOAD_TIMEOUT {
-                bail!(NotReloaded(self.service.clone()));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await.map_err(|_| NotReloaded(self.service.clone()))?;
         }
         Ok(())
     }

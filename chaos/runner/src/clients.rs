@@ -1,9 +1,10 @@
 //! The test clients, which write continuously, keep their connections and record every acknowledgement.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
+use bloodraven_lab::Wait;
 use bloodraven_ledger::ordered::Tables;
 use bloodraven_ledger::{
     AcknowledgedWrite, DEFAULT_TIMEOUT, History, Ledger, LedgerRun, MonotonicTime, Options, OrderReport, Report,
@@ -31,8 +32,6 @@ pub(crate) const TRANSACTION_RATE: u32 = 5;
 const MIN_WRITES: u64 = 10;
 /// The timeout for the clients to reach that number.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval between polls.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout after which a server counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The write timeout of most clients. They then reconnect, and so find a newly promoted site.
@@ -128,12 +127,9 @@ impl Clients {
     pub(crate) async fn wait_for_writes(&self) -> anyhow::Result<()> {
         let by_address = || self.by_address.iter().map(LedgerRun::acknowledged).sum::<u64>();
         let (service, address) = (self.by_service.acknowledged() + MIN_WRITES, by_address() + MIN_WRITES);
-        let began = Instant::now();
+        let wait = Wait::new(format!("{MIN_WRITES} writes"), PROGRESS_TIMEOUT);
         while self.by_service.acknowledged() < service || by_address() < address {
-            if began.elapsed() > PROGRESS_TIMEOUT {
-                bail!("the clients have not written {MIN_WRITES} times within {PROGRESS_TIMEOUT:?}");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await?;
         }
         Ok(())
     }
@@ -141,12 +137,10 @@ impl Clients {
     /// Waits until more writes are acknowledged to the proxy's clients, which cannot happen during a hold.
     pub(crate) async fn wait_for_proxied_writes(&self) -> anyhow::Result<()> {
         let Some(clients) = &self.by_proxy else { return Ok(()) };
-        let (wanted, began) = (clients.acknowledged() + MIN_WRITES, Instant::now());
+        let wanted = clients.acknowledged() + MIN_WRITES;
+        let wait = Wait::new(format!("{MIN_WRITES} writes through the proxy"), PROGRESS_TIMEOUT);
         while clients.acknowledged() < wanted {
-            if began.elapsed() > PROGRESS_TIMEOUT {
-                bail!("the proxy's clients have not written {MIN_WRITES} times within {PROGRESS_TIMEOUT:?}");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await?;
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use bloodraven_lab::Wait;
 use bloodraven_stack::{FailoverRequest, GroupObject};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
@@ -267,7 +268,7 @@ impl Cluster<'_> {
 
     async fn wait_for(&self, object: &Object, condition: &str, limit: Duration) -> anyhow::Result<()> {
         let (api, name) = (self.api(object)?, &object.metadata.name);
-        let began = Instant::now();
+        let wait = Wait::new(format!("Chaos Mesh to report {condition} for {name}"), limit).every(POLL_INTERVAL);
         loop {
             let seen = api.get(name).await.with_context(|| format!("reading {name}"))?;
             let conditions = seen.data.pointer("/status/conditions").and_then(Value::as_array);
@@ -276,10 +277,7 @@ impl Cluster<'_> {
             if conditions.is_some_and(|conditions| conditions.iter().any(holds)) {
                 return Ok(());
             }
-            if began.elapsed() > limit {
-                bail!("Chaos Mesh did not report {condition} for {name} within {limit:?}");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await?;
         }
     }
 
@@ -395,12 +393,9 @@ impl Cluster<'_> {
     /// Waits until the clients exit, and compares their ledger with the sites' data.
     async fn verify_writes(&self, before: &Group, duration: Duration) -> anyhow::Result<Measurements> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), self.namespace);
-        let began = Instant::now();
+        let wait = Wait::new("the clients to exit", duration + STEP_TIMEOUT).every(POLL_INTERVAL);
         while are_clients_running(&pods.get(CLIENTS_POD).await.context("reading the clients' pod")?) {
-            if began.elapsed() > duration + STEP_TIMEOUT {
-                bail!("the clients are still running after {duration:?}");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await?;
         }
         let now = self.group.read().await?;
         let primary = now.status.active_site.context("the group has no primary")?;

@@ -1,10 +1,10 @@
 //! Additional load on the primary that makes fencing harder, such as a backup, a long write or an `ALTER TABLE`.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
-use bloodraven_lab::LocalServer;
+use bloodraven_lab::{LocalServer, Wait};
 use bloodraven_stack::GroupObject;
 use bloodraven_types::Group;
 use bloodraven_types::enums::Phase;
@@ -20,8 +20,6 @@ use crate::scenario::Load;
 const DOUBLINGS: usize = 18;
 /// The timeout for a load to start.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
-/// The interval between polls.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// More connections than any test server accepts.
 const MAX_CONNECTIONS: usize = 400;
 /// Creates the table for writes other than the clients'.
@@ -199,17 +197,14 @@ async fn create_large_table(session: &mut Conn) -> anyhow::Result<()> {
 /// Waits until the server is executing a matching statement.
 async fn await_statement(group: &ComposeGroup<'_>, site: &str, like: &str) -> anyhow::Result<()> {
     let mut session = group.root(site).await?;
-    let began = Instant::now();
+    let wait = Wait::new(format!("{site} to execute {like}"), START_TIMEOUT);
     loop {
         let query = "SELECT COUNT(*) FROM performance_schema.processlist WHERE info LIKE ? AND command = 'Query'";
         let count: Option<u64> = session.exec_first(query, (like,)).await?;
         if count.unwrap_or_default() > 0 {
             return Ok(());
         }
-        if began.elapsed() > START_TIMEOUT {
-            bail!("{site} is not executing {like}");
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait.retry().await?;
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use async_nats::header::NATS_MESSAGE_ID;
 use bloodraven_bus::{Inbox, InboxOptions, NatsBus, Presence, STREAM, ensure_stream, read_run};
+use bloodraven_lab::Wait;
 use bloodraven_messages::latest::{Message, encode};
 use bloodraven_ports::{Actor, Bus as _, Clock as _, PresenceReply};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
@@ -40,10 +41,9 @@ async fn unacknowledged_count(connection: &bloodraven_bus::Connection, durable: 
 }
 
 async fn wait_until_all_acknowledged(connection: &bloodraven_bus::Connection, durable: &str) {
-    let deadline = Instant::now() + common::WAIT_TIMEOUT;
+    let wait = Wait::new("every acknowledgement", common::WAIT_TIMEOUT);
     while unacknowledged_count(connection, durable).await > 0 {
-        assert!(Instant::now() < deadline, "the consumer is still owed an outcome");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.retry().await.unwrap();
     }
 }
 

@@ -1,8 +1,9 @@
 //! The connections between the caches of a group.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
+use bloodraven_lab::Wait;
 use redis::{Client, Connection, RedisError, cmd};
 
 use super::group::{ComposeGroup, POLL_INTERVAL, WAIT_TIMEOUT};
@@ -16,19 +17,18 @@ impl ComposeGroup<'_> {
     /// Forces Valkey replicas to reconnect, and waits until all links are up. Valkey keeps a connection through a
     /// partition, and TCP backoff can stall it for as long again, so one scenario's fault would leak into the next.
     pub(crate) async fn reconnect_caches(&self) -> anyhow::Result<()> {
-        let began = Instant::now();
+        let wait = Wait::new("the caches to replicate", WAIT_TIMEOUT).every(POLL_INTERVAL);
         loop {
-            let result = self.try_reconnect_caches(began).await;
+            let result = self.try_reconnect_caches(&wait).await;
             // The promoter disconnects every client of a former master, including this one.
             let disconnected = |error: &anyhow::Error| error.downcast_ref().is_some_and(RedisError::is_io_error);
-            if !result.as_ref().is_err_and(disconnected) || began.elapsed() >= WAIT_TIMEOUT {
+            if !result.as_ref().is_err_and(disconnected) || wait.retry().await.is_err() {
                 return result;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn try_reconnect_caches(&self, began: Instant) -> anyhow::Result<()> {
+    async fn try_reconnect_caches(&self, wait: &Wait) -> anyhow::Result<()> {
         let mut caches = Vec::new();
         for site in SITES {
             let mut cache = self.cache(site).with_context(|| format!("the cache of {site}"))?;
@@ -47,11 +47,8 @@ impl ComposeGroup<'_> {
                 .query::<String>(&mut cache)?
                 .contains("master_link_status:down")
             {
-                ensure!(
-                    began.elapsed() < WAIT_TIMEOUT,
-                    "the cache of {site} is not replicating after {WAIT_TIMEOUT:?}"
-                );
-                tokio::time::sleep(POLL_INTERVAL).await;
+                wait.retry_after(format!("the cache of {site} is not replicating"))
+                    .await?;
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bloodraven_lab::{LocalServer, kubectl};
+use bloodraven_lab::{LocalServer, Wait, kubectl};
 use bloodraven_ledger::Report;
 use bloodraven_stack::{FailoverRequest, GroupObject};
 use bloodraven_types::annotation::{LAST_FAILOVER, PLANNED_FAILOVER, RECLONE_SITE};
@@ -103,14 +103,11 @@ impl<'a> ComposeGroup<'a> {
 
     /// The pods with their present labels.
     pub async fn pods(&self) -> anyhow::Result<Pods> {
-        let began = Instant::now();
+        let wait = Wait::new("a NATS leader of the failover stream", ELECTION_TIMEOUT).every(POLL_INTERVAL);
         let leader = loop {
             match nats_leader(self.project) {
                 Some(leader) => break leader,
-                None if began.elapsed() > ELECTION_TIMEOUT => {
-                    bail!("the failover stream has no NATS leader after {ELECTION_TIMEOUT:?}")
-                }
-                None => tokio::time::sleep(POLL_INTERVAL).await,
+                None => wait.retry().await?,
             }
         };
         Pods::list(&self.client, NAMESPACE, &leader).await
@@ -211,17 +208,14 @@ impl<'a> ComposeGroup<'a> {
     /// Waits until no sidecar renews the write lease any more.
     pub async fn wait_until_lease_abandoned(&self) -> anyhow::Result<()> {
         let lease = self.write_lease();
-        let began = Instant::now();
+        let wait = Wait::new("renewals of the write lease to stop", WAIT_TIMEOUT).every(POLL_INTERVAL);
         let mut seen = (None, Instant::now());
         while seen.1.elapsed() < LEASE_ABANDON_TIMEOUT {
             let term = lease.read().await?;
             if term != seen.0 {
                 seen = (term, Instant::now());
             }
-            if began.elapsed() > WAIT_TIMEOUT {
-                bail!("the write lease is still renewed after {WAIT_TIMEOUT:?}");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await?;
         }
         Ok(())
     }
@@ -229,17 +223,12 @@ impl<'a> ComposeGroup<'a> {
     /// Waits until one site accepts writes and all others replicate from it and have caught up. Reclones any site that
     /// has errant transactions.
     pub async fn wait_for_all_replicas(&self, sites: &[&str]) -> anyhow::Result<()> {
-        let began = Instant::now();
-        loop {
-            let Err(error) = self.wait_for_replicas(sites).await else {
-                return Ok(());
-            };
+        let wait = Wait::new("the replicas", WAIT_TIMEOUT).every(POLL_INTERVAL);
+        while let Err(error) = self.wait_for_replicas(sites).await {
             // Retry, because a server may be starting or the primary may have moved.
-            if began.elapsed() > WAIT_TIMEOUT {
-                return Err(error);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await.or(Err(error))?;
         }
+        Ok(())
     }
 
     async fn wait_for_replicas(&self, sites: &[&str]) -> anyhow::Result<()> {
@@ -389,7 +378,7 @@ impl<'a> ComposeGroup<'a> {
 
     /// Waits until the site's server has accepted more writes.
     pub async fn await_writes(&self, site: &str) -> anyhow::Result<()> {
-        let started = Instant::now();
+        let wait = Wait::new(format!("{site} to accept {MIN_WRITES} writes"), WAIT_TIMEOUT).every(POLL_INTERVAL);
         let mut first = None;
         loop {
             // The client creates its table at startup.
@@ -398,10 +387,7 @@ impl<'a> ComposeGroup<'a> {
             {
                 return Ok(());
             }
-            if started.elapsed() > WAIT_TIMEOUT {
-                bail!("{site} did not accept {MIN_WRITES} writes within {WAIT_TIMEOUT:?}");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry().await?;
         }
     }
 

@@ -6,6 +6,7 @@ mod injection_point;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use bloodraven_lab::Wait;
 use bloodraven_stack::FailoverRequest;
 use bloodraven_types::enums::{EmergencyOutcome, Outcome, Phase};
 use bloodraven_types::{Group, PlannedFailover, RunId};
@@ -157,7 +158,7 @@ impl<'a> ScenarioRun<'a> {
 
     /// Waits until the second of two requests is rejected, or completes after the first.
     async fn wait_for_second_request(&mut self, second: &FailoverRequest, before: &Events) -> anyhow::Result<()> {
-        let began = Instant::now();
+        let wait = Wait::new("the second request", PHASE_TIMEOUT).every(POLL_INTERVAL);
         while self.group.events(REJECTED_REASON).await? == *before {
             if second.run(&self.group.object.read().await?).is_some() {
                 match self.group.wait_for_run(second).await {
@@ -166,13 +167,12 @@ impl<'a> ScenarioRun<'a> {
                 }
                 return Ok(());
             }
-            if began.elapsed() > PHASE_TIMEOUT {
+            if wait.retry().await.is_err() {
                 let message =
                     format!("the second request was neither executed nor rejected with a {REJECTED_REASON} Event");
                 self.failures.push(message);
                 return Ok(());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.runs.push(format!("to {FIRST}: refused"));
         Ok(())

@@ -1,9 +1,10 @@
 //! Wall clock skew.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bloodraven_lab::Wait;
 
 use super::injectable::InjectableFault;
 use crate::environment::{Hardware, Pods, Project, checked_output, docker};
@@ -84,16 +85,14 @@ impl ClockSkew<'_> {
         } else {
             time_of_component
         };
-        let began = Instant::now();
+        let wait = Wait::new(format!("a clock {} s ahead", self.ahead), CLOCK_CHANGE_TIMEOUT).every(POLL_INTERVAL);
         loop {
             let ahead = time(&container)? - now().as_second();
             if (ahead - self.ahead).abs() <= TOLERANCE_SECONDS {
                 return Ok(());
             }
-            if began.elapsed() > CLOCK_CHANGE_TIMEOUT {
-                bail!("the clock is {ahead} s ahead, expected {} s", self.ahead);
-            }
-            std::thread::sleep(POLL_INTERVAL);
+            wait.retry_blocking()
+                .map_err(|timeout| timeout.with_last(format!("{ahead} s ahead")))?;
         }
     }
 }

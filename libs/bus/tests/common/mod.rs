@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bloodraven_bus::{BusOptions, Connection, Delivery, Inbox, InboxOptions, NatsBus, connect, ensure_stream};
-use bloodraven_lab::{Lab, LabOptions};
+use bloodraven_lab::{Lab, LabOptions, Wait};
 use bloodraven_messages::latest::{Payload, SubjectFilter};
 use bloodraven_ports::Clock;
 use bloodraven_types::command::ProbeGrant;
@@ -303,10 +303,9 @@ impl Drop for Replica {
 
 /// Waits for a condition.
 pub(crate) async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let wait = Wait::new(what, WAIT_TIMEOUT).every(Duration::from_millis(10));
     while !holds() {
-        assert!(Instant::now() < deadline, "not within {WAIT_TIMEOUT:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        wait.retry().await.unwrap();
     }
 }
 
@@ -315,16 +314,12 @@ pub(crate) async fn retry_until_ok<T, E: std::error::Error, F: Future<Output = R
     what: &str,
     mut call: impl FnMut() -> F,
 ) -> T {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let wait = Wait::new(what, WAIT_TIMEOUT);
     loop {
         match call().await {
             Ok(value) => return value,
-            Err(error) => assert!(
-                Instant::now() < deadline,
-                "not within {WAIT_TIMEOUT:?}: {what}: {error:?}"
-            ),
+            Err(error) => wait.retry_after(format!("{error:?}")).await.unwrap(),
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 

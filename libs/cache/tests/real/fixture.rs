@@ -1,10 +1,10 @@
 //! Shared fixture: a lab's cache servers, accessed through the controllers' adapter.
 
 use std::error::Error;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bloodraven_cache::{CacheCredentials, CacheOptions, CachePasswords, RedisCache};
-use bloodraven_lab::{CacheImplementation, Lab, LabOptions, ProcessName, ProcessState};
+use bloodraven_lab::{CacheImplementation, Lab, LabOptions, ProcessName, ProcessState, Wait};
 use bloodraven_ports::{Cache, CacheAddress, CacheObservation, CacheTakeover};
 use bloodraven_types::GroupKey;
 use redis::aio::MultiplexedConnection;
@@ -76,17 +76,14 @@ impl Caches {
         what: &str,
         holds: impl Fn(&CacheObservation) -> bool,
     ) -> TestResult<CacheObservation> {
-        let started = Instant::now();
+        let wait = Wait::new(format!("{site}: {what}"), WAIT_TIMEOUT).every(Duration::from_millis(20));
         loop {
             let last = match self.cache.observe(&self.address(site)).await {
                 Ok(seen) if holds(&seen) => return Ok(seen.observation),
                 Ok(seen) => format!("{seen:?}"),
                 Err(error) => error.to_string(),
             };
-            if started.elapsed() > WAIT_TIMEOUT {
-                return Err(format!("{site}: {what} did not come about within {WAIT_TIMEOUT:?}: {last}").into());
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            wait.retry_after(last).await?;
         }
     }
 
@@ -102,12 +99,9 @@ impl Caches {
 
     /// Waits until a server has exited, as a Dragonfly master does after a takeover.
     pub(crate) async fn wait_for_exit(&self, site: &str) -> TestResult {
-        let started = Instant::now();
+        let wait = Wait::new(format!("the cache of {site} to exit"), WAIT_TIMEOUT).every(Duration::from_millis(10));
         while self.lab.process_state(&Self::process(site))? != ProcessState::Stopped {
-            if started.elapsed() > WAIT_TIMEOUT {
-                return Err(format!("the cache of {site} lives on").into());
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            wait.retry().await?;
         }
         Ok(())
     }
@@ -116,12 +110,9 @@ impl Caches {
     pub(crate) async fn wait_for_takeover_request(&self, site: &str) -> TestResult {
         let mut nodes = self.lab.valkey_nodes().iter();
         let node = nodes.find(|node| node.site == site).ok_or("no such cache")?;
-        let started = Instant::now();
+        let wait = Wait::new(format!("a takeover request at {site}"), WAIT_TIMEOUT).every(Duration::from_millis(5));
         while !std::fs::read_to_string(&node.log)?.contains("REPLTAKEOVER") {
-            if started.elapsed() > WAIT_TIMEOUT {
-                return Err(format!("the cache of {site} was not asked to take over").into());
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            wait.retry().await?;
         }
         Ok(())
     }

@@ -13,9 +13,9 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bloodraven_lab::CacheImplementation;
+use bloodraven_lab::{CacheImplementation, Wait};
 use redis::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -126,17 +126,14 @@ impl Session {
 
     async fn execute(&mut self, connection: &str, command: &str) -> TestResult<Vec<String>> {
         let (command, awaited) = command.split_once(" | until ").unwrap_or((command, ""));
-        let deadline = Instant::now() + TIMEOUT;
+        let wait = Wait::new(awaited, TIMEOUT).every(Duration::from_millis(10));
         loop {
             let reply = tokio::time::timeout(TIMEOUT, self.send(connection, command)).await??;
             let lines = reply.map_or_else(|| vec!["(closed)".to_owned()], |reply| self.render(command, &reply));
             if lines.join(" ").contains(awaited) {
                 return Ok(lines);
             }
-            if Instant::now() > deadline {
-                return Err(format!("the last reply was {lines:?}").into());
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            wait.retry_after(format!("{lines:?}")).await?;
         }
     }
 

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use bloodraven_kubernetes::{ConnectOptions, KubernetesStore, StoreOptions, connect};
-use bloodraven_lab::{Lab, LabOptions, kubectl};
+use bloodraven_lab::{Lab, LabOptions, Wait, kubectl};
 use bloodraven_ports::GroupStore;
 use bloodraven_service::SystemClock;
 use bloodraven_types::{Group, GroupKey};
@@ -104,14 +104,13 @@ impl Cluster {
 
 /// Polls a group until `wanted` returns true.
 pub(crate) async fn wait_for_group(store: &KubernetesStore, key: &GroupKey, wanted: impl Fn(&Group) -> bool) -> Group {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
+    let wait = Wait::new(format!("the expected state of {key}"), Duration::from_secs(20));
     loop {
         if let Ok(group) = store.get(key).await
             && wanted(&group)
         {
             return group;
         }
-        assert!(tokio::time::Instant::now() < deadline, "{key} did not become as wanted");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.retry().await.unwrap();
     }
 }

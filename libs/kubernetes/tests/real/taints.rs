@@ -1,9 +1,10 @@
 //! Node taints on a real API server.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bloodraven_kubernetes::KubernetesTaints;
+use bloodraven_lab::Wait;
 use bloodraven_ports::{GroupStore, NodeTaints, TaintAction, TaintOutcome};
 use bloodraven_types::{Group, GroupKey, SiteName};
 use serde_json::{Value, json};
@@ -48,10 +49,9 @@ async fn set_up_nodes_and_group(cluster: &Cluster) -> (Group, KubernetesTaints) 
 async fn grant_permissions(cluster: &Cluster) {
     let taints = KubernetesTaints::new(cluster.client("bloodraven-publisher").await);
     cluster.kubectl(&["create"], Some(TAINT_RBAC)).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let wait = Wait::new("the permissions", Duration::from_secs(20));
     while let Err(refusal) = taints.list_groups_with_taints().await {
-        assert!(Instant::now() < deadline, "{refusal}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.retry_after(refusal).await.unwrap();
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bloodraven_lab::{Lab, LabOptions, MysqlAccount};
+use bloodraven_lab::{Lab, LabOptions, MysqlAccount, Wait};
 use bloodraven_mysql::{MysqlDatabase, MysqlOptions, MysqlSession};
 use bloodraven_mysql_proxy::{Options, Primary, Proxy, Route, TlsOptions};
 use bloodraven_ports::{AllowedHosts, Database as _, DatabaseSession as _, ServerAddress};
@@ -13,7 +13,6 @@ use mysql_async::{Conn, OptsBuilder, SslOpts};
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const SWITCHING: Route = Route::Switching { fence_grace: TIMEOUT };
@@ -328,9 +327,8 @@ pub(crate) fn assert_disconnected(outcome: mysql_async::Result<()>) {
 }
 
 pub(crate) async fn eventually(mut check: impl AsyncFnMut() -> Result<(), String>) {
-    let deadline = Instant::now() + TIMEOUT / 2;
+    let wait = Wait::new("the check to pass", TIMEOUT / 2).every(Duration::from_millis(20));
     while let Err(last) = check().await {
-        assert!(Instant::now() < deadline, "timed out: {last}");
-        sleep(Duration::from_millis(20)).await;
+        wait.retry_after(last).await.unwrap();
     }
 }

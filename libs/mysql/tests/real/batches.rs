@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use bloodraven_lab::{Lab, MysqlAccount, TcpFault, TcpFaultProxy};
+use bloodraven_lab::{FaultNetwork, Lab, LinkFault, LinkRule, MysqlAccount};
 use bloodraven_mysql::{MysqlDatabase, MysqlSession};
 use bloodraven_ports::{ApplicationSession, Database as _, DatabaseError, DatabaseSession as _, ServerAddress};
 use mysql_async::prelude::Queryable as _;
@@ -146,13 +146,15 @@ async fn obstacles_are_handled_as_by_single_statements() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_detachment_resets_nothing() {
     let lab = two_servers("late-detachment").await;
-    let link = TcpFaultProxy::start(lab.site(REPLICA).unwrap().address())
+    let network = FaultNetwork::default();
+    let relay = network
+        .relay(REPLICA, lab.site(REPLICA).unwrap().address())
         .await
         .unwrap();
-    let mut late = session_through(&lab, REPLICA, link.address()).await;
+    let mut late = session_through(&lab, REPLICA, relay).await;
     late.observe().await.unwrap();
     let id = late.connection_id();
-    link.set_both(TcpFault::BlackHole);
+    let cut = network.apply([LinkRule::everywhere(LinkFault::Cut)]);
     let sent = Instant::now();
     let outcome = late.detach_and_observe().await;
     assert!(
@@ -161,7 +163,7 @@ async fn a_late_detachment_resets_nothing() {
     );
     drop(late);
     tokio::time::sleep_until(sent + Duration::from_secs(6)).await;
-    link.set_both(TcpFault::Pass);
+    drop(cut);
     let mut admin = root(&lab, REPLICA).await;
     eventually("the late session has ended", async || !is_listed(&mut admin, id).await).await;
     let observed = session(&lab, REPLICA).await.observe().await.unwrap();

@@ -1,16 +1,16 @@
 //! The writes that a fence stops, and the sessions that it does not wait for.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bloodraven_lab::{AfterRejection, MysqlAccount, Wait, Writer, WriterOptions};
 use bloodraven_mysql::MysqlSession;
 use bloodraven_ports::{DatabaseError, DatabaseSession as _, LocalDatabase as _};
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, Opts, OptsBuilder};
 
 use crate::fixture::{
-    SOURCE, application, create_table, error_code, eventually, local_server, one_server, read_only_flags, root, session,
+    SOURCE, WAIT_TIMEOUT, application, create_table, error_code, eventually, local_server, one_server, read_only_flags,
+    root, session,
 };
 
 /// `ER_OPTION_PREVENTS_STATEMENT`: the server is read-only.
@@ -62,14 +62,16 @@ async fn a_privileged_writer_is_stopped() {
     admin.query_drop("SET GLOBAL read_only = ON").await.unwrap();
     assert!(session.observe().await.unwrap().is_writable());
 
-    let writer = Writer::start(root(&lab, SOURCE).await, "INSERT INTO app.t (n) VALUES (1)");
-    writer.wait_for_acknowledgements(20).await;
+    let socket = lab.site(SOURCE).unwrap().socket.display().to_string();
+    let as_root = OptsBuilder::default().user(Some("root")).socket(Some(socket));
+    let writer = start_writer(as_root, "INSERT INTO app.t (n) VALUES (1)".to_owned());
+    writer.wait_for_writes(21, WAIT_TIMEOUT).await.unwrap();
     session.set_super_read_only().await.unwrap();
     let (_, fenced) = session.read_gtid_executed().await.unwrap();
     // Wait for many rejections, to prove that the writer kept trying.
-    writer.wait_for_rejections(200).await;
+    writer.wait_for_errors(201, WAIT_TIMEOUT).await.unwrap();
     let (_, later) = session.read_gtid_executed().await.unwrap();
-    let acknowledged = writer.stop().await;
+    let acknowledged = stop_writer(writer).await;
 
     assert_eq!(later, fenced);
     let rows: Option<u64> = admin
@@ -160,17 +162,18 @@ async fn the_fenced_set_never_changes() {
     for milliseconds in [0, 1, 3, 8] {
         let transaction =
             format!("BEGIN; INSERT INTO t (n) VALUES ({milliseconds}); SELECT SLEEP({milliseconds} / 1000); COMMIT");
-        writers.push(Writer::start(application(&lab, SOURCE).await, transaction));
+        let server = lab.mysql_opts(SOURCE, MysqlAccount::App).unwrap();
+        writers.push(start_writer(server, transaction));
     }
     for _ in 0..20 {
         let (_, open) = session.read_gtid_executed().await.unwrap();
         for writer in &writers {
-            writer.wait_for_acknowledgements(3).await;
+            writer.wait_for_writes(4, WAIT_TIMEOUT).await.unwrap();
         }
         fence_with_retries(&mut session).await;
         let (_, fenced) = session.read_gtid_executed().await.unwrap();
         for writer in &writers {
-            writer.wait_for_rejections(3).await;
+            writer.wait_for_errors(4, WAIT_TIMEOUT).await.unwrap();
         }
         let (_, later) = session.read_gtid_executed().await.unwrap();
         assert_eq!(later, fenced);
@@ -179,7 +182,7 @@ async fn the_fenced_set_never_changes() {
     }
     let mut acknowledged = 0;
     for writer in writers {
-        acknowledged += writer.stop().await;
+        acknowledged += stop_writer(writer).await;
     }
     let rows: Option<u64> = admin.query_first("SELECT COUNT(*) - 1 FROM app.t").await.unwrap();
     assert_eq!(rows, Some(acknowledged), "rows, and acknowledged transactions");
@@ -205,66 +208,25 @@ async fn flush_count(admin: &mut Conn) -> String {
     row.unwrap().1
 }
 
-/// A client that repeats one statement and counts the results.
-struct Writer {
-    counts: Arc<Counts>,
-    task: tokio::task::JoinHandle<()>,
+/// Starts a client that repeats one statement without a pause.
+fn start_writer(server: impl Into<Opts>, statement: String) -> Writer {
+    let options = WriterOptions {
+        after_rejection: AfterRejection::RollBack,
+        ..WriterOptions::default()
+    };
+    Writer::start(server, options, move |_| statement.clone())
 }
 
-#[derive(Default)]
-struct Counts {
-    stop: AtomicBool,
-    acknowledged: AtomicU64,
-    refused: AtomicU64,
-}
-
-impl Writer {
-    fn start(mut connection: Conn, statement: impl Into<String>) -> Self {
-        let counts = Arc::new(Counts::default());
-        let shared = Arc::clone(&counts);
-        let statement = statement.into();
-        let task = tokio::spawn(async move {
-            while !shared.stop.load(Ordering::SeqCst) {
-                match connection.query_drop(statement.as_str()).await {
-                    Ok(()) => {
-                        shared.acknowledged.fetch_add(1, Ordering::SeqCst);
-                    }
-                    Err(mysql_async::Error::Server(error)) => {
-                        assert_eq!(error.code, READ_ONLY, "{error}");
-                        shared.refused.fetch_add(1, Ordering::SeqCst);
-                        connection.query_drop("ROLLBACK").await.unwrap();
-                    }
-                    Err(error) => panic!("the writer lost its server: {error}"),
-                }
-            }
-        });
-        Self { counts, task }
+/// Stops the client, checks that only fences made it fail, and returns the number of acknowledged statements.
+async fn stop_writer(writer: Writer) -> u64 {
+    let log = writer.stop().await;
+    for error in &log.errors {
+        assert!(
+            matches!(error, mysql_async::Error::Server(error) if error.code == READ_ONLY),
+            "{error}"
+        );
     }
-
-    /// Waits for more than `more` further acknowledgements.
-    async fn wait_for_acknowledgements(&self, more: u64) {
-        Self::wait_for_increase(&self.counts.acknowledged, more).await;
-    }
-
-    /// Waits for more than `more` further rejections.
-    async fn wait_for_rejections(&self, more: u64) {
-        Self::wait_for_increase(&self.counts.refused, more).await;
-    }
-
-    async fn wait_for_increase(counter: &AtomicU64, more: u64) {
-        let start = counter.load(Ordering::SeqCst);
-        crate::fixture::eventually("the writer makes progress", async || {
-            counter.load(Ordering::SeqCst) > start + more
-        })
-        .await;
-    }
-
-    /// Stops the client and returns the number of acknowledged statements.
-    async fn stop(self) -> u64 {
-        self.counts.stop.store(true, Ordering::SeqCst);
-        self.task.await.unwrap();
-        self.counts.acknowledged.load(Ordering::SeqCst)
-    }
+    log.acknowledged.len() as u64
 }
 
 /// The sidecar's account can restart the event scheduler, after which events still fire, and a scheduler that an
@@ -281,14 +243,13 @@ async fn the_event_scheduler_recomputes_its_schedule() {
         .unwrap();
     server.restart_event_scheduler().await.unwrap();
     let before: Option<u64> = root.query_first("SELECT COUNT(*) FROM app.t").await.unwrap();
-    let began = Instant::now();
+    let wait = Wait::new("an event to fire", Duration::from_secs(5));
     loop {
         let now: Option<u64> = root.query_first("SELECT COUNT(*) FROM app.t").await.unwrap();
         if now > before {
             break;
         }
-        assert!(began.elapsed() < Duration::from_secs(5), "no event fires any more");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        wait.retry().await.unwrap();
     }
     root.query_drop("SET GLOBAL event_scheduler = OFF").await.unwrap();
     server.restart_event_scheduler().await.unwrap();

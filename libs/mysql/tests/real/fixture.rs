@@ -1,9 +1,9 @@
 //! Shared fixtures: small labs, and sessions as the controllers, the application and `root`.
 
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bloodraven_lab::{Lab, LabOptions, MysqlAccount, SiteOptions, SiteRole};
+use bloodraven_lab::{Lab, LabOptions, MysqlAccount, SiteOptions, SiteRole, Wait};
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer, MysqlDatabase, MysqlOptions, MysqlSession};
 use bloodraven_ports::{Database as _, LocalDatabase as _, ServerAddress};
 use mysql_async::Conn;
@@ -16,7 +16,7 @@ pub(crate) const SOURCE: &str = "iad";
 pub(crate) const REPLICA: &str = "pdx";
 
 /// Timeout for `eventually`, with slack for a loaded machine.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One writable server.
 pub(crate) async fn one_server(hint: &str) -> Lab {
@@ -173,10 +173,9 @@ pub(crate) fn error_code<T: std::fmt::Debug>(outcome: mysql_async::Result<T>) ->
 
 /// Polls until `condition` returns true.
 pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let started = Instant::now();
+    let wait = Wait::new(what, WAIT_TIMEOUT).every(Duration::from_millis(10));
     while !condition().await {
-        assert!(started.elapsed() < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        wait.retry().await.unwrap();
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bloodraven_lab::{TcpFault, TcpFaultProxy};
+use bloodraven_lab::{FaultNetwork, LinkFault, LinkRule};
 use bloodraven_mysql::MysqlDatabase;
 use bloodraven_ports::{Database as _, DatabaseError, DatabaseSession as _, ServerAddress};
 use mysql_async::prelude::Queryable as _;
@@ -52,10 +52,11 @@ async fn a_late_unfence_has_no_effect() {
     let mut admin = root(&lab, SOURCE).await;
     let direct = address(&lab, SOURCE);
     let server = format!("{}:{}", direct.host, direct.port).parse().unwrap();
-    let link = TcpFaultProxy::start(server).await.unwrap();
+    let network = FaultNetwork::default();
+    let relay = network.relay(SOURCE, server).await.unwrap();
     let through = ServerAddress {
-        host: link.address().ip().to_string(),
-        port: link.address().port(),
+        host: relay.ip().to_string(),
+        port: relay.port(),
         ..direct
     };
     let mut session = MysqlDatabase::new(options(&lab)).open(&through).await.unwrap();
@@ -71,7 +72,7 @@ async fn a_late_unfence_has_no_effect() {
     session.observe().await.unwrap();
 
     let id = session.connection_id();
-    link.set_both(TcpFault::BlackHole);
+    let cut = network.apply([LinkRule::everywhere(LinkFault::Cut)]);
     let sent = Instant::now();
     let outcome = session.make_writable().await;
     assert!(
@@ -80,7 +81,7 @@ async fn a_late_unfence_has_no_effect() {
     );
     drop(session);
     tokio::time::sleep_until(sent + Duration::from_secs(6)).await;
-    link.set_both(TcpFault::Pass);
+    drop(cut);
     eventually("the late session has ended", async || !is_listed(&mut admin, id).await).await;
     assert_eq!(read_only_flags(&mut admin).await, (true, true));
 }

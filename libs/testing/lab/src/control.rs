@@ -1,6 +1,6 @@
 //! Kills, pauses and starts individual lab processes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
@@ -8,6 +8,7 @@ use crate::error::LabError;
 use crate::lab::Lab;
 use crate::process::{POLL_INTERVAL, ProcessId, ProcessName, ProcessSpec, ProcessState};
 use crate::servers::nats;
+use crate::wait::Wait;
 
 /// Time allowed for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -130,12 +131,11 @@ impl Lab {
         word: &'static str,
         timeout: Duration,
     ) -> Result<(), LabError> {
-        let started = Instant::now();
+        let wait = Wait::new(word, timeout).every(POLL_INTERVAL / 5);
         while id.state() != wanted {
-            if started.elapsed() > timeout {
-                return Err(spec.timeout_error(word, started.elapsed()));
-            }
-            tokio::time::sleep(POLL_INTERVAL / 5).await;
+            wait.retry()
+                .await
+                .map_err(|timeout| spec.timeout_error(word, timeout.waited))?;
         }
         Ok(())
     }

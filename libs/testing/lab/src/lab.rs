@@ -19,6 +19,7 @@ use crate::servers::mysql_setup::{LocalServer, Source};
 use crate::servers::{knot, kube, mysql, nats, valkey};
 use crate::state::{self, Credentials, LabState, MysqlNode};
 use crate::status::{LabStatus, ProcessStatus};
+use crate::wait::Wait;
 
 /// Time allowed for a server to become ready. A loaded machine needs much of it.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -192,7 +193,9 @@ impl Lab {
             }
             (Some(_) | None, _) => None,
         };
-        let started = Instant::now();
+        // Each probe makes the API server run and log all of its checks, which slows its startup.
+        let intervals = if *name == ProcessName::KubeApiserver { 10 } else { 1 };
+        let wait = Wait::new("readiness", START_TIMEOUT).every(POLL_INTERVAL * intervals);
         loop {
             if spec.state() == ProcessState::Stopped {
                 let exits = self.exits.lock().unwrap_or_else(PoisonError::into_inner);
@@ -204,12 +207,9 @@ impl Lab {
             if self.is_ready(name, kube_client.as_ref()).await {
                 return Ok(());
             }
-            if started.elapsed() > START_TIMEOUT {
-                return Err(spec.timeout_error("ready", started.elapsed()));
-            }
-            // Each probe makes the API server run and log all of its checks, which slows its startup.
-            let intervals = if *name == ProcessName::KubeApiserver { 10 } else { 1 };
-            tokio::time::sleep(POLL_INTERVAL * intervals).await;
+            wait.retry()
+                .await
+                .map_err(|timeout| spec.timeout_error("ready", timeout.waited))?;
         }
     }
 
@@ -345,12 +345,11 @@ impl Lab {
         }
         try_join_all(self.state.nats.iter().map(async |node| {
             let spec = self.spec(&ProcessName::Nats(node.number))?;
-            let started = Instant::now();
+            let wait = Wait::new("a JetStream leader", START_TIMEOUT).every(POLL_INTERVAL);
             while !nats::has_meta_leader(node).await {
-                if started.elapsed() > START_TIMEOUT {
-                    return Err(spec.timeout_error("part of a JetStream cluster with a leader", started.elapsed()));
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
+                wait.retry().await.map_err(|timeout| {
+                    spec.timeout_error("part of a JetStream cluster with a leader", timeout.waited)
+                })?;
             }
             Ok(())
         }))

@@ -52,7 +52,9 @@ mod servers;
 mod state;
 mod status;
 mod volume;
+mod wait;
 mod wall_clock;
+mod writer;
 
 pub use access::MysqlAccount;
 pub use bloodraven_server_binaries::{
@@ -61,8 +63,7 @@ pub use bloodraven_server_binaries::{
 };
 pub use error::LabError;
 pub use faults::{
-    CallerProxy, Direction, FaultNetwork, HttpFault, HttpFaultProxy, HttpRule, LinkFault, LinkHandle, LinkRule,
-    RuleHandle, TcpFault, TcpFaultProxy,
+    Direction, FaultNetwork, HttpFault, HttpFaultProxy, HttpRule, LinkFault, LinkHandle, LinkRule, RuleHandle,
 };
 pub use files::{random_hex, write_private};
 pub use http::{get as http_get, get_within as http_get_within};
@@ -78,4 +79,6 @@ pub use servers::kube::{
 pub use servers::mysql_setup::{LocalServer, Source};
 pub use state::{Account, Credentials, KnotNode, KubeNode, MysqlNode, NatsNode, ValkeyNode};
 pub use status::{LabStatus, ProcessStatus};
+pub use wait::{TimedOut, Wait, eventually};
 pub use wall_clock::WallClock;
+pub use writer::{AcknowledgedWrite, AfterRejection, WriteLog, Writer, WriterOptions};

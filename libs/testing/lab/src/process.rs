@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bloodraven_server_binaries::InstallError;
 use nix::sys::signal::{Signal, kill};
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::LabError;
 use crate::files;
+use crate::wait::Wait;
 
 /// Time allowed for a killed process to leave the process table.
 const KILL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -330,14 +331,12 @@ pub(crate) fn kill_all(specs: &[ProcessSpec]) -> Result<(), LabError> {
         id.signal(Signal::SIGKILL);
     }
     let own = nix::unistd::getpid().as_raw();
-    let started = Instant::now();
+    let wait = Wait::new("the processes to exit", KILL_TIMEOUT).every(POLL_INTERVAL / 5);
     for (spec, id) in running {
         // Wait until our own children are reaped. For other processes, exiting is enough.
         while id.state() != ProcessState::Stopped || (id.is_listed() && parent(id.pid) == Some(own)) {
-            if started.elapsed() > KILL_TIMEOUT {
-                return Err(spec.timeout_error("gone", started.elapsed()));
-            }
-            std::thread::sleep(POLL_INTERVAL / 5);
+            wait.retry_blocking()
+                .map_err(|timeout| spec.timeout_error("gone", timeout.waited))?;
         }
     }
     Ok(())
@@ -378,11 +377,11 @@ fn stat_after_name(pid: i32) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use std::process::Command;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use nix::sys::signal::Signal;
 
-    use super::{ProcessId, ProcessName, ProcessState, stat_fields};
+    use super::{ProcessId, ProcessName, ProcessState, Wait, stat_fields};
 
     /// Every process name round-trips through its text form, and invalid names are rejected.
     #[test]
@@ -419,19 +418,14 @@ mod tests {
         let mut child = Command::new("python3").args(["-c", leaves_a_thread]).spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
         let id = ProcessId::of(pid).unwrap();
-        let begin = Instant::now();
+        let wait = Wait::new("the process to exit", Duration::from_secs(30)).every(Duration::from_millis(5));
         while stat_fields(pid).unwrap().state != 'Z' {
-            assert!(
-                begin.elapsed() < Duration::from_secs(30),
-                "the main thread did not exit"
-            );
-            std::thread::sleep(Duration::from_millis(5));
+            wait.retry_blocking().unwrap();
         }
         assert_eq!(id.state(), ProcessState::Running);
         id.signal(Signal::SIGKILL);
         while id.state() != ProcessState::Stopped {
-            assert!(begin.elapsed() < Duration::from_secs(30), "the process did not exit");
-            std::thread::sleep(Duration::from_millis(5));
+            wait.retry_blocking().unwrap();
         }
         assert!(id.is_listed(), "the process has not been reaped yet");
         child.wait().unwrap();

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::{Direction, HttpFault, HttpFaultProxy, HttpRule, TcpFault, TcpFaultProxy};
+use bloodraven_lab::{Direction, FaultNetwork, HttpFault, HttpFaultProxy, HttpRule, LinkFault, LinkRule, Wait};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
@@ -63,14 +63,9 @@ impl RecordingServer {
     }
 
     async fn await_requests(&self, wanted: usize) {
-        let started = Instant::now();
+        let wait = Wait::new(format!("{wanted} requests"), WAIT_TIMEOUT).every(Duration::from_millis(5));
         while self.request_count() != wanted {
-            assert!(
-                started.elapsed() < WAIT_TIMEOUT,
-                "{} requests came, {wanted} were waited for",
-                self.request_count()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            wait.retry_after(self.request_count()).await.unwrap();
         }
     }
 }
@@ -198,21 +193,21 @@ async fn read_echo(stream: &mut TcpStream, text: &str, limit: Duration) -> Optio
 /// A black hole in either direction withholds bytes until it is healed, and loses none.
 #[tokio::test]
 async fn withheld_bytes_arrive_later() {
-    let proxy = TcpFaultProxy::start(echo().await).await.unwrap();
-    let mut stream = TcpStream::connect(proxy.address()).await.unwrap();
+    let network = FaultNetwork::default();
+    let relay = network.relay("echo", echo().await).await.unwrap();
+    let mut stream = TcpStream::connect(relay).await.unwrap();
     assert_eq!(
         read_echo(&mut stream, "one", WAIT_TIMEOUT).await.unwrap().unwrap(),
         "one"
     );
 
     for direction in [Direction::ToServer, Direction::ToClient] {
-        proxy.heal();
-        proxy.set(direction, TcpFault::BlackHole);
+        let black_hole = network.apply([LinkRule::everywhere(LinkFault::BlackHole(direction))]);
         assert!(
             read_echo(&mut stream, "three", SHORT_TIMEOUT).await.is_none(),
             "{direction:?}"
         );
-        proxy.heal();
+        drop(black_hole);
         let mut late = [0; 5];
         tokio::time::timeout(WAIT_TIMEOUT, stream.read_exact(&mut late))
             .await

@@ -8,7 +8,7 @@ mod on_real_servers {
     use std::process::{Command, Stdio};
     use std::time::{Duration, Instant};
 
-    use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole};
+    use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole, Wait};
     use bloodraven_ledger::ordered::{AnomalyKind, Operation, Snapshot, Tables, Transaction, Workload, check};
     use bloodraven_ledger::{
         Ledger, LedgerRun, Options, Report, Survivor, TableName, WriterNumber, evaluate, load, prepare, read, report,
@@ -135,10 +135,9 @@ mod on_real_servers {
 
     /// Polls `poll` until its result satisfies `wanted`.
     async fn wait_until<T: Debug>(what: &str, poll: impl Fn() -> T, wanted: impl Fn(&T) -> bool) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let wait = Wait::new(what, WAIT_TIMEOUT).every(Duration::from_millis(5));
         while let Some(found) = Some(poll()).filter(|found| !wanted(found)) {
-            assert!(Instant::now() < deadline, "waited for {what}, found {found:?}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            wait.retry_after(format!("{found:?}")).await.unwrap();
         }
     }
 

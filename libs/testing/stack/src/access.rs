@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 use std::time::Duration;
 
-use bloodraven_lab::{LabError, kubectl};
+use bloodraven_lab::{LabError, TimedOut, kubectl};
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::{Group, RunId};
 
@@ -39,10 +39,12 @@ impl Stack {
             .await?
             .status;
         let site = status.last_failover.map(|last| last.target).or(status.active_site);
-        site.map(|site| site.to_string()).ok_or_else(|| StackError::TimedOut {
-            what: "an active site".to_owned(),
-            waited: ACTIVE_SITE_TIMEOUT,
-            last: "the group has none".to_owned(),
+        site.map(|site| site.to_string()).ok_or_else(|| {
+            StackError::from(TimedOut {
+                what: "an active site".to_owned(),
+                waited: ACTIVE_SITE_TIMEOUT,
+                last: Some("the group has none".to_owned()),
+            })
         })
     }
 

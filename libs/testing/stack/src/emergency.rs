@@ -3,6 +3,7 @@
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
+use bloodraven_lab::{TimedOut, Wait};
 use bloodraven_types::emergency::StopProof;
 use bloodraven_types::enums::{ConvergenceState, Durability, EmergencyOutcome};
 use bloodraven_types::group::SiteStatus;
@@ -17,8 +18,6 @@ use crate::stack::Stack;
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(40);
 /// The fraction of the lease that must remain for the holder's sidecar to count as renewing it.
 const MIN_LEASE_FRACTION: f64 = 0.7;
-/// Interval between checks.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of one emergency failover drill.
 #[derive(Clone, Debug, Serialize)]
@@ -61,24 +60,14 @@ impl Stack {
         let what = format!("{active} to be active with every other site replicating from it");
         self.wait_until(&what, SETTLE_TIMEOUT, |group| is_followed(group, &active))
             .await?;
-        let started = Instant::now();
-        loop {
-            let problem = self.sidecar_problem(&active).await;
-            let Some(last) = problem else {
-                if self.read_group().await?.spec.durability == Durability::SemiSync {
-                    self.wait_for_semi_sync().await?;
-                }
-                return Ok(active);
-            };
-            if started.elapsed() > SETTLE_TIMEOUT {
-                return Err(StackError::TimedOut {
-                    what: "healthy sidecars".to_owned(),
-                    waited: started.elapsed(),
-                    last,
-                });
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+        let wait = Wait::new("healthy sidecars", SETTLE_TIMEOUT);
+        while let Some(problem) = self.sidecar_problem(&active).await {
+            wait.retry_after(problem).await?;
         }
+        if self.read_group().await?.spec.durability == Durability::SemiSync {
+            self.wait_for_semi_sync().await?;
+        }
+        Ok(active)
     }
 
     /// Waits until the status shows semi-synchronous replication active on the primary, with every eligible site
@@ -154,10 +143,12 @@ impl Stack {
             let outcome = run.result.as_ref().map(|result| result.outcome);
             outcome == Some(EmergencyOutcome::Promoted)
         })
-        .ok_or_else(|| StackError::TimedOut {
-            what: "a promotion".to_owned(),
-            waited: started.elapsed(),
-            last: format!("{:#?}", group.status.emergency),
+        .ok_or_else(|| {
+            StackError::from(TimedOut {
+                what: "a promotion".to_owned(),
+                waited: started.elapsed(),
+                last: Some(format!("{:#?}", group.status.emergency)),
+            })
         })
     }
 
@@ -167,16 +158,9 @@ impl Stack {
     /// If `limit` elapses first.
     pub async fn wait_for_writes(&self, ledger: &RunningLedger, count: u64, limit: Duration) -> Result<(), StackError> {
         let wanted = ledger.running.acknowledged() + count;
-        let started = Instant::now();
+        let wait = Wait::new(format!("{count} writes"), limit);
         while ledger.running.acknowledged() < wanted {
-            if started.elapsed() > limit {
-                return Err(StackError::TimedOut {
-                    what: format!("{count} writes"),
-                    waited: started.elapsed(),
-                    last: format!("{:?}", ledger.running.counts()),
-                });
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry_after(format!("{:?}", ledger.running.counts())).await?;
         }
         Ok(())
     }

@@ -2,7 +2,6 @@
 //! output.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use bloodraven_lab::LabError;
 use bloodraven_ledger::LedgerError;
@@ -69,15 +68,8 @@ pub enum StackError {
         state: &'static str,
     },
     /// A wait timed out.
-    #[error("timed out after {waited:.1?} waiting for {what}; last seen: {last}")]
-    TimedOut {
-        /// The expected condition.
-        what: String,
-        /// The time spent waiting.
-        waited: Duration,
-        /// The last observed state.
-        last: String,
-    },
+    #[error(transparent)]
+    TimedOut(#[from] bloodraven_lab::TimedOut),
     /// A Kubernetes API request failed.
     #[error("{doing}")]
     Kube {

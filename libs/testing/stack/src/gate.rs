@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bloodraven_lab::TimedOut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -118,11 +119,11 @@ impl HeldStatement {
             Ok(Err(_)) => "the rule was replaced",
             Err(_) => "no matching statement arrived",
         };
-        Err(StackError::TimedOut {
+        Err(StackError::from(TimedOut {
             what: format!("a statement with {:?}", self.text),
             waited: STATEMENT_TIMEOUT,
-            last: last.to_owned(),
-        })
+            last: Some(last.to_owned()),
+        }))
     }
 }
 

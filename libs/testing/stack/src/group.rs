@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use bloodraven_crd::{MysqlFailoverGroup, StoredGroup};
-use bloodraven_lab::{Lab, MysqlNode, SiteRole};
+use bloodraven_lab::{Lab, MysqlNode, SiteRole, TimedOut};
 use bloodraven_types::annotation::TERMINAL;
 use bloodraven_types::{Group, PlannedFailover, RunId};
 use futures::StreamExt;
@@ -138,11 +138,11 @@ impl GroupObject {
                 Err(error) => last = LastObservation::Failure(error),
             }
         }
-        Err(StackError::TimedOut {
+        Err(StackError::from(TimedOut {
             what: what.to_owned(),
             waited: started.elapsed(),
-            last: last.to_string(),
-        })
+            last: Some(last.to_string()),
+        }))
     }
 }
 

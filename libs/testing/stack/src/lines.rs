@@ -3,14 +3,14 @@
 //! ```text
 //! replicas, controllers ── Replication, Administration, Sidecar ──► first site
 //! first site's sidecar  ── ApiServer, Peers ──► API server, the other sites' sidecars
-//! applications          ── no proxy: always connected
+//! applications          ── no relay: always connected
 //! ```
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use bloodraven_lab::{CallerProxy, Direction, Lab, TcpFault, TcpFaultProxy};
+use bloodraven_lab::{Direction, FaultNetwork, Lab, LinkFault, LinkHandle, LinkRule};
 use mysql_async::prelude::Queryable as _;
 
 use crate::error::StackError;
@@ -43,47 +43,54 @@ impl SiteLink {
         Self::ApiServer,
         Self::Peers,
     ];
+
+    /// The name of the link's relays.
+    fn name(self) -> String {
+        format!("{self:?}")
+    }
 }
 
-/// The fault proxies on the first site's links.
+/// The relays on the first site's links.
 #[derive(Debug)]
 pub struct SiteLinks {
     site: String,
-    replication: TcpFaultProxy,
-    administration: TcpFaultProxy,
-    sidecar: TcpFaultProxy,
-    api_server: TcpFaultProxy,
-    /// Keyed by site.
-    peers: BTreeMap<String, CallerProxy>,
+    relays: FaultNetwork,
+    api_server: SocketAddr,
+    cuts: Mutex<Vec<LinkHandle>>,
 }
 
 impl SiteLinks {
-    /// Starts the proxies. Must run before the group is created, because its spec contains the proxies' addresses.
+    /// Starts the relays. Must run before the group is created, because its spec contains the relays' addresses.
     pub(crate) async fn start(lab: &Lab, options: &mut StackOptions) -> Result<Option<Self>, StackError> {
         let Some((first, others)) = lab.sites().split_first().filter(|_| options.lines) else {
             return Ok(None);
         };
-        let at = |port: u16| SocketAddr::new(first.host, port);
-        let lines = Self {
-            site: first.site.clone(),
-            replication: TcpFaultProxy::start(first.address()).await?,
-            administration: TcpFaultProxy::start(first.admin_address()).await?,
-            sidecar: TcpFaultProxy::start(at(first.sidecar_port)).await?,
-            api_server: TcpFaultProxy::start(lab.kube()?.address).await?,
-            peers: peers(lab, &configuration_name(&first.site)).await?,
-        };
-        let addresses = (lines.replication.address(), lines.administration.address());
-        options.addresses.insert(first.site.clone(), addresses);
-        options
-            .sidecar_ports
-            .insert(first.site.clone(), lines.sidecar.address().port());
-        for (site, proxy) in &lines.peers {
-            options.sidecar_ports.insert(site.clone(), proxy.address().port());
+        let relays = FaultNetwork::default();
+        let replication = relays.relay(&SiteLink::Replication.name(), first.address()).await?;
+        let admin = relays
+            .relay(&SiteLink::Administration.name(), first.admin_address())
+            .await?;
+        let api_server = relays.relay(&SiteLink::ApiServer.name(), lab.kube()?.address).await?;
+        options.addresses.insert(first.site.clone(), (replication, admin));
+        for node in lab.sites() {
+            let link = if node.site == first.site {
+                SiteLink::Sidecar
+            } else {
+                SiteLink::Peers
+            };
+            let sidecar = SocketAddr::new(node.host, node.sidecar_port);
+            let relay = relays.relay(&link.name(), sidecar).await?;
+            options.sidecar_ports.insert(node.site.clone(), relay.port());
         }
         for other in others {
-            repoint(lab, &other.site, lines.replication.address()).await?;
+            repoint(lab, &other.site, replication).await?;
         }
-        Ok(Some(lines))
+        Ok(Some(Self {
+            site: first.site.clone(),
+            relays,
+            api_server,
+            cuts: Mutex::default(),
+        }))
     }
 
     /// The name of the first site.
@@ -94,30 +101,33 @@ impl SiteLinks {
 
     /// Cuts these links: neither data in flight nor new data is delivered.
     pub fn cut(&self, lines: &[SiteLink]) {
-        self.set(lines, &BOTH_DIRECTIONS, TcpFault::BlackHole);
+        self.block(lines, &BOTH_DIRECTIONS);
     }
 
     /// Like [`SiteLinks::cut`], but for one direction only: requests or responses.
     pub fn cut_one_way(&self, lines: &[SiteLink], direction: Direction) {
-        self.set(lines, &[direction], TcpFault::BlackHole);
+        self.block(lines, &[direction]);
     }
 
     /// Restores all links and delivers the data that was held back.
     pub fn heal(&self) {
-        self.set(&SiteLink::ALL, &BOTH_DIRECTIONS, TcpFault::Pass);
+        self.cuts().clear();
     }
 
-    fn set(&self, lines: &[SiteLink], directions: &[Direction], fault: TcpFault) {
-        let set = |proxy: &TcpFaultProxy| directions.iter().for_each(|direction| proxy.set(*direction, fault));
-        for line in lines {
-            match line {
-                SiteLink::Replication => set(&self.replication),
-                SiteLink::Administration => set(&self.administration),
-                SiteLink::Sidecar => set(&self.sidecar),
-                SiteLink::ApiServer => set(&self.api_server),
-                SiteLink::Peers => self.peers.values().for_each(|peer| set(peer.caller())),
-            }
-        }
+    fn block(&self, lines: &[SiteLink], directions: &[Direction]) {
+        let rules = lines.iter().flat_map(|line| {
+            directions.iter().map(|direction| LinkRule {
+                relays: vec![line.name()],
+                // The controllers reach the other sidecars through the same relays, and must stay connected.
+                caller: (*line == SiteLink::Peers).then(|| configuration_name(&self.site)),
+                fault: LinkFault::BlackHole(*direction),
+            })
+        });
+        self.cuts().push(self.relays.apply(rules));
+    }
+
+    fn cuts(&self) -> MutexGuard<'_, Vec<LinkHandle>> {
+        self.cuts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Writes a copy of the kubeconfig file that routes the site's sidecar through its API server link.
@@ -125,7 +135,7 @@ impl SiteLinks {
         let text = std::fs::read_to_string(original).map_err(|source| StackError::io("read", original, source))?;
         let through = dir.join(format!("{}-{}.kubeconfig", Component::Sidecar, self.site));
         let server = lab.kube()?.address.to_string();
-        let text = text.replace(&server, &self.api_server.address().to_string());
+        let text = text.replace(&server, &self.api_server.to_string());
         crate::files::write_private(&through, &text)?;
         Ok(through)
     }
@@ -134,15 +144,6 @@ impl SiteLinks {
 /// The name of a sidecar's configuration file, which is in its command line.
 pub(crate) fn configuration_name(site: &str) -> String {
     format!("{}-{site}.toml", Component::Sidecar)
-}
-
-async fn peers(lab: &Lab, caller: &str) -> Result<BTreeMap<String, CallerProxy>, StackError> {
-    let mut peers = BTreeMap::new();
-    for node in lab.sites().iter().skip(1) {
-        let server = SocketAddr::new(node.host, node.sidecar_port);
-        peers.insert(node.site.clone(), CallerProxy::start(server, caller).await?);
-    }
-    Ok(peers)
 }
 
 /// Points a replica at `source`. The lab initially points it directly at the first site's server.

@@ -1,7 +1,7 @@
 //! Relays in front of every site, so that any site can be cut off or slowed down. Applications bypass them.
 //!
-//! [`Lines`](crate::Lines) controls each direction of each link, but only for the first site. A test that follows the primary
-//! role from site to site needs this instead.
+//! [`SiteLinks`](crate::SiteLinks) controls each direction of each link, but only for the first site. A test that
+//! follows the primary role from site to site needs this instead.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -4,9 +4,9 @@ use std::fs::OpenOptions;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bloodraven_lab::WallClock;
+use bloodraven_lab::{Wait, WallClock};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -82,9 +82,9 @@ impl Process {
 
     /// Waits until the component reports ready. Fails immediately if it exits.
     pub(crate) async fn await_ready(&mut self) -> Result<(), StackError> {
-        let started = Instant::now();
+        let wait = Wait::new(format!("{} to become ready", self.program), READY_TIMEOUT).every(POLL_INTERVAL);
         let mut last = "nothing was logged".to_owned();
-        while started.elapsed() < READY_TIMEOUT {
+        loop {
             self.check_running()?;
             if let Some(address) = self.admin_address() {
                 match get(address, "/readyz").await {
@@ -93,13 +93,10 @@ impl Process {
                     Err(error) => last = format!("/readyz: {error}"),
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry()
+                .await
+                .map_err(|timeout| timeout.with_last(format!("{last}\n{}", tail(&self.log))))?;
         }
-        Err(StackError::TimedOut {
-            what: format!("{} to become ready", self.program),
-            waited: started.elapsed(),
-            last: format!("{last}\n{}", tail(&self.log)),
-        })
     }
 
     /// The process id.
@@ -144,20 +141,17 @@ impl Process {
     pub(crate) async fn stop(mut self) -> Result<(), StackError> {
         self.signal(Signal::SIGTERM);
         self.signal(Signal::SIGCONT);
-        let started = Instant::now();
-        while started.elapsed() < STOP_TIMEOUT {
+        let wait = Wait::new(format!("{} to shut down gracefully", self.program), STOP_TIMEOUT).every(POLL_INTERVAL);
+        loop {
             match self.exit_status() {
                 Some(status) if status.success() => return Ok(()),
                 Some(_) => return self.check_running(),
-                None => tokio::time::sleep(POLL_INTERVAL).await,
+                None => wait
+                    .retry()
+                    .await
+                    .map_err(|timeout| timeout.with_last(tail(&self.log)))?,
             }
         }
-        let last = tail(&self.log);
-        Err(StackError::TimedOut {
-            what: format!("{} to shut down gracefully", self.program),
-            waited: started.elapsed(),
-            last,
-        })
     }
 
     fn kill_and_wait(&mut self) {

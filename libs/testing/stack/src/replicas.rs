@@ -1,8 +1,9 @@
 //! Controller replicas: finds the leader, and kills, stops or pauses individual replicas.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use bloodraven_lab::Wait;
 use futures::future::join_all;
 use nix::sys::signal::Signal;
 
@@ -33,20 +34,13 @@ impl Stack {
     /// # Errors
     /// If the wait times out.
     pub async fn wait_for_leader(&self, program: Component) -> Result<Replica, StackError> {
-        let started = Instant::now();
+        let wait = Wait::new(format!("exactly one leader of {program}"), LEADER_TIMEOUT).every(POLL_INTERVAL);
         loop {
             let leaders = self.leaders(program).await;
             if let [leader] = leaders.as_slice() {
                 return Ok(*leader);
             }
-            if started.elapsed() > LEADER_TIMEOUT {
-                return Err(StackError::TimedOut {
-                    what: format!("exactly one leader of {program}"),
-                    waited: started.elapsed(),
-                    last: format!("leaders: {leaders:?}"),
-                });
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry_after(format!("leaders: {leaders:?}")).await?;
         }
     }
 
@@ -79,7 +73,8 @@ impl Stack {
             .iter()
             .map(|(name, value)| format!("{name}=\"{value}\""))
             .collect();
-        let started = Instant::now();
+        let what = format!("{count} in {metric}{{{}}} of {program}", labels.join(","));
+        let wait = Wait::new(what, METRIC_TIMEOUT).every(POLL_INTERVAL);
         loop {
             let metrics = self.fetch_admin(program, "/metrics").await?;
             let series = format!("{metric}{{");
@@ -90,14 +85,7 @@ impl Stack {
             if own.map_or("0", |line| line.rsplit(' ').next().unwrap_or_default()) == count.to_string() {
                 return Ok(());
             }
-            if started.elapsed() > METRIC_TIMEOUT {
-                return Err(StackError::TimedOut {
-                    what: format!("{count} in {series}{}}} of {program}", labels.join(",")),
-                    waited: started.elapsed(),
-                    last: lines.join("\n"),
-                });
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            wait.retry_after(lines.join("\n")).await?;
         }
     }
 

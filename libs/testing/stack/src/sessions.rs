@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::{Lab, ProcessName, ProcessState, ServiceProxy};
+use bloodraven_lab::{Lab, ProcessName, ProcessState, ServiceProxy, TimedOut, Wait};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -193,10 +193,9 @@ impl SessionWriter {
             let numbers: Vec<u64> = seen.acknowledged.iter().copied().collect();
             (numbers, seen.failing + still)
         };
-        let stopped = Instant::now();
+        let wait = Wait::new("the sessions to replicate", REPLICATION_TIMEOUT).every(WRITE_INTERVAL);
         let mut kept = count_stored(stack, site, &numbers).await?;
-        while kept < numbers.len() as u64 && stopped.elapsed() < REPLICATION_TIMEOUT {
-            tokio::time::sleep(WRITE_INTERVAL).await;
+        while kept < numbers.len() as u64 && wait.retry().await.is_ok() {
             kept = count_stored(stack, site, &numbers).await?;
         }
         Ok(SessionReport {
@@ -287,9 +286,9 @@ async fn connect(address: SocketAddr, password: &str) -> Result<MultiplexedConne
 }
 
 fn no_cache(detail: &str) -> StackError {
-    StackError::TimedOut {
+    StackError::from(TimedOut {
         what: "a response from the cache".to_owned(),
         waited: Duration::ZERO,
-        last: detail.to_owned(),
-    }
+        last: Some(detail.to_owned()),
+    })
 }

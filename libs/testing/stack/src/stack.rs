@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bloodraven_bus::Connection;
-use bloodraven_lab::{Account, HttpFaultProxy, Lab, ServiceProxy};
+use bloodraven_lab::{Account, HttpFaultProxy, Lab, ServiceProxy, TimedOut};
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::{Group, GroupKey};
 use futures::future::{join_all, try_join_all};
@@ -390,11 +390,11 @@ impl Stack {
         let led = tokio::time::timeout(SETTLE_TIMEOUT, target.wait_for(|target| *target == Some(address))).await;
         match led {
             Ok(Ok(_)) => self.wait_for_caches().await,
-            Ok(Err(_)) | Err(_) => Err(StackError::TimedOut {
+            Ok(Err(_)) | Err(_) => Err(StackError::from(TimedOut {
                 what: format!("the primary's label on {site}'s pod"),
                 waited: started.elapsed(),
-                last: format!("the Service routes to {:?}", self.proxy.target()),
-            }),
+                last: Some(format!("the Service routes to {:?}", self.proxy.target())),
+            })),
         }
     }
 

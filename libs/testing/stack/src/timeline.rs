@@ -1,9 +1,9 @@
 //! A run's phase times with millisecond precision, taken from the committed records on the bus.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bloodraven_bus::{BusOptions, Connection, Credentials, connect, read_run};
-use bloodraven_lab::Lab;
+use bloodraven_lab::{Lab, Wait};
 use bloodraven_messages::latest::{Message, Payload};
 use bloodraven_types::enums::Phase;
 use bloodraven_types::{GroupKey, RunId, Timestamp};
@@ -96,27 +96,19 @@ pub(crate) async fn connect_to(lab: &Lab) -> Result<Connection, StackError> {
 
 /// Polls the stream until it has the run's final record.
 pub(crate) async fn read(connection: &Connection, group: &GroupKey, run_id: RunId) -> Result<Timeline, StackError> {
-    let started = Instant::now();
+    let what = format!("the last record of run {run_id} on the stream");
+    let wait = Wait::new(what, LAST_RECORD_TIMEOUT).every(POLL_INTERVAL);
     loop {
-        let last = match read_run(connection, group, Some(run_id)).await {
+        match read_run(connection, group, Some(run_id)).await {
             Ok(messages) => {
                 let timeline = Timeline::of(messages);
                 if timeline.is_complete() {
                     return Ok(timeline);
                 }
-                format!("{} messages", timeline.messages.len())
+                wait.retry_after(format!("{} messages", timeline.messages.len()))
+                    .await?;
             }
-            Err(error) if started.elapsed() > LAST_RECORD_TIMEOUT => return Err(error.into()),
-            Err(error) => error.to_string(),
-        };
-        if started.elapsed() > LAST_RECORD_TIMEOUT {
-            let what = format!("the last record of run {run_id} on the stream");
-            return Err(StackError::TimedOut {
-                what,
-                waited: started.elapsed(),
-                last,
-            });
+            Err(error) => wait.retry().await.or(Err(error))?,
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -3,14 +3,12 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
-use bloodraven_lab::{Lab, MysqlAccount};
+use anyhow::Context;
+use bloodraven_lab::{AfterRejection, Lab, MysqlAccount, Wait, Writer, WriterOptions};
 use bloodraven_stack::ledger_report::Options;
 use futures::{StreamExt, TryStreamExt};
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, Opts};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 /// A probe's pause after an acknowledged write.
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
@@ -26,38 +24,46 @@ const CONCURRENT_LOGINS: usize = 8;
 
 /// An application that inserts rows as fast as the intervals allow, and records when each is acknowledged.
 pub(super) struct Probe {
-    acknowledged: watch::Receiver<Vec<Instant>>,
-    /// Dropping the set stops the clients.
-    _clients: JoinSet<()>,
+    writers: Vec<Writer>,
 }
 
 impl Probe {
     /// Keeps a connection to each address, and returns when writes are steady. The probe's table must exist.
     pub(super) async fn start(lab: &Lab, addresses: &[SocketAddr]) -> anyhow::Result<Self> {
-        let (sender, acknowledged) = watch::channel(Vec::new());
-        let mut clients = JoinSet::new();
-        for address in addresses {
-            clients.spawn(write(lab.mysql_opts_at(*address, MysqlAccount::App), sender.clone()));
-        }
-        let mut probe = Self {
-            acknowledged,
-            _clients: clients,
+        let options = WriterOptions {
+            interval: WRITE_INTERVAL,
+            retry_interval: RETRY_INTERVAL,
+            after_rejection: AfterRejection::Continue,
+        };
+        let writers = addresses.iter().map(|address| {
+            let server = lab.mysql_opts_at(*address, MysqlAccount::App);
+            Writer::start(server, options, |_| "INSERT INTO app.probe VALUES ()".to_owned())
+        });
+        let probe = Self {
+            writers: writers.collect(),
         };
         probe.wait_for_steady_writes().await?;
         Ok(probe)
     }
 
     /// Waits until writes are steady again, and returns the longest gap between two of them since `start`.
-    pub(super) async fn longest_gap_since(mut self, start: Instant) -> anyhow::Result<Duration> {
+    pub(super) async fn longest_gap_since(self, start: Instant) -> anyhow::Result<Duration> {
         self.wait_for_steady_writes().await?;
-        longest_gap(&self.acknowledged.borrow(), start).context("no write was acknowledged")
+        let mut times = Vec::new();
+        for writer in &self.writers {
+            times.extend(writer.log().acknowledged.iter().map(|write| write.acknowledged_at));
+        }
+        times.sort_unstable();
+        longest_gap(&times, start).context("no write was acknowledged")
     }
 
-    async fn wait_for_steady_writes(&mut self) -> anyhow::Result<()> {
-        let wanted = self.acknowledged.borrow().len() + STEADY_WRITES;
-        let wait = self.acknowledged.wait_for(|times| times.len() >= wanted);
-        let is_steady = tokio::time::timeout(WRITE_TIMEOUT, wait).await.is_ok();
-        ensure!(is_steady, "writes did not resume within {WRITE_TIMEOUT:?}");
+    async fn wait_for_steady_writes(&self) -> anyhow::Result<()> {
+        let count = || -> usize { self.writers.iter().map(|writer| writer.log().acknowledged.len()).sum() };
+        let wanted = count() + STEADY_WRITES;
+        let wait = Wait::new("steady writes", WRITE_TIMEOUT).every(WRITE_INTERVAL);
+        while count() < wanted {
+            wait.retry().await?;
+        }
         Ok(())
     }
 }
@@ -67,26 +73,6 @@ fn longest_gap(times: &[Instant], start: Instant) -> Option<Duration> {
     gaps.filter(|(_, end)| **end > start)
         .map(|(begin, end)| *end - *begin)
         .max()
-}
-
-async fn write(options: Opts, acknowledged: watch::Sender<Vec<Instant>>) {
-    loop {
-        if let Ok(mut connection) = Conn::new(options.clone()).await {
-            loop {
-                let pause = match connection.query_drop("INSERT INTO app.probe VALUES ()").await {
-                    Ok(()) => {
-                        acknowledged.send_modify(|times| times.push(Instant::now()));
-                        WRITE_INTERVAL
-                    }
-                    // The server is read-only. A session that it has killed fails at the next write.
-                    Err(mysql_async::Error::Server(_)) => RETRY_INTERVAL,
-                    Err(_) => break,
-                };
-                tokio::time::sleep(pause).await;
-            }
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    }
 }
 
 /// Creates the probes' table on the primary.

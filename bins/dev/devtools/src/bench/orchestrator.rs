@@ -3,10 +3,10 @@
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
-use bloodraven_lab::{http_get_within, random_hex, write_private};
+use anyhow::Context;
+use bloodraven_lab::{Wait, http_get_within, random_hex, write_private};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
@@ -80,7 +80,7 @@ impl Orchestrator {
 
     /// Repeats an API request while it is refused. A slow request is not repeated, because it may be a takeover.
     async fn call(&self, path: &str) -> anyhow::Result<()> {
-        let start = Instant::now();
+        let wait = Wait::new(format!("Orchestrator's {path}"), DISCOVERY_TIMEOUT).every(RETRY_INTERVAL);
         loop {
             let response = http_get_within(DISCOVERY_TIMEOUT, self.api, &format!("/api/{path}")).await;
             let body = response.map(|(_, body)| body);
@@ -88,13 +88,7 @@ impl Orchestrator {
             if reply.get("Code") == Some(&json!("OK")) {
                 return Ok(());
             }
-            if start.elapsed() > DISCOVERY_TIMEOUT {
-                bail!(
-                    "Orchestrator's {path} failed: {}",
-                    body.as_deref().unwrap_or("no response")
-                );
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            wait.retry_after(body.as_deref().unwrap_or("no response")).await?;
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bloodraven_lab::Wait;
 use bloodraven_tasks::Workspace;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -132,7 +133,7 @@ impl Client {
         arguments: &[&str],
         condition: impl Fn(&str) -> bool,
     ) -> anyhow::Result<String> {
-        let started = Instant::now();
+        let wait = Wait::new(what, limit).every(POLL_INTERVAL);
         loop {
             let answer = self.kubectl(arguments);
             if let Ok(answer) = &answer
@@ -140,15 +141,9 @@ impl Client {
             {
                 return Ok(answer.clone());
             }
-            if started.elapsed() > limit {
-                let last = answer.unwrap_or_else(|error| format!("{error:#}"));
-                bail!(
-                    "timed out waiting for {what} after {} s; last output: {last}\n{}",
-                    limit.as_secs(),
-                    self.diagnostics()
-                );
-            }
-            std::thread::sleep(POLL_INTERVAL);
+            let last = answer.unwrap_or_else(|error| format!("{error:#}"));
+            wait.retry_blocking()
+                .map_err(|timeout| timeout.with_last(format!("{last}\n{}", self.diagnostics())))?;
         }
     }
 

@@ -1,9 +1,10 @@
 //! A test application in a pod that writes through the primary's Service, and the verification of its writes.
 
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bloodraven_lab::Wait;
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -70,18 +71,13 @@ impl<'a> Writer<'a> {
 
     /// Waits until five more writes are acknowledged.
     pub(super) fn wait_for_writes(&self) -> anyhow::Result<()> {
-        let started = Instant::now();
+        let wait =
+            Wait::new(format!("writes through {}", self.service), WRITE_TIMEOUT).every(Duration::from_millis(200));
         let before = self.last_acknowledged().unwrap_or(0);
         while self.last_acknowledged().unwrap_or(before) < before + 5 {
-            if started.elapsed() > WRITE_TIMEOUT {
-                let pod = self.client.kubectl(&["describe", "pod", POD]).unwrap_or_default();
-                bail!(
-                    "no write through {} was acknowledged for {} s\n{pod}",
-                    self.service,
-                    WRITE_TIMEOUT.as_secs()
-                );
-            }
-            std::thread::sleep(Duration::from_millis(200));
+            let describe_pod = || self.client.kubectl(&["describe", "pod", POD]).unwrap_or_default();
+            wait.retry_blocking()
+                .map_err(|timeout| timeout.with_last(describe_pod()))?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use bloodraven_lab::Wait;
 use bloodraven_stack::lab::CacheImplementation;
 use bloodraven_stack::ledger_report::{MonotonicTime, Options, Report};
 use bloodraven_stack::{
@@ -235,15 +236,9 @@ async fn promote(stack: &Stack, target: &str) -> anyhow::Result<FailoverRequest>
 pub(super) async fn wait_for_writes(ledger: &RunningLedger, count: u64) -> anyhow::Result<()> {
     let _heartbeat = Heartbeat::begin("waiting for writes");
     let wanted = ledger.running.acknowledged() + count;
-    let started = Instant::now();
+    let wait = Wait::new(format!("{count} writes"), WRITE_TIMEOUT).every(POLL_INTERVAL);
     while ledger.running.acknowledged() < wanted {
-        if started.elapsed() > WRITE_TIMEOUT {
-            bail!(
-                "fewer than {count} writes were acknowledged within {WRITE_TIMEOUT:?}: {:?}",
-                ledger.running.counts()
-            );
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        wait.retry_after(format!("{:?}", ledger.running.counts())).await?;
     }
     Ok(())
 }

@@ -31,12 +31,23 @@ const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 type Rules = BTreeMap<u64, LinkRule>;
 
-/// A fault that affects both directions of a connection.
+/// A direction of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the client to the server.
+    ToServer,
+    /// From the server to the client.
+    ToClient,
+}
+
+/// A fault of a connection. It affects both directions unless it names one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkFault {
     /// Nothing is delivered until the rule is lifted. Held data is then delivered, as it would be by TCP
     /// retransmission.
     Cut,
+    /// Like `Cut`, but for the data and the end of stream in one direction. New connections still reach the server.
+    BlackHole(Direction),
     /// Everything arrives this much later. The delays of several rules add up.
     Delay(Duration),
     /// Each connection carries at most this many bits a second. The lowest limit of several rules applies.
@@ -54,6 +65,18 @@ pub struct LinkRule {
     pub caller: Option<String>,
     /// The fault.
     pub fault: LinkFault,
+}
+
+impl LinkRule {
+    /// A fault for all relays and callers.
+    #[must_use]
+    pub const fn everywhere(fault: LinkFault) -> Self {
+        Self {
+            relays: Vec::new(),
+            caller: None,
+            fault,
+        }
+    }
 }
 
 /// Keeps rules in effect until it is dropped.
@@ -147,7 +170,7 @@ struct Link {
 impl Link {
     async fn serve(self, client: TcpStream, server: SocketAddr) {
         // A caller must not learn through a cut link that the server is down.
-        self.wait_until_open().await;
+        self.wait_until_open(None).await;
         if self.faults().await.contains(&LinkFault::Reset) {
             let _ = client.set_zero_linger();
             return;
@@ -161,8 +184,8 @@ impl Link {
         let (from_client, to_client) = client.into_split();
         let (from_server, to_server) = server.into_split();
         let both = futures::future::join(
-            self.forward(from_client, to_server),
-            self.forward(from_server, to_client),
+            self.forward(Direction::ToServer, from_client, to_server),
+            self.forward(Direction::ToClient, from_server, to_client),
         );
         tokio::select! {
             _ = both => {}
@@ -171,7 +194,7 @@ impl Link {
     }
 
     /// Forwards one direction, including end of stream.
-    async fn forward(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+    async fn forward(&self, direction: Direction, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let (sender, mut in_flight) = mpsc::channel(IN_FLIGHT_READS);
         let read = async move {
             let mut buffer = vec![0; READ_BUFFER_BYTES];
@@ -195,7 +218,7 @@ impl Link {
         };
         let write = async move {
             while let Some((sent, bytes)) = in_flight.recv().await {
-                let delay = self.wait_until_open().await;
+                let delay = self.wait_until_open(Some(direction)).await;
                 if !delay.is_zero() {
                     tokio::time::sleep_until(sent + delay).await;
                 }
@@ -207,12 +230,12 @@ impl Link {
         tokio::join!(read, write);
     }
 
-    /// Waits until no rule cuts the connection, and returns its delay.
-    async fn wait_until_open(&self) -> Duration {
+    /// Waits until no rule cuts the connection or the given direction of it, and returns its delay.
+    async fn wait_until_open(&self, direction: Option<Direction>) -> Duration {
         let mut rules = self.rules.clone();
         loop {
             let current: Vec<LinkRule> = rules.borrow_and_update().values().cloned().collect();
-            if let Some(delay) = self.delay(&current).await {
+            if let Some(delay) = self.delay(&current, direction).await {
                 return delay;
             }
             if rules.changed().await.is_err() {
@@ -223,14 +246,15 @@ impl Link {
     }
 
     /// The connection's delay under these rules; `None` if it is cut.
-    async fn delay(&self, rules: &[LinkRule]) -> Option<Duration> {
+    async fn delay(&self, rules: &[LinkRule], direction: Option<Direction>) -> Option<Duration> {
         let mut total = Duration::ZERO;
         for rule in rules {
             if self.matches(rule).await {
                 match rule.fault {
                     LinkFault::Cut => return None,
+                    LinkFault::BlackHole(blocked) if Some(blocked) == direction => return None,
                     LinkFault::Delay(delay) => total += delay,
-                    LinkFault::Bandwidth(_) | LinkFault::Reset => {}
+                    LinkFault::BlackHole(_) | LinkFault::Bandwidth(_) | LinkFault::Reset => {}
                 }
             }
         }
@@ -255,7 +279,7 @@ impl Link {
     async fn bandwidth(&self) -> Option<u32> {
         let limit = |fault| match fault {
             LinkFault::Bandwidth(limit) => Some(limit),
-            LinkFault::Cut | LinkFault::Delay(_) | LinkFault::Reset => None,
+            LinkFault::Cut | LinkFault::BlackHole(_) | LinkFault::Delay(_) | LinkFault::Reset => None,
         };
         self.faults().await.into_iter().filter_map(limit).min()
     }
@@ -333,6 +357,36 @@ mod tests {
         round_trip(&mut b).await;
         drop(cut);
         assert_eq!(a.read_u8().await.unwrap(), 1);
+    }
+
+    async fn is_greeted(relay: SocketAddr) -> bool {
+        let mut client = TcpStream::connect(relay).await.unwrap();
+        let read = tokio::time::timeout(Duration::from_millis(500), client.read_exact(&mut [0; 5])).await;
+        matches!(read, Ok(Ok(_)))
+    }
+
+    /// A black hole affects new connections only of the caller identified by its command line, and only in its
+    /// direction.
+    #[tokio::test]
+    async fn a_caller_is_distinguished_from_others() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let network = FaultNetwork::default();
+        let relay = network.relay("a", listener.local_addr().unwrap()).await.unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let _ = client.write_all(b"hello").await;
+            }
+        });
+        let own = std::env::args().next().unwrap();
+        let block = |caller: &str, direction| network.apply(rule(Some(caller), LinkFault::BlackHole(direction)));
+        assert!(is_greeted(relay).await);
+        let _other = block("no process's configuration", Direction::ToClient);
+        let _requests = block(&own, Direction::ToServer);
+        assert!(is_greeted(relay).await);
+        let responses = block(&own, Direction::ToClient);
+        assert!(!is_greeted(relay).await);
+        drop(responses);
+        assert!(is_greeted(relay).await);
     }
 
     /// Under a bandwidth limit all data arrives, and no sooner than the limit allows.

@@ -12,6 +12,7 @@ use mysql_async::{Conn, DriverError, IoError, Opts, OptsBuilder, Row};
 use crate::error::LabError;
 use crate::process::POLL_INTERVAL;
 use crate::state::{Account, Credentials};
+use crate::wait::Wait;
 
 /// Time allowed for a replica's receiver and applier threads to start.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -37,10 +38,9 @@ pub(crate) async fn connect_root(site: &str, socket: &Path) -> Result<Conn, LabE
         .user(Some("root"))
         .socket(Some(socket.display().to_string()))
         .into();
-    let started = Instant::now();
+    let wait = Wait::new("a connection", RECONNECT_TIMEOUT).every(RECONNECT_INTERVAL);
     let mut connected = Conn::new(opts.clone()).await;
-    while connected.as_ref().is_err_and(is_connection_closed) && started.elapsed() < RECONNECT_TIMEOUT {
-        tokio::time::sleep(RECONNECT_INTERVAL).await;
+    while connected.as_ref().is_err_and(is_connection_closed) && wait.retry().await.is_ok() {
         connected = Conn::new(opts.clone()).await;
     }
     connected.map_err(|source| LabError::mysql(site, "connecting over the Unix socket", source))

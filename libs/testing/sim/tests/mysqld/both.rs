@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole};
+use bloodraven_lab::{Lab, LabOptions, MysqlAccount, ProcessName, SiteOptions, SiteRole, Wait};
 use bloodraven_sim::mysqld::{Mysqld, Outcome, Refusal, Statement, StatementResult, Variables, WaitState};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, Row};
@@ -265,11 +265,10 @@ impl ModelAndServer {
 
     /// Waits until every session on the real server matches the model.
     async fn compare(&mut self, who: Client, then: &str) {
-        let started = Instant::now();
+        let wait = Wait::new("the server to match the model", WAIT_TIMEOUT).every(Duration::from_millis(5));
         let model = self.describe_model();
         let mut real = self.describe_server().await;
-        while real != model && started.elapsed() < WAIT_TIMEOUT {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        while real != model && wait.retry().await.is_ok() {
             real = self.describe_server().await;
         }
         let statement = format!("{who:?} {then} {}", self.sessions[&who].statement);

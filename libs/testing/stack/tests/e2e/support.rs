@@ -4,6 +4,7 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use bloodraven_failover::deadlines;
+pub(crate) use bloodraven_stack::lab::eventually;
 use bloodraven_stack::lab::{MysqlAccount, ProcessName, ProcessState};
 use bloodraven_stack::ledger_report::Report;
 use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, LogLine, RunningLedger, Stack};
@@ -23,8 +24,6 @@ pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The statement that fences.
 const FENCE: &str = "SET GLOBAL super_read_only = ON";
-/// Pause between two polls.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A Kubernetes Event.
 #[derive(Clone, Debug)]
@@ -97,26 +96,6 @@ impl WritableWatch {
         self.poller.abort();
         let seen = self.seen.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         seen.clone()
-    }
-}
-
-/// Polls until `check` returns a value or `limit` has passed.
-pub(crate) async fn eventually<T>(
-    what: &str,
-    limit: Duration,
-    mut check: impl AsyncFnMut() -> TestResult<Option<T>>,
-) -> TestResult<T> {
-    let started = Instant::now();
-    loop {
-        let last = match check().await {
-            Ok(Some(found)) => return Ok(found),
-            Ok(None) => "not there".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        if started.elapsed() > limit {
-            return Err(format!("{what} did not come about within {limit:?}: {last}").into());
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Instant;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bloodraven_stack::lab::Wait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Split};
@@ -109,13 +109,12 @@ impl Browser {
 
     /// Waits until a script returns true.
     pub(crate) async fn wait_until(&mut self, script: &str) -> TestResult {
-        let started = Instant::now();
+        let wait = Wait::new(script, TIMEOUT).every(POLL_INTERVAL);
         while self.evaluate(script).await? != true {
-            if started.elapsed() > TIMEOUT {
+            if let Err(timeout) = wait.retry().await {
                 let page = self.evaluate("document.body.innerText").await?;
-                return Err(format!("timed out waiting for {script}; the page shows {page}").into());
+                return Err(timeout.with_last(page).into());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use bloodraven_lab::Wait;
 use bloodraven_server_binaries::{files, run};
 use nix::sched::{CloneFlags, unshare};
 
@@ -180,16 +181,11 @@ fn start(name: &'static str, command: &[String]) -> anyhow::Result<(i32, &'stati
 
 /// Runs a command until it succeeds.
 fn retry(program: &str, arguments: &str) -> anyhow::Result<()> {
-    let started = Instant::now();
-    loop {
-        let Err(error) = run(ERROR_LABEL, Command::new(program).args(arguments.split(' '))) else {
-            return Ok(());
-        };
-        if started.elapsed() > STARTUP_TIMEOUT {
-            return Err(error.into());
-        }
-        std::thread::sleep(Duration::from_millis(100));
+    let wait = Wait::new(program, STARTUP_TIMEOUT).every(Duration::from_millis(100));
+    while let Err(error) = run(ERROR_LABEL, Command::new(program).args(arguments.split(' '))) {
+        wait.retry_blocking().or(Err(error))?;
     }
+    Ok(())
 }
 
 /// Forwards connections from the host to the API server.

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use bloodraven_lab::Wait;
 use bloodraven_server_binaries::files;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
@@ -77,16 +78,13 @@ impl Machine {
         if let Some(pid) = self.pid() {
             kill(Pid::from_raw(pid), Signal::SIGKILL).context("killing the machine")?;
         }
-        let (started, name) = (Instant::now(), self.0.cgroup_name());
+        let name = self.0.cgroup_name();
+        let wait = Wait::new(format!("the processes in cgroup {name} to exit"), SHUTDOWN_TIMEOUT).every(POLL_INTERVAL);
         // Frozen processes do not exit. A machine that is not running has no cgroup to thaw.
         let _ = cgroups::set_frozen(&name, false);
         while cgroups::exists(&name)? || self.pid().is_some() {
             cgroups::remove(&name)?;
-            ensure!(
-                started.elapsed() < SHUTDOWN_TIMEOUT,
-                "processes are still running: see cgroup.procs of {name}"
-            );
-            std::thread::sleep(POLL_INTERVAL);
+            wait.retry_blocking()?;
         }
         Ok(())
     }

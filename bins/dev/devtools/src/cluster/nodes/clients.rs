@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
+use bloodraven_lab::Wait;
 use bloodraven_stack::ledger_report::{self as ledger, Ledger, LedgerRun, Options, Report, Survivor};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
@@ -168,14 +169,11 @@ fn start_runtime() -> std::io::Result<Runtime> {
 }
 
 fn wait_for_writes(writers: &LedgerRun) -> anyhow::Result<()> {
-    let (started, goal) = (Instant::now(), writers.acknowledged() + 80);
+    let goal = writers.acknowledged() + 80;
+    let wait = Wait::new("writes to resume", WRITE_TIMEOUT).every(INTERVAL);
     while writers.acknowledged() < goal {
-        ensure!(
-            started.elapsed() < WRITE_TIMEOUT,
-            "writes did not resume within {WRITE_TIMEOUT:?}: {:?}",
-            writers.counts()
-        );
-        std::thread::sleep(INTERVAL);
+        wait.retry_blocking()
+            .map_err(|timeout| timeout.with_last(format!("{:?}", writers.counts())))?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::lab::{Part, SilentProgress, WallClock, install};
+use bloodraven_stack::lab::{Part, SilentProgress, Wait, WallClock, install};
 use bloodraven_stack::{CONTROLLERS, Component, FIRST_SIDECAR, SiteLink, Stack, StackOptions};
 use bloodraven_types::Group;
 use bloodraven_types::emergency::StopProof;
@@ -55,11 +55,10 @@ async fn a_sidecar_tolerates_clock_steps() -> TestResult {
         .iter()
         .any(|line| line.message.contains("stepped back"));
     assert!(estimated, "the step back was seen");
-    let dead = Instant::now();
+    let wait = Wait::new("the guard's fence", GUARD_FENCE_TIMEOUT).every(Duration::from_millis(20));
     fixture.stack.kill_sidecar(FIRST).await?;
     while is_writable(&fixture.stack, FIRST).await? {
-        assert!(dead.elapsed() < GUARD_FENCE_TIMEOUT, "the guard does not fence");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        wait.retry().await?;
     }
     let (stack, report) = fixture.verify_ledger(FIRST, &[SECOND, DR_SITE]).await?;
     assert!(report.is_clean(), "{:?}", report.reasons);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bloodraven_bus::read_run;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_messages::latest::{Message, Payload};
-use bloodraven_stack::lab::ProcessName;
+use bloodraven_stack::lab::{ProcessName, Wait};
 use bloodraven_stack::{Component, Gate, Stack};
 use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, RunId};
 use mysql_async::prelude::Queryable;
@@ -178,16 +178,15 @@ pub(crate) async fn regain_quorum(stack: &Stack) -> Result<(), Failure> {
 /// Checks that the stream holds exactly the requested runs and that no run's record went backwards. The `loose` runs
 /// had no quorum, so their messages may arrive late or out of order, or be lost with their sender.
 pub(crate) async fn check_stream(stack: &Stack, runs: &BTreeSet<RunId>, loose: &[RunId]) -> Result<(), Failure> {
-    let started = Instant::now();
+    let wait = Wait::new("a complete stream", STREAM_STORE_TIMEOUT).every(Duration::from_millis(500));
     loop {
         let history = match read_run(stack.bus(), stack.key(), None).await {
             Ok(messages) => check_records(&messages, runs, loose),
             Err(error) => Err(error.into()),
         };
-        if history.is_ok() || started.elapsed() > STREAM_STORE_TIMEOUT {
+        if history.is_ok() || wait.retry().await.is_err() {
             return history;
         }
-        tokio::time::sleep(Duration::from_millis(500)).await;
     }
 }
 

@@ -1,9 +1,10 @@
 //! The kill points of a run, and how the run is held at each until the process is killed.
 
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bloodraven_messages::latest::{Payload, SubjectFilter, decode};
+use bloodraven_stack::lab::Wait;
 use bloodraven_stack::{Component, FailoverRequest, HeldStatement, HoldPoint, Stack};
 use bloodraven_types::annotation::LAST_FAILOVER_TARGET;
 use bloodraven_types::{Group, Outcome, Phase};
@@ -285,7 +286,7 @@ async fn stop_applier(fixture: &Fixture<'_>) -> Result<Conn, Failure> {
     let mut source = fixture.stack.lab().mysql(&fixture.source).await?;
     let mut target = fixture.stack.lab().mysql(&fixture.target).await?;
     target.query_drop("LOCK TABLES app.ledger READ").await?;
-    let started = Instant::now();
+    let wait = Wait::new("the target to fall behind", RECORD_TIMEOUT).every(Duration::from_millis(5));
     loop {
         let set: Option<String> = source.query_first("SELECT @@GLOBAL.gtid_executed").await?;
         let holds: Option<bool> = target
@@ -294,10 +295,7 @@ async fn stop_applier(fixture: &Fixture<'_>) -> Result<Conn, Failure> {
         if holds == Some(false) {
             break;
         }
-        if started.elapsed() > RECORD_TIMEOUT {
-            return Err(failure("the target does not fall behind"));
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        wait.retry().await?;
     }
     source.disconnect().await?;
     Ok(target)

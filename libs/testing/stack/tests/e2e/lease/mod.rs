@@ -9,17 +9,16 @@
 )]
 
 mod manual_unfence;
-mod writer;
 
 use std::time::{Duration, Instant};
 
-use bloodraven_stack::lab::ProcessName;
+use bloodraven_stack::lab::{AfterRejection, MysqlAccount, ProcessName, Wait, Writer, WriterOptions};
 use bloodraven_stack::{Stack, StackOptions};
 use bloodraven_types::{Outcome, WaitReason};
 use k8s_openapi::api::coordination::v1::Lease;
+use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
-use crate::lease::writer::Writer;
 use crate::support::{WAIT_TIMEOUT, eventually, outcome_and_reason, wait_for_run};
 
 const FIRST: &str = "iad";
@@ -27,6 +26,8 @@ const FIRST: &str = "iad";
 const GUARD_FENCE_TIMEOUT: Duration = Duration::from_secs(9);
 /// The default lease.
 const LEASE_DURATION: Duration = Duration::from_secs(10);
+/// Interval between writes, and therefore the resolution of the measured end of writes.
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 /// Slack for a busy machine.
 const SLACK: Duration = Duration::from_millis(700);
 
@@ -58,6 +59,44 @@ async fn fence_flags(stack: &Stack, site: &str) -> (bool, bool) {
         .await
         .unwrap();
     row.unwrap()
+}
+
+/// Starts writing to the first site, and waits for the first acknowledgement.
+async fn start_writer(stack: &Stack) -> Writer {
+    let server = stack.lab().mysql_opts(FIRST, MysqlAccount::App).unwrap();
+    let create = "CREATE TABLE IF NOT EXISTS written (id BIGINT AUTO_INCREMENT PRIMARY KEY)";
+    let mut session = Conn::new(server.clone()).await.unwrap();
+    session.query_drop(create).await.unwrap();
+    session.disconnect().await.unwrap();
+    let options = WriterOptions {
+        interval: WRITE_INTERVAL,
+        retry_interval: WRITE_INTERVAL,
+        after_rejection: AfterRejection::Reconnect,
+    };
+    let writer = Writer::start(server, options, |_| "INSERT INTO written () VALUES ()".to_owned());
+    writer.wait_for_writes(1, Duration::from_secs(5)).await.unwrap();
+    writer
+}
+
+fn last_acknowledged_at(writer: &Writer) -> Instant {
+    writer.log().acknowledged.last().unwrap().acknowledged_at
+}
+
+/// The longest time without an acknowledgement between `since` and now.
+fn longest_gap(writer: &Writer, since: Instant) -> Duration {
+    let log = writer.log();
+    let times = log.acknowledged.iter().map(|write| write.acknowledged_at.max(since));
+    let ends = times.clone().skip(1).chain([Instant::now()]);
+    times.zip(ends).map(|(from, to)| to - from).max().unwrap()
+}
+
+/// Waits until no write has been acknowledged for 1.5 s, and returns the time of the last acknowledgement.
+async fn wait_until_writes_stop(writer: &Writer, limit: Duration) -> Instant {
+    let wait = Wait::new("writes to stop", limit).every(WRITE_INTERVAL);
+    while last_acknowledged_at(writer).elapsed() < Duration::from_millis(1_500) {
+        wait.retry().await.unwrap();
+    }
+    last_acknowledged_at(writer)
 }
 
 /// Asserts repeatedly, for `time`, that the site's `super_read_only` and `offline_mode` have the given values.
@@ -107,13 +146,13 @@ async fn wait_for_lease_release(stack: &Stack) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_sidecar_fences_its_server() {
     let stack = up("sidecar-killed").await;
-    let writer = Writer::start(&stack, FIRST).await;
+    let writer = start_writer(&stack).await;
     wait_for_lease_holder(&stack).await;
     // By then the guard's event has been reported twice.
     assert_fence_stays(&stack, FIRST, false, false, Duration::from_secs(3)).await;
     let killed = Instant::now();
     stack.kill_sidecar(FIRST).await.unwrap();
-    let last = writer.wait_until_writes_stop(Duration::from_secs(20)).await;
+    let last = wait_until_writes_stop(&writer, Duration::from_secs(20)).await;
     let took = last.saturating_duration_since(killed);
     println!("sidecar SIGKILL: last acknowledgement {took:?} after it");
     assert!(took > Duration::from_secs(6) && took < LEASE_DURATION, "{took:?}");
@@ -132,11 +171,11 @@ async fn a_killed_sidecar_fences_its_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_sidecar_fences_its_server() {
     let stack = up("sidecar-paused").await;
-    let writer = Writer::start(&stack, FIRST).await;
+    let writer = start_writer(&stack).await;
     wait_for_lease_holder(&stack).await;
     let paused = Instant::now();
     stack.pause_sidecar(FIRST).unwrap();
-    let last = writer.wait_until_writes_stop(Duration::from_secs(30)).await;
+    let last = wait_until_writes_stop(&writer, Duration::from_secs(30)).await;
     let took = last.saturating_duration_since(paused);
     println!("sidecar SIGSTOP: last acknowledgement {took:?} after it");
     assert!(took <= GUARD_FENCE_TIMEOUT + SLACK, "{took:?}");
@@ -151,7 +190,7 @@ async fn a_paused_sidecar_fences_its_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_lease_of_a_killed_server_is_released() {
     let stack = up("server-killed").await;
-    let writer = Writer::start(&stack, FIRST).await;
+    let writer = start_writer(&stack).await;
     wait_for_lease_holder(&stack).await;
     let (holder, state) = lease(&stack).await;
     assert_eq!(state, "Held");
@@ -177,7 +216,7 @@ async fn the_lease_of_a_killed_server_is_released() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_failsafe_needs_every_candidate() {
     let stack = up("failsafe").await;
-    let writer = Writer::start(&stack, FIRST).await;
+    let writer = start_writer(&stack).await;
     wait_for_lease_holder(&stack).await;
     // Sidecars without a record of earlier promises make none for the length of a lease.
     assert_fence_stays(&stack, FIRST, false, false, LEASE_DURATION + Duration::from_secs(1)).await;
@@ -185,7 +224,7 @@ async fn the_failsafe_needs_every_candidate() {
     stack.lab().pause(&ProcessName::KubeApiserver).await.unwrap();
     while stopped.elapsed() < Duration::from_secs(60) {
         assert!(
-            writer.last_acknowledged_at().elapsed() < Duration::from_secs(3),
+            last_acknowledged_at(&writer).elapsed() < Duration::from_secs(3),
             "no write for 3 s after {:?}",
             stopped.elapsed()
         );
@@ -193,11 +232,11 @@ async fn the_failsafe_needs_every_candidate() {
     }
     println!(
         "API server stopped for 60 s: longest time without a write {:?}",
-        writer.longest_gap(stopped)
+        longest_gap(&writer, stopped)
     );
     let cut = Instant::now();
     stack.kill_sidecar("pdx").await.unwrap();
-    let last = writer.wait_until_writes_stop(Duration::from_secs(30)).await;
+    let last = wait_until_writes_stop(&writer, Duration::from_secs(30)).await;
     let took = last.saturating_duration_since(cut);
     println!("API server stopped and a candidate's sidecar gone: last acknowledgement {took:?} after it");
     assert!(took > Duration::from_secs(5) && took <= LEASE_DURATION, "{took:?}");

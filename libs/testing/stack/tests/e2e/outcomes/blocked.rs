@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use serde_json::json;
 
-use crate::outcomes::writer::Writer;
+use crate::outcomes::{assert_stored, start_writer};
 use crate::support::{
     TestResult, WAIT_TIMEOUT, WritableWatch, as_root, eventually, outcome_and_reason, verify_ledger, wait_for_event,
     wait_for_run, wait_for_write, wait_until_active, writable_sites,
@@ -123,8 +123,8 @@ async fn a_privileged_client_cannot_write_after_the_fence() -> TestResult {
     as_root(&stack, "iad", &["CREATE TABLE app.privileged (id BIGINT PRIMARY KEY)"]).await?;
     let socket = stack.lab().site("iad")?.socket.display().to_string();
     let root = OptsBuilder::default().user(Some("root")).socket(Some(socket));
-    let client = Writer::start(root.into(), "privileged", "");
-    client.wait_for_write().await?;
+    let client = start_writer(root, "privileged");
+    client.wait_for_writes(1, WAIT_TIMEOUT).await?;
 
     let asked = stack.request_failover("pdx").await?;
     let run = wait_for_run(&stack, &asked, Duration::from_secs(30)).await?;
@@ -132,17 +132,14 @@ async fn a_privileged_client_cannot_write_after_the_fence() -> TestResult {
     let drain = run.drain.as_ref().ok_or("no drain")?;
     assert_eq!(drain.remaining_connections, Some(1), "{drain:?}");
     assert_eq!(writable_sites(&stack).await?, ["pdx"]);
-    let refused = client.snapshot().refused.len();
-    eventually("the client's writes being rejected", WAIT_TIMEOUT, async || {
-        Ok((client.snapshot().refused.len() > refused).then_some(()))
-    })
-    .await?;
-    let written = client.stop().await?;
-    let (_, error) = written.refused.last().ok_or("nothing was refused")?;
-    assert!(error.contains("super-read-only"), "{error}");
+    client.wait_for_errors(1, WAIT_TIMEOUT).await?;
+    let written = client.stop().await;
+    let error = written.errors.last().ok_or("nothing was refused")?;
+    assert!(error.to_string().contains("super-read-only"), "{error}");
 
     let fenced = fence_verified_at(&stack, run.run_id).await?;
-    let (_, last) = *written.acknowledged.last().ok_or("nothing was acknowledged")?;
+    let last = written.acknowledged.last().ok_or("nothing was acknowledged")?;
+    let last = Timestamp::new(jiff::Timestamp::try_from(last.sent_at)?);
     println!(
         "{} rows, the last at {}, fenced at {}",
         written.acknowledged.len(),
@@ -155,7 +152,7 @@ async fn a_privileged_client_cannot_write_after_the_fence() -> TestResult {
         "a row sent at {last:?} was acknowledged, fenced at {fenced:?}"
     );
     let mut target = stack.lab().mysql("pdx").await?;
-    written.assert_stored_on(&mut target, "privileged").await?;
+    assert_stored(&written, &mut target, "privileged").await?;
     target.disconnect().await?;
     verify_ledger(&stack, ledger).await?;
     stack.down().await?;

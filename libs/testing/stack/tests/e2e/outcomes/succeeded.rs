@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use bloodraven_stack::lab::Writer;
 use bloodraven_stack::{Component, Stack, StackOptions};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::{Group, Outcome, StepState, Warning};
 use mysql_async::OptsBuilder;
 use serde_json::{Value, json};
 
-use crate::outcomes::writer::Writer;
+use crate::outcomes::{assert_stored, start_writer};
 use crate::support::{
     ReplicaSource, TestResult, WAIT_TIMEOUT, as_root, eventually, executed_gtids, outcome_and_reason, replica_source,
     run_failover, verify_ledger, wait_for_event, wait_for_write, wait_until_active, writable_sites,
@@ -30,7 +31,7 @@ async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
         println!("skipped: the checks of tags, which GTIDs have since MySQL 8.3");
     }
     let tagged = tagged_client(&stack).await?;
-    tagged.wait_for_write().await?;
+    tagged.wait_for_writes(1, WAIT_TIMEOUT).await?;
 
     let run = run_failover(&stack, "pdx").await?;
     assert_eq!(outcome_and_reason(&run), Some((Outcome::Succeeded, None)), "{run:#?}");
@@ -47,14 +48,14 @@ async fn replicas_dns_and_tagged_transactions_follow() -> TestResult {
         .ok_or("no fenced set")?;
     assert_eq!(fenced.contains(":sometag:"), has_tags, "{fenced}");
     wait_for_write(&ledger).await?;
-    tagged.wait_for_write().await?;
+    tagged.wait_for_writes(1, WAIT_TIMEOUT).await?;
     wait_for_replicas(&stack, "pdx", ["iad", "ord"]).await?;
     wait_for_dns_address(&stack, "192.0.2.20").await?;
     // The record was created for the first site and then moved once.
     wait_for_dns_flips(&stack, 1, 1).await?;
-    let written = tagged.stop().await?;
+    let written = tagged.stop().await;
     let mut target = stack.lab().mysql("pdx").await?;
-    written.assert_stored_on(&mut target, "tagged").await?;
+    assert_stored(&written, &mut target, "tagged").await?;
     target.disconnect().await?;
     assert_eq!(executed_gtids(&stack, "pdx").await?.contains(":sometag:"), has_tags);
 
@@ -82,12 +83,9 @@ async fn tagged_client(stack: &Stack) -> TestResult<Writer> {
         .tcp_port(service.port())
         .user(Some("tagging"))
         .pass(Some("tagging-only-here"))
-        .prefer_socket(Some(false));
-    Ok(Writer::start(
-        opts.into(),
-        "tagged",
-        "/*!80300 SET SESSION gtid_next = 'AUTOMATIC:sometag' */",
-    ))
+        .prefer_socket(Some(false))
+        .init(vec!["/*!80300 SET SESSION gtid_next = 'AUTOMATIC:sometag' */"]);
+    Ok(start_writer(opts, "tagged"))
 }
 
 /// Waits until both the servers and the status report that `replicas` replicate directly from `primary`.
