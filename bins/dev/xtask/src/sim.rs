@@ -39,7 +39,7 @@ struct Mutants {
 
 /// Runs the simulator. Fails if an invariant is violated or a mutant is not caught.
 pub(crate) fn run<S: AsRef<OsStr>>(workspace: &Workspace, arguments: &[S]) -> anyhow::Result<()> {
-    let status = simulate(workspace, Build::Simulator, arguments)?;
+    let status = simulate(workspace, arguments)?;
     if !status.success() {
         bail!("the simulator failed with {status}");
     }
@@ -81,17 +81,13 @@ fn run_campaign(workspace: &Workspace, arguments: &[&str]) -> anyhow::Result<Rep
     // Remove any stale report from an earlier run.
     let _ = std::fs::remove_file(&path);
     let json = path.display().to_string();
-    simulate(
-        workspace,
-        Build::TestSimulator,
-        &[arguments, &["--json", &json]].concat(),
-    )?;
+    simulate(workspace, &[arguments, &["--json", &json]].concat())?;
     let text = std::fs::read(&path).with_context(|| format!("reading {json}"))?;
     serde_json::from_slice(&text).with_context(|| format!("reading {json}"))
 }
 
-fn simulate<S: AsRef<OsStr>>(workspace: &Workspace, build: Build, arguments: &[S]) -> anyhow::Result<ExitStatus> {
-    let program = build_binary(workspace, build)?;
+fn simulate<S: AsRef<OsStr>>(workspace: &Workspace, arguments: &[S]) -> anyhow::Result<ExitStatus> {
+    let program = build_binary(workspace, Build::Simulator)?;
     // A single run prints as it goes and may wait for keyboard input; a campaign prints only at the end.
     let is_one = arguments.iter().any(|argument| argument.as_ref() == "--seed");
     let _heartbeat = (!is_one).then(|| Heartbeat::begin("running simulations"));

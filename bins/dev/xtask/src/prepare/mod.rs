@@ -1,15 +1,14 @@
 //! Prepares a subcommand's prerequisites: downloads servers while Cargo builds the binaries.
 //!
 //! ```text
-//! find missing parts ─► print an estimate ─► one thread per server, one for cargo ─► show progress until all finish
+//! find missing parts ─► announce them ─► one thread per server, one for cargo ─► show progress until all finish
 //! ```
 
 mod build;
 mod display;
-mod estimate;
 mod selection;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
@@ -50,7 +49,7 @@ pub(crate) fn prepare(workspace: &Workspace, needed: &Prerequisites<'_>) -> anyh
         (_, true) => workspace.programs().with_file_name("release"),
         (_, false) => workspace.programs(),
     };
-    if let Some(plan) = estimate::plan(needed, &programs) {
+    if let Some(plan) = describe_setup(needed, &programs) {
         eprintln!("{plan}");
     }
     let screen = Arc::new(ProgressDisplay::new());
@@ -71,6 +70,20 @@ pub(crate) fn prepare(workspace: &Workspace, needed: &Prerequisites<'_>) -> anyh
     Ok(programs)
 }
 
+/// Describes the downloads and the first build, or returns `None` if there are none.
+fn describe_setup(needed: &Prerequisites<'_>, programs: &Path) -> Option<String> {
+    let missing = needed.parts.iter().filter(|part| !part.is_installed());
+    let missing: Vec<String> = missing.map(ToString::to_string).collect();
+    let mut work = Vec::new();
+    if !missing.is_empty() {
+        work.push(format!("fetching {}", missing.join(", ")));
+    }
+    if needed.build != Build::Nothing && !programs.join(needed.build.program()).is_file() {
+        work.push("building the binaries, which takes some minutes".to_owned());
+    }
+    (!work.is_empty()).then(|| format!("First-time setup for {}: {}.", needed.what, work.join(", and ")))
+}
+
 /// Starts one thread per task. Each sends its result, and the channel closes when all have finished.
 fn start_tasks(
     workspace: &Workspace,
@@ -89,10 +102,6 @@ fn start_tasks(
         command
             .args(needed.build.selection())
             .args(needed.release.then_some("--release"));
-        if needed.build == Build::Generator {
-            // The generator runs for less than a second, and shares no artifacts that this setting would invalidate.
-            command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
-        }
         if needed.build.is_static() {
             link_statically(&mut command);
         }

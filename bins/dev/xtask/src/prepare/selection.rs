@@ -1,4 +1,4 @@
-//! The sets of binaries to build, and their initial build times.
+//! The sets of binaries to build.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,14 @@ use crate::platform::Platform;
 /// The binary that runs the lab and everything that uses it.
 pub(crate) const DEVTOOLS: &str = "bloodraven-devtools";
 
-/// The binaries in the production image: the demo's, and the plugin's MySQL client for the chart's `verify` Job.
-pub(crate) const IMAGE_PROGRAMS: [&str; DEMO_BINARIES.len() + 1] = {
-    let mut all = [PLUGIN_PROGRAMS[1]; _];
-    all.split_at_mut(DEMO_BINARIES.len()).0.copy_from_slice(&DEMO_BINARIES);
-    all
-};
+/// The binaries in the production image.
+pub(crate) const IMAGE_PROGRAMS: [&str; DEMO_BINARIES.len()] = DEMO_BINARIES;
 
 /// The binaries in the tools image, which the compose file and the chaos suite run.
 pub(crate) const TOOL_PROGRAMS: [&str; 2] = ["bloodraven-ledger", "bloodraven-compose"];
 
-/// The administrator's binaries: the kubectl plugin and its MySQL helper.
-pub(crate) const PLUGIN_PROGRAMS: [&str; 2] = ["kubectl-bloodraven", "kubectl-bloodraven-mysql"];
+/// The binaries in the plugin's archive.
+pub(crate) const PLUGIN_PROGRAMS: [&str; 1] = ["kubectl-bloodraven"];
 
 /// A set of binaries that are built together.
 ///
@@ -37,17 +33,15 @@ pub(crate) enum Build {
     Ledger,
     /// The simulator, optimised.
     Simulator,
-    /// The simulator in the test profile: a few hundred runs take less time than an optimised build.
-    TestSimulator,
     /// The devtools binary.
     Devtools,
-    /// The devtools binary and the administrator's binaries.
+    /// The devtools binary and the kubectl plugin.
     ClusterTest,
     /// The devtools binary and the demo's binaries.
     Demonstration,
     /// Both images' binaries, statically linked.
     Image,
-    /// The administrator's binaries, statically linked.
+    /// The kubectl plugin, statically linked.
     Plugin,
     /// Both images' binaries in the test profile.
     DevImage,
@@ -66,16 +60,14 @@ impl Build {
             Self::Nothing => Vec::new(),
             Self::Generator => vec!["--package", self.program()],
             Self::Simulator => vec!["--profile", "simulation", "--package", "bloodraven-sim"],
-            Self::Ledger | Self::Devtools | Self::TestSimulator => vec!["--bin", self.program()],
+            Self::Ledger | Self::Devtools => vec!["--bin", self.program()],
             Self::ClusterTest => self.select_binaries(&[&[DEVTOOLS], &PLUGIN_PROGRAMS]),
             Self::Demonstration => {
                 let programs = DEMO_BINARIES.iter().chain([&DEVTOOLS]);
                 programs.flat_map(|name| ["--bin", name]).collect()
             }
             Self::Image | Self::DevImage => self.select_binaries(&[&IMAGE_PROGRAMS, &TOOL_PROGRAMS]),
-            Self::Release | Self::DevRelease if Platform::HOST.is_linux() => {
-                self.select_binaries(&[&IMAGE_PROGRAMS, &PLUGIN_PROGRAMS])
-            }
+            Self::Release | Self::DevRelease if Platform::HOST.is_linux() => self.select_binaries(&[&IMAGE_PROGRAMS]),
             Self::Plugin | Self::Release | Self::DevRelease => self.select_binaries(&[&PLUGIN_PROGRAMS]),
             Self::Everything => vec!["--workspace", "--exclude", "bloodraven-sim", "--bins"],
         }
@@ -100,26 +92,10 @@ impl Build {
             Self::Nothing => "",
             Self::Generator => "bloodraven-generator",
             Self::Ledger => "bloodraven-ledger",
-            Self::Simulator | Self::TestSimulator => "bloodraven-simulate",
+            Self::Simulator => "bloodraven-simulate",
             Self::Image | Self::DevImage => "bloodraven-compose",
-            Self::Plugin | Self::Release | Self::DevRelease => PLUGIN_PROGRAMS[1],
+            Self::Plugin | Self::Release | Self::DevRelease => PLUGIN_PROGRAMS[0],
             Self::Devtools | Self::ClusterTest | Self::Demonstration | Self::Everything => DEVTOOLS,
-        }
-    }
-
-    /// The CPU time of the first build, in seconds.
-    pub(super) const fn seconds(self) -> f64 {
-        match self {
-            Self::Nothing => 0.0,
-            Self::Generator => 70.0,
-            Self::Ledger => 120.0,
-            Self::Simulator => 150.0,
-            Self::TestSimulator => 300.0,
-            Self::Devtools => 750.0,
-            Self::ClusterTest | Self::Demonstration => 1000.0,
-            Self::Everything | Self::DevImage | Self::DevRelease => 1050.0,
-            Self::Plugin => 500.0,
-            Self::Image | Self::Release => 1000.0,
         }
     }
 }
