@@ -10,7 +10,7 @@ use bloodraven_types::annotation::{
 use bloodraven_types::scheduled_failover::ScheduledFailover;
 use bloodraven_types::{ConfigDuration, Group, Outcome, Phase, RunId, SiteName, SiteRole, Timestamp, WaitReason};
 
-use super::termination::HANDOVER_TIMEOUT;
+use super::termination::{HANDOVER_TIMEOUT, TARGET_LOCK_TIMEOUT};
 use super::{Refusal, validate};
 
 use crate::fitness::status_of;
@@ -85,7 +85,8 @@ pub fn for_termination(group: &Group, terminating: &BTreeSet<SiteName>, now: Tim
 /// A run that could wait in admission for longer than the primary keeps running, and has not been canceled yet.
 fn obstructing_run(group: &Group, terminating: &BTreeSet<SiteName>, now: Timestamp) -> Option<RunId> {
     let run = claim::live_run(group).filter(|run| run.phase == Phase::Admitting)?;
-    let mut candidates = availability::ranked_candidates(group).into_iter();
+    let mut candidates = availability::ranked_candidates(group);
+    candidates.retain(|site| !terminating.contains(site));
     // A new run measures the lag from the start, so alternating between equally slow candidates would never end.
     let lag = |site| {
         status_of(group, site)
@@ -94,9 +95,17 @@ fn obstructing_run(group: &Group, terminating: &BTreeSet<SiteName>, now: Timesta
     };
     let is_lagging = run.admission.wait_reason == Some(WaitReason::TargetLagging);
     let may_be_faster = |site| !is_lagging || lag(site) <= lag(&run.target_site) / 2;
-    let has_alternative =
-        candidates.any(|site| *site != run.target_site && !terminating.contains(site) && may_be_faster(site));
-    let is_overdue = has_alternative && now.since(run.start_time) >= HANDOVER_ADMISSION_TIMEOUT;
+    let has_alternative = candidates
+        .iter()
+        .any(|&site| *site != run.target_site && may_be_faster(site));
+    // If backups lock every candidate, one of them must be waited for until its backup is killed.
+    let is_locked = run.admission.wait_reason == Some(WaitReason::FenceWouldBlock);
+    let timeout = if is_locked && candidates.last() == Some(&&run.target_site) {
+        TARGET_LOCK_TIMEOUT + HANDOVER_ADMISSION_TIMEOUT
+    } else {
+        HANDOVER_ADMISSION_TIMEOUT
+    };
+    let is_overdue = has_alternative && now.since(run.start_time) >= timeout;
     let waits_in_vain = run.admission.wait_reason.is_some() && (is_overdue || !run.settings.end_blockers);
     let is_canceled = group.annotation(CANCEL) == Some(run.run_id.to_string().as_str());
     ((waits_in_vain || terminating.contains(&run.target_site)) && !is_canceled).then_some(run.run_id)

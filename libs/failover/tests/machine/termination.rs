@@ -199,6 +199,23 @@ fn a_waiting_handover_moves_on_to_another_candidate() {
     assert_eq!(target(&world, &[IAD]), Some(site(FRA)));
 }
 
+/// If backups lock every candidate, the handover stays with the last one until its backup may be killed.
+#[test]
+fn a_handover_does_not_alternate_between_locked_candidates() {
+    for (priorities, is_canceled) in [([PDX, FRA], true), ([FRA, PDX], false)] {
+        let mut world = waiting_handover(WaitReason::FenceWouldBlock);
+        groups::spec_of(&mut world.group, FRA).role = SiteRole::PrimaryCandidate;
+        for name in priorities {
+            groups::status_of(&mut world.group, name).seconds_behind_source = Some(0);
+        }
+        world.group.spec.split_brain_policy.site_priorities = priorities.map(site).to_vec();
+        world.advance_clock(seconds(TARGET_LOCK_TIMEOUT) + 1);
+        assert_eq!(trigger(&world, &[IAD]).is_some(), is_canceled, "{priorities:?}");
+        world.advance_clock(seconds(HANDOVER_ADMISSION_TIMEOUT));
+        assert!(trigger(&world, &[IAD]).is_some());
+    }
+}
+
 /// A lagging target is given up only for a candidate with at most half its lag.
 #[test]
 fn a_handover_does_not_alternate_between_lagging_candidates() {
