@@ -20,6 +20,7 @@ use bloodraven_types::{ConfigDuration, Group, RunId, ServerUuid, SiteName, SiteS
 
 use super::assessment::Survey;
 use super::choice::{Choice, Selection, select};
+use super::loss::describe_unlogged_session;
 use super::starting::{new_run, try_take_claim};
 use super::survey::{surveyed_site, undelayed_sites};
 use super::{can_handle_loss, known};
@@ -83,7 +84,7 @@ pub fn forecast(group: &Group, evidence: &Evidence<'_>, now: Timestamp) -> Condi
         run.candidates = selection.candidates;
         selection = choose(&group, &surveyed);
     }
-    describe(&group, &surveyed, selection.choice, &committed)
+    describe(&group, evidence.primary, &surveyed, selection.choice, &committed)
 }
 
 /// Records the run in the group, or returns the reason why it would not begin.
@@ -177,7 +178,13 @@ fn is_applying(group: &Group, site: &SiteName, channel: &Channel) -> bool {
         && status.is_some_and(|status| !fitness::has_problem(&status.problems, code::APPLIER_STALLED))
 }
 
-fn describe(group: &Group, surveyed: &Surveyed, choice: Choice, committed: &GtidSet) -> ConditionState {
+fn describe(
+    group: &Group,
+    primary: &SiteName,
+    surveyed: &Surveyed,
+    choice: Choice,
+    committed: &GtidSet,
+) -> ConditionState {
     let (site, goal, applied, from) = match choice {
         Choice::Promote {
             site,
@@ -203,7 +210,10 @@ fn describe(group: &Group, surveyed: &Surveyed, choice: Choice, committed: &Gtid
     }
     let missing = committed.subtract(&goal).count();
     let (reason, loss) = if known::responding_ackers(group, surveyed).is_some() {
-        (reason::LOSSLESS, "no acknowledged write would be lost".to_owned())
+        match describe_unlogged_session(group, primary) {
+            Some(doubt) => (reason::MAY_LOSE_WRITES, doubt),
+            None => (reason::LOSSLESS, "no acknowledged write would be lost".to_owned()),
+        }
     } else if missing == 0 {
         (reason::MAY_LOSE_WRITES, "the last writes may be lost".to_owned())
     } else {
@@ -213,15 +223,6 @@ fn describe(group: &Group, surveyed: &Surveyed, choice: Choice, committed: &Gtid
     ConditionState {
         holds: true,
         reason,
-        message: format!("\"{site}\" would take over from \"{}\"; {loss}", source_name(group)),
+        message: format!("\"{site}\" would take over from \"{primary}\"; {loss}"),
     }
-}
-
-fn source_name(group: &Group) -> &str {
-    let source = group
-        .status
-        .emergency
-        .as_deref()
-        .and_then(|run| run.source_site.as_ref());
-    source.map_or("the primary", SiteName::as_str)
 }

@@ -7,11 +7,11 @@ use bloodraven_types::{Group, SiteName};
 
 use super::assessment::{MAX_GTID_SET_BYTES, describe_transactions};
 use super::known;
-use crate::fitness;
+use crate::fitness::{self, code};
 use crate::lineage::{History, shows_different_data};
 use crate::repair::reclone::count_transactions;
 
-/// The text for an Event about a site that an administrator chose although it may lack rows whose GTIDs it has.
+/// The text for an Event about a new primary that may lack rows although it has all GTIDs.
 pub(super) fn describe_hidden_loss(group: &Group, target: &SiteName) -> Option<String> {
     let problems = fitness::recorded_problems(group, target);
     let problem = problems.iter().find(|problem| {
@@ -27,6 +27,15 @@ pub(super) fn describe_hidden_loss(group: &Group, target: &SiteName) -> Option<S
             )
         })
         .or_else(|| describe_unlogged_changes(group, &history).filter(|_| has_moved))
+        .or_else(|| describe_unlogged_session(group, &history.primary()?.site).filter(|_| has_moved))
+}
+
+/// Describes a primary that is suspected of unlogged writes. A suspicion does not delay a failover, but rules out the claim
+/// that nothing is lost.
+pub(super) fn describe_unlogged_session(group: &Group, primary: &SiteName) -> Option<String> {
+    fitness::has_problem(&fitness::recorded_problems(group, primary), code::UNLOGGED_WRITES).then(|| {
+        format!("a session on \"{primary}\" set sql_log_bin, so that site may have the only copy of some rows")
+    })
 }
 
 /// Describes a lost primary that kept changes out of its binary log.

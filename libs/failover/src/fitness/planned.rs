@@ -61,7 +61,7 @@ pub fn collect_findings(group: &Group, source: &SiteName, target: &SiteName, set
     if let Some(wait_count) = durability::wait_count(&group.spec).filter(|count| acknowledgers < *count && !is_blocked)
     {
         let detail = format!(
-            "only {acknowledgers} sites could acknowledge the commits of \"{target}\", and spec.semiSync.waitCount is {wait_count}; resume \
+            "only {acknowledgers} of the sites could acknowledge the commits of \"{target}\", and spec.semiSync.waitCount is {wait_count}; resume \
              or repair a site"
         );
         found.push(Finding::blocks(Check::SemiSyncAckMissing, detail));

@@ -32,7 +32,7 @@ const MESSAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 pub mod reason {
     /// No acknowledged write would be lost.
     pub const LOSSLESS: &str = "Lossless";
-    /// The target keeps up, but commits do not wait for it.
+    /// The target keeps up, but commits do not wait for it, or may have bypassed the binary log.
     pub const MAY_LOSE_WRITES: &str = "MayLoseWrites";
     /// The target is known to lack transactions.
     pub const WOULD_LOSE_WRITES: &str = "WouldLoseWrites";

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::{Evidence, forecast};
-use bloodraven_failover::fitness::Tracker;
+use bloodraven_failover::fitness::{Tracker, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::status::readiness::{self, Debounce};
 use bloodraven_failover::status::summary::{self, ConditionState};
 use bloodraven_types::enums::{Durability, EmergencyPhase};
+use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, FAILOVER_READY_CONDITION, SemiSyncInForce, SemiSyncStatus};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{Group, SiteRole, SiteState};
+use bloodraven_types::{EventReason, Group, SiteRole, SiteState};
 
-use crate::kit::emergency::{EmergencyFixture, set_hold};
+use crate::kit::emergency::{EmergencyFixture, promoted, set_hold};
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 
 /// A primary that had 100 transactions a minute ago and has 200 now, and two replicas that keep up.
@@ -85,11 +86,33 @@ impl Scene {
     }
 }
 
+/// Neither the forecast nor the failover itself claims to be lossless if a session has set `sql_log_bin` on the primary.
+#[test]
+fn unlogged_writes_are_a_possible_loss() {
+    let problem = SiteProblem::new(code::UNLOGGED_WRITES, &[SiteJob::Source], "").first_seen(at(0));
+    let mut scene = Scene::new(Durability::SemiSync);
+    groups::status_of(&mut scene.group, IAD).problems.push(problem.clone());
+    assert_eq!(scene.forecast().reason, "MayLoseWrites");
+
+    for problems in [vec![], vec![problem]] {
+        let mut fixture = EmergencyFixture::at_phase(EmergencyPhase::Promoting);
+        groups::status_of(&mut fixture.group, IAD)
+            .problems
+            .clone_from(&problems);
+        fixture.deliver(promoted());
+        assert_eq!(
+            fixture.events().contains(&EventReason::DataLossDetected),
+            !problems.is_empty()
+        );
+    }
+}
+
 /// Each situation gives the target and the loss, or the obstacle, and never the advice for a real emergency.
 #[test]
 fn the_forecast_names_the_target_or_the_obstacle() {
     use Durability::{Async, SemiSync};
-    let cases: [(Durability, fn(&mut Scene), bool, &str, &str); 12] = [
+    type Change = fn(&mut Scene);
+    let cases: [(Durability, Change, bool, &str, &str); 12] = [
         (
             Async,
             |_| {},
