@@ -106,7 +106,8 @@ pub(crate) enum Verb {
 
     /// Acquire or renew the group's claim for an update, a restore or other maintenance.
     ///
-    /// While the claim is held, no planned failover starts and no other owner can acquire it. Exit codes: 0 claimed or
+    /// While the claim is held, no failover starts, not even in an emergency, and no other owner can acquire it.
+    /// Exit codes: 0 claimed or
     /// renewed, 1 held by another owner or a deployment is in progress, 64 usage error, 69 API server unreachable or
     /// request refused.
     Claim(Claim),

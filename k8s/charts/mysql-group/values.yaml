@@ -4,7 +4,8 @@
 group: ""
 
 # The sites. At least two must be PrimaryCandidate (can become primary). DisasterRecovery keeps a copy of the data, and
-# ReadOnly serves reads. You can add a site at any position, but never remove or rename one. Each site may have:
+# ReadOnly serves reads. You can add a site at any position, and remove one after `kubectl bloodraven retire`, but never
+# rename one. Each site may have:
 #   nodeSelector, tolerations, affinity: where its server and cache run, in addition to the values of the same names below.
 #   settings: MySQL options that override mysql.settings. They are command-line arguments, so add no quotes of their own.
 #   resources: replaces mysql.resources.

@@ -131,11 +131,7 @@ impl Finding {
             ..self
         }
     }
-}
 
-/// `BackupLockHeld on "iad": session 12 of backup: FLUSH TABLES WITH READ LOCK`. The duration is omitted so that the
-/// text stays stable while the finding persists.
-impl Finding {
     /// The name to show for the finding. `Check::Claim` also stands for site problems that have no check of their own.
     pub fn label(&self) -> &str {
         let code = self.code.as_deref().filter(|_| self.check == Check::Claim);
@@ -143,6 +139,8 @@ impl Finding {
     }
 }
 
+/// `BackupLockHeld on "iad": session 12 of backup: FLUSH TABLES WITH READ LOCK`. The duration is omitted so that the
+/// text stays stable while the finding persists.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.label())?;

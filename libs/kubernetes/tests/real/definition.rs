@@ -28,7 +28,10 @@ async fn the_definition_is_served_and_enforced() {
 
     let table = cluster.kubectl(&["get", "mfg"], None).unwrap();
     let lines: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(lines[0], ["NAME", "READY", "ACTIVE", "PHASE", "OUTCOME", "AGE"]);
+    assert_eq!(
+        lines[0],
+        ["NAME", "READY", "ACTIVE", "PHASE", "OUTCOME", "FAILOVER-READY", "AGE"]
+    );
     assert_eq!(lines[1][..5], ["orders", "True", "pdx", "Succeeded", "Succeeded"]);
 
     let forbidden = [
