@@ -5,19 +5,17 @@ use bloodraven_controllers::common::commands::CommandHandler;
 use bloodraven_controllers::common::step_context::Refused;
 use bloodraven_controllers::dragonfly_promoter::{CacheContext, DragonflyPromoter};
 use bloodraven_controllers::{CancelFlag, ReceivedCommand};
-use bloodraven_kubernetes::{KubernetesCaches, KubernetesStore};
-use bloodraven_mysql::MysqlDatabase;
-use bloodraven_service::SystemClock;
+use bloodraven_kubernetes::KubernetesCaches;
+use bloodraven_runtime::ProductionPorts;
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
 use crate::passwords::Passwords;
 
 /// The cache context with the production adapters.
-pub(crate) type PromoterContext =
-    CacheContext<RedisCache, KubernetesCaches, MysqlDatabase, KubernetesStore, SystemClock>;
+pub(crate) type PromoterContext = CacheContext<RedisCache, KubernetesCaches, ProductionPorts>;
 
 /// The promoter with the production adapters.
-type ProductionPromoter = DragonflyPromoter<RedisCache, KubernetesCaches, MysqlDatabase, KubernetesStore, SystemClock>;
+type ProductionPromoter = DragonflyPromoter<RedisCache, KubernetesCaches, ProductionPorts>;
 
 /// The promoter and the cache passwords.
 pub(crate) struct Promoter {

@@ -199,6 +199,9 @@ pub trait Database: Clone + Send + Sync + 'static {
     /// accepts the account, its password and its TLS settings, and allows it to replicate (report B71).
     fn try_replication_login(&self, address: &ServerAddress) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
+    /// The same login without any query, and so without the check of the account's privilege.
+    fn ping_as_replica(&self, address: &ServerAddress) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
     /// The configured TLS settings for a server that has no replication source yet (X-TLS-01).
     fn configured_tls(&self) -> ChannelTls {
         ChannelTls::default()

@@ -20,6 +20,7 @@ mod lease;
 mod local;
 mod password;
 mod policy;
+mod ports;
 mod presence;
 pub mod proxy;
 mod publication;
@@ -46,6 +47,7 @@ pub use lease::{CERTIFICATE_EXPIRY_WARNING_PERIOD, LeaseChange, LeaseError, Leas
 pub use local::{LocalDatabase, LocalError, LocalProbe, SemiSyncWaits};
 pub use password::Password;
 pub use policy::{InvalidEntry, Policy, PolicyViolation};
+pub use ports::Ports;
 pub use presence::{Actor, PresenceReply};
 pub use publication::{
     CacheLabels, CachePod, CachePublication, ClientAddressError, DnsKeys, NodeTaints, PodLabels, PodRole, Publication,

@@ -23,12 +23,14 @@ const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// once.
 pub(crate) type SharedContext = Context<CommonConfig>;
 
+/// The adapters for real servers.
+pub type ProductionPorts = (MysqlDatabase, KubernetesStore, SystemClock);
+
 /// The step context of a controller that has database sessions.
-pub type DatabaseContext = StepContext<MysqlDatabase, KubernetesStore, SystemClock>;
+pub type DatabaseContext = StepContext<ProductionPorts>;
 
 /// The topology manager's context for one group.
-pub type TopologyContext =
-    GroupContext<MysqlDatabase, KubernetesStore, SystemClock, NatsBus<SystemClock>, SidecarClient>;
+pub type TopologyContext = GroupContext<ProductionPorts, NatsBus<SystemClock>, SidecarClient>;
 
 /// The end of this replica's leadership, in nanoseconds on its monotonic clock.
 #[derive(Clone, Debug, Default)]

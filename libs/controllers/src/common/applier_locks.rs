@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_failover::kills::{ESCALATION_DELAY, KillReason, Obstacle, Suspects};
-use bloodraven_ports::{BlockerKind, Clock, Database, DatabaseError, DatabaseSession, GroupStore};
+use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, GroupStore, Ports};
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::{Group, SiteName};
 
@@ -49,11 +49,11 @@ impl ApplierLocks {
 
     /// Kills the sessions that have blocked the applier for `fenceGrace`. Returns a message for the administrator if
     /// only sessions remain that the controllers' account may not kill.
-    pub(crate) async fn kill_blockers<D: Database, S: GroupStore, C: Clock>(
+    pub(crate) async fn kill_blockers<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
     ) -> Result<Option<String>, DatabaseError> {
         let site = session.address().site.clone();
         let Some(wait) = session.blocked_applier().await? else {
@@ -81,10 +81,10 @@ impl ApplierLocks {
 /// Makes the change, and kills the sessions that prevent it. An applier that waits for a lock does not stop, and under
 /// `LOCK INSTANCE FOR BACKUP` the server refuses to stop it. Either would extend the write outage by the length of the
 /// backup.
-pub(crate) async fn force_change<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn force_change<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
-    session: &mut D::Session,
+    session: &mut P::Session,
     change: ApplierChange,
 ) -> Result<(), DatabaseError> {
     let mut locks = ApplierLocks::default();
@@ -112,10 +112,10 @@ pub(crate) async fn force_change<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Starts applying the relay log, without the replication delay if `drop_delay` is set.
-pub(crate) async fn apply_relay_log<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn apply_relay_log<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
-    session: &mut D::Session,
+    session: &mut P::Session,
     drop_delay: bool,
 ) -> Result<(), DatabaseError> {
     if drop_delay {

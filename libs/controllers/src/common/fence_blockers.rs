@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::kills::{KillReason, Obstacle};
-use bloodraven_ports::{BlockerKind, Clock, Database, DatabaseError, DatabaseSession, GroupStore};
+use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Ports};
 use bloodraven_types::Group;
 use bloodraven_types::fact::NamedSession;
 
@@ -63,11 +63,11 @@ impl ClearedBlockers {
 
     /// Applies the fence. If it is refused after the grace period, kills the blockers and tries once more. Blockers
     /// that take longer to exit are left for the next attempt.
-    pub(crate) async fn set_super_read_only<D: Database, S: GroupStore, C: Clock>(
+    pub(crate) async fn set_super_read_only<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
     ) -> Result<(), DatabaseError> {
         match session.set_super_read_only().await {
             Err(refused @ DatabaseError::Refused { .. }) => {
@@ -78,11 +78,11 @@ impl ClearedBlockers {
     }
 
     /// Kills the blockers of a refused fence and tries once more, or returns `refused` during the grace period.
-    pub(crate) async fn retry_refused_fence<D: Database, S: GroupStore, C: Clock>(
+    pub(crate) async fn retry_refused_fence<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         refused: DatabaseError,
     ) -> Result<(), DatabaseError> {
         if ctx.clock.monotonic() < self.grace_end() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::settings::Settings;
 use bloodraven_failover::fitness::{self, Inspection};
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings};
@@ -20,8 +20,8 @@ const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MIN_BINLOG_PROGRESS_BYTES: u64 = 32 * 1024;
 
 /// Like [`inspect`], but a commit does not count as waiting while it is being written to the binary log.
-async fn inspect_progress<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn inspect_progress<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
 ) -> Result<Inspection, DatabaseError> {
@@ -39,8 +39,8 @@ async fn inspect_progress<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// The commits and the settings of one site.
-pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn inspect<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
 ) -> Result<Inspection, DatabaseError> {
@@ -57,8 +57,8 @@ pub(crate) async fn inspect<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Like [`inspect_progress`]. While a site is not known to be a full copy, it also checks whether the primary has no tables yet.
-pub(crate) async fn inspect_for_status<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn inspect_for_status<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
 ) -> Result<Inspection, DatabaseError> {
@@ -96,8 +96,8 @@ async fn are_commits_hanging(
 }
 
 /// The settings of these sites, read in parallel. A site whose settings cannot be read within `limit` is left out.
-pub(crate) async fn read_sites_settings<'a, D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn read_sites_settings<'a, P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     sites: impl Iterator<Item = &'a SiteSpec>,
     limit: Duration,

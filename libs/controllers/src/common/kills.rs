@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bloodraven_failover::kills::{self, KillOrder, Obstacle, Suspects};
 use bloodraven_ports::{
-    ApplicationSession, BlockingSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, KillResult,
-    KillScope, LockWait,
+    ApplicationSession, BlockingSession, Clock, DatabaseError, DatabaseSession, GroupStore, KillResult, KillScope,
+    LockWait, Ports,
 };
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::{EventReason, Group};
@@ -28,11 +28,11 @@ pub(crate) struct Kills {
 impl Kills {
     /// Kills the suspects that the policy selects. Returns advice if only sessions remain that should be killed but
     /// cannot be.
-    pub(crate) async fn remove<D: Database, S: GroupStore, C: Clock>(
+    pub(crate) async fn remove<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         obstacle: &mut Obstacle,
         suspects: Suspects,
     ) -> Result<Option<String>, DatabaseError> {

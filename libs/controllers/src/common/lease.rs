@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::lease::{MAKE_WRITABLE_WINDOW, change};
 use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, LeaseError, ServerAddress, Sidecars,
+    Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, LeaseStore, Ports, ServerAddress, Sidecars,
 };
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, WriteLease};
@@ -142,8 +142,8 @@ pub(crate) async fn grant_to_server<S: GroupStore, C: Clock>(
 }
 
 /// Grants the lease to a server, conditional on the version that its revocation in the epoch `revoked` left.
-pub(crate) async fn grant_revoked<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn grant_revoked<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     known: Result<Option<WriteLease>, LeaseError>,
     holder: &HolderIdentity,
@@ -192,9 +192,9 @@ pub(crate) async fn check_api_server_latency<S: GroupStore, C: Clock>(
 
 /// The reason why a site could not hold the lease as primary (X-LEASE-03). `None` if it could, or if the group has no
 /// lease.
-pub(crate) async fn check_lease_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
-    ctx: &StepContext<D, S, C>,
-    sidecars: &P,
+pub(crate) async fn check_lease_readiness<P: Ports, K: Sidecars>(
+    ctx: &StepContext<P>,
+    sidecars: &K,
     group: &Group,
     site: &SiteSpec,
 ) -> Option<String> {
@@ -219,11 +219,7 @@ pub(crate) async fn check_lease_readiness<D: Database, S: GroupStore, C: Clock, 
 }
 
 /// The reason why a writable site's guard is not working. `None` if it works, or if the group has no lease.
-pub async fn describe_guard_problem<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteSpec,
-) -> Option<String> {
+pub async fn describe_guard_problem<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteSpec) -> Option<String> {
     if !group.spec.write_lease.enabled {
         return None;
     }
@@ -235,8 +231,8 @@ pub async fn describe_guard_problem<D: Database, S: GroupStore, C: Clock>(
         .map(str::to_owned)
 }
 
-async fn read_guard_problem<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn read_guard_problem<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
 ) -> Result<Option<&'static str>, DatabaseError> {

@@ -8,9 +8,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::gtids::executed_or_received;
-use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerObservation,
-};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ReplicationSource, ServerObservation};
 use bloodraven_types::Group;
 use bloodraven_types::group::SiteSpec;
 
@@ -100,8 +98,8 @@ async fn is_receiver_connected<S: DatabaseSession>(session: &mut S, clock: &impl
 }
 
 /// The servers that have no transactions beyond this server's, so that connecting to them does not change its data.
-pub(crate) async fn sources_without_new_transactions<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn sources_without_new_transactions<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     own: &ServerObservation,
 ) -> Vec<ReplicationSource> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::names::format_name_list;
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, SiteName};
 
@@ -13,8 +13,8 @@ use crate::common::time::timeout;
 
 /// The ids of the XA transactions prepared on a site. Empty if the site does not respond within `limit`, or the account
 /// may not list them.
-pub(crate) async fn list_on_site<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn list_on_site<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
     limit: Duration,
@@ -33,12 +33,7 @@ pub(crate) async fn list_on_site<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Logs and emits an Event for the prepared XA transactions that a failover leaves behind.
-pub(crate) async fn report_left_behind<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteName,
-    ids: &[String],
-) {
+pub(crate) async fn report_left_behind<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteName, ids: &[String]) {
     if ids.is_empty() {
         return;
     }

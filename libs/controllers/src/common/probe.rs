@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::judge::{ProbeError, ProbeResult, ProbeResults};
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
+use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, SiteName, SiteState};
 use futures::FutureExt as _;
@@ -21,17 +21,13 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const TOO_MANY_CONNECTIONS_ERRORS: [u16; 2] = [1040, 1203];
 
 /// Probes every site of the group except those in `except`, in parallel.
-pub async fn probe_sites<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    except: &[&SiteName],
-) -> ProbeResults {
+pub async fn probe_sites<P: Ports>(ctx: &StepContext<P>, group: &Group, except: &[&SiteName]) -> ProbeResults {
     probe_sites_within(ctx, group, except, PROBE_TIMEOUT).await
 }
 
 /// Like [`probe_sites`], with a custom time limit. A site that takes longer counts as unresponsive.
-pub async fn probe_sites_within<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn probe_sites_within<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     except: &[&SiteName],
     limit: Duration,
@@ -43,11 +39,7 @@ pub async fn probe_sites_within<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Probes one site.
-pub async fn probe_site<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteSpec,
-) -> ProbeResult {
+pub async fn probe_site<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteSpec) -> ProbeResult {
     probe_site_within(ctx, group, site, PROBE_TIMEOUT).await
 }
 
@@ -61,8 +53,8 @@ pub fn site_state(answer: Option<&ProbeResult>) -> SiteState {
     }
 }
 
-async fn probe_site_within<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn probe_site_within<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
     limit: Duration,
@@ -78,11 +70,7 @@ async fn probe_site_within<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// The current state of one site's server, on behalf of a controller that has no database connections.
-pub async fn probe_site_state<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteName,
-) -> SiteState {
+pub async fn probe_site_state<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteName) -> SiteState {
     match group.site(site) {
         Some(site) => site_state(Some(&probe_site(ctx, group, site).await)),
         None => SiteState::Unknown,
@@ -91,8 +79,8 @@ pub async fn probe_site_state<D: Database, S: GroupStore, C: Clock>(
 
 /// Probes one site for its failure detector, within the probe's own deadline (reports B36, B38). A server that refuses
 /// the session with "too many connections", or whose version is unsupported, has responded and is therefore alive.
-pub async fn probe_for_detector<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn probe_for_detector<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
     deadline: Duration,
@@ -112,9 +100,9 @@ pub(crate) struct Prober {
 
 impl Prober {
     /// See [`probe_for_detector`].
-    pub(crate) async fn probe<D: Database, S: GroupStore, C: Clock>(
+    pub(crate) async fn probe<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
         site: &SiteSpec,
         deadline: Duration,

@@ -4,9 +4,7 @@
 //! commits. Disabling takes a second, so the receiver is started first.
 
 use bloodraven_failover::durability;
-use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerObservation,
-};
+use bloodraven_ports::{DatabaseError, DatabaseSession, Ports, ReplicationSource, ServerObservation};
 use bloodraven_types::Group;
 
 use crate::common::applier_locks::{self, ApplierChange};
@@ -14,10 +12,10 @@ use crate::common::partial_transaction::drop_partial_transaction;
 use crate::common::step_context::StepContext;
 
 /// Stops replication on the target of an emergency failover, and kills the sessions that prevent that.
-pub(crate) async fn stop_for_emergency<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn stop_for_emergency<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
-    session: &mut D::Session,
+    session: &mut P::Session,
     others: impl Future<Output = Vec<ReplicationSource>>,
 ) -> Result<(), DatabaseError> {
     drop_partial_transaction(session, &ctx.clock, others).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, RoleLockAcquired, ServerAddress, ServerObservation,
+    Clock, DatabaseError, DatabaseSession, Ports, RoleLockAcquired, ServerAddress, ServerObservation,
 };
 use bloodraven_types::{Fact, Group, RunRef, SiteName, Timestamp};
 
@@ -20,9 +20,9 @@ const HOLDER_GRACE_PERIOD: Duration = Duration::from_secs(3);
 const HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A pinned session that holds the role lock, and the group as read under that lock.
-pub struct LockedSession<D: Database> {
+pub struct LockedSession<P: Ports> {
     /// The session.
-    pub session: D::Session,
+    pub session: P::Session,
     /// The group, whose claim was verified under the lock.
     pub group: Group,
 }
@@ -72,7 +72,7 @@ impl From<Fact> for StepError {
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
+impl<P: Ports> StepContext<P> {
     /// Takes the role lock on a site's server for the run (X-AUTH-01, PF-CLM-04).
     ///
     /// # Errors
@@ -83,7 +83,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         about: &RunRef,
         deadline: Timestamp,
         cancel: &CancelFlag,
-    ) -> Result<LockedSession<D>, StepError> {
+    ) -> Result<LockedSession<P>, StepError> {
         let group = self.read_claimed_group(about, deadline, cancel).await?;
         let address = address_of(&group, site)?;
         let mut session = self.sessions.take_verified(&address).await?;
@@ -103,7 +103,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
         about: &RunRef,
         deadline: Timestamp,
         cancel: &CancelFlag,
-    ) -> Result<(LockedSession<D>, ServerObservation), StepError> {
+    ) -> Result<(LockedSession<P>, ServerObservation), StepError> {
         let group = self.read_claimed_group(about, deadline, cancel).await?;
         let address = address_of(&group, site)?;
         let mut on_idle = None;
@@ -137,12 +137,12 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
 
     async fn verify_claim_under_lock(
         &self,
-        session: D::Session,
+        session: P::Session,
         taken: RoleLockAcquired,
         about: &RunRef,
         deadline: Timestamp,
         cancel: &CancelFlag,
-    ) -> Result<LockedSession<D>, StepError> {
+    ) -> Result<LockedSession<P>, StepError> {
         let address = session.address().clone();
         if let Some(ended) = taken.killed_holder {
             tracing::warn!(%address, session = ended, "killed the session of the previous role lock holder");
@@ -160,7 +160,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
 
     /// Releases the role lock and returns the session to the pool. On error the session is dropped instead, which also
     /// releases the lock.
-    pub async fn release_role_lock(&self, mut session: D::Session) {
+    pub async fn release_role_lock(&self, mut session: P::Session) {
         if session.release_role_lock().await.is_ok() {
             self.sessions.put(session);
         }
@@ -170,7 +170,7 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
     /// wanted.
     pub(crate) async fn release_role_lock_after<T>(
         &self,
-        session: D::Session,
+        session: P::Session,
         attempt: Result<T, StepError>,
     ) -> Result<T, StepError> {
         match &attempt {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bloodraven_failover::deadlines;
 use bloodraven_failover::ownership::claim::{self, NotLive};
-use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, StoreError};
+use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, Ports, StoreError};
 use bloodraven_types::{Group, GroupKey, RunRef, Timestamp};
 
 use crate::common::admissions::Admissions;
@@ -21,13 +21,13 @@ pub(crate) const CLAIM_READ_MAX_AGE: Duration = Duration::from_millis(100);
 
 /// The ports that a procedure works with.
 #[derive(Clone)]
-pub struct StepContext<D: Database, S: GroupStore, C: Clock> {
+pub struct StepContext<P: Ports> {
     /// Warm sessions to the sites' servers.
-    pub sessions: SessionPool<D>,
+    pub sessions: SessionPool<P::Database>,
     /// Uncached reads of the group.
-    pub store: S,
+    pub store: P::Store,
     /// The clock.
-    pub clock: C,
+    pub clock: P::Clock,
     /// The state of runs that wait in admission.
     pub admissions: Admissions,
     /// The restart backoff of replicas.
@@ -170,7 +170,7 @@ impl LossWindow {
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
+impl<D: Database, S: GroupStore, C: Clock> StepContext<(D, S, C)> {
     /// The context of a newly started process, with no sessions and no history.
     pub fn new(database: D, store: S, clock: C) -> Self {
         Self {
@@ -183,7 +183,9 @@ impl<D: Database, S: GroupStore, C: Clock> StepContext<D, S, C> {
             errant_proofs: ErrantProofs::default(),
         }
     }
+}
 
+impl<P: Ports> StepContext<P> {
     /// Opens sessions to the group's sites, so that no handshake adds to the write outage. Best effort: a procedure
     /// that finds no session opens its own.
     pub async fn warm_sessions(&self, group: &GroupKey) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::emergency::has_errant_transactions;
 use bloodraven_failover::fitness::is_paused;
-use bloodraven_ports::{Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Channel, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::{Group, RunRef, SiteName, SiteSpec};
 
 use crate::common::step_context::{CancelFlag, StepContext};
@@ -14,16 +14,16 @@ pub(crate) const OPTIONAL_PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Stops one replica's receiver by calling `stop` under the server's role lock. `stop` returns the session, and whether
 /// the receiver is stopped.
-pub(crate) async fn stop_under_role_lock<D: Database, S: GroupStore, C: Clock, F>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn stop_under_role_lock<P: Ports, F>(
+    ctx: &StepContext<P>,
     about: &RunRef,
     cancel: &CancelFlag,
     site: &SiteName,
     limit: Duration,
-    stop: impl FnOnce(D::Session) -> F,
+    stop: impl FnOnce(P::Session) -> F,
 ) -> bool
 where
-    F: Future<Output = Result<(D::Session, bool), DatabaseError>>,
+    F: Future<Output = Result<(P::Session, bool), DatabaseError>>,
 {
     let deadline = ctx.clock.now().after(limit);
     let Ok(taken) = ctx.acquire_role_lock(site, about, deadline, cancel).await else {

@@ -12,7 +12,7 @@ use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::durability;
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{
-    ApplicationSession, Clock, Database, DatabaseError, DatabaseSession, GroupStore, GuardObservation, ServerAddress,
+    ApplicationSession, Clock, DatabaseError, DatabaseSession, GuardObservation, Ports, ServerAddress,
     ServerObservation,
 };
 use bloodraven_types::emergency::StopProof;
@@ -107,10 +107,10 @@ impl<E, R> From<GrantError> for NotWritable<E, R> {
 impl MakeWritable<'_> {
     /// Makes the server writable, or confirms that an earlier attempt has. `read_claim` reads the group uncached, and
     /// fails unless the caller holds the claim. `gate` gets the group, the server, and the probes of all other sites.
-    pub(crate) async fn run<D: Database, S: GroupStore, C: Clock, F, E, T, R>(
+    pub(crate) async fn run<P: Ports, F, E, T, R>(
         self,
-        ctx: &StepContext<D, S, C>,
-        locked: &mut LockedSession<D>,
+        ctx: &StepContext<P>,
+        locked: &mut LockedSession<P>,
         progress: &mut Progress,
         read_claim: impl Fn() -> F,
         gate: impl Fn(&Group, &ServerObservation, &ProbeResults) -> Result<T, R>,
@@ -220,12 +220,7 @@ impl MakeWritable<'_> {
 
     /// Probes every other site. One whose lease was revoked gets a short timeout, because waiting for it extends the
     /// write outage.
-    async fn probe_peers<D: Database, S: GroupStore, C: Clock>(
-        &self,
-        ctx: &StepContext<D, S, C>,
-        group: &Group,
-        own: &SiteName,
-    ) -> ProbeResults {
+    async fn probe_peers<P: Ports>(&self, ctx: &StepContext<P>, group: &Group, own: &SiteName) -> ProbeResults {
         let lost = match self.former_writer {
             FormerWriter::Fenced => None,
             FormerWriter::Revoked { site, .. } => site.filter(|site| *site != own),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::cache_topology::{self, CacheProbe, CacheProbes};
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePod, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePod, CachePublication, Clock, Ports};
 use bloodraven_types::{Group, SiteName, Timestamp};
 
 use super::CacheContext;
@@ -22,8 +22,8 @@ pub(super) struct MasterPods {
 }
 
 /// Probes these caches concurrently.
-pub(super) async fn probe_caches<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub(super) async fn probe_caches<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     addresses: &[CacheAddress],
 ) -> CacheProbes {
     let probes = addresses.iter().map(|address| async {
@@ -49,8 +49,8 @@ fn time_before(now: Timestamp, span: Duration) -> Timestamp {
 }
 
 /// If the master has restarted, finds out whether it still has its replica's keys.
-pub(super) async fn compare_restarted_master<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub(super) async fn compare_restarted_master<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     probes: &mut CacheProbes,
 ) -> Result<(), CacheError> {
@@ -86,8 +86,8 @@ pub(super) async fn protect_replicas<K: Cache>(
 
 /// Adds information from the API server to the master's probe: its pod UID, any other manager, and whether the pod was
 /// deleted.
-pub(super) async fn add_pod_details<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub(super) async fn add_pod_details<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     probes: &mut CacheProbes,
     known: &mut Option<MasterPods>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bloodraven_failover::cache_topology::{Pairing, evaluate_pairing};
 use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, GroupStore, Ports};
 use bloodraven_types::Group;
 use bloodraven_types::cache::CacheObstacleKind::{Lasting, Temporary};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle};
@@ -23,15 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns why the target's cache cannot take over, or `None` if it can or the group cannot be read. `read_password` is
 /// awaited first.
-pub async fn check_cache<
-    K: Cache,
-    L: CachePublication,
-    D: Database,
-    S: GroupStore,
-    C: Clock,
-    F: Future<Output = ()>,
->(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub async fn check_cache<K: Cache, L: CachePublication, P: Ports, F: Future<Output = ()>>(
+    ctx: &CacheContext<K, L, P>,
     inquiry: &CacheInquiry,
     read_password: impl FnOnce(Arc<Group>) -> F,
 ) -> Option<CacheObstacle> {
@@ -55,14 +48,14 @@ pub async fn check_cache<
     }
 }
 
-struct Check<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a CacheContext<K, L, D, S, C>,
+struct Check<'a, K: Cache, L: CachePublication, P: Ports> {
+    ctx: &'a CacheContext<K, L, P>,
     group: &'a Group,
     inquiry: &'a CacheInquiry,
     may_repair: bool,
 }
 
-impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Check<'_, K, L, D, S, C> {
+impl<K: Cache, L: CachePublication, P: Ports> Check<'_, K, L, P> {
     /// Waits until the target reaches the offset that the source had at the first poll. Fails if a command fails.
     async fn wait_for_offset(&self) -> Result<Option<CacheObstacle>, CacheError> {
         let (ctx, group) = (self.ctx, self.group);

@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::time::Duration;
 
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Ports};
 use bloodraven_types::fact::CacheFailed;
 use bloodraven_types::{Group, Reason, SiteName};
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -16,8 +16,8 @@ const SESSION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Describes the failure of a run's cache phase. Sessions count as lost only if both caches are known not to have them.
 /// A busy or unreachable cache may still have them, and the reconciler reports any loss that it finds later.
-pub(super) async fn cache_failure<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub(super) async fn cache_failure<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     reason: Reason,
     detail: String,
@@ -37,8 +37,8 @@ pub(super) async fn cache_failure<K: Cache, L: CachePublication, D: Database, S:
 }
 
 /// Whether the site's cache may be the master that the run began with, or may have become the master by the run's takeover.
-async fn may_have_sessions<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn may_have_sessions<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     site: &SiteName,
 ) -> bool {

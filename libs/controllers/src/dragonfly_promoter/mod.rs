@@ -18,7 +18,7 @@ mod work;
 
 use bloodraven_failover::checks::judge;
 use bloodraven_failover::deadlines;
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CachePublication, Clock, Ports};
 use bloodraven_types::cache::CacheReport;
 use bloodraven_types::fact::{CacheFailed, Fact};
 use bloodraven_types::{Group, Reason, SiteName};
@@ -36,13 +36,13 @@ use crate::common::time::timeout;
 
 /// The dependencies of the cache operations. Clones share the gate and the memory.
 #[derive(Clone)]
-pub struct CacheContext<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
+pub struct CacheContext<K: Cache, L: CachePublication, P: Ports> {
     /// The caches.
     pub cache: K,
     /// The cache pods' labels.
     pub labels: L,
     /// Access to MySQL, whose roles are verified again before a cache changes its role (PF-DFY-06).
-    pub ctx: StepContext<D, S, C>,
+    pub ctx: StepContext<P>,
     /// Serialises role changes on each group's caches.
     pub gate: CacheGate,
     /// The takeovers that this process has requested.
@@ -77,8 +77,8 @@ async fn disconnect_stalled_clients<K: Cache>(cache: &K, master: &CacheAddress) 
 }
 
 /// Reads a cache with a short timeout, because MySQL is fenced and must not wait for an unresponsive cache (PF-DFY-01).
-async fn observe_with_short_timeout<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn observe_with_short_timeout<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     at: &CacheAddress,
 ) -> Result<CacheReport, CacheError> {
     let seen = timeout(&ctx.ctx.clock, deadlines::CACHE_STALL_TIMEOUT, ctx.cache.observe(at)).await;
@@ -93,9 +93,9 @@ async fn observe_with_short_timeout<K: Cache, L: CachePublication, D: Database, 
 impl MysqlWatch {
     /// Checks that the source is still fenced and the target is still read-only. Returns a failure that must end the
     /// run. An unresponsive server counts only once its loss window has elapsed (PF-LOS-01, PF-LOS-02).
-    async fn check<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    async fn check<K: Cache, L: CachePublication, P: Ports>(
         &mut self,
-        ctx: &CacheContext<K, L, D, S, C>,
+        ctx: &CacheContext<K, L, P>,
         group: &Group,
     ) -> Option<Fact> {
         let run = group.run()?;
@@ -162,8 +162,8 @@ impl MysqlWatch {
     }
 }
 
-async fn observe<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn observe<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     site: &SiteName,
 ) -> judge::ProbeResult {
@@ -174,8 +174,8 @@ async fn observe<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: C
 }
 
 /// Finds a writable site other than the run's source and target. Unresponsive sites are left to the pre-write gate.
-async fn find_other_writer<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn find_other_writer<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
 ) -> Option<SiteName> {
     let run = group.run()?;

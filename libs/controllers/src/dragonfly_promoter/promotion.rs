@@ -6,7 +6,7 @@ use std::time::Duration;
 use bloodraven_failover::cache_topology::{CacheAction, CachePromotionCause, record_candidate, record_master};
 use bloodraven_failover::deadlines;
 use bloodraven_ports::{
-    Cache, CacheAddress, CacheError, CachePublication, CacheTakeover, Clock, Database, GroupStore, StoreError,
+    Cache, CacheAddress, CacheError, CachePublication, CacheTakeover, Clock, GroupStore, Ports, StoreError,
     TakeoverError,
 };
 use bloodraven_types::cache::{CachePhase, CachePromotion, CachePromotionResult, DragonflyStatus};
@@ -44,8 +44,8 @@ enum PromotionError {
 
 /// Records the intent, promotes the cache and records the result. Returns the final status, or `None` if it was not
 /// written.
-pub(super) async fn promote<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub(super) async fn promote<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     mut status: DragonflyStatus,
     action: CacheAction,
@@ -147,8 +147,8 @@ fn record_result(status: &mut DragonflyStatus, result: CachePromotionResult, mes
     }
 }
 
-async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn take_over<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     source: &SiteName,
     target: &SiteName,
@@ -173,8 +173,8 @@ async fn take_over<K: Cache, L: CachePublication, D: Database, S: GroupStore, C:
 }
 
 /// Promotes the replica. A missing reply is not a failure: the role that the server then reports decides (report B65).
-async fn promote_replica<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn promote_replica<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     target: &SiteName,
     cause: CachePromotionCause,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::deadlines;
-use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Ports};
 use bloodraven_types::cache::CacheObservation;
 use bloodraven_types::command::SyncCache;
 use bloodraven_types::fact::{CacheOffset, CacheSynced, Fact};
@@ -26,8 +26,8 @@ const MYSQL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// [`Refused`] if the run no longer needs the command.
-pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub async fn sync_cache<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     given: &ReceivedCommand<SyncCache>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -60,8 +60,8 @@ pub async fn sync_cache<K: Cache, L: CachePublication, D: Database, S: GroupStor
 
 /// Reads the source and then the target. A target that already has the source's offset needs neither a wait nor the
 /// status write for one.
-async fn capture_offset<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn capture_offset<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     run: RunId,
     source: &CacheAddress,
@@ -96,8 +96,8 @@ async fn capture_offset<K: Cache, L: CachePublication, D: Database, S: GroupStor
     }
 }
 
-async fn wait_for_offset<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn wait_for_offset<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     given: &ReceivedCommand<SyncCache>,
     cancel: &CancelFlag,
     group: &Group,
@@ -152,8 +152,8 @@ async fn wait_for_offset<K: Cache, L: CachePublication, D: Database, S: GroupSto
     }
 }
 
-async fn not_synced<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+async fn not_synced<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     detail: String,
 ) -> Fact {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bloodraven_failover::deadlines;
 use bloodraven_ports::{
-    Cache, CacheAddress, CacheLabels, CacheObservation, CachePublication, CacheTakeover, Clock, Database, GroupStore,
+    Cache, CacheAddress, CacheLabels, CacheObservation, CachePublication, CacheTakeover, Clock, GroupStore, Ports,
 };
 use bloodraven_types::cache::CacheSiteRole;
 use bloodraven_types::command::TakeOverCache;
@@ -23,8 +23,8 @@ use crate::common::time::timeout;
 /// The interval between probes of an unresponsive MySQL server.
 const MYSQL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-struct Takeover<'a, K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a CacheContext<K, L, D, S, C>,
+struct Takeover<'a, K: Cache, L: CachePublication, P: Ports> {
+    ctx: &'a CacheContext<K, L, P>,
     given: &'a ReceivedCommand<TakeOverCache>,
     cancel: &'a CancelFlag,
 }
@@ -42,8 +42,8 @@ struct ClaimedGroup {
 ///
 /// # Errors
 /// [`Refused`] if the run no longer needs the command.
-pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub async fn take_over_cache<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     given: &ReceivedCommand<TakeOverCache>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -76,10 +76,7 @@ pub async fn take_over_cache<K: Cache, L: CachePublication, D: Database, S: Grou
 
 /// Finishes a confirmed takeover: routes the Service to the new master and disconnects the old master's clients. The
 /// MySQL phases of the run do not wait for this.
-pub async fn finish_takeover<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
-    run: RunId,
-) {
+pub async fn finish_takeover<K: Cache, L: CachePublication, P: Ports>(ctx: &CacheContext<K, L, P>, run: RunId) {
     let Some(CompletedTakeover {
         group,
         source,
@@ -118,7 +115,7 @@ pub async fn finish_takeover<K: Cache, L: CachePublication, D: Database, S: Grou
     }
 }
 
-impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Takeover<'_, K, L, D, S, C> {
+impl<K: Cache, L: CachePublication, P: Ports> Takeover<'_, K, L, P> {
     /// The time left to request the takeover. A later request might not complete before the phase's deadline, and would
     /// move the cache after the run has continued without it (PF-DFY-07).
     fn time_left_to_start(&self) -> Duration {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology, is_attached};
 use bloodraven_failover::ownership::claim::{self, Claim};
-use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
 use bloodraven_types::{EventReason, Group, SiteName};
 use tokio::sync::watch;
@@ -67,15 +67,8 @@ pub fn ignore_cacheless_group(news: GroupWatchEvent) -> GroupWatchEvent {
 
 /// Reconciles one group's caches at its poll interval until the group is deleted. `read_password` is awaited before the
 /// first pass and periodically afterwards. `report` is called after each pass.
-pub async fn run_cache_reconciler<
-    K: Cache,
-    L: CachePublication,
-    D: Database,
-    S: GroupStore,
-    C: Clock,
-    F: Future<Output = ()>,
->(
-    ctx: CacheContext<K, L, D, S, C>,
+pub async fn run_cache_reconciler<K: Cache, L: CachePublication, P: Ports, F: Future<Output = ()>>(
+    ctx: CacheContext<K, L, P>,
     latest: watch::Receiver<Arc<Group>>,
     read_password: impl Fn(Arc<Group>) -> F,
     report: impl Fn(&Group, &PassReport),
@@ -107,9 +100,9 @@ pub async fn run_cache_reconciler<
 
 impl CacheReconciler {
     /// Runs one pass on the group as it was last read.
-    pub async fn reconcile<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    pub async fn reconcile<K: Cache, L: CachePublication, P: Ports>(
         &mut self,
-        ctx: &CacheContext<K, L, D, S, C>,
+        ctx: &CacheContext<K, L, P>,
         group: &Group,
     ) -> PassReport {
         let mut outcome = PassReport::default();
@@ -166,9 +159,9 @@ impl CacheReconciler {
         !same && !matches!(claim::holder(group), Claim::Planned { .. })
     }
 
-    async fn apply<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    async fn apply<K: Cache, L: CachePublication, P: Ports>(
         &mut self,
-        ctx: &CacheContext<K, L, D, S, C>,
+        ctx: &CacheContext<K, L, P>,
         group: &Group,
         plan: CachePlan,
         outcome: &mut PassReport,
@@ -227,9 +220,9 @@ impl CacheReconciler {
     }
 
     /// Applies the plan's labels. While a run owns the group, the run sets the labels instead.
-    async fn apply_labels<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
+    async fn apply_labels<K: Cache, L: CachePublication, P: Ports>(
         &mut self,
-        ctx: &CacheContext<K, L, D, S, C>,
+        ctx: &CacheContext<K, L, P>,
         group: &Group,
         plan: &CachePlan,
         outcome: &mut PassReport,
@@ -277,8 +270,8 @@ fn has_same_plan_inputs(one: &Group, other: &Group) -> bool {
 /// Makes a cache a replica of the master, unless it has become one since it was read. The caller holds the gate.
 ///
 /// Returns false if the master no longer has `master_id`, on which the decision was based. It may have restarted without its data.
-pub(super) async fn attach<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    ctx: &CacheContext<K, L, D, S, C>,
+pub(super) async fn attach<K: Cache, L: CachePublication, P: Ports>(
+    ctx: &CacheContext<K, L, P>,
     group: &Group,
     replica: &CacheAddress,
     master: &CacheAddress,

@@ -1,6 +1,6 @@
 //! Dispatches the dragonfly promoter's commands.
 
-use bloodraven_ports::{Cache, CacheAddress, CachePublication, Clock, Database, GroupStore};
+use bloodraven_ports::{Cache, CacheAddress, CachePublication, GroupStore, Ports};
 use bloodraven_types::{Command, Fact, Group, GroupKey, RunRef};
 
 use super::{CacheContext, finish_takeover, sync_cache, take_over_cache};
@@ -8,13 +8,9 @@ use crate::common::commands::CommandHandler;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused};
 
 /// The dragonfly promoter's command handler.
-pub struct DragonflyPromoter<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock>(
-    pub CacheContext<K, L, D, S, C>,
-);
+pub struct DragonflyPromoter<K: Cache, L: CachePublication, P: Ports>(pub CacheContext<K, L, P>);
 
-impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> CommandHandler
-    for DragonflyPromoter<K, L, D, S, C>
-{
+impl<K: Cache, L: CachePublication, P: Ports> CommandHandler for DragonflyPromoter<K, L, P> {
     const COMMANDS: &'static [&'static str] = &["sync-cache", "take-over-cache"];
 
     async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {
@@ -40,7 +36,7 @@ impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> Comman
     }
 }
 
-impl<K: Cache, L: CachePublication, D: Database, S: GroupStore, C: Clock> DragonflyPromoter<K, L, D, S, C> {
+impl<K: Cache, L: CachePublication, P: Ports> DragonflyPromoter<K, L, P> {
     /// The group, if it can be read and has caches.
     pub async fn group_with_caches(&self, key: &GroupKey) -> Option<Group> {
         let group = self.0.ctx.store.get(key).await.ok();

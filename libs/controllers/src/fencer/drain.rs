@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim;
 use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, KillResult, ServerAddress, SessionSnapshot, StoreError,
+    Clock, DatabaseError, DatabaseSession, GroupStore, KillResult, Ports, ServerAddress, SessionSnapshot, StoreError,
 };
 use bloodraven_types::command::DrainSource;
 use bloodraven_types::fact::{Drained, Fact, NamedSession, StepFailed};
@@ -72,8 +72,8 @@ struct Progress {
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the drain.
-pub async fn drain<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn drain<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<DrainSource>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -148,11 +148,11 @@ fn pass_interval(elapsed: Duration) -> Duration {
 /// the first pass takes another. The snapshot is awaited even if the claim is read first: an abandoned statement would
 /// have to be killed over a new connection, during the write outage. Only the snapshot's duration counts toward the loss window,
 /// not any extra time that the API server took.
-async fn read_group_and_snapshot<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn read_group_and_snapshot<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<DrainSource>,
     loss: &mut LossWindow,
-) -> (Result<Group, StoreError>, Option<SourceSnapshot<D::Session>>) {
+) -> (Result<Group, StoreError>, Option<SourceSnapshot<P::Session>>) {
     let read = ctx.store.get(&given.about.group);
     let Some(session) = ctx
         .sessions
@@ -191,9 +191,9 @@ async fn take_snapshot<S: DatabaseSession>(mut session: S) -> Result<SourceSnaps
 }
 
 /// Kills the sessions listed in the `early` snapshot, or in a new snapshot if there is none.
-async fn run_pass<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    early: Option<SourceSnapshot<D::Session>>,
+async fn run_pass<P: Ports>(
+    ctx: &StepContext<P>,
+    early: Option<SourceSnapshot<P::Session>>,
     address: &ServerAddress,
     given: &ReceivedCommand<DrainSource>,
     progress: &mut Progress,

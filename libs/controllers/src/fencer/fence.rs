@@ -7,7 +7,7 @@ use bloodraven_failover::checks::judge::{self, Grant, Peers};
 use bloodraven_failover::deadlines;
 use bloodraven_failover::names::format_name_list;
 use bloodraven_failover::ownership::claim::NotLive;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, Ports, ServerObservation};
 use bloodraven_types::command::FenceSource;
 use bloodraven_types::fact::{CaughtUp, Fact, Fenced, StepFailed};
 use bloodraven_types::{Group, Reason, SiteName};
@@ -22,8 +22,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Poll interval for prepared XA transactions, which their coordinator normally commits within moments.
 const XA_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-struct Fencing<'a, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a StepContext<D, S, C>,
+struct Fencing<'a, P: Ports> {
+    ctx: &'a StepContext<P>,
     given: &'a ReceivedCommand<FenceSource>,
     cancel: &'a CancelFlag,
     loss: LossWindow,
@@ -40,8 +40,8 @@ struct Fencing<'a, D: Database, S: GroupStore, C: Clock> {
 /// # Errors
 /// [`Refused`] if the record no longer requests the fence. Either nothing was sent, or the record's next state deals
 /// with the result.
-pub async fn fence<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn fence<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<FenceSource>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -90,7 +90,7 @@ pub async fn fence<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
+impl<P: Ports> Fencing<'_, P> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
         let (LockedSession { mut session, group }, before) = self.lock_source().await?;
         match self.apply_and_verify(&group, &mut session, &before).await {
@@ -108,7 +108,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
 
     /// Acquires the source's role lock, and lets its proxies pause their sessions. That must precede the fence, which
     /// does not wait for an open transaction but makes its `COMMIT` fail.
-    async fn lock_source(&mut self) -> Result<(LockedSession<D>, ServerObservation), StepError> {
+    async fn lock_source(&mut self) -> Result<(LockedSession<P>, ServerObservation), StepError> {
         let (ctx, given) = (self.ctx, self.given);
         loop {
             let (mut locked, before) = ctx
@@ -129,7 +129,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         }
     }
 
-    async fn wait_for_proxies(&mut self, locked: &mut LockedSession<D>) -> Result<(), StepError> {
+    async fn wait_for_proxies(&mut self, locked: &mut LockedSession<P>) -> Result<(), StepError> {
         let clock = &self.ctx.clock;
         // A fencer that takes over late must keep enough of the phase for the fence itself.
         let latest = clock.monotonic() + self.given.command.deadline.since(clock.now()) * 3 / 4;
@@ -178,7 +178,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     async fn apply_and_verify(
         &mut self,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         before: &ServerObservation,
     ) -> Result<ServerObservation, StepError> {
         self.loss.record_response();
@@ -237,7 +237,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
         }))
     }
 
-    async fn send_fence(&mut self, group: &Group, session: &mut D::Session) -> Result<FenceReadBack, DatabaseError> {
+    async fn send_fence(&mut self, group: &Group, session: &mut P::Session) -> Result<FenceReadBack, DatabaseError> {
         self.sent = true;
         match session.fence_and_read_back().await {
             Err(refused @ DatabaseError::Refused { .. }) => {
@@ -253,7 +253,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     /// Whether the source restarted after the claim was granted. It is then read-only because servers boot read-only,
     /// not because another controller or an administrator fenced it. The run fences it as usual and continues, since no
     /// site accepts writes until the run completes.
-    async fn was_restarted(&self, session: &mut D::Session) -> Result<bool, DatabaseError> {
+    async fn was_restarted(&self, session: &mut P::Session) -> Result<bool, DatabaseError> {
         let left = self.given.command.deadline.since(self.ctx.clock.now());
         let since_granted = deadlines::FENCE_TIMEOUT.saturating_sub(left) + deadlines::GRANT_MAX_AGE;
         match session.examine().await {
@@ -265,7 +265,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     }
 
     /// Whether the source's guard has fenced it, which happens when the sidecar is gone and the lease has expired.
-    async fn is_fenced_by_guard(&self, group: &Group, session: &mut D::Session) -> bool {
+    async fn is_fenced_by_guard(&self, group: &Group, session: &mut P::Session) -> bool {
         group.spec.write_lease.enabled && session.read_guard_state().await.is_ok_and(|guard| !guard.lock_held)
     }
 
@@ -273,7 +273,7 @@ impl<D: Database, S: GroupStore, C: Clock> Fencing<'_, D, S, C> {
     /// `super_read_only` blocks neither `XA PREPARE` nor `XA COMMIT` of earlier changes, so both write past the fence.
     /// Admission checks for such transactions, but one may have been prepared since. The fencer must not resolve them,
     /// so the run rolls back and lists them (X-FEN-04).
-    async fn wait_for_prepared_xa(&self, session: &mut D::Session) -> Result<Option<String>, DatabaseError> {
+    async fn wait_for_prepared_xa(&self, session: &mut P::Session) -> Result<Option<String>, DatabaseError> {
         let command = &self.given.command;
         let end = self.ctx.clock.monotonic() + command.grace.get();
         loop {

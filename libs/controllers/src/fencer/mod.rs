@@ -4,16 +4,16 @@ pub mod drain;
 pub mod fence;
 pub mod unfence;
 
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::Ports;
 use bloodraven_types::{Command, Fact, GroupKey};
 
 use crate::common::commands::CommandHandler;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 
 /// Executes the fencer's commands.
-pub struct Fencer<D: Database, S: GroupStore, C: Clock>(pub StepContext<D, S, C>);
+pub struct Fencer<P: Ports>(pub StepContext<P>);
 
-impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Fencer<D, S, C> {
+impl<P: Ports> CommandHandler for Fencer<P> {
     const COMMANDS: &'static [&'static str] = &["fence", "drain", "unfence"];
 
     async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {

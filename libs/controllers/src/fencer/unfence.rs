@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::rollback_gate::{self, NoUnfence};
 use bloodraven_failover::ownership::claim::NotLive;
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::command::UnfenceSource;
 use bloodraven_types::fact::{Fact, UnfenceFailed, UnfenceObstacle};
 
@@ -18,8 +18,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the unfence.
-pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn unfence<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<UnfenceSource>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -61,8 +61,8 @@ pub async fn unfence<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-async fn attempt<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn attempt<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<UnfenceSource>,
     cancel: &CancelFlag,
     sent: &mut bool,

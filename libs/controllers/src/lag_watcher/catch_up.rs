@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Bus, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Bus, Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::command::AwaitCatchUp;
 use bloodraven_types::fact::{CaughtUp, Fact, Lagging, StepFailed};
 use bloodraven_types::text::counted;
@@ -16,8 +16,8 @@ const MAX_WAIT_PER_POLL: Duration = Duration::from_secs(1);
 /// Delay before polling again after a server did not respond.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-struct CatchUp<'a, D: Database, S: GroupStore, C: Clock, B: Bus> {
-    ctx: &'a StepContext<D, S, C>,
+struct CatchUp<'a, P: Ports, B: Bus> {
+    ctx: &'a StepContext<P>,
     bus: &'a B,
     given: &'a ReceivedCommand<AwaitCatchUp>,
     fenced: GtidSet,
@@ -33,8 +33,8 @@ struct CatchUp<'a, D: Database, S: GroupStore, C: Clock, B: Bus> {
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the catch-up.
-pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
-    ctx: &StepContext<D, S, C>,
+pub async fn await_catch_up<P: Ports, B: Bus>(
+    ctx: &StepContext<P>,
     bus: &B,
     given: &ReceivedCommand<AwaitCatchUp>,
     cancel: &CancelFlag,
@@ -76,7 +76,7 @@ pub async fn await_catch_up<D: Database, S: GroupStore, C: Clock, B: Bus>(
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus> CatchUp<'_, D, S, C, B> {
+impl<P: Ports, B: Bus> CatchUp<'_, P, B> {
     /// One iteration: waits on the target, checks its GTID set, then probes the source.
     async fn poll(&mut self) -> Option<Fact> {
         let began = self.ctx.clock.monotonic();

@@ -7,7 +7,7 @@ use bloodraven_failover::checks::gtids::has_applied_all;
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::{durability, emergency};
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerObservation};
 use bloodraven_types::emergency::{DrainRelay, RelayDrained, RelayNotDrained};
 use bloodraven_types::{Fact, Group, SiteName};
 
@@ -32,8 +32,8 @@ const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// still down.
 const OTHER_CANDIDATE_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a StepContext<D, S, C>,
+struct Drain<'a, P: Ports> {
+    ctx: &'a StepContext<P>,
     given: &'a ReceivedCommand<DrainRelay>,
     cancel: &'a CancelFlag,
     goal: GtidSet,
@@ -58,8 +58,8 @@ struct Drain<'a, D: Database, S: GroupStore, C: Clock> {
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the drain.
-pub async fn drain_relay<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn drain_relay<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<DrainRelay>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -91,7 +91,7 @@ pub async fn drain_relay<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
+impl<P: Ports> Drain<'_, P> {
     async fn attempt(&mut self) -> Result<Option<Fact>, Refused> {
         let began = self.ctx.clock.monotonic();
         let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
@@ -133,7 +133,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
         None
     }
 
-    async fn poll_target(&mut self, session: &mut D::Session) -> Result<Option<Fact>, DatabaseError> {
+    async fn poll_target(&mut self, session: &mut P::Session) -> Result<Option<Fact>, DatabaseError> {
         let target = session.observe().await?;
         if target.server_uuid != self.given.command.target_server_uuid {
             let detail = format!("the target's server_uuid changed to {}", target.server_uuid);
@@ -195,7 +195,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
     /// removed.
     async fn remove_obstacles(
         &mut self,
-        target: &mut D::Session,
+        target: &mut P::Session,
         missing: &GtidSet,
     ) -> Result<Option<String>, DatabaseError> {
         let Some(group) = &self.group else {
@@ -281,7 +281,7 @@ impl<D: Database, S: GroupStore, C: Clock> Drain<'_, D, S, C> {
     /// the relay log. Returns whether this call changed the source.
     async fn fetch_from_donor(
         &mut self,
-        session: &mut D::Session,
+        session: &mut P::Session,
         target: &ServerObservation,
     ) -> Result<bool, DatabaseError> {
         let Some(from) = &self.given.command.from else {

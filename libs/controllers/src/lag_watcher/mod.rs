@@ -3,21 +3,21 @@
 pub mod catch_up;
 pub mod drain_relay;
 
-use bloodraven_ports::{Bus, Clock, Database, GroupStore};
+use bloodraven_ports::{Bus, Ports};
 use bloodraven_types::{Command, Fact, GroupKey};
 
 use crate::common::commands::CommandHandler;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 
 /// Executes the lag watcher's commands.
-pub struct LagWatcher<D: Database, S: GroupStore, C: Clock, B: Bus> {
+pub struct LagWatcher<P: Ports, B: Bus> {
     /// Database sessions, the group store and the clock.
-    pub ctx: StepContext<D, S, C>,
+    pub ctx: StepContext<P>,
     /// Reports the target's lag during the wait.
     pub bus: B,
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus> CommandHandler for LagWatcher<D, S, C, B> {
+impl<P: Ports, B: Bus> CommandHandler for LagWatcher<P, B> {
     const COMMANDS: &'static [&'static str] = &["await-catch-up", "drain-relay"];
 
     async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {

@@ -7,7 +7,7 @@ mod promote_candidate;
 mod receivers;
 pub mod restore;
 
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::{GroupStore, Ports};
 use bloodraven_types::{Command, Fact, GroupKey, RunRef};
 
 use crate::common::commands::CommandHandler;
@@ -16,14 +16,14 @@ use crate::promoter::other_ackers::OtherAckers;
 use crate::topology_manager::converge;
 
 /// Executes the promoter's commands.
-pub struct Promoter<D: Database, S: GroupStore, C: Clock> {
-    other_ackers: OtherAckers<D, S, C>,
-    ctx: StepContext<D, S, C>,
+pub struct Promoter<P: Ports> {
+    other_ackers: OtherAckers<P>,
+    ctx: StepContext<P>,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
+impl<P: Ports> Promoter<P> {
     /// A promoter that has handled no command yet.
-    pub fn new(ctx: StepContext<D, S, C>) -> Self {
+    pub fn new(ctx: StepContext<P>) -> Self {
         Self {
             other_ackers: OtherAckers::new(&ctx),
             ctx,
@@ -31,7 +31,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promoter<D, S, C> {
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> CommandHandler for Promoter<D, S, C> {
+impl<P: Ports> CommandHandler for Promoter<P> {
     const COMMANDS: &'static [&'static str] = &["promote", "restore-target", "promote-candidate"];
 
     async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {

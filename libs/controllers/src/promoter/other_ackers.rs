@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::{durability, fitness};
-use bloodraven_ports::{Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Channel, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::fact::PromotionReach;
 use bloodraven_types::{Fact, Group, GroupKey, Phase, RunRef, SiteSpec};
 use futures::future::{BoxFuture, Either, join_all, select};
@@ -20,8 +20,8 @@ use futures::future::{BoxFuture, Either, join_all, select};
 use crate::common::step_context::{Refused, StepContext};
 
 /// The acknowledging replicas other than the source and the target.
-pub(super) struct OtherAckers<D: Database, S: GroupStore, C: Clock> {
-    ctx: StepContext<D, S, C>,
+pub(super) struct OtherAckers<P: Ports> {
+    ctx: StepContext<P>,
     /// The stops that had not completed when their promotion did.
     unfinished: Mutex<BTreeMap<GroupKey, BoxFuture<'static, ()>>>,
 }
@@ -32,8 +32,8 @@ enum Switch {
     Start,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> OtherAckers<D, S, C> {
-    pub(super) fn new(ctx: &StepContext<D, S, C>) -> Self {
+impl<P: Ports> OtherAckers<P> {
+    pub(super) fn new(ctx: &StepContext<P>) -> Self {
         let mut ctx = ctx.clone();
         ctx.sessions = ctx.sessions.separate();
         Self {
@@ -123,11 +123,7 @@ async fn read_group_if_due(store: &impl GroupStore, about: &RunRef, switch: Swit
     (is_due && claim::holder(&group) == Claim::Planned { run_id: about.run_id }).then_some(group)
 }
 
-async fn switch_receivers<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    about: &RunRef,
-    switch: Switch,
-) {
+async fn switch_receivers<P: Ports>(ctx: &StepContext<P>, about: &RunRef, switch: Switch) {
     let Some(group) = &read_group_if_due(&ctx.store, about, switch).await else {
         return;
     };

@@ -9,9 +9,7 @@ use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, Promot
 use bloodraven_failover::checks::{SitePair, promotion_writes};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{
-    Clock, Database, DatabaseSession, GroupStore, GuardObservation, ServerAddress, ServerObservation,
-};
+use bloodraven_ports::{Clock, DatabaseSession, GroupStore, GuardObservation, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
 use bloodraven_types::fact::{Fact, Promoted, PromotionFailed, PromotionReach};
 use bloodraven_types::{Group, Reason, SiteName};
@@ -38,8 +36,8 @@ const CONFIRM_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the source's binary log may be searched for the transactions that it logged after its fence.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
 
-struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a StepContext<D, S, C>,
+struct Promotion<'a, P: Ports> {
+    ctx: &'a StepContext<P>,
     given: &'a ReceivedCommand<PromoteTarget>,
     cancel: &'a CancelFlag,
     fenced: GtidSet,
@@ -59,8 +57,8 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the promotion.
-pub(super) async fn promote<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn promote<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<PromoteTarget>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -120,7 +118,7 @@ pub(super) async fn promote<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
+impl<P: Ports> Promotion<'_, P> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
         let command = &self.given.command;
         let taken =
@@ -133,7 +131,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
 
     async fn detach_and_make_writable(
         &mut self,
-        locked: &mut LockedSession<D>,
+        locked: &mut LockedSession<P>,
         target: ServerObservation,
     ) -> Result<Fact, StepError> {
         let group = &locked.group;
@@ -236,7 +234,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
     /// Makes the detached target writable if the pre-write gate passes (PF-PRO-02).
     async fn make_writable(
         &mut self,
-        locked: &mut LockedSession<D>,
+        locked: &mut LockedSession<P>,
         target: ServerObservation,
         guard: Option<GuardObservation>,
     ) -> Result<Fact, StepError> {
@@ -432,7 +430,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
 
     /// Reads the target's state under the role lock, which guarantees that no statement of an earlier session is still
     /// running.
-    async fn check_final_state(&mut self, session: &mut D::Session, group: &Group) -> Result<Fact, StepError> {
+    async fn check_final_state(&mut self, session: &mut P::Session, group: &Group) -> Result<Fact, StepError> {
         match judge::classify_target(&session.observe().await?, self.binding()) {
             TargetState::Replica | TargetState::Detached => {
                 self.reached = PromotionReach::NothingWritten;

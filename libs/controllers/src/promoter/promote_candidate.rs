@@ -10,7 +10,7 @@ use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::checks::{emergency_gate, judge};
 use bloodraven_failover::emergency;
 use bloodraven_gtid::{GtidSet, ParseGtidError};
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, LeaseError, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, LeaseError, Ports, ServerObservation};
 use bloodraven_types::emergency::{CandidateNotPromoted, CandidatePromoted, PromoteCandidate};
 use bloodraven_types::enums::EmergencyWaitReason;
 use bloodraven_types::{Fact, Group};
@@ -32,8 +32,8 @@ const LEASE_GRANT_TIMEOUT: Duration = Duration::from_secs(5);
 /// may be just as good.
 const READ_ONLY_TARGET_TIMEOUT: Duration = Duration::from_secs(3);
 
-struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a StepContext<D, S, C>,
+struct Promotion<'a, P: Ports> {
+    ctx: &'a StepContext<P>,
     given: &'a ReceivedCommand<PromoteCandidate>,
     cancel: &'a CancelFlag,
     goal: GtidSet,
@@ -48,8 +48,8 @@ struct Promotion<'a, D: Database, S: GroupStore, C: Clock> {
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the promotion.
-pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn promote_candidate<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<PromoteCandidate>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -93,7 +93,7 @@ pub(super) async fn promote_candidate<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
+impl<P: Ports> Promotion<'_, P> {
     async fn attempt(&mut self) -> Result<Fact, StepError> {
         let deadline = self.ctx.clock.now().after(ROLE_LOCK_TIMEOUT);
         let (target, about) = (&self.given.command.target, &self.given.about);
@@ -112,7 +112,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         lost || !self.may_be_writable && self.loss.unresponsive_for(now) >= READ_ONLY_TARGET_TIMEOUT
     }
 
-    async fn detach_and_make_writable(&mut self, locked: &mut LockedSession<D>) -> Result<Fact, StepError> {
+    async fn detach_and_make_writable(&mut self, locked: &mut LockedSession<P>) -> Result<Fact, StepError> {
         let (session, group) = (&mut locked.session, &locked.group);
         let mut target = session.observe().await?;
         self.loss.record_response();
@@ -120,12 +120,11 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
         if let Err(refusal) = judge::check_promotable(group, &self.given.command.target) {
             return Ok(self.failed(EmergencyWaitReason::TargetChanged, refusal.detail));
         }
-        // A writable target is the result of an earlier attempt, which granted it the lease first.
         self.may_be_writable = target.is_writable();
         let stop_others = || receivers::stop_all(self.ctx, group, self.given, self.cancel);
-        if !self.may_be_writable && target.channels.is_empty() {
-            stop_others().await;
-        } else if !self.may_be_writable {
+        // An earlier attempt removes the channel first, but an administrator who made the target writable may have left it.
+        // The former primary's last writes would then be applied over newer rows when it returns.
+        if !target.channels.is_empty() {
             let (detached, ()) = futures::join!(detach(self.ctx, group, session, &target), stop_others());
             match detached? {
                 DetachResult::Detached(detached) => target = *detached,
@@ -138,6 +137,8 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
                 }
             }
             self.check_target_unchanged(&target)?;
+        } else if !self.may_be_writable {
+            stop_others().await;
         }
         self.make_writable(locked, &target).await
     }
@@ -164,7 +165,7 @@ impl<D: Database, S: GroupStore, C: Clock> Promotion<'_, D, S, C> {
 
     async fn make_writable(
         &mut self,
-        locked: &mut LockedSession<D>,
+        locked: &mut LockedSession<P>,
         target: &ServerObservation,
     ) -> Result<Fact, StepError> {
         let command = &self.given.command;
@@ -250,10 +251,10 @@ enum DetachResult {
 }
 
 /// Stops and removes the replication channel, so that no more transactions reach the target.
-async fn detach<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn detach<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
-    session: &mut D::Session,
+    session: &mut P::Session,
     target: &ServerObservation,
 ) -> Result<DetachResult, DatabaseError> {
     role::stop_for_emergency(

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::Ports;
 use bloodraven_types::Group;
 use bloodraven_types::emergency::PromoteCandidate;
 use futures::future::join_all;
@@ -24,8 +24,8 @@ use crate::common::time::timeout;
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops the receivers of the replicas that respond quickly. Waiting longer would extend the write outage.
-pub(super) async fn stop_all<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn stop_all<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     given: &ReceivedCommand<PromoteCandidate>,
     cancel: &CancelFlag,
@@ -36,7 +36,7 @@ pub(super) async fn stop_all<D: Database, S: GroupStore, C: Clock>(
         return;
     };
     let others = managed_replicas(group, &source.name).filter(|name| **name != given.command.target);
-    let stop = |session: D::Session| stop_receiver_if(session, |channel| is_channel_from(group, source, channel));
+    let stop = |session: P::Session| stop_receiver_if(session, |channel| is_channel_from(group, source, channel));
     let stops = others.map(|site| {
         // Stopping a receiver takes five round trips, which is worth waiting for only at a site that responded to the survey.
         let mut candidates = group.status.emergency.iter().flat_map(|run| &run.candidates);

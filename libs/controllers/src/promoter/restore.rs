@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::judge::ProbeError;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerObservation};
 use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
 use bloodraven_types::text::counted;
@@ -23,8 +23,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// [`Refused`] if the record no longer requests the restore.
-pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn restore_target<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<RestoreTarget>,
     cancel: &CancelFlag,
 ) -> Result<Fact, Refused> {
@@ -65,8 +65,8 @@ pub async fn restore_target<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-async fn attempt<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn attempt<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<RestoreTarget>,
     cancel: &CancelFlag,
     read_only: &mut bool,
@@ -82,12 +82,12 @@ fn log_refence_failure(given: &ReceivedCommand<RestoreTarget>, error: &str) {
     tracing::warn!(group = %given.about.group, run = %given.about.run_id, site = %given.command.target, error, "planned failover: could not restore the target's super_read_only");
 }
 
-async fn restore_under_lock<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn restore_under_lock<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<RestoreTarget>,
     cancel: &CancelFlag,
     group: &Group,
-    session: &mut D::Session,
+    session: &mut P::Session,
     read_only: &mut bool,
 ) -> Result<Fact, StepError> {
     let command = &given.command;
@@ -171,8 +171,8 @@ enum SourceError {
 }
 
 /// Verifies the source's identity before the target's channel is pointed at it (PF-RBK-07).
-async fn verify_source<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn verify_source<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<RestoreTarget>,
     group: &Group,
 ) -> Result<(), SourceError> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bloodraven_failover::durability;
 use bloodraven_failover::lease::AckersStopped;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore};
+use bloodraven_ports::{DatabaseError, DatabaseSession, Ports};
 use bloodraven_types::{Group, HolderIdentity, RunRef, SiteName};
 
 use crate::common::step_context::{CancelFlag, StepContext};
@@ -21,8 +21,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops every reachable replica that acknowledges the former holder's commits, and returns the proof if enough of them
 /// are stopped. Replicas that were stopped earlier are checked again, because all must be stopped at the same time.
-pub(super) async fn stop_ackers<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn stop_ackers<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     about: &RunRef,
     cancel: &CancelFlag,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::waits::AdmissionWait;
-use bloodraven_ports::{Bus, Clock, Database, GroupStore};
+use bloodraven_ports::{Bus, Clock, GroupStore, Ports};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::enums::{Check, OnSyncTimeout};
@@ -33,8 +33,8 @@ impl From<Waiting> for NotGranted {
 }
 
 /// Has the promoter check and repair the cache. Returns the reason if the run must proceed without moving the cache.
-pub(super) async fn check_for_admission<D: Database, S: GroupStore, C: Clock, B: Bus>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn check_for_admission<P: Ports, B: Bus>(
+    ctx: &StepContext<P>,
     bus: &B,
     given: &ReceivedCommand<ProbeGrant>,
     group: &Group,

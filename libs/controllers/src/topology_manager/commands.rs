@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::deadlines::ADMISSION_TIMEOUT;
 use bloodraven_failover::planned::spare_ackers;
-use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::Waiting;
 use bloodraven_types::{Command, Fact, Group, GroupKey};
@@ -29,18 +29,18 @@ const CONVERGENCE_PAUSE: Duration = Duration::from_secs(20);
 const SPARE_RETURN_DELAY: Duration = Duration::from_secs(5);
 
 /// Executes the topology manager's commands.
-pub struct TopologyManager<D: Database, S: GroupStore, C: Clock, B, K> {
-    ctx: StepContext<D, S, C>,
+pub struct TopologyManager<P: Ports, B, K> {
+    ctx: StepContext<P>,
     bus: B,
     sidecars: K,
     steps: Steps,
     waits: Waits,
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> TopologyManager<D, S, C, B, K> {
+impl<P: Ports, B: Bus, K: Sidecars> TopologyManager<P, B, K> {
     /// Creates the command handler. A reported primary loss is verified against `latest_probes`, this process's own
     /// view of the primaries.
-    pub fn new(ctx: StepContext<D, S, C>, bus: B, sidecars: K, steps: Steps, latest_probes: LatestProbes) -> Self {
+    pub fn new(ctx: StepContext<P>, bus: B, sidecars: K, steps: Steps, latest_probes: LatestProbes) -> Self {
         Self {
             ctx,
             bus,
@@ -134,7 +134,7 @@ async fn wait_for_steps<C: Clock>(clock: &C, steps: &Steps, group: &GroupKey) ->
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars> CommandHandler for TopologyManager<D, S, C, B, K> {
+impl<P: Ports, B: Bus, K: Sidecars> CommandHandler for TopologyManager<P, B, K> {
     const COMMANDS: &'static [&'static str] = &["probe-grant", "end-lease", "survey-candidates"];
 
     async fn execute(&self, given: ReceivedCommand<Command>, cancel: CancelFlag) -> Result<Fact, Refused> {

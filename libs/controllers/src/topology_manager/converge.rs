@@ -16,7 +16,7 @@ use bloodraven_failover::repair::reclone::automatic;
 use bloodraven_failover::status::history;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
+    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation,
 };
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
@@ -24,7 +24,7 @@ use bloodraven_types::{Group, GroupKey, SiteName};
 
 pub use self::after_promotion::repoint_replicas;
 pub use self::judge::ConvergenceResult;
-use self::judge::{compare_with_primary, points_to};
+pub(super) use self::judge::{compare_with_primary, points_to};
 use self::repoint::repoint;
 use crate::common::role_lock;
 use crate::common::step_context::StepContext;
@@ -42,8 +42,8 @@ const REFUSED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(4);
 /// role lock.
 ///
 /// Returns `None` if another controller or run holds the claim, or if the primary has changed.
-pub async fn converge<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn converge<P: Ports>(
+    ctx: &StepContext<P>,
     known: &Group,
     primary: &SiteSpec,
     replica: &SiteSpec,
@@ -77,11 +77,6 @@ fn is_current_primary(group: &Group, site: &SiteName) -> bool {
     group.status.active_site.as_ref() == Some(site) && !moved_since
 }
 
-/// The number of transactions in a set, as reported in the status.
-pub fn count_transactions(set: &GtidSet) -> u64 {
-    u64::try_from(set.count()).unwrap_or(u64::MAX)
-}
-
 /// Whether a pass waits for the holder of the replica's role lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Urgency {
@@ -109,8 +104,8 @@ struct Repoint {
     harmless: GtidSet,
 }
 
-async fn try_converge<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn try_converge<P: Ports>(
+    ctx: &StepContext<P>,
     known: &Group,
     primary: &SiteSpec,
     replica: &SiteSpec,
@@ -178,12 +173,12 @@ async fn reason_to_skip(group: &Group, session: &mut impl DatabaseSession) -> Re
     ))
 }
 
-async fn check_replica<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn check_replica<P: Ports>(
+    ctx: &StepContext<P>,
     known: &Group,
     primary: &SiteSpec,
     may_act: &(impl Fn(&Group) -> bool + Sync),
-    session: &mut D::Session,
+    session: &mut P::Session,
 ) -> Result<ReplicaCheck, DatabaseError> {
     let (key, mut harmless) = (&known.key, GtidSet::new());
     let mut observed = session.observe().await?;
@@ -329,11 +324,11 @@ fn stop_reason(replica: &ServerObservation, primary: &SiteSpec) -> Option<Conver
 
 /// Makes a diverged replica apply the transactions it has received. Its relay log does not survive a server restart,
 /// and no other site may have them (X-LAST-01).
-async fn apply_received<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn apply_received<P: Ports>(
+    ctx: &StepContext<P>,
     key: &GroupKey,
     may_act: &(impl Fn(&Group) -> bool + Sync),
-    session: &mut D::Session,
+    session: &mut P::Session,
 ) -> Result<(), DatabaseError> {
     let has_unapplied = |seen: &ServerObservation| {
         let is_stopped = |channel: &Channel| !channel.sql_running && channel.sql_error.is_none();
@@ -354,8 +349,8 @@ async fn apply_received<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Reads the group and returns it if `may_act` allows changes.
-async fn read_group_if_allowed<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn read_group_if_allowed<P: Ports>(
+    ctx: &StepContext<P>,
     key: &GroupKey,
     may_act: &(impl Fn(&Group) -> bool + Sync),
 ) -> Option<Group> {

@@ -7,7 +7,7 @@ use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, Grant, ProbeResults};
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::planned;
-use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{Bus, Clock, GroupStore, Ports, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
@@ -22,10 +22,10 @@ use crate::topology_manager::cache_check;
 use crate::topology_manager::preflight::{self, PreflightRequest, ReplicationProgress};
 
 /// Evaluates every precondition and returns all findings. `rights` holds the permissions that the controllers reported.
-pub async fn dry_run<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
-    ctx: &StepContext<D, S, C>,
+pub async fn dry_run<P: Ports, K: Sidecars, B: Bus>(
+    ctx: &StepContext<P>,
     bus: &B,
-    sidecars: &P,
+    sidecars: &K,
     group: &Group,
     asked: &DryRunRequest,
     rights: &Rights,
@@ -96,8 +96,8 @@ fn preflight_request(group: &Group, request: &PlannedFailoverRequest) -> Preflig
 }
 
 /// Polls until the target has applied everything that the source had executed at the start, for at most `limit`.
-async fn measure_lag<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn measure_lag<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     sites: SitePair<'_>,
     limit: Duration,

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, StoreError};
+use bloodraven_ports::{Bus, Clock, Ports, Sidecars, StoreError};
 use bloodraven_types::annotation::{DRY_RUN, DryRunRequest, told};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};
@@ -36,9 +36,9 @@ pub trait DryRunClient: Send + Sync {
 }
 
 /// Answers the group's dry runs until cancelled, or until the group's sender is dropped.
-pub async fn serve_dry_runs<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
-    ctx: StepContext<D, S, C>,
-    sidecars: P,
+pub async fn serve_dry_runs<P: Ports, K: Sidecars>(
+    ctx: StepContext<P>,
+    sidecars: K,
     client: impl DryRunClient,
     mut group: watch::Receiver<Arc<Group>>,
     cancel: CancellationToken,
@@ -67,9 +67,9 @@ fn pending_request(group: &Group) -> Option<String> {
 }
 
 /// Performs the dry run and returns whether its result was written to the status.
-async fn run_and_record<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
-    ctx: &StepContext<D, S, C>,
-    sidecars: &P,
+async fn run_and_record<P: Ports, K: Sidecars>(
+    ctx: &StepContext<P>,
+    sidecars: &K,
     client: &impl DryRunClient,
     group: &Group,
     value: &str,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::lease::{AckersStopped, Proof, Verdict, Waiter, change};
-use bloodraven_ports::{Bus, Clock, Database, DatabaseSession, GroupStore, LeaseError, Sidecars};
+use bloodraven_ports::{Bus, Clock, DatabaseSession, GroupStore, LeaseError, LeaseStore, Ports, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, EndLease, LeaseRevoked, StopProof, WriterStopped};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::SiteSpec;
@@ -39,8 +39,8 @@ const LOSS_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(12);
 /// Timeout for one attempt to take the role lock. The next turn tries again.
 const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct LeaseRevocation<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> {
-    ctx: &'a StepContext<D, S, C>,
+struct LeaseRevocation<'a, P: Ports, X: Sidecars, B: Bus> {
+    ctx: &'a StepContext<P>,
     sidecars: &'a X,
     bus: &'a B,
     waits: &'a Waits,
@@ -64,8 +64,8 @@ struct LeaseRevocation<'a, D: Database, S: GroupStore, C: Clock, X: Sidecars, B:
 ///
 /// # Errors
 /// [`Refused`] when the status no longer calls for this command.
-pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus>(
-    ctx: &StepContext<D, S, C>,
+pub async fn end_lease<P: Ports, X: Sidecars, B: Bus>(
+    ctx: &StepContext<P>,
     bus: &B,
     sidecars: &X,
     waits: &Waits,
@@ -112,7 +112,7 @@ pub async fn end_lease<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<'_, D, S, C, X, B> {
+impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
     /// One iteration: revokes the lease if necessary, collects consents and proofs, and evaluates them.
     async fn poll_once(&mut self, group: &Group) -> Result<Option<Fact>, EmergencyWaiting> {
         // Another search for a proof would only prolong a wait that is over.

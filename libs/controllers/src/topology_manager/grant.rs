@@ -11,7 +11,7 @@ use bloodraven_failover::checks::waits::AdmissionWait;
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::termination::is_primary_terminating;
 use bloodraven_failover::{deadlines, fitness};
-use bloodraven_ports::{Actor, Bus, Clock, Database, GroupStore, PresenceReply, Sidecars};
+use bloodraven_ports::{Actor, Bus, Clock, GroupStore, Ports, PresenceReply, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::{Fact, Granted, Waiting};
 use bloodraven_types::group::SiteSpec;
@@ -34,10 +34,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// [`Refused`] when the status no longer calls for this command.
-pub async fn probe_grant<D: Database, S: GroupStore, C: Clock, B: Bus, P: Sidecars>(
-    ctx: &StepContext<D, S, C>,
+pub async fn probe_grant<P: Ports, B: Bus, K: Sidecars>(
+    ctx: &StepContext<P>,
     bus: &B,
-    sidecars: &P,
+    sidecars: &K,
     given: &ReceivedCommand<ProbeGrant>,
     cancel: &CancelFlag,
 ) -> Result<(Fact, Group), Refused> {
@@ -124,10 +124,10 @@ fn has_same_assessment_inputs(one: &Group, other: &Group) -> bool {
 }
 
 /// One round of checks. The target's lag is measured last, because it determines the length of the write outage.
-async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
-    ctx: &StepContext<D, S, C>,
+async fn check_once<P: Ports, K: Sidecars, B: Bus>(
+    ctx: &StepContext<P>,
     bus: &B,
-    sidecars: &P,
+    sidecars: &K,
     given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
 ) -> Result<Granted, NotGranted> {
@@ -179,8 +179,8 @@ async fn check_once<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
 
 /// Probes the sites again. On slow servers the first responses are stale by now, and a grant must rest on fresh
 /// evidence.
-async fn recheck_grant<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn recheck_grant<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
     granted: Granted,
@@ -201,10 +201,10 @@ async fn recheck_grant<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Probes the sites, then runs the preflight checks.
-async fn check_readiness<D: Database, S: GroupStore, C: Clock, P: Sidecars, B: Bus>(
-    ctx: &StepContext<D, S, C>,
+async fn check_readiness<P: Ports, K: Sidecars, B: Bus>(
+    ctx: &StepContext<P>,
     bus: &B,
-    sidecars: &P,
+    sidecars: &K,
     given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
 ) -> Result<Granted, NotGranted> {

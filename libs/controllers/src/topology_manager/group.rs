@@ -13,7 +13,7 @@ use bloodraven_failover::health::readers::Readers;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::history;
 use bloodraven_failover::status::summary::ConditionState;
-use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars, SitesUpdate};
+use bloodraven_ports::{Bus, Clock, GroupStore, Ports, Sidecars, SitesUpdate};
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
@@ -51,9 +51,9 @@ pub trait PresenceResponder: Send + 'static {
 
 /// The clients and state shared by a group's tasks.
 #[derive(Clone)]
-pub struct GroupContext<D: Database, S: GroupStore, C: Clock, B, K> {
+pub struct GroupContext<P: Ports, B, K> {
     /// The database sessions, the group store and the clock.
-    pub ctx: StepContext<D, S, C>,
+    pub ctx: StepContext<P>,
     /// The bus on which a primary loss is reported.
     pub bus: B,
     /// The sites' sidecars.
@@ -82,11 +82,11 @@ pub type Task = (String, BoxFuture<'static, ()>);
 /// Creates the tasks that manage one group, each with its own loop. They stop when the token is cancelled or the
 /// group's sender is dropped. `watch` gives each task a receiver for the group, and `seen` receives every change in the
 /// primary's observed state.
-pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P: PresenceResponder>(
-    context: GroupContext<D, S, C, B, K>,
+pub fn create_tasks<P: Ports, B: Bus, K: Sidecars, R: PresenceResponder>(
+    context: GroupContext<P, B, K>,
     mut watch: impl FnMut() -> watch::Receiver<Arc<Group>>,
     generation: Generation,
-    presence: BoxFuture<'static, Option<P>>,
+    presence: BoxFuture<'static, Option<R>>,
     seen: watch::Sender<PrimaryState>,
 ) -> Vec<Task> {
     let (sender, news) = mpsc::channel(UPDATE_QUEUE_CAPACITY);
@@ -174,9 +174,9 @@ pub fn create_tasks<D: Database, S: GroupStore, C: Clock, B: Bus, K: Sidecars, P
     tasks
 }
 
-struct Topology<D: Database, S: GroupStore, C: Clock, B> {
-    ctx: StepContext<D, S, C>,
-    losses: LossDetector<D, S, C, B>,
+struct Topology<P: Ports, B> {
+    ctx: StepContext<P>,
+    losses: LossDetector<P, B>,
     report: Reporter,
     _reset: GaugeReset,
     group: watch::Receiver<Arc<Group>>,
@@ -217,9 +217,9 @@ struct Topology<D: Database, S: GroupStore, C: Clock, B> {
     forecasts: watch::Sender<Option<ConditionState>>,
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
+impl<P: Ports, B: Bus> Topology<P, B> {
     fn new<K>(
-        context: GroupContext<D, S, C, B, K>,
+        context: GroupContext<P, B, K>,
         group: watch::Receiver<Arc<Group>>,
         first: &Group,
         primary_sight: watch::Sender<PrimaryState>,
@@ -280,10 +280,10 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         }
     }
 
-    async fn run<P: PresenceResponder>(
+    async fn run<R: PresenceResponder>(
         mut self,
         mut news: mpsc::Receiver<SiteUpdate>,
-        presence: BoxFuture<'static, Option<P>>,
+        presence: BoxFuture<'static, Option<R>>,
         cancel: CancellationToken,
     ) {
         let Some(mut presence) = presence.await else { return };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::health::detection::LastPrimary;
 use bloodraven_failover::health::renewals::LastRenewal;
-use bloodraven_ports::{Clock, Database, GroupStore, LeaseError};
+use bloodraven_ports::{Clock, LeaseError, LeaseStore, Ports};
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::{Group, GroupKey, LeaseDuration, LeaseState, MonotonicTime, ResourceVersion, WriteLease};
 use futures::FutureExt;
@@ -127,9 +127,9 @@ impl LeaseWatch {
     /// Reads the lease, if a read is due, and compares it with earlier reads. The result is evidence, never proof.
     ///
     /// If the status names no primary, `last` is set from the lease.
-    pub(super) async fn poll<D: Database, S: GroupStore, C: Clock>(
+    pub(super) async fn poll<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
         last: &mut LastPrimary,
         is_idle: bool,

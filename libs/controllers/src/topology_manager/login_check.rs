@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::durability;
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
-use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;
 use bloodraven_types::{Group, SiteRole};
@@ -38,9 +38,9 @@ pub(super) struct LoginCheck {
 
 impl LoginCheck {
     /// Adds the result to the site's settings, and returns why the account is unusable, if it is.
-    pub(super) async fn apply<D: Database, S: GroupStore, C: Clock>(
+    pub(super) async fn apply<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
         site: &SiteSpec,
         settings: &mut ServerSettings,
@@ -58,7 +58,7 @@ impl LoginCheck {
         let has_changed = std::mem::replace(&mut self.may_write, may_write) != may_write;
         if is_worthwhile && (has_changed || ctx.clock.monotonic() >= self.due) {
             let address = ServerAddress::client(group, site);
-            self.error = ctx.sessions.try_replication_login(&address).await.err();
+            self.error = ctx.sessions.ping_as_replica(&address).await.err();
             self.due = ctx.clock.monotonic() + REPEAT_INTERVAL;
         }
         settings.replication_login_writes = may_write && self.has_failed_with(INIT_CONNECT_FAILED);

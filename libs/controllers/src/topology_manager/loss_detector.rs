@@ -17,7 +17,7 @@ use bloodraven_failover::health::renewals::LastRenewal;
 use bloodraven_failover::health::without_writer::{self, WriteOutage};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::history;
-use bloodraven_ports::{Bus, Clock, Database, GroupStore};
+use bloodraven_ports::{Bus, Clock, GroupStore, Ports};
 use bloodraven_types::GroupKey;
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
 use bloodraven_types::enums::EmergencyPhase;
@@ -46,8 +46,8 @@ pub(super) fn log_deferred(group: &GroupKey, run: RunId) {
 }
 
 /// Tracks one group's primary and detects its loss.
-pub struct LossDetector<D: Database, S: GroupStore, C: Clock, B> {
-    ctx: StepContext<D, S, C>,
+pub struct LossDetector<P: Ports, B> {
+    ctx: StepContext<P>,
     bus: B,
     ids: RunIdGenerator,
     last: LastPrimary,
@@ -104,9 +104,9 @@ impl Debounce {
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus> LossDetector<D, S, C, B> {
+impl<P: Ports, B: Bus> LossDetector<P, B> {
     /// Starts from the primary named in the group's status.
-    pub fn new<K>(context: &GroupContext<D, S, C, B, K>, group: &Group) -> Self {
+    pub fn new<K>(context: &GroupContext<P, B, K>, group: &Group) -> Self {
         let latest_probes = context.latest_probes.clone();
         latest_probes.record_primary_state(&group.key, &PrimaryState::Undecided);
         Self {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::repair::reclone::{self, RecloneProgress};
 use super::repair::{Blocked, schedule};
 use bloodraven_failover::repair::reclone::{active_reclone, automatic};
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::{Clock, Ports};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::RECLONE_SITE;
 use tokio::sync::watch;
@@ -27,14 +27,14 @@ const EVENTS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the maintenance tasks of one group.
 #[derive(Clone)]
-pub(crate) struct Maintenance<D: Database, S: GroupStore, C: Clock> {
-    pub(crate) ctx: StepContext<D, S, C>,
+pub(crate) struct Maintenance<P: Ports> {
+    pub(crate) ctx: StepContext<P>,
     pub(crate) report: Reporter,
     /// The claim owner, unique to this process.
     pub(crate) owner: String,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Maintenance<D, S, C> {
+impl<P: Ports> Maintenance<P> {
     /// Accepts and executes reclone requests until cancelled.
     pub(crate) async fn run_reclones(self, mut group: watch::Receiver<Arc<Group>>, cancel: CancellationToken) {
         let (mut pause, mut last_logged) = (POLL_INTERVAL, None);

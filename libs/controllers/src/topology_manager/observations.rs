@@ -8,7 +8,7 @@ use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
-use bloodraven_ports::{Clock, Database, GroupStore, SitesUpdate, StoreError};
+use bloodraven_ports::{Clock, GroupStore, Ports, SitesUpdate, StoreError};
 use bloodraven_types::{EventReason, Group, SiteState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -23,16 +23,16 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(45);
 
 /// Writes the observations of one group.
-pub(crate) struct ObservationWriter<D: Database, S: GroupStore, C: Clock> {
-    ctx: StepContext<D, S, C>,
+pub(crate) struct ObservationWriter<P: Ports> {
+    ctx: StepContext<P>,
     group: watch::Receiver<Arc<Group>>,
     written: Option<SitesUpdate>,
     pace: Pace,
     refresh_at: Duration,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
-    pub(crate) const fn new(ctx: StepContext<D, S, C>, group: watch::Receiver<Arc<Group>>, pace: Pace) -> Self {
+impl<P: Ports> ObservationWriter<P> {
+    pub(crate) const fn new(ctx: StepContext<P>, group: watch::Receiver<Arc<Group>>, pace: Pace) -> Self {
         Self {
             ctx,
             group,
@@ -115,7 +115,7 @@ impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
     }
 }
 
-impl<D: Database, S: GroupStore, C: Clock> ObservationWriter<D, S, C> {
+impl<P: Ports> ObservationWriter<P> {
     async fn emit_semi_sync_events(&self, events: &mut SemiSyncEvents, update: &SitesUpdate) {
         let group = self.group.borrow().clone();
         let now = self.ctx.clock.monotonic();

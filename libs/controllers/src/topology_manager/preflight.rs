@@ -12,7 +12,9 @@ use bloodraven_failover::health::topology::missing_purged_transactions;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::proxy::RegisteredProxy;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerExamination};
+use bloodraven_ports::{
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerExamination,
+};
 use bloodraven_types::enums::Check;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;
@@ -74,8 +76,8 @@ pub enum PreflightError {
 ///
 /// # Errors
 /// Returns the reason that the source could not be queried.
-pub async fn measure_progress<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn measure_progress<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     sites: SitePair<'_>,
     run: RunId,
@@ -109,8 +111,8 @@ pub async fn measure_progress<D: Database, S: GroupStore, C: Clock>(
 
 /// Counts the transactions that the target has not received and the source has purged. The source is read first, so
 /// that transactions which the target receives in between are not counted.
-async fn count_purged_missing<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn count_purged_missing<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     sites: SitePair<'_>,
 ) -> Result<u64, PreflightError> {
@@ -138,8 +140,8 @@ pub fn purged_gap_message(group: &Group, sites: SitePair<'_>, purged: u64) -> St
     )
 }
 
-async fn read_gtid_executed<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn read_gtid_executed<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
 ) -> Result<GtidSet, PreflightError> {
@@ -150,8 +152,8 @@ async fn read_gtid_executed<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Returns how many transactions of `all` the site lacks, and whether it applies `goal` within [`CATCH_UP_TIMEOUT`].
-async fn wait_for_goal<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn wait_for_goal<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
     all: &GtidSet,
@@ -165,11 +167,11 @@ async fn wait_for_goal<D: Database, S: GroupStore, C: Clock>(
     Ok((missing, holds))
 }
 
-async fn open_session<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn open_session<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
-) -> Result<D::Session, PreflightError> {
+) -> Result<P::Session, PreflightError> {
     let spec = group
         .site(site)
         .ok_or_else(|| PreflightError::UnknownSite(site.clone()))?;
@@ -184,8 +186,8 @@ async fn open_session<D: Database, S: GroupStore, C: Clock>(
 ///
 /// # Errors
 /// Returns the error of the server that did not respond.
-pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn examine_servers<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     sites: SitePair<'_>,
     answers: &ProbeResults,
@@ -256,21 +258,13 @@ pub async fn examine_servers<D: Database, S: GroupStore, C: Clock>(
 
 /// Warns if the source's guard is not running. This does not block the run, which demotes the source anyway
 /// (X-LEASE-03). The target's guard is checked together with its sidecar.
-async fn check_source_guard<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    source: &SiteName,
-) -> Option<Finding> {
+async fn check_source_guard<P: Ports>(ctx: &StepContext<P>, group: &Group, source: &SiteName) -> Option<Finding> {
     let problem = lease::describe_guard_problem(ctx, group, group.site(source)?).await?;
     Some(Finding::warns(Check::Claim, problem).at(source))
 }
 
 /// Compares the tables of a target that has only just caught up for the first time, so that the status has no result yet.
-async fn check_tables<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    target: &SiteName,
-) -> Option<Finding> {
+async fn check_tables<P: Ports>(ctx: &StepContext<P>, group: &Group, target: &SiteName) -> Option<Finding> {
     let site = group
         .site(target)
         .filter(|_| fitness::is_fit(group, target, SiteJob::Target))?;
@@ -281,8 +275,8 @@ async fn check_tables<D: Database, S: GroupStore, C: Clock>(
 
 /// Finds role locks that the run could not take over. Writes do not resume without those of the source, the target and
 /// the acknowledgers. A site that does not respond is reported by the probes.
-async fn check_role_locks<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn check_role_locks<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     sites: SitePair<'_>,
     answers: &ProbeResults,
@@ -305,8 +299,8 @@ async fn check_role_locks<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Examines the server, and reads the TLS settings of its replication channel and the reports of its proxies.
-async fn examine<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn examine<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
 ) -> Result<(ServerExamination, Option<ChannelTls>, Vec<RegisteredProxy>), PreflightError> {
@@ -322,8 +316,8 @@ async fn examine<D: Database, S: GroupStore, C: Clock>(
     Ok((examined, tls, reports))
 }
 
-async fn check_replication_login<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn check_replication_login<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     target: &SiteName,
 ) -> Result<(), PreflightError> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bloodraven_failover::kills::{KillReason, Obstacle, ReplicaReaders, promotion_to_watch};
 use bloodraven_failover::status::history;
-use bloodraven_ports::{BlockerKind, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::Group;
 use bloodraven_types::group::FailoverRecord;
 use tokio::sync::watch;
@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Watches each newly promoted site until cancelled. The failover record identifies the site's readers, so a new
 /// process continues the watch.
-pub(super) async fn watch_promotions<D: Database, S: GroupStore, C: Clock>(
-    ctx: StepContext<D, S, C>,
+pub(super) async fn watch_promotions<P: Ports>(
+    ctx: StepContext<P>,
     mut latest: watch::Receiver<Arc<Group>>,
     cancel: CancellationToken,
 ) {
@@ -53,8 +53,8 @@ pub(super) async fn watch_promotions<D: Database, S: GroupStore, C: Clock>(
 
 /// Watches the site for as long as one of its readers may hold a lock. Uses one session throughout, because a server
 /// that has restarted reuses connection IDs.
-async fn watch_site<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn watch_site<P: Ports>(
+    ctx: &StepContext<P>,
     latest: &watch::Receiver<Arc<Group>>,
     group: &Group,
     record: &FailoverRecord,

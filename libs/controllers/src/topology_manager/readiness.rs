@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bloodraven_failover::status::readiness::{self, Debounce};
 use bloodraven_failover::status::summary::ConditionState;
-use bloodraven_ports::{Clock, Database, GroupStore, StoreError};
+use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
 use bloodraven_types::Group;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -14,8 +14,8 @@ use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 
 /// Writes forecasts until cancelled or until the sender is dropped. A write that fails is repeated after the next forecast.
-pub(super) async fn write_forecasts<D: Database, S: GroupStore, C: Clock>(
-    ctx: StepContext<D, S, C>,
+pub(super) async fn write_forecasts<P: Ports>(
+    ctx: StepContext<P>,
     group: watch::Receiver<Arc<Group>>,
     mut forecasts: watch::Receiver<Option<ConditionState>>,
     pace: Pace,

@@ -7,7 +7,7 @@ use super::repair::{self, Blocked};
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::health::without_writer::WriteOutage;
 use bloodraven_failover::repair::{ObservedState, RepairDecision, Resolution, choose_repair};
-use bloodraven_ports::{Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{Clock, GroupStore, LeaseStore, Ports, Sidecars};
 use bloodraven_types::{EventReason, Group, SiteName, WriteLease};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -20,8 +20,8 @@ use crate::common::step_context::StepContext;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Repairs one group.
-pub(crate) struct Repairer<D: Database, S: GroupStore, C: Clock, K> {
-    pub(crate) ctx: StepContext<D, S, C>,
+pub(crate) struct Repairer<P: Ports, K> {
+    pub(crate) ctx: StepContext<P>,
     pub(crate) sidecars: K,
     pub(crate) report: Reporter,
     pub(crate) generation: Generation,
@@ -40,7 +40,7 @@ struct PassState {
     blocked: Option<String>,
 }
 
-impl<D: Database, S: GroupStore, C: Clock, K: Sidecars> Repairer<D, S, C, K> {
+impl<P: Ports, K: Sidecars> Repairer<P, K> {
     /// Acts on the primary's observed state until cancelled.
     pub(crate) async fn run(
         self,

@@ -17,7 +17,7 @@ use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, SemiSync, SemiSyncReplica, ServerAddress,
+    Channel, Clock, DatabaseError, DatabaseSession, GroupStore, Ports, SemiSync, SemiSyncReplica, ServerAddress,
     StoreError,
 };
 use bloodraven_types::fitness::SiteJob;
@@ -50,8 +50,8 @@ pub enum SemiSyncError {
 ///
 /// # Errors
 /// [`SemiSyncError`] when the site's state cannot be determined or changed at the moment.
-pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn reconcile<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     primary: &SiteSpec,
     site: &SiteSpec,
@@ -80,8 +80,8 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
     Ok(problem)
 }
 
-struct Reconciliation<'a, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a StepContext<D, S, C>,
+struct Reconciliation<'a, P: Ports> {
+    ctx: &'a StepContext<P>,
     key: &'a GroupKey,
     primary: &'a SiteName,
     site: &'a SiteSpec,
@@ -89,11 +89,11 @@ struct Reconciliation<'a, D: Database, S: GroupStore, C: Clock> {
     claim: Claim,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
+impl<P: Ports> Reconciliation<'_, P> {
     async fn reconcile_replica(
         &self,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         found: SemiSync,
     ) -> Result<Option<String>, SemiSyncError> {
         if durability::manages_semi_sync(group) && found.source.is_some_and(|source| source.enabled) {
@@ -121,7 +121,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     async fn retire_acker(
         &self,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         duty: AckDuty,
         replica: Option<SemiSyncReplica>,
     ) -> Result<(), SemiSyncError> {
@@ -170,7 +170,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     async fn enable_acknowledgements(
         &self,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         replica: SemiSyncReplica,
     ) -> Result<Option<String>, SemiSyncError> {
         if !durability::is_listed_acker(group, &self.site.name) {
@@ -214,7 +214,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     async fn reconcile_primary(
         &self,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         found: SemiSync,
     ) -> Result<Option<String>, SemiSyncError> {
         let in_force = group.status.semi_sync.as_ref().and_then(|status| status.in_force);
@@ -336,7 +336,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     /// A replica does not acknowledge a transaction that it received before it began to acknowledge, or whose
     /// acknowledgement was lost with a connection. The commit then waits until a later one is acknowledged, so an empty
     /// one is committed.
-    async fn release_received_commits(&self, group: &Group, session: &mut D::Session) -> Result<(), SemiSyncError> {
+    async fn release_received_commits(&self, group: &Group, session: &mut P::Session) -> Result<(), SemiSyncError> {
         let activity = session.commit_activity().await?;
         if activity
             .waiting
@@ -407,7 +407,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     async fn disable_on_primary(
         &self,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         found: SemiSync,
     ) -> Result<(), SemiSyncError> {
         self.update_status(|status| {
@@ -441,7 +441,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
 
     /// Takes the role lock and verifies under it that nobody has taken the claim. The claim is also checked first, because
     /// taking the lock kills the session that holds it.
-    async fn take_role_lock(&self, session: &mut D::Session) -> Result<(), SemiSyncError> {
+    async fn take_role_lock(&self, session: &mut P::Session) -> Result<(), SemiSyncError> {
         role_lock::wait_for_holder(session, &self.ctx.clock).await?;
         self.read_unchanged_group().await?;
         session.acquire_role_lock().await?;
@@ -501,5 +501,5 @@ fn too_few_replicas_message(clients: u64, wait_count: u32, waits: bool) -> Strin
     } else {
         "until there are more, writes do not wait and are not protected"
     };
-    format!("{clients} sites acknowledge and spec.semiSync.waitCount is {wait_count}: {meanwhile}")
+    format!("the number of acknowledging sites is {clients} and spec.semiSync.waitCount is {wait_count}: {meanwhile}")
 }

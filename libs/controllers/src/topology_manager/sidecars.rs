@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bloodraven_ports::{CERTIFICATE_EXPIRY_WARNING_PERIOD, Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{CERTIFICATE_EXPIRY_WARNING_PERIOD, Clock, GroupStore, Ports, Sidecars};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, SiteName, SiteRole, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -21,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const EXPIRY_EVENT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Polls the sidecars of one group until cancelled or until the group's task stops.
-pub(crate) async fn poll_sidecars<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
-    ctx: StepContext<D, S, C>,
+pub(crate) async fn poll_sidecars<P: Ports, K: Sidecars>(
+    ctx: StepContext<P>,
     sidecars: K,
     group: watch::Receiver<Arc<Group>>,
     news: mpsc::WeakSender<SiteUpdate>,
@@ -97,9 +97,9 @@ struct SidecarState {
 
 impl SidecarState {
     /// Polls the sidecar, emits any Events that are due, and returns the changes for the status.
-    async fn poll<D: Database, S: GroupStore, C: Clock, K: Sidecars>(
+    async fn poll<P: Ports, K: Sidecars>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         sidecars: &K,
         group: &Group,
         site: &SiteSpec,

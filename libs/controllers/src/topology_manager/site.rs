@@ -20,7 +20,7 @@ use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::status::roles;
-use bloodraven_ports::{Clock, Database, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, GroupStore, Ports, ServerAddress};
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
 use bloodraven_types::rejoin::SavedTail;
@@ -72,8 +72,8 @@ pub(crate) enum SiteChange {
 
 /// The clients and state shared by a site's tasks.
 #[derive(Clone)]
-pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
-    pub(crate) ctx: StepContext<D, S, C>,
+pub(crate) struct Site<P: Ports> {
+    pub(crate) ctx: StepContext<P>,
     pub(crate) site: SiteSpec,
     pub(crate) group: watch::Receiver<Arc<Group>>,
     pub(crate) updates: mpsc::Sender<SiteUpdate>,
@@ -82,7 +82,7 @@ pub(crate) struct Site<D: Database, S: GroupStore, C: Clock> {
     pub(crate) cancel: CancellationToken,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Site<D, S, C> {
+impl<P: Ports> Site<P> {
     /// Probes the site until cancelled, and signals each probe to the site's other tasks. `wake` asks for a probe
     /// ahead of time.
     pub(super) async fn run_probes(
@@ -345,8 +345,8 @@ fn blocked_primary_under_claim(group: &Group) -> Option<&SiteSpec> {
 
 /// Begins a convergence step. Convergence pauses only while a run is waiting for the claim: after the run, every
 /// replica must be repointed to the new primary immediately.
-fn begin_convergence<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+fn begin_convergence<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
     generation: &Generation,
@@ -359,8 +359,8 @@ fn begin_convergence<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Keeps a replica replicating from the primary (PF-TOP-04).
-async fn converge_replica<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn converge_replica<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     primary: &SiteSpec,
     site: &SiteSpec,
@@ -386,8 +386,8 @@ async fn converge_replica<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Reconciles the site's semi-sync settings.
-async fn reconcile_semi_sync<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn reconcile_semi_sync<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     primary: &SiteSpec,
     site: &SiteSpec,

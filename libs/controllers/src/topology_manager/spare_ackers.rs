@@ -15,7 +15,7 @@ use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::{durability, fitness};
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
+use bloodraven_ports::{Database, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::fact::Granted;
 use bloodraven_types::{Group, Phase, RunId, SiteSpec};
 use futures::future::join_all;
@@ -33,8 +33,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One attempt for a run whose checks have passed.
-pub(super) struct Attachment<'a, D: Database, S: GroupStore, C: Clock> {
-    pub(super) ctx: &'a StepContext<D, S, C>,
+pub(super) struct Attachment<'a, P: Ports> {
+    pub(super) ctx: &'a StepContext<P>,
     pub(super) group: &'a Group,
     pub(super) run: RunId,
     pub(super) target: &'a SiteSpec,
@@ -42,7 +42,7 @@ pub(super) struct Attachment<'a, D: Database, S: GroupStore, C: Clock> {
     pub(super) cancel: &'a CancelFlag,
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Attachment<'_, D, S, C> {
+impl<P: Ports> Attachment<'_, P> {
     /// Returns whether the target now has its acknowledgers. Otherwise they connect after the promotion.
     pub(super) async fn run(&self) -> bool {
         let outcome = timeout(&self.ctx.clock, ATTACH_TIMEOUT, self.attach_all()).await;
@@ -140,7 +140,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attachment<'_, D, S, C> {
         })
     }
 
-    async fn open(&self, site: &SiteSpec) -> Result<D::Session, DatabaseError> {
+    async fn open(&self, site: &SiteSpec) -> Result<P::Session, DatabaseError> {
         let address = ServerAddress::administrative(self.group, site);
         self.ctx.sessions.take_verified(&address).await
     }

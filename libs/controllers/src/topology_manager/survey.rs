@@ -9,7 +9,7 @@ use bloodraven_failover::durability;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_ports::{Clock, Database, GroupStore, ServerAddress, Sidecars};
+use bloodraven_ports::{Clock, Database, GroupStore, Ports, ServerAddress, Sidecars};
 use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
@@ -35,8 +35,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// [`Refused`] when the status no longer calls for this command.
-pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
-    ctx: &StepContext<D, S, C>,
+pub async fn survey<P: Ports, X: Sidecars>(
+    ctx: &StepContext<P>,
     sidecars: &X,
     given: &ReceivedCommand<SurveyCandidates>,
     cancel: &CancelFlag,
@@ -120,8 +120,8 @@ pub async fn survey<D: Database, S: GroupStore, C: Clock, X: Sidecars>(
 
 /// Marks errant transactions that change no data. The primary may have been lost before they were repaired, and they
 /// must not leave the group without a candidate.
-async fn mark_harmless_transactions<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn mark_harmless_transactions<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     surveyed: &mut Surveyed,
     is_retry: bool,
@@ -147,11 +147,7 @@ async fn mark_harmless_transactions<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Why a candidate would get no acknowledgements.
-async fn replication_login_error<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteSpec,
-) -> Option<String> {
+async fn replication_login_error<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteSpec) -> Option<String> {
     durability::wait_count(&group.spec).filter(|_| site.role == SiteRole::PrimaryCandidate)?;
     let address = ServerAddress::client(group, site);
     let error = timeout(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::tables::{self, ComparedTables};
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid};
 
@@ -39,9 +39,9 @@ struct PrimaryTables {
 
 impl TableComparison {
     /// Returns the result once the replica has caught up with the primary's list of tables.
-    pub(super) async fn advance<D: Database, S: GroupStore, C: Clock>(
+    pub(super) async fn advance<P: Ports>(
         &mut self,
-        ctx: &StepContext<D, S, C>,
+        ctx: &StepContext<P>,
         group: &Group,
         replica: &SiteSpec,
     ) -> Result<Option<ComparedTables>, DatabaseError> {
@@ -98,8 +98,8 @@ impl TableComparison {
     }
 }
 
-async fn read_primary<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn read_primary<P: Ports>(
+    ctx: &StepContext<P>,
     primary: &ServerAddress,
 ) -> Result<Option<PrimaryTables>, DatabaseError> {
     let mut session = ctx.sessions.take_verified(primary).await?;

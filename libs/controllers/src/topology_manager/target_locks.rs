@@ -3,7 +3,7 @@
 use bloodraven_failover::kills::{KillReason, Obstacle, Suspects};
 use bloodraven_failover::ownership::claim;
 use bloodraven_failover::planned::termination::target_locks_to_kill;
-use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, DatabaseError, GroupStore, Ports, ServerAddress};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::preflight::Finding;
@@ -13,8 +13,8 @@ use crate::common::kills::Kills;
 use crate::common::step_context::{ReceivedCommand, StepContext};
 
 /// Kills the sessions that [`target_locks_to_kill`] selects. A session that survives stays in the run's wait reason.
-pub(super) async fn kill_for_handover<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn kill_for_handover<P: Ports>(
+    ctx: &StepContext<P>,
     given: &ReceivedCommand<ProbeGrant>,
     group: &Group,
     findings: &[Finding],
@@ -35,8 +35,8 @@ pub(super) async fn kill_for_handover<D: Database, S: GroupStore, C: Clock>(
     }
 }
 
-async fn kill_holders<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn kill_holders<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     target: &SiteSpec,
     locks: &[&Finding],

@@ -11,12 +11,11 @@ use bloodraven_controllers::CancelFlag;
 use bloodraven_controllers::common::commands::CommandHandler as _;
 use bloodraven_controllers::dragonfly_promoter::{CacheContext, CacheReconciler, DragonflyPromoter, check_cache};
 use bloodraven_ports::{CacheLabels, CachePod, CachePublication, Clock as _, PublicationError};
+use bloodraven_sim::SimPorts;
 use bloodraven_sim::cache::{CacheReachability, SimCacheServer, SimCaches, TakeoverFault};
 use bloodraven_sim::clock::SimClock;
-use bloodraven_sim::database::SimDatabase;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET};
 use bloodraven_sim::processes::CrashAfter;
-use bloodraven_sim::store::SimStore;
 use bloodraven_sim::{World, WorldBuilder};
 use bloodraven_types::cache::{CacheInquiry, CacheSiteRole, StaleReason};
 use bloodraven_types::enums::OnSyncTimeout::{self, Fail, Proceed};
@@ -63,7 +62,7 @@ impl CachePublication for Labels {
     }
 }
 
-type Promoter = DragonflyPromoter<SimCaches, Labels, SimDatabase, SimStore, SimClock>;
+type Promoter = DragonflyPromoter<SimCaches, Labels, SimPorts>;
 
 /// A world with caches, for testing the cache phases of a run.
 struct CacheFixture {

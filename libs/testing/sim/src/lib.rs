@@ -62,6 +62,6 @@ pub use fixture::WorldBuilder;
 pub use journal::{Event, Journal, Writer};
 pub use processes::{Plan, Processes};
 pub use statement::{Applied, Fault, Kind};
-pub use step_context::SimContext;
+pub use step_context::{SimContext, SimPorts};
 pub use work::Work;
 pub use world::{World, WorldState};

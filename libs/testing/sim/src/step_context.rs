@@ -7,8 +7,11 @@ use crate::database::SimDatabase;
 use crate::store::SimStore;
 use crate::world::World;
 
+/// The simulated adapters.
+pub type SimPorts = (SimDatabase, SimStore, SimClock);
+
 /// The context of a step in a world.
-pub type SimContext = StepContext<SimDatabase, SimStore, SimClock>;
+pub type SimContext = StepContext<SimPorts>;
 
 impl World {
     /// The step context of a new process: no session is open yet.

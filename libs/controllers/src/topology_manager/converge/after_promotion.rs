@@ -2,7 +2,7 @@
 
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::{durability, fitness};
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
+use bloodraven_ports::{DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, RunRef};
 
@@ -16,7 +16,7 @@ use crate::common::step_context::StepContext;
 /// link recovers, receive transactions that no other site has, and could no longer replicate from any other. After a
 /// planned failover the old primary is fenced and sends nothing new, but with `spec.durability: SemiSync` the new
 /// primary's clients wait until an acknowledging replica connects. Failures are left to the next pass.
-pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepContext<D, S, C>, about: &RunRef) {
+pub async fn repoint_replicas<P: Ports>(ctx: &StepContext<P>, about: &RunRef) {
     let Ok(group) = ctx.store.get(&about.group).await else {
         return;
     };
@@ -48,8 +48,8 @@ pub async fn repoint_replicas<D: Database, S: GroupStore, C: Clock>(ctx: &StepCo
 
 /// Attaches the source of a planned failover if it is still as the fence left it, and returns whether it was. The gate
 /// has proven that the new primary has the fenced set, so this needs none of the round trips of a comparison.
-async fn attach_fenced_source<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn attach_fenced_source<P: Ports>(
+    ctx: &StepContext<P>,
     known: &Group,
     primary: &SiteSpec,
     source: &SiteSpec,

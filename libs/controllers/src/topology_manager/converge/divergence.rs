@@ -7,7 +7,7 @@ use bloodraven_failover::durability;
 use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid, SiteName};
 
@@ -21,10 +21,10 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 const RELEASE_ATTEMPTS: usize = 5;
 
 /// The part of a replica's divergence that it has executed, if all of the divergence is harmless.
-pub(super) async fn find_harmless_divergence<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn find_harmless_divergence<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
-    session: &mut D::Session,
+    session: &mut P::Session,
     divergent: &GtidSet,
 ) -> Result<Option<GtidSet>, DatabaseError> {
     let site = session.address().site.clone();
@@ -67,8 +67,8 @@ pub(super) fn is_stranded_spare(
 }
 
 /// Commits empty transactions with these GTIDs on the primary, so that they are no longer errant.
-pub(super) async fn inject_empty_transactions<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn inject_empty_transactions<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     primary: &SiteSpec,
     replica: &SiteName,

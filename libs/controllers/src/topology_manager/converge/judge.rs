@@ -6,9 +6,7 @@ use bloodraven_failover::checks::gtids::retrieved_gtid_set;
 use bloodraven_failover::health::topology::{Convergence, decide_convergence, missing_purged_transactions};
 use bloodraven_failover::lineage::{History, SiteData};
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{
-    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
-};
+use bloodraven_ports::{Channel, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::text::counted;
@@ -37,11 +35,11 @@ pub struct ConvergenceResult {
 /// The replica is read before the primary, so that a transaction in transit never looks like a divergence (report B10).
 /// If the replica is not replicating from the primary, received transactions count as executed, because changing its
 /// source would discard them. The transactions in `harmless` do not count as a divergence.
-pub(super) async fn compare_with_primary<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(crate) async fn compare_with_primary<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     primary: &SiteSpec,
-    session: &mut D::Session,
+    session: &mut P::Session,
     replica: &ServerObservation,
     harmless: &GtidSet,
 ) -> Result<Option<ConvergenceResult>, DatabaseError> {
@@ -157,7 +155,7 @@ fn is_replicating_from(replica: &ServerObservation, primary: &SiteSpec) -> bool 
     channel.is_running() && points_to(channel, primary)
 }
 
-pub(super) fn points_to(channel: &Channel, primary: &SiteSpec) -> bool {
+pub(crate) fn points_to(channel: &Channel, primary: &SiteSpec) -> bool {
     channel.source_host == primary.host && channel.source_port == primary.port
 }
 
@@ -194,11 +192,11 @@ struct PrimaryGtids<S> {
 /// A transaction is sent to replicas once it is in the primary's binary log, before the primary shows it as executed.
 /// If only the replica shows a transaction with the primary's UUID, this waits for the primary before counting it as
 /// divergent (report B10).
-async fn read_primary_gtids<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn read_primary_gtids<P: Ports>(
+    ctx: &StepContext<P>,
     primary: &ServerAddress,
     replica: &GtidSet,
-) -> Result<PrimaryGtids<D::Session>, DatabaseError> {
+) -> Result<PrimaryGtids<P::Session>, DatabaseError> {
     let mut session = ctx.sessions.take_verified(primary).await?;
     let (uuid, mut reference) = session.read_gtid_executed().await?;
     let ahead = replica.subtract(&reference);

@@ -13,7 +13,7 @@ use bloodraven_failover::repair::receiver::ReceiverFault;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress, ServerObservation,
+    Channel, Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation,
 };
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteSpec;
@@ -36,8 +36,8 @@ const RAISED_LIMIT_PERIOD: Duration = Duration::from_millis(1_500);
 const RAISED_LIMIT_LEAD: Duration = Duration::from_millis(10);
 
 /// One attempt to repoint a replica whose role lock the session holds.
-struct Attempt<'a, D: Database, S: GroupStore, C: Clock> {
-    ctx: &'a StepContext<D, S, C>,
+struct Attempt<'a, P: Ports> {
+    ctx: &'a StepContext<P>,
     group: &'a Group,
     primary: &'a SiteSpec,
     site: SiteName,
@@ -48,11 +48,11 @@ struct Attempt<'a, D: Database, S: GroupStore, C: Clock> {
 
 /// Repoints a replica whose role lock the session holds. A replica that cannot safely replicate from the primary keeps
 /// its source.
-pub(super) async fn repoint<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn repoint<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     primary: &SiteSpec,
-    mut session: D::Session,
+    mut session: P::Session,
     observed: ServerObservation,
     work: Repoint,
 ) -> Result<ConvergenceResult, DatabaseError> {
@@ -80,11 +80,11 @@ pub(super) async fn repoint<D: Database, S: GroupStore, C: Clock>(
 
 /// Makes a server without a channel a replica. The session holds the role lock, and the primary has all of the server's
 /// transactions.
-pub(super) async fn attach<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn attach<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     primary: &SiteSpec,
-    mut session: D::Session,
+    mut session: P::Session,
 ) -> Result<(), DatabaseError> {
     let site = session.address().site.clone();
     record_start(ctx, group, primary, &site);
@@ -100,19 +100,14 @@ pub(super) async fn attach<D: Database, S: GroupStore, C: Clock>(
 
 /// Counts the attempt as a restart. Over a slow link a receiver needs many seconds to connect, and would otherwise be
 /// restarted on every pass.
-fn record_start<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    primary: &SiteSpec,
-    site: &SiteName,
-) {
+fn record_start<P: Ports>(ctx: &StepContext<P>, group: &Group, primary: &SiteSpec, site: &SiteName) {
     tracing::info!(group = %group.key, %site, primary = %primary.name, "replication source convergence started");
     ctx.restarts.try_restart(&group.key, site, ctx.clock.monotonic());
 }
 
-impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
+impl<P: Ports> Attempt<'_, P> {
     /// Returns the obstacle if the replica cannot be repointed.
-    async fn run(&self, session: &mut D::Session) -> Result<Option<ConvergenceResult>, DatabaseError> {
+    async fn run(&self, session: &mut P::Session) -> Result<Option<ConvergenceResult>, DatabaseError> {
         let is_new_source = !points_to(self.channel, self.primary);
         let is_only_applier_stopped = !is_new_source && self.channel.io_running && !self.channel.sql_running;
         if is_only_applier_stopped && !evidence::is_relay_log_unreadable(self.channel) && self.harmless.is_empty() {
@@ -143,7 +138,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
 
     async fn find_obstacle(
         &self,
-        session: &mut D::Session,
+        session: &mut P::Session,
         observed: &ServerObservation,
     ) -> Result<Option<ConvergenceResult>, DatabaseError> {
         let judged = compare_with_primary(self.ctx, self.group, self.primary, session, observed, self.harmless).await?;
@@ -158,7 +153,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
     /// Why the relay log cannot be kept. Starts a stopped applier if keeping the relay log requires that.
     async fn find_discard_reason(
         &self,
-        session: &mut D::Session,
+        session: &mut P::Session,
         unapplied: &GtidSet,
         needs_settings: bool,
     ) -> Result<Option<DiscardReason>, DatabaseError> {
@@ -214,7 +209,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
     }
 
     /// Deletes the relay log and fetches its transactions from the primary again.
-    async fn recreate_channel(&self, session: &mut D::Session) -> Result<Option<ConvergenceResult>, DatabaseError> {
+    async fn recreate_channel(&self, session: &mut P::Session) -> Result<Option<ConvergenceResult>, DatabaseError> {
         let source = replication_source(self.primary);
         // Dropping a partial transaction connects the receiver to the primary. It must not acknowledge commits into a
         // relay log that is about to be deleted.
@@ -239,7 +234,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
 
     /// Starts the receiver with its current settings. Commits that wait for its acknowledgement can fill the primary's
     /// `max_connections`, and then they keep it out forever unless the limit is raised.
-    async fn restart_receiver(&self, session: &mut D::Session) -> Result<(), DatabaseError> {
+    async fn restart_receiver(&self, session: &mut P::Session) -> Result<(), DatabaseError> {
         role::enable_acknowledgements(session, self.group).await?;
         let Some(mut primary) = self.full_primary_without_ackers().await else {
             return session.start_receiver().await;
@@ -260,7 +255,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
     }
 
     /// A session on the primary, if it has refused this acknowledger for lack of connections and its commits wait.
-    async fn full_primary_without_ackers(&self) -> Option<D::Session> {
+    async fn full_primary_without_ackers(&self) -> Option<P::Session> {
         if ReceiverFault::of(self.channel) != ReceiverFault::SourceFull
             || !durability::is_listed_acker(self.group, &self.site)
         {
@@ -278,7 +273,7 @@ impl<D: Database, S: GroupStore, C: Clock> Attempt<'_, D, S, C> {
     }
 
     /// Starts both threads, with the delay that an emergency failover may have suspended.
-    async fn start(&self, session: &mut D::Session) -> Result<(), DatabaseError> {
+    async fn start(&self, session: &mut P::Session) -> Result<(), DatabaseError> {
         let delay = rejoin::suspended_delay(self.group, &self.site, self.ctx.clock.now());
         if let Some(delay) = delay.filter(|_| self.channel.delay_seconds == 0) {
             session.set_source_delay(delay).await?;

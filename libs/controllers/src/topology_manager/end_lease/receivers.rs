@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use bloodraven_ports::{Bus, Channel, Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{Bus, Channel, Clock, Ports, Sidecars};
 use bloodraven_types::Group;
 use futures::future::join_all;
 
@@ -23,7 +23,7 @@ const MIN_LEAD_TIME: Duration = Duration::from_millis(1_500);
 /// A connected receiver has lost contact after this long without an event. Heartbeats are sent every second.
 const MAX_SILENCE: Duration = Duration::from_millis(1_200);
 
-impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<'_, D, S, C, X, B> {
+impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
     /// Makes one attempt when the expiry is near, and returns by the expiry. The promoter stops any receiver left.
     pub(super) async fn stop_disconnected_receivers(&mut self, group: &Group) {
         let (ctx, about, cancel) = (self.ctx, &self.given.about, self.cancel);
@@ -48,7 +48,7 @@ impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<
             let is_cut_off = |channel: &Channel| {
                 is_channel_from(group, lost, channel) && has_lost_contact(&before.channels, channel)
             };
-            let stop = |session: D::Session| stop_receiver_if(session, is_cut_off);
+            let stop = |session: P::Session| stop_receiver_if(session, is_cut_off);
             stop_under_role_lock(ctx, about, cancel, &site.name, left, stop).await;
         });
         timeout(&ctx.clock, left, join_all(stops)).await;

@@ -7,7 +7,7 @@ use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::lease::{Waiter, change};
 use bloodraven_failover::planned::follow_up;
 use bloodraven_failover::{emergency, fitness};
-use bloodraven_ports::{Bus, Clock, Database, GroupStore, Sidecars};
+use bloodraven_ports::{Bus, Clock, GroupStore, LeaseStore, Ports, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, PrimaryBack};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::{
@@ -22,7 +22,7 @@ use crate::topology_manager::latest_probes::LossEvidence;
 /// response must not get it fenced again.
 const RESPONDING_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl<D: Database, S: GroupStore, C: Clock, X: Sidecars, B: Bus> LeaseRevocation<'_, D, S, C, X, B> {
+impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
     /// Revokes the lease with a write conditional on the version just read, and creates the waiter from the response.
     /// The reported loss is first verified against current probes (X-SEC-03).
     pub(super) async fn begin(&mut self, group: &Group) -> Result<RevocationStart, EmergencyWaiting> {

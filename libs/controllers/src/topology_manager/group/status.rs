@@ -8,7 +8,7 @@ use bloodraven_failover::ownership::claim;
 use bloodraven_failover::repair::{reclone, rejoin};
 use bloodraven_failover::status::readiness;
 use bloodraven_failover::status::summary::ConditionState;
-use bloodraven_ports::{Bus, Clock, Database, GroupStore, SitesUpdate};
+use bloodraven_ports::{Bus, Clock, GroupStore, Ports, SitesUpdate};
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
@@ -16,10 +16,9 @@ use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState};
 
 use super::Topology;
 use crate::common::presence::Availability;
-use crate::topology_manager::converge;
 use crate::topology_manager::report::Report;
 
-impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
+impl<P: Ports, B: Bus> Topology<P, B> {
     pub(super) fn report_sites(&mut self, group: &Group) {
         for name in std::mem::take(&mut self.unreported) {
             if let Some((site, detector)) = group.site(&name).zip(self.detectors.get(&name)) {
@@ -188,7 +187,7 @@ impl<D: Database, S: GroupStore, C: Clock, B: Bus> Topology<D, S, C, B> {
         status.recovery_state = rejoin::derive_recovery_state(converged.state, converged.reason);
         if let Some(divergent) = &converged.divergent {
             status.divergent_gtid = Some(divergent.to_string());
-            status.divergent_transaction_count = Some(converge::count_transactions(divergent));
+            status.divergent_transaction_count = Some(reclone::count_transactions(divergent));
             status.divergent_tail = Some(rejoin::classify_divergent_tail(group, site, divergent));
         }
         if status.message.is_none() {

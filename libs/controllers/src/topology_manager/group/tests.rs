@@ -31,7 +31,7 @@ impl PresenceResponder for PresenceRecorder {
     }
 }
 
-fn context(world: &World) -> GroupContext<impl Database, impl GroupStore, impl Clock, impl Bus, ()> {
+fn context(world: &World) -> GroupContext<impl Ports, impl Bus, ()> {
     GroupContext {
         ctx: StepContext::new(world.database(), world.store(), world.clock()),
         bus: world.bus(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::health::topology;
 use bloodraven_failover::repair::{self, Resolution, split};
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::text::counted;
 use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, SiteName, SiteRole};
 
@@ -36,8 +36,8 @@ pub struct FenceResult {
 ///
 /// # Errors
 /// [`Blocked`] with the reason that the site was not fenced.
-pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn fence_foreign<P: Ports>(
+    ctx: &StepContext<P>,
     key: &GroupKey,
     site: &SiteName,
 ) -> Result<FenceResult, Blocked> {
@@ -70,8 +70,8 @@ pub async fn fence_foreign<D: Database, S: GroupStore, C: Clock>(
 ///
 /// # Errors
 /// [`Blocked`] with the reason that the site was not fenced.
-pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub async fn fence_second_writer<P: Ports>(
+    ctx: &StepContext<P>,
     key: &GroupKey,
     owner: &str,
     resolution: &Resolution,
@@ -92,8 +92,8 @@ pub async fn fence_second_writer<D: Database, S: GroupStore, C: Clock>(
     Ok(FenceResult { killed_sessions: ended })
 }
 
-async fn fence_under_claim<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn fence_under_claim<P: Ports>(
+    ctx: &StepContext<P>,
     taken: &HeldClaim<'_>,
     resolution: &Resolution,
     site: &SiteName,
@@ -127,8 +127,8 @@ async fn fence_under_claim<D: Database, S: GroupStore, C: Clock>(
 /// Fails if `server` also belongs to a primary candidate. The addresses of two sites can lead to one server, for
 /// example through Services with overlapping selectors, and fencing the non-candidate would then fence the primary. If
 /// connections alternate between two servers, the write lease identifies the primary's.
-async fn ensure_not_a_candidate<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn ensure_not_a_candidate<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
     server: ServerUuid,
@@ -164,9 +164,9 @@ fn duplicate_uuid_error(site: &SiteName, other: &SiteName, server: ServerUuid) -
 }
 
 /// Sets the fence and confirms it. Sessions that block it for longer than `fenceGrace` are killed (X-FEN-01).
-async fn set_fence<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    session: &mut D::Session,
+async fn set_fence<P: Ports>(
+    ctx: &StepContext<P>,
+    session: &mut P::Session,
     group: &Group,
     site: &SiteName,
 ) -> Result<(), Blocked> {
@@ -191,10 +191,7 @@ async fn set_fence<D: Database, S: GroupStore, C: Clock>(
 
 /// Kills application sessions, including those that connect in the meantime, and returns their number. Sessions that
 /// the account may not kill are left, since they cannot write.
-async fn kill_application_sessions<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    address: &ServerAddress,
-) -> u32 {
+async fn kill_application_sessions<P: Ports>(ctx: &StepContext<P>, address: &ServerAddress) -> u32 {
     let began = ctx.clock.monotonic();
     let mut ended = 0_u32;
     while ctx.clock.monotonic().saturating_sub(began) < KILL_SESSIONS_TIMEOUT {
@@ -211,10 +208,7 @@ async fn kill_application_sessions<D: Database, S: GroupStore, C: Clock>(
     ended
 }
 
-async fn kill_current_sessions<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    address: &ServerAddress,
-) -> Result<u32, DatabaseError> {
+async fn kill_current_sessions<P: Ports>(ctx: &StepContext<P>, address: &ServerAddress) -> Result<u32, DatabaseError> {
     let mut session = ctx.sessions.take_verified(address).await?;
     // Do not disconnect clients if the site has been made writable again.
     let ended = if session.observe().await?.is_fenced() {
@@ -226,12 +220,7 @@ async fn kill_current_sessions<D: Database, S: GroupStore, C: Clock>(
     Ok(ended)
 }
 
-async fn report_fence<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteName,
-    message: &str,
-) {
+async fn report_fence<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteName, message: &str) {
     tracing::warn!(group = %group.key, %site, detail = message, "fenced a site that must not accept writes");
     ctx.store.emit_event(group, EventReason::SiteFenced, message).await;
 }

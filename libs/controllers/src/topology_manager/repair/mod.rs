@@ -16,7 +16,7 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::repair::reclone::DataLoss;
 use bloodraven_failover::repair::{self, reassert::ReassertObstacle};
-use bloodraven_ports::{Clock, Database, DatabaseError, GroupStore, ServerAddress, StoreError};
+use bloodraven_ports::{Clock, DatabaseError, GroupStore, Ports, ServerAddress, StoreError};
 use bloodraven_types::annotation::RECOVERY_CLAIM;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, GroupStatus};
 use bloodraven_types::{ConfigDuration, Epoch, Group, GroupKey, SiteName};
@@ -80,8 +80,8 @@ fn address(group: &Group, site: &SiteName) -> Result<ServerAddress, Blocked> {
 }
 
 /// Takes the claim for a site, and applies `change` to the status in the same write.
-async fn take_claim<'a, D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn take_claim<'a, P: Ports>(
+    ctx: &StepContext<P>,
     group: &'a Group,
     owner: &'a str,
     site: &SiteName,
@@ -107,8 +107,8 @@ async fn take_claim<'a, D: Database, S: GroupStore, C: Clock>(
 /// Takes the claim as [`take`] does, or in an annotation if the status cannot be written. A webhook that rejects every
 /// status write, and so has just ended a run, must not keep that run's source read-only. Like any claim, the annotation
 /// write is conditional on the object's version, and a status write still in flight cannot commit after it.
-async fn take_claim_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn take_claim_with_fallback<'a, P: Ports>(
+    ctx: &StepContext<P>,
     group: &'a Group,
     owner: &'a str,
     site: &SiteName,
@@ -159,10 +159,7 @@ async fn take_claim_with_fallback<'a, D: Database, S: GroupStore, C: Clock>(
 
 impl HeldClaim<'_> {
     /// Reads the group, and fails unless the claim is still held by this owner in this epoch.
-    async fn read_claimed_group<D: Database, S: GroupStore, C: Clock>(
-        &self,
-        ctx: &StepContext<D, S, C>,
-    ) -> Result<Group, Blocked> {
+    async fn read_claimed_group<P: Ports>(&self, ctx: &StepContext<P>) -> Result<Group, Blocked> {
         let group = ctx.store.get(self.key).await?;
         if self.is_held_in(&group) {
             Ok(group)
@@ -181,11 +178,7 @@ impl HeldClaim<'_> {
 
     /// Releases the claim, and applies `change` to the status in the same write. A claim that cannot be released
     /// expires.
-    async fn release<D: Database, S: GroupStore, C: Clock>(
-        self,
-        ctx: &StepContext<D, S, C>,
-        change: impl Fn(&mut GroupStatus),
-    ) {
+    async fn release<P: Ports>(self, ctx: &StepContext<P>, change: impl Fn(&mut GroupStatus)) {
         for _ in 0..RELEASE_ATTEMPTS {
             let group = match self.read_claimed_group(ctx).await {
                 Ok(group) => group,

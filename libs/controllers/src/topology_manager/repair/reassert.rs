@@ -3,7 +3,7 @@
 
 use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::repair::{self, IdentifiedPrimary, reassert as rule};
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerObservation, Sidecars};
+use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerObservation, Sidecars};
 use bloodraven_types::group::GroupStatus;
 use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, StepState};
 
@@ -21,9 +21,9 @@ use crate::common::writable::{MakeWritable, NotWritable, Progress};
 ///
 /// # Errors
 /// [`Blocked`] with the reason. The site was not made writable, or the outcome is unknown.
-pub async fn reassert<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
-    ctx: &StepContext<D, S, C>,
-    sidecars: &P,
+pub async fn reassert<P: Ports, K: Sidecars>(
+    ctx: &StepContext<P>,
+    sidecars: &K,
     key: &GroupKey,
     owner: &str,
 ) -> Result<IdentifiedPrimary, Blocked> {
@@ -66,18 +66,15 @@ pub async fn reassert<D: Database, S: GroupStore, C: Clock, P: Sidecars>(
     Ok(named)
 }
 
-async fn identify_primary<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-) -> Result<IdentifiedPrimary, Blocked> {
+async fn identify_primary<P: Ports>(ctx: &StepContext<P>, group: &Group) -> Result<IdentifiedPrimary, Blocked> {
     let lease = lease::read_current(&ctx.store, group).await;
     let lease = lease.map_err(|error| Blocked::Other(error.to_string()))?;
     let named = rule::identify_primary(group, lease.as_ref());
     named.ok_or_else(|| Blocked::Other("no site is recorded as the primary any more".to_owned()))
 }
 
-async fn make_writable<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn make_writable<P: Ports>(
+    ctx: &StepContext<P>,
     taken: &HeldClaim<'_>,
     named: &IdentifiedPrimary,
     server: ServerUuid,

@@ -17,7 +17,7 @@ mod evidence;
 
 use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
 use bloodraven_failover::status::roles::published_primary;
-use bloodraven_ports::{Clock, Database, GroupStore};
+use bloodraven_ports::{Clock, GroupStore, Ports};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
 
@@ -46,11 +46,7 @@ pub enum RecloneProgress {
 ///
 /// # Errors
 /// [`Blocked`] with the reason. The step is retried until `spec.cloneTimeout` expires.
-pub async fn advance<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    key: &GroupKey,
-    owner: &str,
-) -> Result<RecloneProgress, Blocked> {
+pub async fn advance<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str) -> Result<RecloneProgress, Blocked> {
     let group = ctx.store.get(key).await?;
     let Some(reclone) = rule::active_reclone(&group).cloned() else {
         return Ok(RecloneProgress::Idle);
@@ -121,11 +117,7 @@ pub async fn advance<D: Database, S: GroupStore, C: Clock>(
 
 /// Probes every site and then the primary again, so that the primary's GTID set includes anything that was in transit
 /// to the others.
-async fn survey_sites<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteName,
-) -> Result<Survey, SurveyError> {
+async fn survey_sites<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteName) -> Result<Survey, SurveyError> {
     let mut answers = probe::probe_sites(ctx, group, &[]).await;
     if let Some(primary) = group.status.active_site.as_ref().and_then(|active| group.site(active)) {
         answers.insert(primary.name.clone(), probe::probe_site(ctx, group, primary).await);
@@ -133,8 +125,8 @@ async fn survey_sites<D: Database, S: GroupStore, C: Clock>(
     rule::survey(group, site, &answers)
 }
 
-async fn write_reclone_status<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn write_reclone_status<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     reclone: Reclone,
 ) -> Result<Group, Blocked> {

@@ -2,7 +2,7 @@
 //! outage (report B75).
 
 use bloodraven_failover::repair::schedule as rule;
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore};
+use bloodraven_ports::{DatabaseError, DatabaseSession, GroupStore, Ports};
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::schedule::EventSchedule;
 use bloodraven_types::{EventReason, Group, GroupKey, SiteName};
@@ -18,11 +18,7 @@ const TRANSIENT_ERRORS: [u16; 4] = [1205, 1213, 1290, 1836];
 ///
 /// # Errors
 /// [`Blocked`] with the reason. The next attempt does the remaining work.
-pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    key: &GroupKey,
-    owner: &str,
-) -> Result<Vec<String>, Blocked> {
+pub async fn reconcile<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str) -> Result<Vec<String>, Blocked> {
     let mut group = ctx.store.get(key).await?;
     let Some(primary) = rule::primary_to_reconcile(&group, owner).cloned() else {
         return Ok(Vec::new());
@@ -74,8 +70,8 @@ pub async fn reconcile<D: Database, S: GroupStore, C: Clock>(
 
 /// Reads the group, and fails if `primary` has been demoted since. A run that demoted it either holds the claim or has
 /// recorded another primary.
-async fn verify_primary<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn verify_primary<P: Ports>(
+    ctx: &StepContext<P>,
     key: &GroupKey,
     owner: &str,
     primary: &SiteName,
@@ -106,11 +102,7 @@ async fn enable_events<S: DatabaseSession>(
     Ok((enabled, disabled))
 }
 
-async fn write_and_report<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    next: EventSchedule,
-) -> Result<(), Blocked> {
+async fn write_and_report<P: Ports>(ctx: &StepContext<P>, group: &Group, next: EventSchedule) -> Result<(), Blocked> {
     let before = group.status.event_schedule.as_deref();
     let news = !next.disabled.is_empty() && before.map(|before| &before.disabled) != Some(&next.disabled);
     let message = format!(
@@ -126,11 +118,7 @@ async fn write_and_report<D: Database, S: GroupStore, C: Clock>(
     Ok(())
 }
 
-async fn write_schedule<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    next: EventSchedule,
-) -> Result<(), Blocked> {
+async fn write_schedule<P: Ports>(ctx: &StepContext<P>, group: &Group, next: EventSchedule) -> Result<(), Blocked> {
     let mut status = group.status.clone();
     status.event_schedule = Some(Box::new(next));
     ctx.store.write_status(group, &status).await?;
@@ -138,11 +126,7 @@ async fn write_schedule<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// A site's scheduled events, if it responds.
-async fn read_events<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    site: &SiteName,
-) -> Option<Vec<ScheduledEvent>> {
+async fn read_events<P: Ports>(ctx: &StepContext<P>, group: &Group, site: &SiteName) -> Option<Vec<ScheduledEvent>> {
     let mut session = ctx.sessions.take_verified(&address(group, site).ok()?).await.ok()?;
     let events = session.scheduled_events().await.ok()?;
     ctx.sessions.put(session);

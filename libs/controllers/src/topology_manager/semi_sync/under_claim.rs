@@ -3,13 +3,17 @@
 use bloodraven_failover::durability::{self, AckDuty};
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::Claim;
-use bloodraven_ports::{Channel, Clock, Database, DatabaseSession, GroupStore, SemiSync};
+use bloodraven_failover::planned::spare_ackers;
+use bloodraven_gtid::GtidSet;
+use bloodraven_ports::{Channel, DatabaseSession, Ports, SemiSync, ServerObservation};
 use bloodraven_types::Group;
 use bloodraven_types::group::ClaimStatus;
 
 use super::{Reconciliation, SemiSyncError};
+use crate::common::partial_transaction::replication_source;
+use crate::topology_manager::converge::{compare_with_primary, points_to};
 
-impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
+impl<P: Ports> Reconciliation<'_, P> {
     /// Whether the claim's owner is working on this site.
     pub(super) fn is_claimed_site(&self, group: &Group) -> bool {
         let beside = ClaimStatus::beside(group);
@@ -22,7 +26,7 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
     pub(super) async fn enlist_under_claim(
         &self,
         group: &Group,
-        session: &mut D::Session,
+        session: &mut P::Session,
         found: SemiSync,
     ) -> Result<(), SemiSyncError> {
         if self.is_claimed_site(group) || !durability::needs_acker_despite_claim(group, self.primary) {
@@ -43,8 +47,37 @@ impl<D: Database, S: GroupStore, C: Clock> Reconciliation<'_, D, S, C> {
         };
         let primary = fitness::status_of(group, self.primary).and_then(|status| status.server_uuid);
         let receives = |channel: &Channel| channel.io_running && primary.is_some() && channel.source_uuid == primary;
-        if matches!(session.observe().await?.channels.as_slice(), [channel] if receives(channel)) {
-            self.enable_acknowledgements(group, session, replica).await?;
+        let observed = session.observe().await?;
+        if matches!(observed.channels.as_slice(), [channel] if receives(channel)) {
+            self.enable_acknowledgements(group, session, replica).await.map(drop)
+        } else {
+            self.return_spare(group, session, &observed).await
+        }
+    }
+
+    /// Points a spare acknowledger at the primary again, if the claim was taken before convergence could do so. Only the
+    /// receiver changes, which keeps the relay log.
+    async fn return_spare(
+        &self,
+        group: &Group,
+        session: &mut P::Session,
+        observed: &ServerObservation,
+    ) -> Result<(), SemiSyncError> {
+        let sites = spare_ackers::abandoned_target(group).zip(group.site(self.primary));
+        let (Some((target, primary)), [channel]) = (sites, observed.channels.as_slice()) else {
+            return Ok(());
+        };
+        let is_started = channel.sql_running && (channel.io_running || channel.io_error.is_some());
+        if !is_started || !points_to(channel, target) {
+            return Ok(());
+        }
+        let obstacle = compare_with_primary(self.ctx, group, primary, session, observed, &GtidSet::new()).await?;
+        if obstacle.is_none() {
+            self.take_role_lock(session).await?;
+            tracing::info!(group = %self.key, site = %self.site.name, primary = %self.primary, "replication source convergence started");
+            session.stop_receiver().await?;
+            session.repoint_receiver(&replication_source(primary)).await?;
+            session.release_role_lock().await?;
         }
         Ok(())
     }

@@ -17,14 +17,12 @@ use super::role::ProcessContext;
 use super::{commands, groups};
 use crate::bus::Inbox;
 use crate::cache::SimCaches;
-use crate::clock::SimClock;
-use crate::database::SimDatabase;
 use crate::mutant::Mutant;
-use crate::store::SimStore;
+use crate::step_context::SimPorts;
 use crate::world::World;
 
 /// The production controller.
-type ProductionPromoter = DragonflyPromoter<SimCaches, SimCaches, SimDatabase, SimStore, SimClock>;
+type ProductionPromoter = DragonflyPromoter<SimCaches, SimCaches, SimPorts>;
 
 /// The controller, wrapped to inject its mutant.
 pub(super) struct Promoter {

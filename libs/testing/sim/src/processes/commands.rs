@@ -19,15 +19,14 @@ use super::role::ProcessContext;
 use super::writer::deliveries;
 use crate::bus::{Body, Inbox, SimBus};
 use crate::clock::SimClock;
-use crate::database::SimDatabase;
 use crate::publication::SimPublication;
 use crate::sidecars::SimSidecars;
-use crate::step_context::SimContext;
+use crate::step_context::{SimContext, SimPorts};
 use crate::store::SimStore;
 use crate::world::World;
 
 /// The topology manager's command executor, on simulated ports.
-pub(super) type SimTopologyManager = TopologyManager<SimDatabase, SimStore, SimClock, SimBus, SimSidecars>;
+pub(super) type SimTopologyManager = TopologyManager<SimPorts, SimBus, SimSidecars>;
 
 /// Serves commands until the process exits. Planned and emergency failovers each have their own loop.
 pub(super) async fn serve<W: CommandHandler>(role: ProcessContext, inbox: Inbox, work: W) {
@@ -58,18 +57,18 @@ pub(super) async fn serve<W: CommandHandler>(role: ProcessContext, inbox: Inbox,
 }
 
 impl World {
-    pub(super) fn fencer(&self) -> Fencer<SimDatabase, SimStore, SimClock> {
+    pub(super) fn fencer(&self) -> Fencer<SimPorts> {
         Fencer(self.step_context())
     }
 
-    pub(super) fn lag_watcher(&self) -> LagWatcher<SimDatabase, SimStore, SimClock, SimBus> {
+    pub(super) fn lag_watcher(&self) -> LagWatcher<SimPorts, SimBus> {
         LagWatcher {
             ctx: self.step_context(),
             bus: self.bus(),
         }
     }
 
-    pub(super) fn promoter(&self) -> Promoter<SimDatabase, SimStore, SimClock> {
+    pub(super) fn promoter(&self) -> Promoter<SimPorts> {
         Promoter::new(self.step_context())
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey, automatic};
-use bloodraven_ports::{Clock, Database, GroupStore, StoreError};
+use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::reclone::RecloneConsent;
 use bloodraven_types::text::counted;
@@ -22,11 +22,7 @@ const MAX_WRITE_ATTEMPTS: u32 = 10;
 ///
 /// # Errors
 /// [`Blocked`] with the reason that the reclone cannot start now.
-pub async fn begin<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    key: &GroupKey,
-    owner: &str,
-) -> Result<(), Blocked> {
+pub async fn begin<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str) -> Result<(), Blocked> {
     let group = ctx.store.get(key).await?;
     let Some(value) = group.annotation(RECLONE_SITE) else {
         return Ok(());
@@ -86,11 +82,7 @@ pub async fn begin<D: Database, S: GroupStore, C: Clock>(
 ///
 /// # Errors
 /// [`Blocked`] with the reason that the reclone cannot start now.
-pub async fn begin_automatic<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    key: &GroupKey,
-    owner: &str,
-) -> Result<(), Blocked> {
+pub async fn begin_automatic<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, owner: &str) -> Result<(), Blocked> {
     let mut group = ctx.store.get(key).await?;
     let is_due = automatic::retry_time(&group) <= Some(ctx.clock.now());
     let Some(request) = automatic::next_request(&group, owner).filter(|_| is_due) else {
@@ -106,8 +98,8 @@ pub async fn begin_automatic<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Runs the checks that every attempt repeats, so that a request that fails them is refused without any change.
-async fn check_data_is_preserved<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn check_data_is_preserved<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
     survey: &Survey,
@@ -125,8 +117,8 @@ async fn check_data_is_preserved<D: Database, S: GroupStore, C: Clock>(
 
 /// Records the reclone in the same write that takes the claim, then releases the claim. `group` is the last version
 /// read.
-async fn record_reclone<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn record_reclone<P: Ports>(
+    ctx: &StepContext<P>,
     group: &mut Group,
     owner: &str,
     request: &RecloneRequest,
@@ -194,10 +186,7 @@ fn request_message(begun: &Reclone) -> String {
 }
 
 /// Removes the reclone annotation and returns the updated group.
-async fn remove_request<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-) -> Result<Group, Blocked> {
+async fn remove_request<P: Ports>(ctx: &StepContext<P>, group: &Group) -> Result<Group, Blocked> {
     // The checks can take longer than the status stays unchanged.
     let current = ctx.store.get(&group.key).await?;
     if current.uid != group.uid || current.annotation(RECLONE_SITE) != group.annotation(RECLONE_SITE) {

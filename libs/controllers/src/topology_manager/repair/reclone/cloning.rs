@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
-use bloodraven_ports::{Clock, Database, DatabaseError, DatabaseSession, GroupStore, ReplicationSource, ServerAddress};
+use bloodraven_ports::{
+    Clock, Database, DatabaseError, DatabaseSession, GroupStore, Ports, ReplicationSource, ServerAddress,
+};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};
@@ -26,8 +28,8 @@ const CLONE_START_TIMEOUT: Duration = Duration::from_secs(2);
 const TABLE_FILES_MISSING: u16 = 3605;
 
 /// Starts a clone under the claim. Fails the reclone if the clone would lose data or can never succeed.
-pub(super) async fn attempt<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn attempt<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     owner: &str,
     reclone: &Reclone,
@@ -67,8 +69,8 @@ pub(super) async fn attempt<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Why an automatic reclone makes no further attempt. An administrator who requested one can remove the obstacle meanwhile.
-async fn find_reason_to_give_up<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn find_reason_to_give_up<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     reclone: &Reclone,
 ) -> Result<Option<&'static str>, Blocked> {
@@ -81,8 +83,8 @@ async fn find_reason_to_give_up<D: Database, S: GroupStore, C: Clock>(
     })
 }
 
-async fn read_progress<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn read_progress<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
 ) -> Result<Option<(u64, u64)>, Blocked> {
@@ -93,8 +95,8 @@ async fn read_progress<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Shows the progress of a running clone in the status.
-pub(super) async fn report_progress<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn report_progress<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     reclone: Reclone,
 ) -> Result<RecloneProgress, Blocked> {
@@ -120,8 +122,8 @@ pub(super) async fn report_progress<D: Database, S: GroupStore, C: Clock>(
     Ok(RecloneProgress::Waiting)
 }
 
-async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn clone_under_claim<P: Ports>(
+    ctx: &StepContext<P>,
     taken: &HeldClaim<'_>,
     reclone: &Reclone,
     tables: &Inventories,
@@ -178,10 +180,10 @@ async fn clone_under_claim<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Closes the site to applications, records the `Cloning` phase, and starts the clone.
-async fn start_clone<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn start_clone<P: Ports>(
+    ctx: &StepContext<P>,
     taken: &HeldClaim<'_>,
-    session: &mut D::Session,
+    session: &mut P::Session,
     begun: Reclone,
     source: &ReplicationSource,
 ) -> Result<(), Blocked> {
@@ -215,8 +217,8 @@ async fn start_clone<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Chooses the donor: the first that has caught up with the primary's surveyed GTID set.
-async fn choose_donor<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn choose_donor<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     survey: &Survey,
 ) -> Result<(SiteName, ReplicationSource), Blocked> {

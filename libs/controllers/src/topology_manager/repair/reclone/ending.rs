@@ -2,7 +2,7 @@
 
 use bloodraven_failover::ownership::claim::Claim;
 use bloodraven_failover::repair::reclone::{self as rule, Progress};
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore, ServerAddress};
+use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{EventReason, Group, Reclone, SiteName};
@@ -15,8 +15,8 @@ use crate::common::step_context::StepContext;
 use crate::topology_manager::repair::{Blocked, address, take_claim};
 
 /// Completes the reclone of a site that has become the primary. Its server is only probed, never changed.
-pub(super) async fn complete_as_primary<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn complete_as_primary<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteSpec,
     reclone: Reclone,
@@ -43,8 +43,8 @@ pub(super) async fn complete_as_primary<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Lets a cloned site rejoin, unless the clone left tables empty. Until then the site counts as having no data.
-pub(super) async fn check_finished_clone<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn check_finished_clone<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     reclone: Reclone,
     overdue: bool,
@@ -80,8 +80,8 @@ fn donor_name(reclone: &Reclone) -> &str {
 }
 
 /// Completes the reclone once the site replicates from the primary. Replica convergence sets up the replication.
-pub(super) async fn complete_when_replicating<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn complete_when_replicating<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     owner: &str,
     reclone: Reclone,
@@ -125,8 +125,8 @@ pub(super) async fn complete_when_replicating<D: Database, S: GroupStore, C: Clo
 }
 
 /// A clone has its donor's replication channel, and so its donor's delay.
-async fn restore_delay<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+async fn restore_delay<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     owner: &str,
     site: &SiteName,
@@ -150,8 +150,8 @@ async fn restore_delay<D: Database, S: GroupStore, C: Clock>(
 /// Fails the reclone: cancels a running clone and leaves the site fenced. This takes the claim, because a run may be
 /// about to make this site writable. During an automation hold no claim is needed: a hold can last for days, and no run
 /// makes a site writable meanwhile.
-pub(super) async fn fail_reclone<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn fail_reclone<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     owner: &str,
     reclone: Reclone,
@@ -176,11 +176,7 @@ pub(super) async fn fail_reclone<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Kills the clone session and fences the site, unless an administrator or a controller has since made it writable.
-async fn cancel_clone<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
-    group: &Group,
-    reclone: &Reclone,
-) -> Result<(), Blocked> {
+async fn cancel_clone<P: Ports>(ctx: &StepContext<P>, group: &Group, reclone: &Reclone) -> Result<(), Blocked> {
     let Some(site) = group.site(&reclone.site) else {
         return Ok(());
     };
@@ -205,8 +201,8 @@ async fn cancel_clone<D: Database, S: GroupStore, C: Clock>(
     Ok(())
 }
 
-pub(super) async fn end_reclone<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn end_reclone<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     reclone: Reclone,
     phase: ReclonePhase,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::gtids;
 use bloodraven_failover::repair::reclone::{self as rule, Inventories};
-use bloodraven_ports::{Clock, Database, DatabaseSession, GroupStore};
+use bloodraven_ports::{Clock, Database, DatabaseSession, Ports};
 use bloodraven_types::inspection::TableInventory;
 use bloodraven_types::{Group, SiteName};
 
@@ -16,8 +16,8 @@ use crate::topology_manager::repair::{Blocked, address};
 const SECOND_COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const SECOND_COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) async fn read_tables<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn read_tables<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     site: &SiteName,
 ) -> Result<TableInventory, Blocked> {
@@ -27,8 +27,8 @@ pub(super) async fn read_tables<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// The tables of the primary, the recipient and the possible donors. A donor that cannot list them is left out.
-pub(super) async fn read_inventories<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn read_inventories<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     recipient: &SiteName,
 ) -> Result<Inventories, Blocked> {
@@ -48,8 +48,8 @@ pub(super) async fn read_inventories<D: Database, S: GroupStore, C: Clock>(
 }
 
 /// Waits until another replica has received everything that the recipient has now.
-pub(super) async fn await_second_copy<D: Database, S: GroupStore, C: Clock>(
-    ctx: &StepContext<D, S, C>,
+pub(super) async fn await_second_copy<P: Ports>(
+    ctx: &StepContext<P>,
     group: &Group,
     recipient: &SiteName,
 ) -> Result<(), Blocked> {

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use bloodraven_types::SiteState;
+use bloodraven_stack::Component;
+use bloodraven_types::enums::EmergencyPhase;
+use bloodraven_types::{Group, SiteState};
 use serde_json::json;
 
 use crate::fleet::fixture::*;
-use crate::support::set_delay;
+use crate::support::{replica_source, set_delay};
 
 /// Long enough for the topology manager to restart a stopped replica several times.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(4);
@@ -142,4 +144,30 @@ async fn accepted_data_needs_no_reclone() -> TestResult {
 
     run(&stack, "accept-data orders pdx").await?;
     fail_over_to(&stack, PDX).await
+}
+
+/// A target that an administrator makes writable during an emergency failover keeps no channel to the former primary.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_made_writable_by_hand_is_detached() -> TestResult {
+    let stack = start(options("by-hand")).await?;
+    let wait_for_phase = async |phase: EmergencyPhase| {
+        let is_reached = |group: &Group| group.status.emergency.as_ref().is_some_and(|run| run.phase == phase);
+        stack.wait_until(phase.as_str(), SCENARIO_TIMEOUT, is_reached).await
+    };
+    stack.kill(Component::Promoter).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    wait_for_phase(EmergencyPhase::Promoting).await?;
+    // The sidecar and the guard would fence the target again within seconds, usually before the promoter has started.
+    stack.kill_sidecar(PDX).await?;
+    as_root(
+        &stack,
+        PDX,
+        &["SET GLOBAL event_scheduler = OFF", "SET GLOBAL read_only = OFF"],
+    )
+    .await?;
+    stack.start(Component::Promoter).await?;
+    let group = wait_for_phase(EmergencyPhase::Ended).await?;
+    assert_eq!(group.status.last_failover.map(|last| last.target), Some(PDX.into()));
+    assert!(replica_source(&stack, PDX).await?.is_none());
+    Ok(())
 }

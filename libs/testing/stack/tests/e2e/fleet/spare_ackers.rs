@@ -84,6 +84,21 @@ async fn the_spare_returns_when_the_target_dies() -> TestResult {
     assert_nothing_lost(&stack, ledger, IAD).await
 }
 
+/// The spare also returns if a tool has taken the claim before convergence could move it.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_spare_returns_under_a_claim() -> TestResult {
+    let (stack, ledger) = start_with_ledger("spare-claim").await?;
+    let (asked, fence) = hold_with_moved_spare(&stack).await?;
+    stack.kill(Component::TopologyManager).await?;
+    stack.lab().kill(&mysqld(PDX)).await?;
+    drop(fence);
+    wait_for_run(&stack, &asked, SCENARIO_TIMEOUT).await?;
+    run(&stack, "claim orders --kind update --owner alice").await?;
+    assert!(!follows(&stack, ORD, IAD).await?);
+    stack.start(Component::TopologyManager).await?;
+    assert_nothing_lost(&stack, ledger, IAD).await
+}
+
 /// A spare that has executed a write which root forced on the target returns to the source, whose commits then survive the
 /// loss of the target.
 #[tokio::test(flavor = "multi_thread")]
