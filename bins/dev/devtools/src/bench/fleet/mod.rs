@@ -25,7 +25,7 @@ use bloodraven_stack::{Component, Stack, StackOptions, is_followed};
 use bloodraven_tasks::Workspace;
 use bloodraven_tasks::bench::Fleet;
 use bloodraven_tasks::heartbeat::Heartbeat;
-use bloodraven_types::enums::EmergencyOutcome;
+use bloodraven_types::enums::{ConvergenceState, EmergencyOutcome};
 use bloodraven_types::{Group, SiteState};
 use futures::StreamExt;
 use serde::Serialize;
@@ -191,6 +191,12 @@ async fn lose_primaries(stack: &Stack, objects: &Objects, all: &[Arc<SimulatedGr
         times = wait_for_all(objects, &groups, "have failed over", is_promoted) => times?,
         closed = check_order => closed?,
     };
+    // A replica that cannot follow is retried without end, which would be measured as the cost of a failover.
+    let has_replica = |group: &Group| {
+        let mut sites = group.status.sites.iter();
+        sites.any(|site| site.replicating && site.source_convergence_state == Some(ConvergenceState::Converged))
+    };
+    wait_for_all(objects, &groups, "have a replica again", has_replica).await?;
     let seconds = |index: usize| times.get(index).map_or(0.0, |time| usage::round(time.as_secs_f64()));
     Ok(MassFailover {
         groups: groups.len(),

@@ -24,12 +24,10 @@ const VARIABLES: &str = "log_bin=ON log_replica_updates=ON binlog_format=ROW bin
     init_connect= init_replica= replica_skip_errors=OFF replica_exec_mode=STRICT replica_type_conversions= \
     sql_replica_skip_counter=0 lower_case_table_names=0 event_scheduler=ON transaction_read_only=OFF \
     innodb_read_only=OFF innodb_force_recovery=0 version=8.4.0";
-/// The beginnings of the statements that change nothing, or that list things which a healthy server does not have.
-const WITHOUT_RESULT: [&str; 14] = [
-    "SET NAMES",
-    "SET @",
-    "SET SESSION",
-    "DO RELEASE_LOCK",
+/// The beginnings of the statements that change nothing.
+const WITHOUT_RESULT: [&str; 4] = ["SET NAMES", "SET @", "SET SESSION", "DO RELEASE_LOCK"];
+/// The beginnings of the statements that list things which a healthy server does not have.
+const WITHOUT_ROWS: [&str; 10] = [
     "SELECT 1",
     "SELECT id AS id",
     "SELECT a.channel_name",
@@ -99,8 +97,10 @@ impl Session {
                 columns: vec!["Variable_name", "Value"],
                 rows: rows.chain([vec![text("server_id"), number(self.site + 1)]]).collect(),
             }
-        } else if begins("SHOW GLOBAL STATUS LIKE 'Com_reset'") {
-            row([("Value", text("0"))])
+        } else if begins("SHOW GLOBAL STATUS WHERE") {
+            row([("Variable_name", text("Com_reset")), ("Value", text("0"))])
+        } else if begins("SHOW GRANTS") {
+            row([("Grants", text("GRANT ALL PRIVILEGES ON *.* TO bloodraven"))])
         } else if begins("SELECT COUNT(*) AS event_enabled") {
             row(["event_enabled", "scheduler_on", "lock_held", "watches"].map(|name| (name, text("1"))))
         } else if begins("SELECT IF(IS_USED_LOCK") {
@@ -117,6 +117,11 @@ impl Session {
             row([("has_tables", text("1"))])
         } else if begins("SELECT CONCAT(table_schema") {
             row([("name", text("mysql.user")), ("created", text(""))])
+        } else if WITHOUT_ROWS.into_iter().any(begins) {
+            ResultSet {
+                columns: vec!["name"],
+                rows: Vec::new(),
+            }
         } else if WITHOUT_RESULT.into_iter().any(begins) {
             ResultSet::default()
         } else {
