@@ -197,6 +197,9 @@ fn health_of_sites(group: &Group, conditions: &[Condition], now: Timestamp) -> B
     if let Some(found) = degraded.filter(|found| found.reason == code::COMMITS_BLOCKED) {
         return Level::Critical.explained("Commits blocked", &found.message);
     }
+    if let Some(full) = fitness::find_problem(&fitness::recorded_problems(group, primary), code::TOO_MANY_CONNECTIONS) {
+        return Level::Critical.explained("Too many connections", format!("{primary}: {}", full.message));
+    }
     let of_site = |site: &SiteStatus| {
         Some(format!(
             "{}: {}",
@@ -239,7 +242,16 @@ fn settling(primary: &str) -> Badge {
 pub(crate) fn is_settling(group: &Group, now: Timestamp) -> bool {
     let last = group.status.last_failover.as_ref();
     let is_recent = last.is_some_and(|last| now.since(last.time).max(last.time.since(now)) < SETTLING_PERIOD);
-    is_recent && !group.status.sites.iter().any(needs_repair)
+    let is_unfit = |site: &SiteStatus| {
+        !fitness::is_under_maintenance(&site.problems)
+            && site.problems.iter().any(|problem| !problem.unfit_for.is_empty())
+    };
+    is_recent
+        && !group
+            .status
+            .sites
+            .iter()
+            .any(|site| needs_repair(site) || is_unfit(site))
 }
 
 fn needs_repair(site: &SiteStatus) -> bool {

@@ -29,12 +29,6 @@ impl Connection {
         contain(pin!(query(connection, text))).await
     }
 
-    /// Sends `COM_PING`.
-    pub(crate) async fn ping(&mut self) -> Result<()> {
-        let connection = self.0.as_mut().ok_or(DriverError::ConnectionClosed)?;
-        contain(connection.ping()).await
-    }
-
     /// The library's connection, whose panics are not contained.
     pub(crate) fn into_inner(mut self) -> Result<Conn> {
         Ok(self.0.take().ok_or(DriverError::ConnectionClosed)?)

@@ -58,18 +58,6 @@ impl Database for MysqlDatabase {
     }
 
     async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
-        // This statement requires `REPLICATION SLAVE`, the only privilege that a replica needs.
-        self.log_in_as_replica(address, Some("SHOW REPLICAS")).await
-    }
-
-    async fn ping_as_replica(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
-        self.log_in_as_replica(address, None).await
-    }
-}
-
-impl MysqlDatabase {
-    /// Logs in, and sends the statement or else a ping. A failed `init_connect` shows only in the first response.
-    async fn log_in_as_replica(&self, address: &ServerAddress, statement: Option<&str>) -> Result<(), DatabaseError> {
         let connector = Connector {
             options: Arc::clone(&self.options),
             address: address.clone(),
@@ -96,18 +84,14 @@ impl MysqlDatabase {
             .connect_as_replica(deadline)
             .await
             .map_err(|error| open_error(address, error, &attempt))?;
-        let request = async {
-            match statement {
-                Some(statement) => connection.query(statement).await.map(drop),
-                None => connection.ping().await,
-            }
-        };
+        // This statement requires `REPLICATION SLAVE`, the only privilege that a replica needs.
+        let statement = "SHOW REPLICAS";
         let site = || address.site.clone();
-        match tokio::time::timeout_at(deadline, request).await {
-            Ok(Ok(())) => Ok(()),
+        match tokio::time::timeout_at(deadline, connection.query(statement)).await {
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(mysql_async::Error::Server(refusal))) => Err(DatabaseError::Refused {
                 site: site(),
-                statement: statement.unwrap_or("COM_PING").to_owned(),
+                statement: statement.to_owned(),
                 code: refusal.code,
                 detail: login::explain(&refusal, &attempt),
             }),

@@ -150,7 +150,7 @@ fn parse_event(row: &Row) -> Result<ScheduledEvent, RowParseError> {
     })
 }
 
-fn parse_grant(row: &Row) -> Result<String, RowParseError> {
+pub(crate) fn parse_grant(row: &Row) -> Result<String, RowParseError> {
     match row.get_opt::<String, usize>(0) {
         Some(Ok(line)) => Ok(line),
         Some(Err(error)) => Err(format!("invalid SHOW GRANTS row: {error}")),

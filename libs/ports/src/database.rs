@@ -199,9 +199,6 @@ pub trait Database: Clone + Send + Sync + 'static {
     /// accepts the account, its password and its TLS settings, and allows it to replicate (report B71).
     fn try_replication_login(&self, address: &ServerAddress) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// The same login without any query, and so without the check of the account's privilege.
-    fn ping_as_replica(&self, address: &ServerAddress) -> impl Future<Output = Result<(), DatabaseError>> + Send;
-
     /// The configured TLS settings for a server that has no replication source yet (X-TLS-01).
     fn configured_tls(&self) -> ChannelTls {
         ChannelTls::default()
@@ -423,6 +420,11 @@ pub trait DatabaseSession: Send + 'static {
 
     /// The TLS settings of the connection to the source. `None` if there is no source (X-TLS-01).
     fn channel_tls(&mut self) -> impl Future<Output = Result<Option<ChannelTls>, DatabaseError>> + Send {
+        async { Ok(None) }
+    }
+
+    /// The rows of `SHOW GRANTS` for the session's account. `None` if the adapter does not know them.
+    fn read_grants(&mut self) -> impl Future<Output = Result<Option<Vec<String>>, DatabaseError>> + Send {
         async { Ok(None) }
     }
 

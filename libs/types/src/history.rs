@@ -58,6 +58,9 @@ pub struct RunSummary {
     /// the primary worked until the run began. Absent if there was no such evidence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detection_milliseconds: Option<u64>,
+    /// The part of the write outage that follows `writeOutage`, if the primary could not commit right after the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_commits: Option<RecordedOutage>,
     /// The minimum number of transactions that an emergency failover lost. 0 if it provably lost no acknowledged write,
     /// and absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -85,6 +88,7 @@ impl RunSummary {
             reason: None,
             write_outage: None,
             detection_milliseconds: None,
+            blocked_commits: None,
             lost_transaction_count: None,
             unacknowledged_transaction_count: None,
             undelayed_sites: Vec::new(),

@@ -24,6 +24,8 @@ pub struct ServerSettings {
     pub unusable_credentials: Option<String>,
     /// How many `RESET` statements the server has run since it started (`Com_reset`).
     pub reset_count: u64,
+    /// Whether the server has `max_connections` sessions, and so refuses further ones of applications.
+    pub is_at_connection_limit: bool,
     /// `gtid_purged`.
     pub purged: String,
     /// The first events of the oldest binary log, which only a purge or a reset replaces. Read only while nothing was

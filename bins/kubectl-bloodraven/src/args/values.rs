@@ -86,10 +86,13 @@ fn parse_time_at(text: &str, now: jiff::Timestamp) -> Result<jiff::Timestamp, St
         date.map(|date| date.to_datetime(time))
     };
     let local = date_time.or_else(|| next(time_of_day?)).ok_or_else(invalid)?;
-    let time = zone.to_ambiguous_zoned(local).unambiguous();
-    let time = time.map_err(|_| {
-        format!("{local} is skipped or repeated in {name}, because the clocks change; give an offset such as +02:00")
-    })?;
+    let time = zone.to_ambiguous_zoned(local);
+    if time.is_ambiguous() {
+        return Err(format!(
+            "{local} is skipped or repeated in {name}, because the clocks change; give an offset such as +02:00"
+        ));
+    }
+    let time = time.unambiguous().map_err(|_| format!("{local} is out of range"))?;
     // The database has a zone CET that observes summer time, which is not what its name says in July.
     let is_abbreviation = zone
         .iana_name()
@@ -184,6 +187,7 @@ mod tests {
             ("2026-12-31 03:00 Mars/Base", "unknown time zone"),
             ("2027-03-28 02:30 Europe/Berlin", "skipped or repeated"),
             ("2027-07-01 03:00 CET", "such as"),
+            ("9999-12-31T23:59:59Z", "out of range"),
             ("tomorrow", "not a time"),
         ] {
             assert!(

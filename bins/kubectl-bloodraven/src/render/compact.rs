@@ -8,7 +8,7 @@ use bloodraven_types::{EmergencyFailover, Group, PlannedFailover, Timestamp};
 use super::caches::cache_problem;
 use super::columns::fields;
 use super::emergency::loss_rows;
-use super::formatting::{duration_between, list, or_placeholder};
+use super::formatting::{duration_between, list, or_placeholder, outage_row};
 use super::list::latest_emergency;
 use super::waterfall::{Waterfall, history};
 use crate::ending::RunResult;
@@ -71,9 +71,10 @@ pub(super) fn latest_runs(group: &Group, now: Timestamp) -> String {
 fn planned_rows(group: &Group, run: &PlannedFailover, now: Timestamp) -> Vec<(&'static str, String)> {
     let (waterfall, ending) = (Waterfall::find(group, run.run_id, now), RunResult::of(group));
     let recorded = || Some(duration_between(run.start_time, run.result.as_ref()?.completion_time));
-    let outage = run.write_outage.and_then(|outage| outage.milliseconds);
+    let outage = waterfall.as_ref().and_then(Waterfall::outage_row);
+    let outage = outage.or_else(|| outage_row(run.write_outage));
     let outage = outage
-        .map(|length| format!(" (write outage {length} ms)"))
+        .map(|(_, length)| format!(" (write outage {length})"))
         .unwrap_or_default();
     let duration = waterfall.as_ref().map(Waterfall::duration).or_else(recorded);
     let marked = ending.as_ref().filter(|ending| ending.by_marker);

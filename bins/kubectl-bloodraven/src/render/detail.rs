@@ -202,7 +202,8 @@ fn run_block(group: &Group, run: &PlannedFailover, now: Timestamp) -> String {
         None if ending.is_none() => rows.push(("Running for", duration_between(run.start_time, now.whole_seconds()))),
         None => {}
     }
-    rows.extend(super::formatting::outage_row(run.write_outage));
+    let outage = waterfall.as_ref().and_then(Waterfall::outage_row);
+    rows.extend(outage.or_else(|| super::formatting::outage_row(run.write_outage)));
     if let Some(ending) = ending.as_ref().filter(|ending| !ending.warnings.is_empty()) {
         rows.push(("Warnings", list(&ending.warnings)));
     }

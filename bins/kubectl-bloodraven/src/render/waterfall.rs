@@ -5,6 +5,7 @@ use std::time::Duration;
 use bloodraven_failover::status::run_history::latest_runs;
 use bloodraven_types::enums::EmergencyOutcome;
 use bloodraven_types::history::{RunKind, RunSummary};
+use bloodraven_types::record::RecordedOutage;
 use bloodraven_types::text::counted;
 use bloodraven_types::{Group, Outcome, RunId, Timestamp};
 use serde::Serialize;
@@ -15,6 +16,8 @@ use crate::ending::RunResult;
 
 /// The span before an emergency failover's first phase.
 const DETECTION: &str = "Detection";
+/// The span after the last phase, if the primary could not commit.
+const BLOCKED: &str = "CommitsBlocked";
 
 /// One run. All times are milliseconds since its first span.
 #[derive(Debug, Serialize)]
@@ -68,10 +71,25 @@ pub(crate) fn waterfalls(group: &Group, now: Timestamp) -> Vec<Waterfall> {
 impl Waterfall {
     fn new(run: RunSummary, now: Timestamp) -> Self {
         let mut starts = run.phase_starts();
+        let elapsed = u64::try_from(now.since(run.start_time()).as_millis()).unwrap_or(u64::MAX);
+        let offset = |outage: RecordedOutage| {
+            u64::try_from(
+                outage
+                    .start_unix_milliseconds
+                    .saturating_sub(run.start_unix_milliseconds),
+            )
+            .unwrap_or(0)
+        };
         // The last phase of a completed run is its end. A run in progress gets the present as its end.
         if let (None, Some(&(_, last))) = (&run.outcome, starts.last()) {
-            let elapsed = u64::try_from(now.since(run.start_time()).as_millis()).unwrap_or(u64::MAX);
             starts.push(("", elapsed.max(last)));
+        } else if let Some(blocked) = run.blocked_commits
+            && let Some((_, last)) = starts.pop()
+        {
+            let end = blocked
+                .milliseconds
+                .map_or(elapsed, |length| offset(blocked).saturating_add(length));
+            starts.extend([(BLOCKED, last), ("", end.max(last))]);
         }
         let detection = run.detection_milliseconds.unwrap_or_default();
         if run.detection_milliseconds.is_some() && !starts.is_empty() {
@@ -86,14 +104,13 @@ impl Waterfall {
             start,
             length: end.saturating_sub(start),
         });
-        let outage = run.write_outage.map(|outage| {
-            let start = outage
-                .start_unix_milliseconds
-                .saturating_sub(run.start_unix_milliseconds);
-            Outage {
-                start: u64::try_from(start).unwrap_or(0),
-                length: outage.milliseconds.map(|length| length.saturating_add(detection)),
-            }
+        let blocked = run.blocked_commits.map_or(Some(0), |blocked| blocked.milliseconds);
+        let outage = run.write_outage.map(|outage| Outage {
+            start: offset(outage),
+            length: outage
+                .milliseconds
+                .zip(blocked)
+                .map(|(length, blocked)| length.saturating_add(detection).saturating_add(blocked)),
         });
         Self {
             start_time: run.start_time().to_precise_string(),
@@ -120,8 +137,15 @@ impl Waterfall {
         format!("{} ms", self.total)
     }
 
-    /// The row for the write outage, once it has ended.
+    /// The row for the write outage, once the run has ended it.
     pub(super) fn outage_row(&self) -> Option<(&'static str, String)> {
+        if self
+            .run
+            .blocked_commits
+            .is_some_and(|blocked| blocked.milliseconds.is_none())
+        {
+            return Some(("Write outage", "ongoing, because commits are blocked".to_owned()));
+        }
         let length = self.outage.as_ref()?.length?;
         let detection = self
             .run
@@ -247,6 +271,7 @@ fn describe_phase(run: &RunSummary, phase: &str) -> String {
         "Publishing" => format!("{target} accepts writes"),
         "RollingBack" => format!("making {source} writable again"),
         DETECTION => format!("from the last sign that {source} worked"),
+        BLOCKED => "the primary is writable, but cannot commit".to_owned(),
         "Detected" => "waiting to start".to_owned(),
         "Revoking" => "revoking the write lease".to_owned(),
         "WaitingForLease" => format!("proving that {source} has stopped"),

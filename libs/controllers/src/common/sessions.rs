@@ -133,11 +133,6 @@ impl<D: Database> SessionPool<D> {
         self.database.try_replication_login(address).await
     }
 
-    /// The same login without any query.
-    pub(crate) async fn ping_as_replica(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
-        self.database.ping_as_replica(address).await
-    }
-
     /// The TLS settings for a server that has no replication channel yet.
     pub fn configured_tls(&self) -> ChannelTls {
         self.database.configured_tls()

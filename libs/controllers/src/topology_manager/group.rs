@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::{self, Tracker};
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDetector};
 use bloodraven_failover::health::readers::Readers;
@@ -209,7 +210,7 @@ struct Topology<P: Ports, B> {
     updates: watch::Sender<Option<SitesUpdate>>,
     /// Each site's last successful probe.
     probes: BTreeMap<SiteName, ProbeOutcome>,
-    login_errors: BTreeMap<SiteName, Option<String>>,
+    accounts: BTreeMap<SiteName, AccountProblems>,
     latest_probes: LatestProbes,
     controllers: ControllerPresence,
     pace: Pace,
@@ -272,7 +273,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             can_commit: false,
             updates,
             probes: BTreeMap::new(),
-            login_errors: BTreeMap::new(),
+            accounts: BTreeMap::new(),
             latest_probes,
             controllers,
             pace,
@@ -385,8 +386,8 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             SiteChange::Sidecar(problem) => {
                 self.sidecars.insert(news.site, problem);
             }
-            SiteChange::LoginError(error) => {
-                self.login_errors.insert(news.site, error);
+            SiteChange::Accounts(problems) => {
+                self.accounts.insert(news.site, problems);
             }
             SiteChange::SavedTail(saved) => {
                 self.saved_tails.insert(news.site, saved);

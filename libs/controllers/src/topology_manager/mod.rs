@@ -1,6 +1,7 @@
 //! The topology manager: runs the checks before a claim, revokes a lost primary's lease, keeps replicas replicating
 //! from the primary, and repairs the topology.
 
+mod account_check;
 mod ackers;
 mod cache_check;
 mod commands;
@@ -13,7 +14,6 @@ pub mod grant;
 pub mod group;
 pub mod latest_probes;
 mod lease_watch;
-mod login_check;
 pub mod loss_detector;
 mod maintenance;
 mod observations;

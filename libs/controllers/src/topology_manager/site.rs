@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::account_check::AccountCheck;
 use super::converge::{self, ConvergenceResult};
-use super::login_check::LoginCheck;
 use super::routine::{ChangeCounter, ProbeSignal, Routine};
 use super::semi_sync::{self, SemiSyncError};
 use super::table_comparison::TableComparison;
@@ -14,6 +14,7 @@ use crate::common::inspection;
 use crate::common::pace::{BackgroundSlot, Pace};
 use crate::common::probe::Prober;
 use bloodraven_failover::durability;
+use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::tables::ComparedTables;
 use bloodraven_failover::fitness::{self, Inspection};
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
@@ -53,8 +54,8 @@ pub(crate) enum SiteChange {
     Probed(ProbeOutcome, u64),
     /// The site's commit activity and settings.
     Inspected(Box<Inspection>),
-    /// Why acknowledgers could not log in to the site after its promotion, if they could not.
-    LoginError(Option<String>),
+    /// The problems of the accounts that the site's promotion needs.
+    Accounts(AccountProblems),
     /// The result of comparing the site's tables with the primary's.
     TablesCompared(ComparedTables),
     /// The result of converging the site on the named primary.
@@ -173,16 +174,16 @@ impl<P: Ports> Site<P> {
     /// that hangs delays neither the probes nor the repairs.
     pub(super) async fn run_inspections(self, mut signals: watch::Receiver<ProbeSignal>) {
         let mut routine = Routine::new(self.pace.clone());
-        let (mut tables, mut login) = (TableComparison::default(), LoginCheck::default());
-        let mut login_error = None;
+        let (mut tables, mut accounts) = (TableComparison::default(), AccountCheck::default());
+        let mut reported = AccountProblems::default();
         while let Some((slot, signal, known)) = self.next_check(&mut signals, &mut routine).await {
             let inspection = Box::pin(inspection::inspect_for_status(&self.ctx, &known, &self.site));
             match slot.run(&self.ctx.clock, inspection).await {
                 Ok(mut found) => {
                     if let Some(settings) = &mut found.settings {
-                        let error = Box::pin(login.apply(&self.ctx, &known, &self.site, settings)).await;
-                        if std::mem::replace(&mut login_error, error.clone()) != error {
-                            self.send_update(SiteChange::LoginError(error)).await;
+                        let problems = Box::pin(accounts.apply(&self.ctx, &known, &self.site, settings)).await;
+                        if std::mem::replace(&mut reported, problems.clone()) != problems {
+                            self.send_update(SiteChange::Accounts(problems)).await;
                         }
                     }
                     if is_unremarkable(&found)
@@ -295,7 +296,10 @@ fn is_unremarkable(inspection: &Inspection) -> bool {
     let is_guarded = settings
         .as_ref()
         .is_some_and(|settings| settings.guard.is_none_or(|guard| guard.problem().is_none()));
-    commits.waiting.is_none() && !lacks_replicas && is_guarded
+    let is_full = settings
+        .as_ref()
+        .is_some_and(|settings| settings.is_at_connection_limit);
+    commits.waiting.is_none() && !lacks_replicas && is_guarded && !is_full
 }
 
 /// The last failover and the active site.

@@ -17,7 +17,7 @@ use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState};
 use futures::future::{Either, select};
 
-use super::login_check::is_account_unusable;
+use super::account_check::is_account_unusable;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{inspection, probe};

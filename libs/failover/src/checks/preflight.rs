@@ -271,7 +271,7 @@ fn check_scheduled_events(
         .filter(|event| event.status == EventStatus::DisabledOnReplica)
         .map(|event| event.full_name())
         .collect();
-    let granted = parse_privileges(server);
+    let granted = parse_privileges(&server.grants);
     let sees = granted.contains("EVENT");
     // MySQL 8.2 introduced `SET_ANY_DEFINER` to replace `SET_USER_ID`, which 8.4 no longer has.
     let hands_over = sees && (granted.contains("SET_ANY_DEFINER") || granted.contains("SET_USER_ID"));
@@ -318,14 +318,20 @@ fn check_purged_transactions(group: &Group, evidence: Evidence<'_>) -> Vec<Findi
 }
 
 fn check_privileges(site: &SiteName, server: &ServerExamination) -> Vec<Finding> {
-    let granted = parse_privileges(server);
-    let missing = REQUIRED_PRIVILEGES
-        .iter()
-        .filter(|(privilege, _)| !granted.contains(privilege));
+    let missing = describe_missing_privileges(&server.grants).into_iter();
     missing
+        .map(|detail| Finding::blocks(Check::PrivilegeMissing, detail).at(site))
+        .collect()
+}
+
+/// Describes each privilege that the controller account needs to change a server's role, and that its `SHOW GRANTS` lacks.
+pub fn describe_missing_privileges(grants: &[String]) -> Vec<String> {
+    let granted = parse_privileges(grants);
+    REQUIRED_PRIVILEGES
+        .iter()
+        .filter(|(privilege, _)| !granted.contains(privilege))
         .map(|(privilege, purpose)| {
-            let detail = format!("the controller account lacks {privilege}, which is required for {purpose}");
-            Finding::blocks(Check::PrivilegeMissing, detail).at(site)
+            format!("the controller account lacks {privilege}, which is required for {purpose}")
         })
         .collect()
 }
@@ -352,9 +358,9 @@ fn visibility_findings(site: &SiteName, server: &ServerExamination, is_source: b
 }
 
 /// Parses the global privileges from `SHOW GRANTS`, in upper case.
-fn parse_privileges(server: &ServerExamination) -> Privileges {
+fn parse_privileges(grants: &[String]) -> Privileges {
     let mut privileges = Privileges::default();
-    for line in &server.grants {
+    for line in grants {
         privileges.add_grant(line);
     }
     privileges

@@ -32,6 +32,15 @@ use crate::status::summary::ConditionState;
 /// A receiver or an applier that is no further behind keeps up. Its backlog would not noticeably prolong the outage.
 const MAX_LAG: Duration = Duration::from_secs(5);
 
+/// Why the accounts on a candidate would not allow its promotion.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccountProblems {
+    /// The replication account's error, if a survey would find it too.
+    pub login_error: Option<String>,
+    /// A problem that a failover would meet only after it has chosen the site.
+    pub after_choice: Option<String>,
+}
+
 /// What the topology manager already knows about a group.
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence<'a> {
@@ -41,8 +50,8 @@ pub struct Evidence<'a> {
     pub sites: &'a [SiteStatus],
     /// The last successful probe of each site.
     pub probes: &'a BTreeMap<SiteName, ProbeOutcome>,
-    /// Why acknowledgers could not log in to a site, if they could not.
-    pub login_errors: &'a BTreeMap<SiteName, Option<String>>,
+    /// The problems of each candidate's accounts.
+    pub accounts: &'a BTreeMap<SiteName, AccountProblems>,
     /// The sites' settings and lag.
     pub fitness: &'a Tracker,
     /// Whether the group's write Lease exists.
@@ -83,6 +92,17 @@ pub fn forecast(group: &Group, evidence: &Evidence<'_>, now: Timestamp) -> Condi
         run.wait_reason = Some(EmergencyWaitReason::TargetChanged);
         run.candidates = selection.candidates;
         selection = choose(&group, &surveyed);
+    }
+    if let Choice::Promote { site, .. } = &selection.choice
+        && let Some(problem) = evidence
+            .accounts
+            .get(site)
+            .and_then(|found| found.after_choice.as_ref())
+    {
+        return not_ready(
+            reason::ACCOUNT_UNUSABLE,
+            format!("\"{site}\" would be chosen, but {problem}"),
+        );
     }
     describe(&group, evidence.primary, &surveyed, selection.choice, &committed)
 }
@@ -162,7 +182,10 @@ fn survey_site(group: &Group, evidence: &Evidence<'_>, site: &SiteSpec) -> Surve
         },
     };
     SurveyedSite {
-        replication_login_error: evidence.login_errors.get(&site.name).cloned().flatten(),
+        replication_login_error: evidence
+            .accounts
+            .get(&site.name)
+            .and_then(|found| found.login_error.clone()),
         purged: evidence.fitness.purged(&site.name).map(str::to_owned),
         ..surveyed_site(site, probe.unwrap_or(&silent), consent)
     }

@@ -81,6 +81,8 @@ pub mod code {
     pub const UNLOGGED_WRITES: &str = "UnloggedWrites";
     /// Commits hang.
     pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
+    /// The primary refuses new connections of applications.
+    pub const TOO_MANY_CONNECTIONS: &str = "TooManyConnections";
     /// The replica receives nothing although the primary commits.
     pub const RECEIVER_STALLED: &str = "ReceiverStalled";
     /// The replica applies none of the transactions that it has received, although its applier is running.
@@ -136,12 +138,14 @@ fn apply_role(problems: &mut [SiteProblem], role: SiteRole) {
 }
 
 /// Whether the problem may be an administrator's choice, and so is reported without making the group `Degraded`. A long
-/// `ALTER TABLE` stalls every applier, and must not fail the deployment that runs it.
+/// `ALTER TABLE` stalls every applier, and must not fail the deployment that runs it. Open sessions keep writing at the
+/// connection limit.
 pub fn is_warning(problem: &SiteProblem) -> bool {
     [
         code::CHANNEL_OPTIONS_MISSING,
         code::NOT_CRASH_SAFE,
         code::APPLIER_STALLED,
+        code::TOO_MANY_CONNECTIONS,
     ]
     .contains(&problem.code.as_str())
 }

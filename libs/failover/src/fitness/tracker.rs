@@ -31,6 +31,8 @@ const RECEIVER_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 const APPLIER_STALL_THRESHOLD: Duration = Duration::from_secs(10);
 /// Probes in a row that must find the primary's guard idle. A sidecar that restarts is back sooner.
 const IDLE_GUARD_PROBE_THRESHOLD: u32 = 5;
+/// Probes in a row that must find the primary at its connection limit. A burst passes sooner.
+const FULL_PROBE_THRESHOLD: u32 = 3;
 
 /// The details that a server reports in addition to a probe.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +65,8 @@ struct Site {
     stall: Option<Stall>,
     tables: TableCheck,
     unguarded_probes: u32,
+    /// Inspections in a row that found the server at its connection limit.
+    full_probes: u32,
     /// From the last inspection, if the server was a primary without a channel then.
     log: Option<LogIdentity>,
     lead: GtidsAheadOfPrimary,
@@ -229,6 +233,11 @@ impl Tracker {
         } else {
             0
         };
+        site.full_probes = if settings.is_at_connection_limit {
+            site.full_probes.saturating_add(1)
+        } else {
+            0
+        };
         let log = (is_writable && settings.channels.is_empty()).then(|| LogIdentity::of(&settings));
         let was_reset = log
             .as_ref()
@@ -312,6 +321,10 @@ impl Tracker {
             }
         }
         problems.extend(site.check_applier(status));
+        if status.state == SiteState::Writable && site.full_probes >= FULL_PROBE_THRESHOLD {
+            let message = "it refuses new connections with error 1040; close idle sessions, or raise max_connections";
+            problems.push(SiteProblem::new(code::TOO_MANY_CONNECTIONS, &[], message));
+        }
         apply_role(&mut problems, spec.role);
         status.problems = problems;
         let version = self
@@ -418,7 +431,13 @@ impl Site {
         let is_inherited = |problem: &&SiteProblem| {
             problem.since.is_none()
                 && !is_persistent(problem)
-                && ![code::PAUSED, code::RECEIVER_STALLED, code::APPLIER_STALLED].contains(&problem.code.as_str())
+                && ![
+                    code::PAUSED,
+                    code::RECEIVER_STALLED,
+                    code::APPLIER_STALLED,
+                    code::TOO_MANY_CONNECTIONS,
+                ]
+                .contains(&problem.code.as_str())
         };
         Self {
             sample: sample(),

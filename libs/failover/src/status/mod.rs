@@ -1,6 +1,7 @@
 //! Values derived from a group's status: its conditions, labels, write outage and last failover.
 
 pub mod availability;
+mod blocked_commits;
 pub mod history;
 mod late_loss;
 pub mod outage;

@@ -38,6 +38,8 @@ pub mod reason {
     pub const WOULD_LOSE_WRITES: &str = "WouldLoseWrites";
     /// The target would first have to fetch or apply a backlog.
     pub const TARGET_LAGGING: &str = "TargetLagging";
+    /// The target refuses an account that the failover needs, or the account lacks a privilege.
+    pub const ACCOUNT_UNUSABLE: &str = "AccountUnusable";
     /// A controller does not respond.
     pub const CONTROLLER_ABSENT: &str = "ControllerAbsent";
     /// The topology manager cannot reach the bus.

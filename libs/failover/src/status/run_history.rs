@@ -1,4 +1,4 @@
-//! Maintains `status.history`. It changes only in status writes that a run makes anyway.
+//! Maintains `status.history`, in the status writes that a run makes anyway.
 
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome};
 use bloodraven_types::history::{RunKind, RunSummary};

@@ -19,7 +19,7 @@ use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
-use crate::status::{late_loss, readiness, roles};
+use crate::status::{blocked_commits, late_loss, readiness, roles};
 use crate::step::{Step, Verdict, Write};
 use crate::{cache_topology, lineage};
 
@@ -46,7 +46,7 @@ pub fn updated_summary(group: &Group, now: Timestamp) -> Option<GroupStatus> {
     if is_owned(group) && !is_emergency_stuck(group, now) {
         return None;
     }
-    let now = now.whole_seconds();
+    let (precise, now) = (now, now.whole_seconds());
     let mut status = GroupStatus {
         lineage: lineage::with_observed_primary(group),
         conditions: conditions(group, now),
@@ -54,6 +54,7 @@ pub fn updated_summary(group: &Group, now: Timestamp) -> Option<GroupStatus> {
         ..group.status.clone()
     };
     late_loss::add_late_loss(&mut status);
+    blocked_commits::record(&mut status.history, group, precise);
     (status != group.status).then_some(status)
 }
 

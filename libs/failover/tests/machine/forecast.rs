@@ -78,7 +78,7 @@ impl Scene {
             primary: &site(IAD),
             sites: &self.group.status.sites,
             probes: &probes,
-            login_errors: &BTreeMap::new(),
+            accounts: &BTreeMap::new(),
             fitness: &fitness,
             has_lease: true,
         };

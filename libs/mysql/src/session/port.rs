@@ -346,6 +346,12 @@ impl DatabaseSession for MysqlSession {
         self.read_channel_tls().await
     }
 
+    async fn read_grants(&mut self) -> Result<Option<Vec<String>>, DatabaseError> {
+        let parse = |answer: &ResultSets| rows::rows(answer, 0).iter().map(examine::parse_grant).collect();
+        let statement = Statement::read_only("SHOW GRANTS");
+        self.read(statement, self.statement_timeout(), parse).await.map(Some)
+    }
+
     async fn reset_replica_all(&mut self) -> Result<(), DatabaseError> {
         self.reset_channel("RESET REPLICA ALL", &GtidSet::new()).await
     }

@@ -100,10 +100,6 @@ impl Database for SimDatabase {
     async fn try_replication_login(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
         self.log_in(address).await
     }
-
-    async fn ping_as_replica(&self, address: &ServerAddress) -> Result<(), DatabaseError> {
-        self.log_in(address).await
-    }
 }
 
 impl SimDatabase {

@@ -30,6 +30,7 @@ pub const VARIABLES: &[&str] = &[
     "log_bin",
     "log_replica_updates",
     "lower_case_table_names",
+    "max_connections",
     "offline_mode",
     "performance_schema",
     "read_only",
@@ -84,7 +85,7 @@ pub fn settings_query() -> String {
     format!(
         "{CHANNELS_QUERY}; SHOW GLOBAL VARIABLES WHERE variable_name IN ('{}'); \
          SELECT filter_name AS name, filter_rule AS rule FROM performance_schema.replication_applier_global_filters WHERE filter_rule <> ''; \
-         SHOW GLOBAL STATUS LIKE 'Com_reset'; SELECT @@GLOBAL.gtid_purged AS purged",
+         SHOW GLOBAL STATUS WHERE variable_name IN ('Com_reset', 'Threads_connected'); SELECT @@GLOBAL.gtid_purged AS purged",
         VARIABLES.join("', '")
     )
 }
@@ -104,7 +105,7 @@ pub fn binlog_filters_query(settings: &ServerSettings) -> &'static str {
 /// # Errors
 /// If a result or a column is missing or malformed.
 pub fn parse_settings(results: &[Table]) -> Result<ServerSettings, ParseSettingsError> {
-    let [status, _, variables, global_filters, resets, purged] = results else {
+    let [status, _, variables, global_filters, counters, purged] = results else {
         return Err(ParseSettingsError("a result set"));
     };
     let mut filters = BTreeSet::new();
@@ -118,11 +119,17 @@ pub fn parse_settings(results: &[Table]) -> Result<ServerSettings, ParseSettings
         }
     }
     let variable = |row| Ok((text(row, "variable_name")?.to_owned(), text(row, "value")?.to_owned()));
+    let find = |table: &Table, name: &'static str| {
+        let row = table.iter().find(|row| text(row, "variable_name") == Ok(name));
+        number(row.ok_or(ParseSettingsError(name))?, "value")
+    };
+    let connections = (find(counters, "Threads_connected"), find(variables, "max_connections"));
     Ok(ServerSettings {
+        is_at_connection_limit: matches!(connections, (Ok(open), Ok(limit)) if open >= limit),
         variables: variables.iter().map(variable).collect::<Result<_, _>>()?,
         replication_filters: filters.into_iter().collect(),
         channels: parse_channels(results)?,
-        reset_count: number(resets.first().ok_or(ParseSettingsError("Com_reset"))?, "value")?,
+        reset_count: find(counters, "Com_reset")?,
         purged: text(purged.first().ok_or(ParseSettingsError("gtid_purged"))?, "purged")?.to_owned(),
         ..ServerSettings::default()
     })

@@ -1,8 +1,10 @@
 //! The output of `explain`: why a failover is not progressing, and what to do about it.
 
+use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::legacy;
 use bloodraven_failover::status::readiness::{is_failing_over, reason};
+use bloodraven_failover::status::roles::published_primary;
 use bloodraven_types::annotation::PLANNED_FAILOVER;
 use bloodraven_types::emergency::EmergencyResult;
 use bloodraven_types::enums::{
@@ -55,6 +57,9 @@ pub(crate) fn explanation(
     let mut text = describe_controllers(group, liveness, now);
     let has_controllers = text.is_empty();
     text.append(describe_hold(group));
+    let blocked = describe_blocked_primary(group);
+    let can_commit = blocked.is_none();
+    text.append(blocked.unwrap_or_default());
     let emergency = current_emergency(group);
     if let Some(emergency) = emergency {
         text.append(describe_emergency(group, emergency, now));
@@ -66,7 +71,7 @@ pub(crate) fn explanation(
         let next = "an emergency failover starts within seconds if the controllers are running";
         write_outage = Report::block("no site accepts writes", &ended, None, next).with_blank_line();
     }
-    let has_writer = write_outage.is_empty();
+    let has_writer = can_commit && write_outage.is_empty();
     text.append(write_outage);
     let obstacle = describe_failover_obstacle(group).filter(|_| has_writer && has_controllers);
     let can_fail_over = obstacle.is_none();
@@ -127,6 +132,18 @@ fn describe_controllers(group: &Group, liveness: &Liveness, now: Timestamp) -> R
     };
     let why = "no pod renews the leader Lease, and a failover that needs the controller waits for it";
     Report::block(&absent, why, None, "check the controller's pods and their logs").with_blank_line()
+}
+
+/// Describes a primary that is writable, and still fails applications.
+fn describe_blocked_primary(group: &Group) -> Option<Report> {
+    let primary = published_primary(group).filter(|_| !is_failing_over(group))?;
+    let status = fitness::status_of(group, primary).filter(|site| site.state == SiteState::Writable)?;
+    let codes = [code::COMMITS_BLOCKED, code::TOO_MANY_CONNECTIONS];
+    let problem = codes
+        .iter()
+        .find_map(|code| fitness::find_problem(&status.problems, code))?;
+    let state = format!("applications cannot write to {primary} ({})", problem.code);
+    Some(Report::block(&state, &problem.message, None, "remove that cause").with_blank_line())
 }
 
 /// Describes why the loss of the primary would not lead to a prompt failover.

@@ -32,10 +32,10 @@ function runSection({ run, badge: outcome, started, notes }, index) {
     ]));
 }
 
-function outageText({ outage, outcome }) {
+function outageText({ outage, outcome, blockedCommits }) {
   if (!outage) return null;
   if (outage.length != null) return ms(outage.length);
-  return outcome ? "unknown" : "ongoing";
+  return outcome && !blockedCommits ? "unknown" : "ongoing";
 }
 
 function waterfall(run) {

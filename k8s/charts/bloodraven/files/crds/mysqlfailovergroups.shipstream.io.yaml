@@ -278,9 +278,7 @@ spec:
                       rule: duration(self) >= duration('1s') && duration(self) <= duration('10m')
                   fenceGrace:
                     default: 2s
-                    description: >-
-                      How long the fence waits for blocking sessions before it kills them, 1s to 20s
-                      (X-FEN-01).
+                    description: How long the fence waits for blocking sessions before it kills them, 1s to 20s.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -291,7 +289,7 @@ spec:
                     default: 10s
                     description: |-
                       The maximum replication lag of the target at which the source is fenced, 1s to 1h. While the lag is higher, the
-                      request waits in admission (X-LAG-01).
+                      request waits in admission.
                     maxLength: 32
                     pattern: ^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h))+$|^0$
                     type: string
@@ -368,7 +366,9 @@ spec:
                     minimum: 0
                     type: integer
                   rejoin:
-                    description: "`spec.replication.rejoin`."
+                    description: |-
+                      With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
+                      provably never acknowledged. The default is `Manual`, which discards nothing without a request.
                     enum:
                     - Manual
                     - Automatic
@@ -710,9 +710,9 @@ spec:
                     format: date-time
                     type: string
                   masterReplicationID:
-                    description: |-
-                      The master's replication ID. A server at the same address with a different ID is a different server
-                      (report B66).
+                    description: >-
+                      The master's replication ID. A server at the same address with a different ID
+                      is a different server.
                     type: string
                   message:
                     description: Details about the phase.
@@ -768,7 +768,7 @@ spec:
                   sites:
                     description: The caches by site.
                     items:
-                      description: "`status.dragonfly.sites[]`."
+                      description: The observed state of one site's cache.
                       properties:
                         behind:
                           description: >-
@@ -1287,9 +1287,7 @@ spec:
                 - startTime
                 type: object
               eventSchedule:
-                description: >-
-                  The application's Event Scheduler events, and the site where they run (report
-                  B75).
+                description: The application's Event Scheduler events, and the site where they run.
                 properties:
                   disabled:
                     description: >-
@@ -1316,6 +1314,25 @@ spec:
                     The summary of a planned or an emergency failover. Its times are from the
                     status writer's clock.
                   properties:
+                    blockedCommits:
+                      description: >-
+                        The part of the write outage that follows `writeOutage`, if the primary could
+                        not commit right after the run.
+                      properties:
+                        milliseconds:
+                          description: >-
+                            How long the outage lasted. Absent until the run knows that a site accepts
+                            writes again.
+                          format: int64
+                          minimum: 0
+                          type: integer
+                        startUnixMilliseconds:
+                          description: When the outage began, in milliseconds since the Unix epoch.
+                          format: int64
+                          type: integer
+                      required:
+                      - startUnixMilliseconds
+                      type: object
                     detectionMilliseconds:
                       description: |-
                         The part of an emergency failover's write outage that precedes `writeOutage`: the time from the last evidence that
@@ -1473,7 +1490,7 @@ spec:
                       validationTime:
                         description: >-
                           When the request first passed validation. From then on, the request annotation
-                          is removed (PF-REQ-10).
+                          is removed.
                         type: string
                       waitDetail:
                         description: Details of the wait reason.
@@ -1563,9 +1580,7 @@ spec:
                         description: When the drain ended.
                         type: string
                       remainingConnections:
-                        description: >-
-                          The number of sessions that remained. Absent if they could not be counted
-                          (PF-DRN-02).
+                        description: The number of sessions that remained. Absent if they could not be counted.
                         type: integer
                       startTime:
                         description: When the drain started. `drainTimeout` is measured from this time.
@@ -1581,7 +1596,7 @@ spec:
                       endedSessions:
                         description: >-
                           Sessions that were killed because they blocked the fence for longer than
-                          `fenceGrace` (X-FEN-01).
+                          `fenceGrace`.
                         items:
                           description: A MySQL session, described for an administrator.
                           properties:
@@ -1600,7 +1615,7 @@ spec:
                       gtidSet:
                         description: |-
                           The fenced set: the source's `gtid_executed` once it was verified read-only. It is stored as the server returned
-                          it, so that an unparsable set is reported as `InvalidGTID`. An empty set is valid (PF-FEN-04).
+                          it, so that an unparsable set is reported as `InvalidGTID`. An empty set is valid.
                         type: string
                       intentTime:
                         description: When the intent was recorded. The fence's deadline is measured from this time.
@@ -1717,7 +1732,7 @@ spec:
                     description: The run's ID.
                     type: string
                   settings:
-                    description: The settings for this run, fixed when the request was accepted (PF-SET-02).
+                    description: The settings for this run, fixed when the request was accepted.
                     properties:
                       dragonfly:
                         description: >-
@@ -1740,17 +1755,17 @@ spec:
                       endBlockers:
                         description: >-
                           Whether the run starts despite blocking sessions, which the fence then kills.
-                          Omitted when false (PF-OBS-06).
+                          Omitted when false.
                         type: boolean
                       fenceGrace:
                         description: >-
                           How long the fence waits for blocking sessions before it kills them. Omitted
-                          when it is the default (PF-OBS-06).
+                          when it is the default.
                         type: string
                       maxLagAtFence:
-                        description: |-
-                          The maximum replication lag of the target at which the source is fenced. Omitted when it is the default
-                          (PF-OBS-06).
+                        description: >-
+                          The maximum replication lag of the target at which the source is fenced.
+                          Omitted when it is the default.
                         type: string
                       maxLagWait:
                         description: The timeout for the target to apply the fenced source's GTID set, 1s to 1h.
@@ -1784,7 +1799,7 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               plannedFailoverDryRun:
-                description: The result of the latest dry run (X-DRY-01).
+                description: The result of the latest dry run.
                 properties:
                   findings:
                     description: The findings, with blocking findings first.
@@ -1895,7 +1910,7 @@ spec:
               plannedFailoverHold:
                 description: >-
                   The automation hold, which suspends automatic failover and repairs until it is
-                  acknowledged (PF-HLD-01).
+                  acknowledged.
                 properties:
                   ambiguousSites:
                     description: "The sites in doubt: the target, the source, and every site that the failing step classified."
@@ -1964,7 +1979,7 @@ spec:
               reassert:
                 description: >-
                   The latest re-assert, which made a primary that was left read-only writable
-                  again (PF-HEA-02).
+                  again.
                 properties:
                   runID:
                     description: |-
@@ -2248,7 +2263,7 @@ spec:
                     servesReads:
                       description: |-
                         Whether the site receives read traffic. It must be read-only and replicating from the primary, with both threads
-                        running and its lag within the limit (PF-TOP-05). It keeps receiving reads while the group has no primary.
+                        running and its lag within the limit. It keeps receiving reads while the group has no primary.
                       type: boolean
                     sidecarCertificateEnd:
                       description: |-
@@ -2316,16 +2331,16 @@ spec:
                   type: object
                 type: array
               topologyGeneration:
-                description: |-
-                  The number of times that the primary has changed. Deployment holds taken at an earlier generation are revoked
-                  (PF-TOP-07).
+                description: >-
+                  The number of times that the primary has changed. Deployment holds taken at an
+                  earlier generation are revoked.
                 format: int64
                 minimum: 0
                 type: integer
               unattributedFence:
-                description: |-
-                  A fence that remained after a planned failover but cannot be attributed to it. Only an administrator can lift it
-                  (PF-HEA-01).
+                description: >-
+                  A fence that remained after a planned failover but cannot be attributed to it.
+                  Only an administrator can lift it.
                 properties:
                   liftTime:
                     description: >-
@@ -2351,9 +2366,7 @@ spec:
                 - time
                 type: object
               unconfirmedPromotion:
-                description: >-
-                  A target that a planned failover may have made writable but could not confirm
-                  (PF-HEA-03).
+                description: A target that a planned failover may have made writable but could not confirm.
                 properties:
                   baseline:
                     description: >-

@@ -107,7 +107,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             primary: &primary,
             sites,
             probes: &self.probes,
-            login_errors: &self.login_errors,
+            accounts: &self.accounts,
             fitness: &self.fitness,
             has_lease: has_ready_sidecar || self.latest_probes.has_seen_lease(&group.key),
         };

@@ -1,6 +1,6 @@
 //! `FailoverReady` follows the obstacles to an emergency failover, on real servers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bloodraven_stack::lab::ProcessName;
 use bloodraven_stack::{Component, Stack, metric};
@@ -102,4 +102,81 @@ async fn readiness_follows_the_sites() -> TestResult {
     wait_for_readiness(&stack, "False", "NoCandidate", "iad")
         .await
         .map(drop)
+}
+
+/// The condition is false if the controllers could not promote the target, or its acknowledger could not log in. If the
+/// primary dies anyway, the history counts the outage until the first commit.
+#[tokio::test(flavor = "multi_thread")]
+async fn readiness_follows_the_accounts() -> TestResult {
+    let stack = start(options("ready-accounts").with_semi_sync()).await?;
+    let user = replica_status(&stack, PDX, "Source_User").await?;
+    let change = async |statements: &[&str], evidence: &str| {
+        as_root(&stack, IAD, statements).await?;
+        catch_up(&stack, PDX, IAD).await?;
+        // A new process checks the accounts at once.
+        stack.restart(Component::TopologyManager).await?;
+        wait_for_readiness(&stack, "False", "AccountUnusable", evidence).await
+    };
+    change(
+        &["REVOKE REPLICATION_SLAVE_ADMIN ON *.* FROM bloodraven"],
+        "lacks REPLICATION_SLAVE_ADMIN",
+    )
+    .await?;
+    let revoke = format!("REVOKE REPLICATION SLAVE ON *.* FROM '{user}'");
+    change(&["GRANT REPLICATION_SLAVE_ADMIN ON *.* TO bloodraven", &revoke], "1227").await?;
+    change(&[&format!("ALTER USER '{user}' IDENTIFIED BY 'rotated'")], "1045").await?;
+
+    stack.lab().kill(&mysqld(IAD)).await?;
+    let killed = Instant::now();
+    let blocked = |group: &Group| group.status.history.first()?.blocked_commits;
+    stack
+        .wait_until("blocked commits", SCENARIO_TIMEOUT, |group| blocked(group).is_some())
+        .await?;
+    let explanation = run(&stack, "explain orders").await?;
+    assert!(
+        explanation
+            .lines()
+            .next()
+            .is_some_and(|line| line.contains("cannot write to pdx")),
+        "{explanation}"
+    );
+    assert!(
+        run(&stack, "status orders")
+            .await?
+            .contains("ongoing, because commits are blocked")
+    );
+
+    let least = killed.elapsed().as_millis();
+    let patch = r#"{"spec":{"durability":"Async"}}"#;
+    stack
+        .kubectl(["patch", "mfg", "orders", "--type=merge", "--patch", patch])
+        .await?;
+    let has_ended = |group: &Group| blocked(group).is_some_and(|blocked| blocked.milliseconds.is_some());
+    stack
+        .wait_until("the end of the outage", SCENARIO_TIMEOUT, has_ended)
+        .await?;
+    let status = run(&stack, "status orders").await?;
+    let shown = status
+        .split_once("Write outage:")
+        .and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok());
+    assert!(shown >= Some(least), "{status}");
+    Ok(())
+}
+
+/// A primary that refuses new connections is not reported as healthy, although the probes still reach it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_at_its_connection_limit_is_reported() -> TestResult {
+    let stack = start(options("ready-full")).await?;
+    let mut root = stack.lab().mysql(IAD).await?;
+    let _session = application(&stack, IAD).await?;
+    root.query_drop("SET GLOBAL max_connections = 2").await?;
+    wait_for_problem(&stack, IAD, "TooManyConnections").await?;
+    assert!(
+        run(&stack, "status orders")
+            .await?
+            .contains("Too many connections: iad")
+    );
+    assert_eq!(plugin(&stack, &["stability", "orders"]).await?.0, Some(1));
+    root.query_drop("SET GLOBAL max_connections = 150").await?;
+    wait_for_no_problem(&stack, IAD).await
 }
