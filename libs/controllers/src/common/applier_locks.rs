@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_failover::kills::{ESCALATION_DELAY, KillReason, Obstacle, Suspects};
-use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, GroupStore, Ports};
+use bloodraven_ports::{BlockerKind, Clock, DatabaseError, DatabaseSession, Ports};
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::{Group, SiteName};
 

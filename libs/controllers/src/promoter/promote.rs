@@ -9,7 +9,7 @@ use bloodraven_failover::checks::judge::{self, GateRefusal, ProbeResults, Promot
 use bloodraven_failover::checks::{SitePair, promotion_writes};
 use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, DatabaseSession, GroupStore, GuardObservation, Ports, ServerAddress, ServerObservation};
+use bloodraven_ports::{Clock, DatabaseSession, GuardObservation, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::command::PromoteTarget;
 use bloodraven_types::fact::{Fact, Promoted, PromotionFailed, PromotionReach};
 use bloodraven_types::{Group, Reason, SiteName};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bloodraven_failover::checks::waits::AdmissionWait;
-use bloodraven_ports::{Bus, Clock, GroupStore, Ports};
+use bloodraven_ports::{Bus, Clock, Ports};
 use bloodraven_types::cache::{CacheInquiry, CacheObstacle, CacheObstacleKind};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::enums::{Check, OnSyncTimeout};

@@ -16,7 +16,7 @@ use bloodraven_failover::repair::reclone::automatic;
 use bloodraven_failover::status::history;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{
-    Channel, Clock, Database, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation,
+    Channel, Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation,
 };
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;

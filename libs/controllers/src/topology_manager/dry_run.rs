@@ -7,7 +7,7 @@ use bloodraven_failover::checks::SitePair;
 use bloodraven_failover::checks::judge::{self, Grant, ProbeResults};
 use bloodraven_failover::checks::preflight as judgement;
 use bloodraven_failover::planned;
-use bloodraven_ports::{Bus, Clock, GroupStore, Ports, Sidecars};
+use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::annotation::{DryRunRequest, PlannedFailoverRequest};
 use bloodraven_types::enums::Check;
 use bloodraven_types::preflight::{DryRun, Finding, Rights};

@@ -14,7 +14,7 @@ use bloodraven_failover::health::readers::Readers;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::history;
 use bloodraven_failover::status::summary::ConditionState;
-use bloodraven_ports::{Bus, Clock, GroupStore, Ports, Sidecars, SitesUpdate};
+use bloodraven_ports::{Bus, Clock, Ports, Sidecars, SitesUpdate};
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
 use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Group, SiteName, SiteState, Timestamp};

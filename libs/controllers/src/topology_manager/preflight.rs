@@ -12,9 +12,7 @@ use bloodraven_failover::health::topology::missing_purged_transactions;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_gtid::{GtidSet, ParseGtidError};
 use bloodraven_ports::proxy::RegisteredProxy;
-use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerExamination,
-};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerExamination};
 use bloodraven_types::enums::Check;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::preflight::Finding;

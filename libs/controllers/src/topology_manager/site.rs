@@ -21,7 +21,7 @@ use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome};
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::status::roles;
-use bloodraven_ports::{Clock, GroupStore, Ports, ServerAddress};
+use bloodraven_ports::{Clock, Ports, ServerAddress};
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
 use bloodraven_types::rejoin::SavedTail;

@@ -15,7 +15,7 @@ use bloodraven_failover::checks::gtids::executed_or_received;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::{durability, fitness};
-use bloodraven_ports::{Database, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation};
+use bloodraven_ports::{DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::fact::Granted;
 use bloodraven_types::{Group, Phase, RunId, SiteSpec};
 use futures::future::join_all;

@@ -9,7 +9,7 @@ use bloodraven_failover::durability;
 use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
-use bloodraven_ports::{Clock, Database, GroupStore, Ports, ServerAddress, Sidecars};
+use bloodraven_ports::{Clock, GroupStore, Ports, ServerAddress, Sidecars};
 use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::fitness::tables::{self, ComparedTables};
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::{Group, ServerUuid};
 

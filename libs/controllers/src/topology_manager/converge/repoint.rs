@@ -12,9 +12,7 @@ use bloodraven_failover::repair::evidence::{self, DiscardReason, RelayLog};
 use bloodraven_failover::repair::receiver::ReceiverFault;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{
-    Channel, Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation,
-};
+use bloodraven_ports::{Channel, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::text::counted;

@@ -7,7 +7,7 @@ use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_failover::lease::{Waiter, change};
 use bloodraven_failover::planned::follow_up;
 use bloodraven_failover::{emergency, fitness};
-use bloodraven_ports::{Bus, Clock, GroupStore, LeaseStore, Ports, Sidecars};
+use bloodraven_ports::{Bus, Clock, LeaseStore, Ports, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, PrimaryBack};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::{

@@ -8,7 +8,7 @@ use bloodraven_failover::ownership::claim;
 use bloodraven_failover::repair::{reclone, rejoin};
 use bloodraven_failover::status::readiness;
 use bloodraven_failover::status::summary::ConditionState;
-use bloodraven_ports::{Bus, Clock, GroupStore, Ports, SitesUpdate};
+use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;

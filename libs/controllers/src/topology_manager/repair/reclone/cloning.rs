@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
-use bloodraven_ports::{
-    Clock, Database, DatabaseError, DatabaseSession, GroupStore, Ports, ReplicationSource, ServerAddress,
-};
+use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ReplicationSource, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::{Group, Reclone, SiteName};
 use futures::future::{Either, select};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bloodraven_failover::checks::gtids;
 use bloodraven_failover::repair::reclone::{self as rule, Inventories};
-use bloodraven_ports::{Clock, Database, DatabaseSession, Ports};
+use bloodraven_ports::{Clock, DatabaseSession, Ports};
 use bloodraven_types::inspection::TableInventory;
 use bloodraven_types::{Group, SiteName};
 
