@@ -178,5 +178,5 @@ async fn a_primary_at_its_connection_limit_is_reported() -> TestResult {
     );
     assert_eq!(plugin(&stack, &["stability", "orders"]).await?.0, Some(1));
     root.query_drop("SET GLOBAL max_connections = 150").await?;
-    wait_for_no_problem(&stack, IAD).await
+    wait_for_site(&stack, IAD, "without problems", |status| status.problems.is_empty()).await
 }
