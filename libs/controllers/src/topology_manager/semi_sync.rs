@@ -203,7 +203,10 @@ impl<P: Ports> Reconciliation<'_, P> {
             return Ok(None);
         }
         session.set_semi_sync_replica(true).await?;
-        restart_receiver(session).await?;
+        // A former primary has no channel. The server's error would advise attaching it, although it may have diverged.
+        if !observed.channels.is_empty() {
+            restart_receiver(session).await?;
+        }
         session.release_role_lock().await?;
         if unasked.is_none() {
             tracing::info!(group = %self.key, site = %self.site.name, "enabled semi-sync acknowledgements on the replica");

@@ -1,5 +1,7 @@
 //! The output of `explain`: why a failover is not progressing, and what to do about it.
 
+use std::time::Duration;
+
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::ownership::automation_hold;
 use bloodraven_failover::planned::legacy;
@@ -350,9 +352,14 @@ fn unprocessed_request(group: &Group) -> Option<&str> {
 
 fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) -> Report {
     let source = run.source_site.as_ref().map_or("the primary", |site| site.as_str());
+    let waterfall = Waterfall::find(group, run.run_id, now);
+    let detection = waterfall.as_ref().and_then(|found| found.run.detection_milliseconds);
     let lost = format!(
         "emergency failover: {source} was lost {} ({})",
-        ago(run.start_time, now),
+        ago(
+            run.start_time,
+            now.after(Duration::from_millis(detection.unwrap_or_default()))
+        ),
         cause(run)
     );
     if let (Some(result), Some(target)) = (&run.result, &run.target_site) {
@@ -364,7 +371,7 @@ fn describe_emergency(group: &Group, run: &EmergencyFailover, now: Timestamp) ->
             "the primary has changed"
         };
         let left_behind = run.left_behind.as_ref().map(|set| format!("left behind: {set}"));
-        let losses = loss_rows(run, Waterfall::find(group, run.run_id, now).as_ref()).into_iter();
+        let losses = loss_rows(run, waterfall.as_ref()).into_iter();
         let losses: Vec<String> = losses
             .map(|(name, value)| format!("{}: {value}", name.to_lowercase()))
             .collect();
