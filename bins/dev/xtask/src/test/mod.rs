@@ -70,10 +70,9 @@ fn run_levels(workspace: &Workspace, options: &Test) -> anyhow::Result<(Vec<(Lev
         .filter(|level| options.level.is_empty() || options.level.contains(level))
         .collect();
     let on_servers = levels.contains(&Level::Lab);
-    println!("On two cores the tests take about 5 minutes to build the first time, after `cargo xtask demo`.");
     if on_servers && options.filter.is_none() {
-        let run = if options.all { "two hours" } else { "10 minutes" };
-        println!("They run for about {run}.");
+        let run = if options.all { "two hours" } else { "20 minutes" };
+        println!("On two cores the tests run for about {run}.");
     }
     if on_servers {
         clear_situations(workspace)?;
