@@ -25,6 +25,8 @@ const APPLIER_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The stall timeout while fetching from another site without semi-synchronous replication. No client was promised
 /// those transactions, and waiting extends the write outage.
 const ASYNC_FETCH_STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the target may refuse the donor as its source before the fetch counts as failed.
+const FETCH_REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one attempt to take the role lock.
 const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -51,6 +53,8 @@ struct Drain<'a, P: Ports> {
     locks: ApplierLocks,
     /// Whether the supplier is known to have applied the missing transactions. It cannot send them before that.
     is_supplier_ready: bool,
+    /// Since when the target has refused the donor as its source, and its latest error.
+    refusal: Option<(Duration, String)>,
 }
 
 /// Waits until the target has executed everything it received. Starts a stopped applier and disables a replication
@@ -80,6 +84,7 @@ pub async fn drain_relay<P: Ports>(
         began: ctx.clock.monotonic(),
         locks: ApplierLocks::default(),
         is_supplier_ready: false,
+        refusal: None,
     };
     loop {
         if let Some(fact) = drain.attempt().await? {
@@ -153,7 +158,13 @@ impl<P: Ports> Drain<'_, P> {
         if let Some(group) = &self.group {
             role::let_applier_commit(session, group, &target).await?;
         }
-        if self.fetch_from_donor(session, &target).await? {
+        let fetch = self.fetch_from_donor(session, &target).await;
+        if let (Err(_), Some((since, error))) = (&fetch, &self.refusal)
+            && self.ctx.clock.monotonic().saturating_sub(*since) >= FETCH_REFUSAL_TIMEOUT
+        {
+            return Ok(Some(not_drained(error.clone(), &missing)));
+        }
+        if fetch? {
             return Ok(None);
         }
         if let Some(detail) = self.remove_obstacles(session, &missing).await? {
@@ -311,7 +322,15 @@ impl<P: Ports> Drain<'_, P> {
             return Ok(false);
         }
         tracing::info!(run = %self.given.about.run_id, site = %self.given.command.target, %from, "fetching the lost primary's missing transactions from another site");
-        session.change_source(&source).await?;
+        let changed = session.change_source(&source).await;
+        let since = self
+            .refusal
+            .take()
+            .map_or_else(|| self.ctx.clock.monotonic(), |(since, _)| since);
+        if let Err(error @ (DatabaseError::Refused { .. } | DatabaseError::Unsupported { .. })) = &changed {
+            self.refusal = Some((since, error.to_string()));
+        }
+        changed?;
         session.start_replica().await?;
         self.fetching = true;
         self.started = true;

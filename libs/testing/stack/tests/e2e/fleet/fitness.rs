@@ -254,6 +254,25 @@ async fn a_replication_password_that_replicas_cannot_use_is_refused() -> TestRes
     assert_refused(&stack, PDX, "3056").await
 }
 
+/// Under `Async`, a target that refuses to fetch from another site is promoted, and the loss is reported.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_fetch_does_not_stall_an_emergency_failover() -> TestResult {
+    let stack = start(options("refused-fetch").with_own_users().with_network()).await?;
+    stack.replace_password(PasswordFile::Replication, &"x".repeat(48))?;
+    stack.restart(Component::LagWatcher).await?;
+    let behind = stack.network()?.delay_replica(PDX, FOREVER);
+    insert(&stack, IAD, 5).await?;
+    catch_up(&stack, ORD, IAD).await?;
+    stack.lab().kill(&mysqld(IAD)).await?;
+    as_root(&stack, PDX, &["STOP REPLICA IO_THREAD"]).await?;
+    drop(behind);
+
+    let promoted = wait_for_promotion(&stack, PDX).await?;
+    assert_eq!(promoted.lost_transaction_count, Some(5), "{promoted:#?}");
+    assert_eq!(count_rows(&stack, ORD).await?, 5);
+    Ok(())
+}
+
 /// An inbound channel on the primary and a named channel on a replica are refused by name. Channel options that the
 /// former primary will lack are a warning.
 #[tokio::test(flavor = "multi_thread")]
