@@ -8,7 +8,7 @@ use std::time::Duration;
 use bloodraven_failover::checks::blocker_wait::BlockerWait;
 use bloodraven_failover::checks::lag::LagWatch;
 use bloodraven_failover::checks::waits::AdmissionWait;
-use bloodraven_types::{Epoch, RunId, SiteName};
+use bloodraven_types::{RunId, SiteName};
 
 /// More runs than one process ever waits for at once.
 const MAX_RUNS: usize = 256;
@@ -32,8 +32,6 @@ pub struct AdmissionState {
     pub has_tried_spares: bool,
     /// The acknowledgers that it has attached.
     pub moved_spares: Vec<SiteName>,
-    /// The spares whose receiver it has stopped under the claim of this epoch, and not started yet.
-    pub stopped_spares: Vec<(SiteName, Epoch)>,
     /// The wait that this process reported last.
     pub last_reported: Option<AdmissionWait>,
     /// Held during a probe, so that a command waits for the previous command's probe. Concurrent probes would make slow

@@ -31,7 +31,7 @@ use crate::common::step_context::StepContext;
 
 /// The maximum backoff between restarts of a receiver that stopped without an error. It is short because commits may be
 /// waiting for the receiver's acknowledgements.
-const STOPPED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(16);
+pub(super) const STOPPED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(16);
 /// The same for a receiver that a full primary has refused. Each restart makes room for it.
 const REFUSED_RECEIVER_MAX_BACKOFF: Duration = Duration::from_secs(4);
 
@@ -69,7 +69,7 @@ pub async fn converge<P: Ports>(
 
 /// Whether the status names this site as the primary and is not merely stale after a failover. A lost primary that has
 /// returned would send the replica transactions that the current primary lacks.
-fn is_current_primary(group: &Group, site: &SiteName) -> bool {
+pub(super) fn is_current_primary(group: &Group, site: &SiteName) -> bool {
     let seen = fitness::status_of(group, site);
     let moved_since = group.status.last_failover.as_ref().is_some_and(|failover| {
         failover.target != *site && !seen.is_some_and(|seen| history::was_probed_after(group, seen, failover.time))
@@ -163,7 +163,10 @@ async fn try_converge<P: Ports>(
 
 /// Why the replica's replication must not be touched, if there is a reason. Call this under the role lock: starting an
 /// applier that an administrator stopped before a `DROP TABLE` would destroy the last copy of that table.
-async fn reason_to_skip(group: &Group, session: &mut impl DatabaseSession) -> Result<Option<String>, DatabaseError> {
+pub(super) async fn reason_to_skip(
+    group: &Group,
+    session: &mut impl DatabaseSession,
+) -> Result<Option<String>, DatabaseError> {
     let problems = fitness::recorded_problems(group, &session.address().site);
     if let Some(pause) = fitness::find_problem(&problems, fitness::code::PAUSED) {
         return Ok(Some(pause.message.clone()));

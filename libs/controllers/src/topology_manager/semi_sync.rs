@@ -444,11 +444,11 @@ impl<P: Ports> Reconciliation<'_, P> {
 
     /// Takes the role lock and verifies under it that nobody has taken the claim. The claim is also checked first, because
     /// taking the lock kills the session that holds it.
-    async fn take_role_lock(&self, session: &mut P::Session) -> Result<(), SemiSyncError> {
+    async fn take_role_lock(&self, session: &mut P::Session) -> Result<Group, SemiSyncError> {
         role_lock::wait_for_holder(session, &self.ctx.clock).await?;
         self.read_unchanged_group().await?;
         session.acquire_role_lock().await?;
-        self.read_unchanged_group().await.map(drop)
+        self.read_unchanged_group().await
     }
 
     /// Reads the group, and fails unless the claim's holder and the primary are unchanged.

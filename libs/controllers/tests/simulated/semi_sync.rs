@@ -6,6 +6,7 @@ use bloodraven_failover::fitness::code;
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, address, uuid_of};
 use bloodraven_sim::server::Server;
 use bloodraven_sim::{Fault, FaultPoint, Kind, World, WorldBuilder};
+use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
@@ -197,40 +198,61 @@ fn an_unfenced_former_primary_keeps_waiting() {
     assert!(!still_waits());
 }
 
-/// While commits hang under a claim, an interrupted return of a spare is completed, but a receiver that the claim's owner
-/// has stopped stays so.
-#[test]
-fn an_interrupted_return_of_a_spare_is_completed_under_a_claim() {
+/// A world in which `holder` has the claim, the target is stopped, and the status says that commits hang.
+fn blocked_world(holder: &str) -> World {
     let world = WorldBuilder::new(9).with_semi_sync(1).build();
     world.advance_to_phase(Phase::Admitting);
-    world.state().change(PEER, |server| {
-        server.channels[0].source = address(TARGET);
-        server.channels[0].source_uuid = Some(uuid_of(TARGET));
-    });
+    world
+        .state()
+        .change(TARGET, |server| server.channels[0].io_started = false);
     world.state().edit(|group| {
         group.status.claim = Some(ClaimStatus {
             epoch: Epoch::default().next(),
             kind: Some(ClaimKind::Restore),
-            holder: Some("another-program".to_owned()),
+            holder: Some(holder.to_owned()),
             ..ClaimStatus::default()
         });
         let source = group.status.sites.iter_mut().find(|site| site.name == SOURCE).unwrap();
         source.problems = vec![SiteProblem::new(code::COMMITS_BLOCKED, &[], "no acknowledger")];
     });
-    let (group, ctx) = (world.group(), world.step_context());
-    let of = |name: &str| group.site(&SiteName::new(name)).unwrap();
-    let pass = || world.run(reconcile(&ctx, &group, of(SOURCE), of(PEER))).unwrap();
-    let channel = || world.state().server(PEER).unwrap().channels[0].clone();
-
-    world.inject_fault(PEER, Kind::ReceiveFrom, Fault::Refuse(1205));
-    assert!(matches!(pass(), Err(SemiSyncError::Server(_))));
-    pass().unwrap();
-    assert!(channel().io_started);
-    assert_eq!(channel().source, address(SOURCE));
-
     world
-        .state()
-        .change(PEER, |server| server.channels[0].io_started = false);
-    pass().unwrap();
-    assert!(!channel().io_started);
+}
+
+/// While commits hang under a claim, another process completes the interrupted return of a spare.
+#[test]
+fn an_interrupted_return_of_a_spare_is_completed_under_a_claim() {
+    let world = blocked_world("another-program");
+    world.state().change(PEER, |server| {
+        server.channels[0].source = address(TARGET);
+        server.channels[0].source_uuid = Some(uuid_of(TARGET));
+    });
+    world.inject_fault(PEER, Kind::ReceiveFrom, Fault::Refuse(1205));
+    assert!(matches!(run_pass(&world, PEER), Err(SemiSyncError::Server(_))));
+    run_pass(&world, PEER).unwrap();
+    let channel = world.state().server(PEER).unwrap().channels[0].clone();
+    assert!(channel.io_started);
+    assert_eq!(channel.source, address(SOURCE));
+}
+
+/// Under a claim, a stopped receiver is started only if its applier runs, the primary lacks acknowledgers, and no restore
+/// relies on the stop.
+#[test]
+fn a_stopped_receiver_is_started_only_if_that_helps() {
+    for (holder, applies, has_acker, starts) in [
+        ("tool", true, false, true),
+        ("tool", false, false, false),
+        ("tool", true, true, false),
+        (RESTORE_CLAIM_HOLDER, true, false, false),
+    ] {
+        let world = blocked_world(holder);
+        world
+            .state()
+            .change(PEER, |server| server.channels[0].io_started = has_acker);
+        world
+            .state()
+            .change(TARGET, |server| server.channels[0].sql_started = applies);
+        run_pass(&world, TARGET).unwrap();
+        let has_started = world.state().server(TARGET).unwrap().channels[0].io_started;
+        assert_eq!(has_started, starts, "{holder} {applies} {has_acker}");
+    }
 }

@@ -1,17 +1,21 @@
 //! The only changes to semi-sync while maintenance holds the claim: those that let hanging commits complete.
 
 use bloodraven_failover::durability::{self, AckDuty};
-use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::Claim;
 use bloodraven_failover::planned::spare_ackers;
+use bloodraven_failover::repair::reclone;
+use bloodraven_failover::{fitness, restore};
 use bloodraven_gtid::GtidSet;
-use bloodraven_ports::{Channel, DatabaseSession, Ports, SemiSync, ServerObservation};
+use bloodraven_ports::{Channel, Clock, DatabaseSession, Ports, SemiSync, ServerAddress, ServerObservation};
 use bloodraven_types::Group;
-use bloodraven_types::group::ClaimStatus;
+use bloodraven_types::group::{ClaimStatus, SiteSpec};
+use bloodraven_types::inspection::CommitWait;
 
 use super::{Reconciliation, SemiSyncError};
 use crate::common::partial_transaction::replication_source;
-use crate::topology_manager::converge::{compare_with_primary, points_to};
+use crate::topology_manager::converge::{
+    STOPPED_RECEIVER_MAX_BACKOFF, compare_with_primary, is_current_primary, points_to, reason_to_skip,
+};
 
 impl<P: Ports> Reconciliation<'_, P> {
     /// Whether the claim's owner is working on this site.
@@ -21,8 +25,7 @@ impl<P: Ports> Reconciliation<'_, P> {
         self.claim != Claim::Free && claims.any(|claim| claim.site.as_ref() == Some(&self.site.name))
     }
 
-    /// Enlists a replica that already receives from the primary. A receiver that is stopped stays so, because the claim's
-    /// owner may have stopped it, unless this process stopped it to return a spare.
+    /// Makes a replica acknowledge, or releases the commits that the replicas already have.
     pub(super) async fn enlist_under_claim(
         &self,
         group: &Group,
@@ -48,64 +51,99 @@ impl<P: Ports> Reconciliation<'_, P> {
         let primary = fitness::status_of(group, self.primary).and_then(|status| status.server_uuid);
         let receives = |channel: &Channel| channel.io_running && primary.is_some() && channel.source_uuid == primary;
         let observed = session.observe().await?;
-        if observed.channels.iter().any(|channel| channel.io_running) {
-            self.set_stopped_spare(group, false);
-        }
-        if matches!(observed.channels.as_slice(), [channel] if receives(channel)) {
-            self.enable_acknowledgements(group, session, replica).await.map(drop)
-        } else {
-            self.return_spare(group, session, &observed).await
-        }
-    }
-
-    /// Points a spare acknowledger at the primary again, if the claim was taken before convergence could do so. Only the
-    /// receiver changes, which keeps the relay log.
-    async fn return_spare(
-        &self,
-        group: &Group,
-        session: &mut P::Session,
-        observed: &ServerObservation,
-    ) -> Result<(), SemiSyncError> {
-        let sites = spare_ackers::abandoned_target(group).zip(group.site(self.primary));
-        let (Some((target, primary)), [channel]) = (sites, observed.channels.as_slice()) else {
+        let (Some(primary), [channel]) = (group.site(self.primary), observed.channels.as_slice()) else {
             return Ok(());
         };
-        let is_started = channel.io_running || channel.io_error.is_some();
-        let is_due = if self.is_stopped_spare(group) {
-            points_to(channel, target) || points_to(channel, primary)
-        } else {
-            is_started && points_to(channel, target)
-        };
-        if !channel.sql_running || !is_due {
-            return Ok(());
+        if receives(channel) {
+            return self.enable_acknowledgements(group, session, replica).await.map(drop);
         }
-        let obstacle = compare_with_primary(self.ctx, group, primary, session, observed, &GtidSet::new()).await?;
-        if obstacle.is_none() {
-            self.take_role_lock(session).await?;
-            tracing::info!(group = %self.key, site = %self.site.name, primary = %self.primary, "replication source convergence started");
-            self.set_stopped_spare(group, true);
-            session.stop_receiver().await?;
-            session.repoint_receiver(&replication_source(primary)).await?;
-            self.set_stopped_spare(group, false);
-            session.release_role_lock().await?;
+        let (site, now) = (&self.site.name, self.ctx.clock.monotonic());
+        if is_stranded(group, primary, session, channel).await?
+            && self.lacks_acknowledgements(group, primary).await?
+            && self.may_connect(group, primary, session, &observed).await?
+            && (self.ctx.restarts).try_restart_with_max_backoff(STOPPED_RECEIVER_MAX_BACKOFF, self.key, site, now)
+        {
+            self.connect_receiver(group, primary, session, channel).await?;
         }
         Ok(())
     }
 
-    /// Whether an earlier pass under this claim failed between stopping the site's receiver and starting it.
-    fn is_stopped_spare(&self, group: &Group) -> bool {
-        let Some(run) = group.run() else { return false };
-        let spare = (self.site.name.clone(), group.epoch());
-        (self.ctx.admissions).with_state(run.run_id, |seen| seen.stopped_spares.contains(&spare))
+    /// Changes only the receiver, which keeps the relay log and works under a backup lock.
+    async fn connect_receiver(
+        &self,
+        group: &Group,
+        primary: &SiteSpec,
+        session: &mut P::Session,
+        channel: &Channel,
+    ) -> Result<(), SemiSyncError> {
+        let site = &self.site.name;
+        if !durability::is_listed_acker(group, site) {
+            self.record_acker(true).await?;
+        }
+        let group = self.take_role_lock(session).await?;
+        let is_unchanged = |now: &Channel| {
+            now.sql_running && now.source_host == channel.source_host && now.source_port == channel.source_port
+        };
+        if fitness::is_paused(&group, site) || !session.observe().await?.channels.iter().any(is_unchanged) {
+            return Err(SemiSyncError::Busy);
+        }
+        tracing::info!(group = %self.key, %site, primary = %self.primary, "replication source convergence started");
+        session.set_semi_sync_replica(true).await?;
+        if points_to(channel, primary) {
+            session.start_receiver().await?;
+        } else {
+            session.stop_receiver().await?;
+            session.repoint_receiver(&replication_source(primary)).await?;
+        }
+        Ok(session.release_role_lock().await?)
     }
 
-    fn set_stopped_spare(&self, group: &Group, is_stopped: bool) {
-        let Some(run) = group.run() else { return };
-        self.ctx.admissions.with_state(run.run_id, |seen| {
-            seen.stopped_spares.retain(|(site, _)| *site != self.site.name);
-            if is_stopped {
-                seen.stopped_spares.push((self.site.name.clone(), group.epoch()));
-            }
-        });
+    /// The status also reports blocked commits for a full disk, and for a moment after they have resumed.
+    async fn lacks_acknowledgements(&self, group: &Group, primary: &SiteSpec) -> Result<bool, SemiSyncError> {
+        let address = ServerAddress::administrative(group, primary);
+        let mut session = self.ctx.sessions.take_verified(&address).await?;
+        let activity = session.commit_activity().await?;
+        self.ctx.sessions.put(session);
+        // The primary still counts a replica whose connection broke without notice.
+        Ok(
+            (activity.waiting).is_some_and(|commit| commit.cause == CommitWait::Acknowledgement)
+                || (activity.semi_sync).is_some_and(|source| source.enabled && source.clients < source.wait_for),
+        )
     }
+
+    /// Whether convergence would connect the replica to the primary if the claim were free.
+    async fn may_connect(
+        &self,
+        group: &Group,
+        primary: &SiteSpec,
+        session: &mut P::Session,
+        observed: &ServerObservation,
+    ) -> Result<bool, SemiSyncError> {
+        // A restore may have taken the claim from an emergency failover, and relies on the receivers that it has stopped.
+        Ok(!restore::is_replacing_data(group)
+            && is_current_primary(group, self.primary)
+            && reclone::replication_obstacle(group, &self.site.name).is_none()
+            && reason_to_skip(group, session).await?.is_none()
+            && compare_with_primary(self.ctx, group, primary, session, observed, &GtidSet::new())
+                .await?
+                .is_none())
+    }
+}
+
+/// Whether the replica is as a controller may have left it: a spare of an abandoned planned failover, or with the receiver
+/// stopped by an interrupted step. Those steps leave the applier running, so the claim's owner can rely on `STOP REPLICA`.
+async fn is_stranded(
+    group: &Group,
+    primary: &SiteSpec,
+    session: &mut impl DatabaseSession,
+    channel: &Channel,
+) -> Result<bool, SemiSyncError> {
+    if !channel.sql_running {
+        return Ok(false);
+    }
+    if !points_to(channel, primary) {
+        return Ok(spare_ackers::abandoned_target(group).is_some_and(|target| points_to(channel, target)));
+    }
+    let settings = session.channel_settings().await?;
+    Ok(!channel.io_running && !settings.iter().any(|channel| channel.connecting))
 }

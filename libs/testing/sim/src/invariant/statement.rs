@@ -154,7 +154,10 @@ impl WorldState {
         let draining = self.is_emergency_in_phase(site, EmergencyPhase::DrainingRelay);
         let may_repoint = self.may_be_repointed(site);
         let repaired = self.is_repaired(site);
+        let primary = group.status.active_site.as_ref().filter(|primary| *primary != site);
+        let is_enlisted = primary.is_some_and(|primary| durability::needs_acker_despite_claim(group, primary));
         match kind {
+            Kind::StopReceiver | Kind::StartReceiver | Kind::ReceiveFrom if is_enlisted => true,
             Kind::SetSuperReadOnly | Kind::FenceUnacknowledged => {
                 at_source(Phase::Fencing) || at_target(Phase::RollingBack) || repaired
             }

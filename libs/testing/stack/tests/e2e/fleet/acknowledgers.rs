@@ -62,6 +62,24 @@ async fn a_delayed_site_acknowledges_under_a_claim() -> TestResult {
         .map(drop)
 }
 
+/// Under a claim, hanging commits start the receiver that an interrupted step has left stopped, but not a stopped replica.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_receiver_is_started_under_a_claim() -> TestResult {
+    let stack = start(semi_sync_options("stopped-claim")).await?;
+    run(&stack, "claim orders --kind update --owner alice").await?;
+    as_root(&stack, PDX, &["STOP REPLICA"]).await?;
+    let interrupted = [
+        "STOP REPLICA IO_THREAD",
+        "SET GLOBAL rpl_semi_sync_replica_enabled = OFF",
+    ];
+    as_root(&stack, ORD, &interrupted).await?;
+    let waiting = insert_in_background(&stack, IAD).await?;
+    tokio::time::timeout(SCENARIO_TIMEOUT, waiting).await???;
+    catch_up(&stack, ORD, IAD).await?;
+    assert_eq!(replica_status(&stack, PDX, "Replica_IO_Running").await?, "No");
+    Ok(())
+}
+
 /// A delayed site stands by while another one acknowledges. After the primary's loss it acknowledges for the new
 /// primary, and has applied nothing early.
 #[tokio::test(flavor = "multi_thread")]
