@@ -13,6 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::clients::Clients;
 use crate::job::JobRunner;
+use crate::restore::release_unused_claim;
 use crate::task::fingerprint;
 use crate::worker;
 
@@ -78,6 +79,10 @@ impl Dispatcher<'_> {
         loop {
             let record = |group: &Group, status: &mut bloodraven_types::GroupStatus| {
                 if let Some(RequestStep::Record(operation)) = next_request_step(group, clients.clock.now()) {
+                    // The worker of the restore that this one cancels or supersedes may never run again.
+                    if operation.kind == OperationKind::Restore {
+                        release_unused_claim(group, status)?;
+                    }
                     status.backup.get_or_insert_default().record(*operation);
                 }
                 Ok(())

@@ -1,6 +1,6 @@
 //! Turns the annotations that request or cancel operations into the group's status.
 
-use bloodraven_failover::restore::is_replacing_data;
+use bloodraven_failover::restore::{is_replacing_data, unfinished};
 use bloodraven_types::backup::{Operation, OperationKind, RestoreRequest};
 use bloodraven_types::{Group, Timestamp, annotation};
 
@@ -17,9 +17,14 @@ pub enum RequestStep {
     Remove(&'static str),
 }
 
-/// Whether the operation must not end before it succeeds, because the group has no writer until then.
+/// Whether a failure must not end the operation, because the group would be left without a writer.
 pub fn must_finish(group: &Group, kind: OperationKind) -> bool {
     kind == OperationKind::Restore && is_replacing_data(group)
+}
+
+/// Whether the operation has discarded no data. The write that cancels a restore must also release its claim.
+pub fn can_cancel(group: &Group, kind: OperationKind) -> bool {
+    kind != OperationKind::Restore || unfinished(group).is_none()
 }
 
 /// The group's running operation of this kind.
@@ -81,7 +86,7 @@ fn cancel(group: &Group, now: Timestamp) -> Option<RequestStep> {
         .iter()
         .filter_map(|kind| running_operation(group, *kind));
     let Some(mut operation) = running
-        .find(|operation| operation.id == id && !must_finish(group, operation.kind))
+        .find(|operation| operation.id == id && can_cancel(group, operation.kind))
         .cloned()
     else {
         return Some(RequestStep::Remove(annotation::CANCEL_BACKUP_OPERATION));

@@ -22,6 +22,7 @@ use bloodraven_types::{ConfigDuration, Group, Timestamp};
 use futures::TryStreamExt as _;
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::install::release_unused_claim;
 use self::planning::Planned;
 use crate::clients::Clients;
 use crate::sites::Server;

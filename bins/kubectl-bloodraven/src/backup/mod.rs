@@ -11,7 +11,7 @@ mod restore;
 mod session;
 
 use anyhow::{Result, bail};
-use bloodraven_archive::{must_finish, running_operation};
+use bloodraven_archive::{can_cancel, running_operation};
 use bloodraven_types::annotation::CANCEL_BACKUP_OPERATION;
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase};
 
@@ -90,7 +90,7 @@ async fn cancel(session: &mut Session<'_>, kind: OperationKind) -> Result<u8> {
         session.poll_archiver().await?;
     };
     while running_operation(&session.group, kind).is_some_and(|running| running.id == id) {
-        if must_finish(&session.group, kind) {
+        if !can_cancel(&session.group, kind) {
             bail!(Stop::refused(
                 "not canceled: the restore has begun to replace the sites' data; wait for it, or restore another point \
                  with --replace"

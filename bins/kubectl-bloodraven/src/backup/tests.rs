@@ -250,12 +250,14 @@ async fn racing_restores_do_not_supersede_each_other() {
     assert_eq!(cluster.started(OperationKind::Restore).len(), 1);
 }
 
-/// A restore that holds the claim can be neither canceled nor released.
+/// A restore that has begun to discard data can be neither canceled nor released.
 #[tokio::test(start_paused = true)]
 async fn a_restore_keeps_its_claim() {
     let cluster = Cluster::start();
     assert_eq!(cluster.run("restore orders --no-wait --confirm orders").await, 0);
     cluster.state().stored["status"]["claim"] = json!({ "kind": "Restore", "holder": "bloodraven-backup", "epoch": 4 });
+    cluster.state().stored["status"]["restore"] =
+        json!({ "marker": "3e11fa47-71ca-11e1-9e33-c80aa9429562", "epoch": 4, "startTime": "2026-03-01T14:05:00Z" });
     assert_eq!(cluster.run("restore orders --cancel").await, 1);
     assert_eq!(
         cluster

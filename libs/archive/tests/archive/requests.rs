@@ -98,13 +98,23 @@ fn restore_needs_confirmation() {
     assert_eq!((state(&group, Restore).1, state(&group, DryRun).1), (Failed, Running));
 }
 
-/// Nothing but another valid restore ends one that holds the claim.
+/// Nothing but another valid restore ends one that has discarded data.
 #[test]
-fn restore_with_the_claim_can_only_be_superseded() {
+fn restore_that_discards_data_can_only_be_superseded() {
     let mut group = group();
     request(&mut group, RESTORE, &confirmed("a"));
     let claim = json!({"epoch": 1, "kind": ClaimKind::Restore, "holder": RESTORE_CLAIM_HOLDER});
     group.status.claim = serde_json::from_value(claim).unwrap();
+    let mut unchanged = group.clone();
+    request(&mut unchanged, CANCEL_BACKUP_OPERATION, "a");
+    assert_eq!(state(&unchanged, Restore), ("a", Failed));
+
+    let (marker, now) = (
+        "3e11fa47-71ca-11e1-9e33-c80aa9429562".parse().unwrap(),
+        Timestamp::new(at(0)),
+    );
+    let begun = bloodraven_types::restore::Restore::new(marker, group.epoch(), Vec::new(), now);
+    group.status.restore = Some(Box::new(begun));
     request(&mut group, CANCEL_BACKUP_OPERATION, "a");
     request(&mut group, RESTORE, "not JSON");
     assert_eq!(state(&group, Restore), ("a", Running));

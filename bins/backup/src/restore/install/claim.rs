@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Result;
 use bloodraven_failover::ownership::claimant::ClaimRefusal;
 use bloodraven_failover::ownership::hold::{self, HoldWatch};
-use bloodraven_failover::restore;
 use bloodraven_ports::{Clock as _, GroupStore as _};
 use bloodraven_types::Group;
 use bloodraven_types::hold::StandingHold;
@@ -60,11 +59,7 @@ pub(super) async fn read(task: &Task) -> Result<Group> {
 
 /// Gives the group back if no data has been discarded. The topology manager then re-asserts a fenced primary.
 pub(crate) async fn release_if_unchanged(task: &Task) -> Result<()> {
-    let released = task.update(|group, status, _| {
-        if restore::is_replacing_data(group) && restore::unfinished(group).is_none() {
-            record::release_claim(group, status)?;
-        }
-        Ok(())
-    });
-    released.await.map(drop)
+    task.update(|group, status, _| record::release_unused_claim(group, status))
+        .await
+        .map(drop)
 }

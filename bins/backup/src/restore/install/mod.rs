@@ -36,6 +36,7 @@ use tokio::time::timeout;
 use self::accounts::Accounts;
 pub(super) use self::claim::release_if_unchanged;
 use self::donor::Donor;
+pub(crate) use self::record::release_unused_claim;
 use self::site::Site;
 use crate::task::Task;
 

@@ -85,8 +85,16 @@ pub(super) fn take_claim(group: &Group, now: Timestamp) -> Result<Option<ClaimSt
     Ok(claimant::take(&group, &claimant, now)?.status.claim)
 }
 
-pub(super) fn release_claim(group: &Group, status: &mut GroupStatus) -> Result<()> {
+fn release_claim(group: &Group, status: &mut GroupStatus) -> Result<()> {
     status.claim = claimant::release(group, ClaimKind::Restore, RESTORE_CLAIM_HOLDER)?.claim;
+    Ok(())
+}
+
+/// Releases the claim of a restore that has discarded no data.
+pub(crate) fn release_unused_claim(group: &Group, status: &mut GroupStatus) -> Result<()> {
+    if restore::is_replacing_data(group) && restore::unfinished(group).is_none() {
+        release_claim(group, status)?;
+    }
     Ok(())
 }
 

@@ -382,6 +382,20 @@ async fn a_new_group_takes_over_an_abandoned_archive() -> TestResult {
     Ok(former.down().await?)
 }
 
+/// Requests a restore that, after its fence, waits for two rows that cannot be archived. Returns its ID.
+async fn hold_restore_at_fence(stack: &Stack, request: RestoreRequest) -> TestResult<String> {
+    run(stack, "claim orders --kind=update --owner=test --ttl=10m").await?;
+    let id = stack.request_restore(OperationKind::Restore, request).await?;
+    stack.wait_for_step(0, "Claiming").await?;
+    // The segments can no longer be written.
+    let segments = stack.archive()?.directory().ok_or("no directory")?.join("binlog");
+    std::fs::rename(&segments, segments.with_extension("moved"))?;
+    std::fs::write(&segments, "")?;
+    insert(stack, IAD, 2).await?;
+    run(stack, "claim orders --kind=update --owner=test --ttl=3s").await?;
+    Ok(id)
+}
+
 /// A restore that could not be undone needs consent. Its refusal after the fence leaves a writer, even without a write lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn unarchived_transactions_are_discarded_only_on_request() -> TestResult {
@@ -393,19 +407,12 @@ async fn unarchived_transactions_are_discarded_only_on_request() -> TestResult {
         "restore orders --confirm orders --before {}",
         request.before_gtid.as_ref().ok_or("no GTID")?
     );
-    run(&stack, "claim orders --kind=update --owner=test --ttl=10m").await?;
-    let id = stack.request_restore(OperationKind::Restore, request).await?;
-    stack.wait_for_step(0, "Claiming").await?;
-    // The segments can no longer be written.
-    let segments = stack.archive()?.directory().ok_or("no directory")?.join("binlog");
-    std::fs::rename(&segments, segments.with_extension("moved"))?;
-    std::fs::write(&segments, "")?;
-    insert(&stack, IAD, 2).await?;
-    run(&stack, "claim orders --kind=update --owner=test --ttl=3s").await?;
+    let id = hold_restore_at_fence(&stack, request).await?;
     let refused = stack.wait_for_operation(&id).await?;
     assert!(refused.message.contains("because the archive lacks"), "{refused:#?}");
     wait_for_commit(&stack, IAD).await?;
     assert_eq!(count_rows(&stack, IAD).await?, 2);
+    let segments = stack.archive()?.directory().ok_or("no directory")?.join("binlog");
     std::fs::remove_file(&segments)?;
     std::fs::rename(segments.with_extension("moved"), &segments)?;
 
@@ -422,5 +429,31 @@ async fn unarchived_transactions_are_discarded_only_on_request() -> TestResult {
     );
     run(&stack, &format!("{command} --discard-unarchived")).await?;
     assert_restored(&stack, &ALL_SITES, 5).await?;
+    Ok(stack.down().await?)
+}
+
+/// A restore whose worker was lost after the fence can be cancelled, and the primary accepts writes again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_can_be_cancelled_after_its_fence() -> TestResult {
+    let stack = start(options("restore-cancel").with_backup(Storage::Directory)).await?;
+    stack.wait_until_archived().await?;
+    insert(&stack, IAD, 5).await?;
+    let id = hold_restore_at_fence(&stack, RestoreRequest::default()).await?;
+    stack.wait_for_step(0, "Archiving").await?;
+    stack.kill(Component::Backup).await?;
+    assert!(writable_sites(&stack).await?.is_empty());
+    let cancel = format!("{}={id}", annotation::CANCEL_BACKUP_OPERATION);
+    let annotated = stack
+        .kubectl(["annotate", "mysqlfailovergroup", "orders", &cancel])
+        .await?;
+    assert!(annotated.status.success());
+    stack.start(Component::Backup).await?;
+    let ended = stack.wait_for_operation(&id).await?;
+    assert_eq!(
+        (ended.message.as_str(), ended.attempts),
+        ("the operation was cancelled", 1)
+    );
+    wait_for_commit(&stack, IAD).await?;
+    assert_eq!(count_rows(&stack, IAD).await?, 7);
     Ok(stack.down().await?)
 }
