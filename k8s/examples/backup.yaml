@@ -13,7 +13,7 @@ metadata:
 data:
   BLOODRAVEN_BACKUP__GROUP: orders
   BLOODRAVEN_BACKUP__URL: s3://example-backups/orders
-  # The size of the smallest data volume, so that a restore that would not fit is refused.
+  # The space that each server can use. A restore relies on it for a site whose sidecar does not report its free space.
   BLOODRAVEN_BACKUP__SITE_VOLUME_BYTES: "21474836480"
   BLOODRAVEN_BACKUP__REGION: us-east-1
   BLOODRAVEN_BACKUP__KEY_FILE: /etc/bloodraven/key

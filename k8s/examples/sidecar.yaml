@@ -20,7 +20,7 @@ spec:
       # Lets the sidecar detect that mysqld has exited, and kill mysqld if fencing fails.
       shareProcessNamespace: true
       # Kubernetes creates the sidecar's directory on the volume as root. fsGroup gives the sidecar write access.
-      # On OpenShift, delete fsGroup here and runAsUser below: it assigns the same IDs to all containers of a pod.
+      # On OpenShift, delete fsGroup here, and runAsUser and runAsGroup below: it assigns the same IDs to all containers of a pod.
       securityContext:
         fsGroup: 999
         fsGroupChangePolicy: OnRootMismatch
@@ -62,8 +62,10 @@ spec:
             httpGet: {path: /livez, port: 8080}
             failureThreshold: 6
           securityContext:
-            # The user of mysqld in the official image, so that the sidecar can use the socket and kill the process.
+            # The IDs of mysqld in the official image, so that the sidecar can use the socket, kill the process and
+            # measure its free space.
             runAsUser: 999
+            runAsGroup: 999
             runAsNonRoot: true
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -49,7 +49,7 @@ pub(crate) struct BackupSection {
     pub(crate) donor_host: String,
     /// The scratch server's port during a restore.
     pub(crate) donor_port: u16,
-    /// The size of the smallest data volume of the sites. A restore that would not fit is refused. Default: no check.
+    /// The space that each server can use. A restore needs it if a site has no sidecar that reports its free space.
     pub(crate) site_volume_bytes: Option<u64>,
 }
 

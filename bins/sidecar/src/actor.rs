@@ -100,6 +100,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let listener = listen(own.listen)
         .await
         .map_err(|error| format!("sidecar.listen = {}: {error}", own.listen))?;
+    start_space_reports(context, Arc::clone(&ctx.server));
     let (latest_group, groups) = watch::channel(None);
     let saved_tail = start_rewinder(context, store.clone(), &group, groups);
     let (requests, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
@@ -144,6 +145,14 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         Ok::<(), BoxError>(())
     });
     Ok(())
+}
+
+fn start_space_reports(context: &Context<SidecarConfig>, server: Arc<LocalServer>) {
+    let cancel = context.cancel.clone();
+    context.tasks.spawn_loop("free-space", async move {
+        cancel.run_until_cancelled(server.report_free_space()).await;
+        Ok::<(), BoxError>(())
+    });
 }
 
 /// Starts the task that answers the `preStop` command, if mysqld's directory is shared. Returns the sender of its groups.

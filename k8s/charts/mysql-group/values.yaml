@@ -251,8 +251,6 @@ backup:
   existingClaim: ""
   # For how many days every point stays restorable.
   retentionDays: 7
-  # Restore data that exceeds mysql.storage.size, for volumes that are larger than they were requested.
-  skipVolumeCheck: false
   # When to take a base backup, and when to test a restore on a scratch server; "" means never. For longer intervals, also
   # raise prometheusRule.maxBackupAgeHours and maxVerificationAgeHours in the bloodraven chart.
   schedule: "0 2 * * *"

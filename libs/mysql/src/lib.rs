@@ -45,6 +45,7 @@ mod connector;
 mod database;
 mod error_text;
 mod examine;
+mod free_space;
 mod group_access;
 mod guard;
 mod host;
@@ -64,6 +65,7 @@ mod worker;
 
 pub use administrator::{Administrator, AdministratorError, TextRows};
 pub use database::MysqlDatabase;
+pub use free_space::FreeSpace;
 pub use guard::{GUARD_EVENT, GUARD_LOCK, GUARD_SCHEMA};
 pub use host::{Host, InvalidHost};
 pub use local::{LocalOptions, LocalServer};

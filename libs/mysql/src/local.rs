@@ -1,7 +1,7 @@
 //! Probes, fences and guards the MySQL server next to a sidecar. Nothing in this module makes the server writable.
 //!
 //! ```text
-//! probe ── fence ── shut ── guard ── renewal ── events     separate connections, so that a hung one blocks no other
+//! probe ── fence ── shut ── guard ── renewal ── events ── space     separate connections, so that a hung one blocks no other
 //! ```
 //!
 //! The guard connection holds `GET_LOCK('bloodraven.lease')` with a `wait_timeout` chosen by the caller. An event
@@ -23,6 +23,7 @@ use tokio::sync::Mutex;
 use crate::connection::query;
 use crate::connector::client_tls;
 use crate::error_text::error_text;
+use crate::free_space::FreeSpace;
 use crate::guard::{self, GUARD_LOCK, RESTART_EVENT_SCHEDULER, ServerClock};
 use crate::host::Host;
 use crate::login::{self, LoginAttempt};
@@ -69,6 +70,7 @@ pub struct LocalServer {
     guard: Mutex<Option<Conn>>,
     renewal: Mutex<Option<Conn>>,
     events: Mutex<Option<Conn>>,
+    space: Mutex<Option<Conn>>,
 }
 
 impl LocalDatabase for LocalServer {
@@ -247,7 +249,30 @@ impl LocalServer {
             guard: Mutex::default(),
             renewal: Mutex::default(),
             events: Mutex::default(),
+            space: Mutex::default(),
         }
+    }
+
+    /// Renews the report of the server's [`FreeSpace`] whenever its process is visible. Never returns.
+    pub async fn report_free_space(&self) {
+        loop {
+            if let Err(error) = self.renew_free_space().await {
+                tracing::debug!(%error, "cannot report the server's free space");
+            }
+            tokio::time::sleep(FreeSpace::REPORT_INTERVAL).await;
+        }
+    }
+
+    async fn renew_free_space(&self) -> std::io::Result<()> {
+        // A hung disk must block neither the thread nor the lock that a fence needs.
+        let process = ServerProcess::new(self.options.pid_file.clone());
+        let measured = tokio::task::spawn_blocking(move || process.running_pid().map(FreeSpace::measure));
+        let Some(space) = measured.await?.transpose()? else {
+            return Ok(());
+        };
+        let (text, limit) = (space.report_statement(), FreeSpace::REPORT_INTERVAL);
+        let reported = self.run(&self.space, &text, "SET", limit).await;
+        reported.map(drop).map_err(std::io::Error::other)
     }
 
     /// Sets semi-sync variables. If the server does not know them, retries with the names of the old plugins.

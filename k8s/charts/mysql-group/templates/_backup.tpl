@@ -57,9 +57,7 @@ group = {{ include "mysql-group.group" . | toJson }}
 key-file = "/etc/bloodraven/key"
 job-template-file = "/etc/bloodraven/job.json"
 retention-days = {{ int64 $own.retentionDays }}
-{{- if not $own.skipVolumeCheck }}
 site-volume-bytes = {{ include "mysql-group.bytes" .Values.mysql.storage.size }}
-{{- end }}
 {{- range $key, $value := merge (pick $own "url" "endpoint" "region" "workloadIdentity") (pick $own.jobs "mysqldOptions") }}
 {{- if $value }}
 {{ kebabcase $key }} = {{ toJson $value }}

@@ -378,7 +378,7 @@ impl Stack {
             if options.sidecars && program == Component::TopologyManager {
                 self.sidecars_section()
             } else if program == Component::Backup {
-                self.backup_section(instance)?
+                self.backup_section(instance, options.sidecars)?
             } else {
                 String::new()
             },

@@ -90,7 +90,9 @@ impl Donor {
             format!("--port={port}"),
             format!("--bind-address={}", bind_address(&host)),
         ]);
-        let data_bytes = disk::size(&launcher.data)?;
+        // A clone gets only the redo that is written while it runs. The directory exists since MySQL 8.0.30.
+        let redo_bytes = disk::size(&launcher.data.join("#innodb_redo")).unwrap_or(0);
+        let data_bytes = disk::size(&launcher.data)?.saturating_sub(redo_bytes);
         let started = launcher.start().await;
         if started.is_err() {
             std::fs::remove_file(&token_file)?;

@@ -15,6 +15,7 @@ mod donor;
 mod preflight;
 mod record;
 mod site;
+mod space;
 mod timeline;
 
 use std::time::Duration;
@@ -103,15 +104,18 @@ impl Installation<'_> {
         if sites.iter().any(|site| site.executed != self.expected) {
             Accounts::read(&group, &mut sites).await?;
             let needs_guard = preflight::needs_guard(&group, &mut sites).await?;
-            // Only the check after the fence is conclusive. This one saves the time of the rebuild, and an outage.
-            if restore::unfinished(&group).is_none() && !timeline::may_discard_unarchived(task) {
-                timeline::require_archived(task, &group, &surviving_transactions(&group, &sites)).await?;
+            // Only the later checks are conclusive. These save the time of the rebuild, and an outage.
+            if restore::unfinished(&group).is_none() {
+                space::require_known(task, &sites).await?;
+                if !timeline::may_discard_unarchived(task) {
+                    timeline::require_archived(task, &group, &surviving_transactions(&group, &sites)).await?;
+                }
             }
             drop(sites);
             let mut donor = Box::pin(Donor::start(task, source, plan, &self.marker, needs_guard)).await?;
             if restore::unfinished(&group).is_none() {
                 // Once data is discarded, an estimate must not block the restore that brings the group back.
-                preflight::check_volume_size(task, donor.data_bytes)?;
+                space::require_room(task, donor.data_bytes).await?;
                 let busy = preflight::rehearse(task, &mut donor).await?;
                 claim::take(task).await?;
                 preflight::rehearse_busy(task, &mut donor, &busy).await?;

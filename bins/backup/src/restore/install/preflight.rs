@@ -15,8 +15,6 @@ use super::{claim, record};
 use crate::scratch::FILE_SETTINGS;
 use crate::task::Task;
 
-/// A site keeps its system tablespaces and its redo and undo logs until it restarts with the clone.
-const SYSTEM_FILE_BYTES: u64 = 256 << 20;
 /// How long another clone may take to stop.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -52,21 +50,6 @@ async fn check_site(site: &mut Site<'_>, plan: &Plan) -> Result<()> {
         }
     }
     Ok(check_droppable(&site.session.table_inventory().await?)?)
-}
-
-/// MySQL checks the space for a clone only after it has dropped the site's data, and no statement reports that space.
-pub(super) fn check_volume_size(task: &Task, data_bytes: u64) -> Result<()> {
-    // A file system uses about 5% of its volume itself.
-    let needed = data_bytes + data_bytes / 20 + SYSTEM_FILE_BYTES;
-    match task.clients.config.backup.site_volume_bytes {
-        Some(size) if size < needed => bail!(
-            "the restored data needs volumes of {} MiB, but those of the sites have {} MiB; enlarge them, and raise \
-             backup.site-volume-bytes (in the chart, mysql.storage.size or backup.skipVolumeCheck)",
-            needed.div_ceil(1 << 20),
-            size >> 20
-        ),
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// A guard would fence the primary of a group that has no sidecars.

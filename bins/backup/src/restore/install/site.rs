@@ -113,7 +113,7 @@ impl<'a> Site<'a> {
         &self.session.address().site
     }
 
-    async fn connect(&self) -> Result<Administrator> {
+    pub(super) async fn connect(&self) -> Result<Administrator> {
         Ok(Administrator::connect(&options(self.task), self.session.address(), None).await?)
     }
 

@@ -85,7 +85,7 @@ impl Stack {
         Ok(Archive { url, key_file, server })
     }
 
-    pub(crate) fn backup_section(&self, instance: &str) -> Result<String, StackError> {
+    pub(crate) fn backup_section(&self, instance: &str, has_sidecars: bool) -> Result<String, StackError> {
         let (archive, donor) = (self.archive()?, self.lab.spare_address());
         let mut settings = vec![
             ("group", json!(self.key.name)),
@@ -98,6 +98,9 @@ impl Stack {
         ];
         if let Some(server) = &archive.server {
             settings.push(("endpoint", json!(format!("http://{}", server.address))));
+        }
+        if !has_sidecars {
+            settings.push(("site-volume-bytes", json!(1_u64 << 40)));
         }
         // These JSON values are also valid TOML.
         let lines: String = settings

@@ -28,3 +28,4 @@ mod tls;
 mod topology;
 mod users;
 mod verify;
+mod volume;

@@ -158,6 +158,11 @@ impl Group<'_> {
             last = self.wait_for(state, |found| found != last).with_context(describe)?;
             ensure!(!last.starts_with("Failed"), "the restore failed: {}", describe());
         }
+        let warnings = self.field("{.status.backup.operations[?(@.kind=='Restore')].warnings}")?;
+        ensure!(
+            !warnings.contains("free space"),
+            "a sidecar cannot measure its server's volume: {warnings}"
+        );
         self.wait_until_ready()?;
         for site in self.field("{.spec.sites[*].name}")?.split_whitespace() {
             let found = self.query_as_root(site, query)?;

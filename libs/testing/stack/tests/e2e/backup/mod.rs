@@ -7,3 +7,4 @@ mod damage;
 mod in_place;
 mod kills;
 mod refusals;
+mod space;

@@ -1,6 +1,6 @@
 //! What cannot be backed up or restored completely is refused.
 
-use bloodraven_stack::{Component, Stack, Storage};
+use bloodraven_stack::{Stack, Storage};
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase};
 use mysql_async::prelude::Queryable as _;
 
@@ -123,21 +123,5 @@ async fn an_unreplayable_statement_is_a_gap() -> TestResult {
         .await?;
     assert_refused(&stack, &[], "has a gap").await?;
     assert_restores(&stack, &["--before", &skipped], &before).await?;
-    Ok(stack.down().await?)
-}
-
-/// A restore that would not fit into the sites' volumes is refused before it takes the claim.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_must_fit_the_volumes() -> TestResult {
-    let options = options("small-volumes").with_backup(Storage::Directory);
-    let stack = start(options.with_setting(Component::Backup, "backup.site-volume-bytes", "314572800")).await?;
-    let epoch = stack.read_group().await?.epoch();
-    let id = stack.request_operation(OperationKind::Restore).await?;
-    let refused = stack.wait_for_operation(&id).await?;
-    assert!(
-        refused.message.contains("those of the sites have 300 MiB"),
-        "{refused:#?}"
-    );
-    assert_eq!(stack.read_group().await?.epoch(), epoch);
     Ok(stack.down().await?)
 }

@@ -1,45 +1,17 @@
 //! `Ready` means that a commit succeeds, and a replica that receives nothing is behind.
 
-use std::path::PathBuf;
-use std::process::Command;
-
 use bloodraven_stack::{Component, Stack};
 use bloodraven_types::enums::EmergencyWaitReason;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
 use crate::fleet::fixture::*;
-
-/// A small file system, unmounted when it is dropped.
-struct Volume(tempfile::TempDir);
-
-impl Volume {
-    /// Returns `None` without the privilege to mount.
-    fn mount() -> TestResult<Option<Self>> {
-        let directory = tempfile::tempdir()?;
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", "size=4m,mode=777", "none"])
-            .arg(directory.path())
-            .output()?;
-        Ok(mounted.status.success().then_some(Self(directory)))
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
-    }
-}
-
-impl Drop for Volume {
-    fn drop(&mut self) {
-        drop(Command::new("umount").arg("--lazy").arg(self.0.path()).status());
-    }
-}
+use crate::volume::Volume;
 
 /// A full disk under the primary's binary log is reported, and an emergency failover moves the role.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_reported_and_failed_over() -> TestResult {
-    let Some(volume) = Volume::mount()? else {
-        println!("skipped: mounting a small file system needs root");
+    let Some(volume) = Volume::mount(4)? else {
         return Ok(());
     };
     let stack = Box::pin(Stack::provision(options("disk-full"))).await?;

@@ -1,0 +1,43 @@
+//! A small file system, for tests that fill a disk.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::fleet::fixture::TestResult;
+
+/// Unmounted when it is dropped.
+pub(crate) struct Volume(tempfile::TempDir);
+
+impl Volume {
+    /// Reports a skipped test and returns `None` without the privilege to mount.
+    pub(crate) fn mount(mebibytes: u64) -> TestResult<Option<Self>> {
+        let directory = tempfile::tempdir()?;
+        let mounted = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &format!("size={mebibytes}m,mode=777"), "none"])
+            .arg(directory.path())
+            .output()?;
+        if !mounted.status.success() {
+            println!("skipped: mounting a small file system needs root");
+            return Ok(None);
+        }
+        Ok(Some(Self(directory)))
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Resizes a filler file, so that this much space is free.
+    pub(crate) fn leave_free(&self, mebibytes: u64) -> TestResult {
+        let filler = std::fs::File::create(self.path("filler"))?;
+        let volume = nix::sys::statvfs::statvfs(self.0.path())?;
+        let excess = volume.blocks_available() * volume.fragment_size() - (mebibytes << 20);
+        Ok(nix::fcntl::posix_fallocate(&filler, 0, excess.try_into()?)?)
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg("--lazy").arg(self.0.path()).status());
+    }
+}
