@@ -154,10 +154,8 @@ impl Outline {
 
     /// The latest period in which every point can be restored. `None` without a backup of this history.
     pub fn window(&self, backups: &[Manifest]) -> Option<Window> {
-        let usable = || backups.iter().filter(|backup| self.includes_backup(backup));
-        let end = usable().map(|backup| self.reach(backup)).max_by_key(|end| end.number)?;
-        let reaching = usable().filter(|backup| self.reach(backup).number == end.number);
-        let from = reaching.map(|backup| backup.time).min()?;
+        let first = self.first_backup_of_window(backups)?;
+        let (from, end) = (first.time, self.reach(first));
         // An earlier time means the previous timeline, whose archive ends some time before this one begins.
         let timeline = &end.section.timeline;
         let from = if timeline.number > 1 {
@@ -170,6 +168,14 @@ impl Outline {
             to: self.complete_to(end).map_or(from, |to| to.max(from)),
             is_open: end.number == self.head.number,
         })
+    }
+
+    /// The backup from which every point of the window can be restored.
+    pub fn first_backup_of_window<'a>(&self, backups: &'a [Manifest]) -> Option<&'a Manifest> {
+        let usable = || backups.iter().filter(|backup| self.includes_backup(backup));
+        let end = usable().map(|backup| self.reach(backup)).max_by_key(|end| end.number)?;
+        let reaching = usable().filter(|backup| self.reach(backup).number == end.number);
+        reaching.min_by_key(|backup| backup.time)
     }
 
     /// Whether the current timeline lacks a backup from which its latest state can be restored. A restore changes

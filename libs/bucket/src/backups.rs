@@ -1,6 +1,6 @@
 //! Stores, lists and deletes base backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use bloodraven_archive::{Blob, Entry, Manifest, Outline, Verification};
@@ -58,6 +58,14 @@ impl Bucket {
     pub async fn catalog(&self, head: &Entry) -> Result<Catalog, BucketError> {
         let mut catalog = Catalog::default();
         let ids = self.backup_ids().await?;
+        let listed = BTreeSet::from_iter(&ids);
+        // Retention deletes a verification before its manifest, so in this order it never looks like damage.
+        for verified in self.document_ids(VERIFICATIONS).await? {
+            if !listed.contains(&verified) {
+                let error = self.damaged(&document_name(MANIFESTS, &verified), "is missing");
+                catalog.damage.push(error.to_string());
+            }
+        }
         for (id, backup) in self.read_documents::<Manifest>(MANIFESTS, ids, &mut catalog).await? {
             if backup.id == id {
                 catalog.backups.push(backup);
@@ -126,7 +134,7 @@ impl Bucket {
     pub async fn prune(&self, catalog: &Catalog, expired: &[&Manifest]) -> Result<(), BucketError> {
         if let Some(damage) = catalog.damage.first() {
             return Err(BucketError::Unusable(format!(
-                "nothing is deleted until you repair the damage, or delete the manifests that it affects: {damage}"
+                "nothing is deleted until you repair the damage, or delete the affected backups from {MANIFESTS}/ and {VERIFICATIONS}/: {damage}"
             )));
         }
         let kept: Vec<&Manifest> = catalog
@@ -140,8 +148,8 @@ impl Bucket {
         // A later ID may belong to a backup that is still being written.
         let is_unused = |id: &str| id < latest.id.as_str() && kept.iter().all(|backup| backup.id != id);
         for (directory, suffix) in [
-            (MANIFESTS, DOCUMENT_SUFFIX),
             (VERIFICATIONS, DOCUMENT_SUFFIX),
+            (MANIFESTS, DOCUMENT_SUFFIX),
             (DATA, DATA_SUFFIX),
         ] {
             self.delete(directory, |name| {
@@ -153,7 +161,11 @@ impl Bucket {
     }
 
     pub(crate) async fn backup_ids(&self) -> Result<Vec<String>, BucketError> {
-        let names = self.list(MANIFESTS, None).await?;
+        self.document_ids(MANIFESTS).await
+    }
+
+    async fn document_ids(&self, directory: &str) -> Result<Vec<String>, BucketError> {
+        let names = self.list(directory, None).await?;
         let ids = names.iter().filter_map(|name| name.strip_suffix(DOCUMENT_SUFFIX));
         Ok(ids.map(str::to_owned).collect())
     }

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep};
 pub(crate) use self::install::release_unused_claim;
 use self::planning::Planned;
 use crate::clients::Clients;
+use crate::progress::Metered;
 use crate::sites::Server;
 use crate::task::Task;
 
@@ -74,14 +75,24 @@ pub(crate) async fn verify(task: &Task) -> Result<String> {
         .record_verification(&planned.plan.backup.id, &verification)
         .await?;
     drop(scratch);
-    let audit = read_earlier_logs(task, &bucket, &planned).await;
+    let audit = read_earlier_objects(task, &bucket, &planned).await;
     audit.context("the latest state is verified, but an earlier part of the window cannot be restored")?;
     Ok(format!("restored and checked {}", describe(&planned)))
 }
 
-/// The restorable window also depends on the logs before the latest backup.
-async fn read_earlier_logs(task: &Task, bucket: &Bucket, planned: &Planned) -> Result<()> {
-    task.progress.begin("Auditing", "reading the earlier binary logs");
+/// The restorable window also depends on its first backup, and on the logs before the latest one.
+async fn read_earlier_objects(task: &Task, bucket: &Bucket, planned: &Planned) -> Result<()> {
+    task.progress
+        .begin("Auditing", "reading the earlier backup and binary logs");
+    let catalog = bucket.catalog(planned.outline.head()).await?;
+    let first = planned.outline.first_backup_of_window(&catalog.backups);
+    if let Some(backup) = first.filter(|first| first.id != planned.plan.backup.id) {
+        let (meter, bytes) = (task.progress.clone(), backup.bytes);
+        let read = bucket.download(&backup.data, move |file| {
+            std::io::copy(&mut Metered::new(file, meter, bytes), &mut std::io::sink())
+        });
+        read.await?;
+    }
     let mut numbers = planned.outline.entries_after(planned.first_entry);
     numbers.retain(|number| *number <= planned.plan.backup.entry_before);
     let reads = bucket

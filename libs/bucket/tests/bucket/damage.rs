@@ -56,13 +56,11 @@ async fn damaged_part_is_named() {
 #[tokio::test]
 async fn damaged_manifest_affects_one_backup() {
     let (archive, object) = (Archive::filled().await, "manifests/b3.json.zst.age");
-    for exists in each_damage(&archive, object, "manifests/b2.json.zst.age") {
+    for _ in each_damage(&archive, object, "manifests/b2.json.zst.age") {
         let catalog = archive.catalog().await;
         assert_eq!(Vec::from_iter(catalog.backups.iter().map(|backup| &backup.id)), ["b2"]);
         assert_eq!(Vec::from_iter(catalog.verifications.keys()), ["b2"]);
-        if exists {
-            assert_fails(archive.bucket.prune(&catalog, &[]).await, object);
-        }
+        assert_fails(archive.bucket.prune(&catalog, &[]).await, object);
     }
 }
 

@@ -47,15 +47,16 @@ async fn last_backup_is_never_deleted() {
     assert_eq!((archive.list("manifests").len(), archive.list("journal").len()), (2, 3));
 }
 
-/// Deleting the manifest of an unreadable backup lets retention continue, as the error says.
+/// Deleting the manifest and the verification of an unreadable backup lets retention continue, as the error says.
 #[tokio::test]
 async fn deleting_the_manifest_unblocks_retention() {
     let archive = Archive::filled().await;
     fs::write(archive.path("verified/b2.json.zst.age"), "").unwrap();
     assert_fails(
         archive.bucket.prune(&archive.catalog().await, &[]).await,
-        "delete the manifests",
+        "from manifests/ and verified/",
     );
+    fs::remove_file(archive.path("verified/b2.json.zst.age")).unwrap();
     fs::remove_file(archive.path("manifests/b2.json.zst.age")).unwrap();
     archive.bucket.prune(&archive.catalog().await, &[]).await.unwrap();
     assert_eq!((archive.list("verified").len(), archive.list("base").len()), (1, 1));
