@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-const MAX_WARNINGS: usize = 20;
+const MAX_WARNINGS: usize = 50;
+/// A step that warns about each table or statement must leave room for the later steps.
+const MAX_STEP_WARNINGS: usize = 10;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress(watch::Sender<Snapshot>);
@@ -15,14 +17,17 @@ pub(crate) struct Snapshot {
     pub(crate) step: &'static str,
     pub(crate) message: String,
     pub(crate) warnings: BTreeSet<String>,
+    earlier_warning_count: usize,
 }
 
 impl Progress {
     pub(crate) fn begin(&self, step: &'static str, message: impl Into<String>) {
         let detail = message.into();
         tracing::info!(step, detail, "began a step");
-        self.0
-            .send_modify(|snapshot| (snapshot.step, snapshot.message) = (step, detail));
+        self.0.send_modify(|snapshot| {
+            (snapshot.step, snapshot.message) = (step, detail);
+            snapshot.earlier_warning_count = snapshot.warnings.len();
+        });
     }
 
     pub(crate) fn report(&self, message: String) {
@@ -35,8 +40,15 @@ impl Progress {
 
     pub(crate) fn warn(&self, warning: String) {
         tracing::warn!(warning, "the operation has a warning");
-        self.0
-            .send_if_modified(|snapshot| snapshot.warnings.len() < MAX_WARNINGS && snapshot.warnings.insert(warning));
+        self.0.send_if_modified(|snapshot| {
+            let limit = MAX_WARNINGS.min(snapshot.earlier_warning_count + MAX_STEP_WARNINGS);
+            let has_room = snapshot.warnings.len() < limit;
+            snapshot.warnings.insert(if has_room {
+                warning
+            } else {
+                "the log has more warnings".to_owned()
+            })
+        });
     }
 
     /// Returns once nothing has changed during one whole `period`.
@@ -116,5 +128,17 @@ mod tests {
             stalled = progress.stalled(Duration::from_secs(10)) => assert_eq!(stalled.message, "table 50"),
             () = work => panic!("the stall was not detected"),
         }
+    }
+
+    /// A step with many warnings does not displace those of a later step, and the omission is stated.
+    #[test]
+    fn each_step_has_room_for_warnings() {
+        let progress = Progress::default();
+        (0..100).for_each(|table| progress.warn(format!("converted {table}")));
+        progress.begin("Archiving", "");
+        progress.warn("cannot be undone".to_owned());
+        let warnings = progress.snapshot().warnings;
+        assert_eq!(warnings.len(), MAX_STEP_WARNINGS + 2);
+        assert!(warnings.contains("cannot be undone") && warnings.contains("the log has more warnings"));
     }
 }

@@ -3,6 +3,8 @@
 //! This copies the rows of the grant tables. Account statements cannot set a secondary password from its hash, or grant a
 //! privilege on a table that the copy does not have.
 
+mod restrictions;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, anyhow};
@@ -34,6 +36,8 @@ const ACCOUNT_TABLES: [&str; 9] = [
 const OTHER_TABLES: [&str; 3] = ["role_edges", "plugin", "component"];
 const MAX_NAMES: usize = 20;
 
+type Row = BTreeMap<String, Option<String>>;
+
 /// The rows of each table. They include password hashes, and must not be logged.
 pub(super) struct Accounts(BTreeMap<&'static str, TextRows>);
 
@@ -41,7 +45,9 @@ impl Accounts {
     /// Reads the primary's accounts or, once a site is restored, those that it was given.
     pub(super) async fn read(group: &Group, sites: &mut [Site<'_>]) -> Result<Self> {
         let site = sites.iter_mut().max_by_key(|site| {
-            let is_primary = record::last_primary(group) == Some(site.name());
+            // A primary on a new volume has lost the accounts that its replicas still have.
+            let is_primary = record::last_primary(group) == Some(site.name())
+                && (group.status.lineage.first()).is_none_or(|last| last.server_uuid == site.seen.server_uuid);
             (
                 !restore::has_missed(group, &site.executed),
                 is_primary,
@@ -79,12 +85,22 @@ impl Accounts {
     }
 
     pub(super) async fn write(&self, task: &Task, copy: &mut Administrator) -> Result<()> {
+        self.warn_about_components(task, copy).await?;
+        let restored = copy.query("SELECT * FROM mysql.user").await?.concat();
+        let account = |row: &Row| (row.get("user").cloned(), row.get("host").cloned());
+        let restored: BTreeMap<_, _> = restored.iter().map(|row| (account(row), row)).collect();
         // The old and the new semi-sync plugins exclude each other, and the numbers of components differ between servers.
         copy.query("SET time_zone = '+00:00'; BEGIN; DELETE FROM mysql.plugin WHERE name LIKE 'rpl_semi_sync%'; DELETE FROM mysql.component")
             .await?;
         for (table, rows) in &self.0 {
-            for row in rows {
-                copy.query(&merge_row(table, row)).await?;
+            for mut row in rows.iter().cloned() {
+                if let Some(earlier) = restored.get(&account(&row)).filter(|_| *table == "user") {
+                    row.insert(
+                        restrictions::COLUMN.to_owned(),
+                        restrictions::merge_attributes(earlier, &row)?,
+                    );
+                }
+                copy.query(&merge_row(table, &row)).await?;
             }
         }
         let (current, options) = (self.pairs("user", "host"), &task.clients.mysql);
@@ -117,6 +133,20 @@ impl Accounts {
         Ok(())
     }
 
+    async fn warn_about_components(&self, task: &Task, copy: &mut Administrator) -> Result<()> {
+        let names =
+            |rows: &TextRows| BTreeSet::from_iter(rows.iter().filter_map(|row| row.get("component_urn")?.clone()));
+        let restored = names(&copy.query("SELECT * FROM mysql.component").await?.concat());
+        let current = self.0.get("component").map(names).unwrap_or_default();
+        let removed = Vec::from_iter(&restored - &current).join(", ");
+        if !removed.is_empty() {
+            task.progress.warn(format!(
+                "these components were only in the restored data, and are not installed: {removed}"
+            ));
+        }
+        Ok(())
+    }
+
     /// The user and one more column of each row.
     fn pairs(&self, table: &str, column: &str) -> BTreeSet<(&str, &str)> {
         let rows = self.0.get(table).into_iter().flatten();
@@ -137,7 +167,7 @@ pub(super) fn delete_rows(user: &str, host: &str) -> String {
 
 /// The current credentials replace the restored ones. Privileges are added, because a new group lacks those that were
 /// granted by hand, and a `REVOKE` may be the mistake to undo.
-fn merge_row(table: &str, row: &BTreeMap<String, Option<String>>) -> String {
+fn merge_row(table: &str, row: &Row) -> String {
     let (mut values, mut merges) = (Vec::new(), Vec::new());
     for (name, value) in row {
         let (column, value) = (
@@ -148,11 +178,6 @@ fn merge_row(table: &str, row: &BTreeMap<String, Option<String>>) -> String {
             "table_priv" | "column_priv" | "proc_priv" => {
                 format!("CONCAT_WS(',', NULLIF({column}, ''), NULLIF({value}, ''))")
             }
-            // A restored global privilege keeps its partial revokes.
-            "user_attributes" => format!(
-                "IF({column}->'$.Restrictions' IS NULL, CAST({value} AS JSON), \
-                 JSON_INSERT(IFNULL({value}, '{{}}'), '$.Restrictions', {column}->'$.Restrictions'))"
-            ),
             name if name.ends_with("_priv") || name.ends_with("_option") => format!("IF({column} = 'Y', 'Y', {value})"),
             _ => value.clone(),
         };

@@ -67,11 +67,16 @@ async fn skip_unlogged_account(stack: &Stack) -> TestResult {
         stack.lab().kill(&mysqld(replica)).await?;
     }
     let statements = [
+        "CREATE ROLE reader; CREATE USER auditor",
         "SET sql_log_bin = 0",
         "CREATE USER reports",
+        "GRANT reader TO auditor",
         "SET sql_log_bin = 1",
         "ALTER USER reports ACCOUNT LOCK",
         "GRANT SELECT ON app.* TO reports",
+        "REVOKE SELECT ON app.* FROM reports",
+        "REVOKE ALL PRIVILEGES, GRANT OPTION FROM reports",
+        "SET DEFAULT ROLE reader TO auditor",
         "INSERT INTO app.orders () VALUES ()",
     ];
     as_root(stack, IAD, &statements).await?;
@@ -79,7 +84,7 @@ async fn skip_unlogged_account(stack: &Stack) -> TestResult {
     let extraction = assert_restores(stack, &[], &Contents::of(stack, IAD).await?).await?;
     assert_eq!(
         extraction.stderr.matches("which changes an account").count(),
-        2,
+        5,
         "{}",
         extraction.stderr
     );
