@@ -14,6 +14,7 @@ use bloodraven_types::sql::quoted;
 use secrecy::ExposeSecret as _;
 
 use super::accounts::{self, Accounts};
+use super::space::CloneSize;
 use crate::restore::rebuild;
 use crate::scratch::{self, ACCOUNT, Scratch, check, disk};
 use crate::sql;
@@ -41,6 +42,8 @@ const CANNOT_CREATE_DIRECTORY: u16 = 1006;
 const TOO_MANY_CLONES: u16 = 3634;
 /// `ER_CLONE_DISK_SPACE`.
 const NO_SPACE_FOR_CLONE: u16 = 3873;
+/// How the server quotes `ENOSPC`.
+const NO_SPACE_ON_DEVICE: &str = "errno: 28 ";
 
 /// A site's volume has no room for the clone.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +51,7 @@ const NO_SPACE_FOR_CLONE: u16 = 3873;
 pub(super) struct VolumeTooSmall(String);
 
 pub(super) struct Donor {
-    pub(super) data_bytes: u64,
+    pub(super) size: CloneSize,
     scratch: Scratch,
     host: Host,
     port: u16,
@@ -90,9 +93,9 @@ impl Donor {
             format!("--port={port}"),
             format!("--bind-address={}", bind_address(&host)),
         ]);
-        // A clone gets only the redo that is written while it runs. The directory exists since MySQL 8.0.30.
+        // The redo log counts separately. Its directory exists since MySQL 8.0.30.
         let redo_bytes = disk::size(&launcher.data.join("#innodb_redo")).unwrap_or(0);
-        let data_bytes = disk::size(&launcher.data)?.saturating_sub(redo_bytes);
+        let file_bytes = disk::size(&launcher.data)?.saturating_sub(redo_bytes);
         let started = launcher.start().await;
         if started.is_err() {
             std::fs::remove_file(&token_file)?;
@@ -122,7 +125,7 @@ impl Donor {
             ..task.clients.mysql.clone()
         };
         Ok(Self {
-            data_bytes,
+            size: CloneSize::read(&mut scratch.session, file_bytes).await?,
             scratch,
             host,
             port,
@@ -195,11 +198,11 @@ impl Donor {
     /// Only the restarted recipient shows whether the clone has succeeded.
     pub(super) async fn clone_into(&self, recipient: &MysqlSession) -> Result<()> {
         match recipient.clone_from_outside(&self.host, self.port, &self.login).await {
-            Err(DatabaseError::Refused {
-                code: NO_SPACE_FOR_CLONE,
-                detail,
-                ..
-            }) => bail!(VolumeTooSmall(detail.trim_end_matches('.').to_owned())),
+            Err(DatabaseError::Refused { code, detail, .. })
+                if code == NO_SPACE_FOR_CLONE || detail.contains(NO_SPACE_ON_DEVICE) =>
+            {
+                bail!(VolumeTooSmall(detail.trim_end_matches('.').to_owned()))
+            }
             Err(DatabaseError::Refused { code, detail, .. }) => bail!("the clone failed with error {code}: {detail}"),
             Ok(()) | Err(_) => Ok(()),
         }

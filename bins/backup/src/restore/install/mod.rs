@@ -115,9 +115,11 @@ impl Installation<'_> {
             let mut donor = Box::pin(Donor::start(task, source, plan, &self.marker, needs_guard)).await?;
             if restore::unfinished(&group).is_none() {
                 // Once data is discarded, an estimate must not block the restore that brings the group back.
-                space::require_room(task, donor.data_bytes).await?;
+                space::require_room(task, donor.size).await?;
                 let busy = preflight::rehearse(task, &mut donor).await?;
                 claim::take(task).await?;
+                // During the wait for the claim, a disk may have filled or a site may have been resumed.
+                space::require_room(task, donor.size).await?;
                 preflight::rehearse_busy(task, &mut donor, &busy).await?;
                 timeline::require_abandoned(task, former_head.as_ref()).await?;
             }

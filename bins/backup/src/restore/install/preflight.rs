@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::Plan;
+use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::repair::reclone::check_droppable;
+use bloodraven_failover::restore;
 use bloodraven_ports::DatabaseSession as _;
+use bloodraven_types::group::SiteStatus;
 use bloodraven_types::{Group, SiteName};
 use tokio::time::{Instant, sleep};
 
@@ -32,7 +35,25 @@ pub(super) async fn check_sites<'a>(task: &'a Task, group: &Group, plan: &Plan) 
         let checked = check_site(site, plan).await;
         checked.map_err(|error| with_pause_advice(group, site.name(), &error))?;
     }
+    if sites.iter().any(|site| site.seen.serves_writes()) && restore::unfinished(group).is_none() {
+        check_fence_is_reversible(group)?;
+    }
     Ok(sites)
+}
+
+/// A primary that lacks another site's transactions is not re-asserted. If the restore ended after its fence, only an
+/// emergency failover would bring a writer back, and that needs the write lease.
+fn check_fence_is_reversible(group: &Group) -> Result<()> {
+    let is_errant =
+        |site: &&SiteStatus| site.divergent_gtid.is_some() && !fitness::has_problem(&site.problems, code::NOT_RESTORED);
+    match group.status.sites.iter().find(is_errant) {
+        Some(site) if !group.spec.write_lease.enabled => bail!(
+            "\"{}\" has errant transactions and the group has no write lease, so a restore that fails would leave the primary \
+             read-only; reclone that site, or accept this by setting super_read_only = ON on the primary first",
+            site.name
+        ),
+        Some(_) | None => Ok(()),
+    }
 }
 
 async fn check_site(site: &mut Site<'_>, plan: &Plan) -> Result<()> {

@@ -43,7 +43,7 @@ pub(super) fn with_pause_advice(group: &Group, site: &SiteName, error: &anyhow::
     // The volumes usually have one size, so pausing would only empty the next site.
     if error.is::<VolumeTooSmall>() {
         return anyhow!(
-            "cannot restore \"{site}\": {error}; enlarge the sites' volumes, or choose another point with `kubectl bloodraven \
+            "cannot restore \"{site}\": {error}; free or add space on the sites' volumes, or choose another point with `kubectl bloodraven \
              restore {} --replace`",
             group.key.name
         );

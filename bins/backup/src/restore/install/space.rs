@@ -11,9 +11,9 @@ use super::site::{STATEMENT_TIMEOUT, Site};
 use crate::sql;
 use crate::task::Task;
 
-/// A site keeps its system tablespaces and its redo and undo logs until it restarts with the clone.
-const SYSTEM_FILE_BYTES: u64 = 256 << 20;
-/// For the clone's redo log, and for the first writes.
+/// A site keeps its system tablespaces and its undo logs until it restarts with the clone.
+const SYSTEM_FILE_BYTES: u64 = 160 << 20;
+/// For the temporary files of the restart, and for the first writes.
 const RESERVE_BYTES: u64 = 64 << 20;
 /// Enough for a sidecar to reconnect.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -23,6 +23,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TABLESPACE_BYTES: &str = "SELECT COALESCE(SUM(t.allocated_size), 0) FROM information_schema.innodb_tablespaces t \
      JOIN (SELECT DISTINCT space FROM information_schema.innodb_datafiles WHERE path NOT LIKE '/%') f USING (space) \
      WHERE t.space_type IN ('Single', 'General') AND t.name <> 'mysql' AND t.name NOT LIKE 'mysql/%'";
+
+/// The holes that page compression leaves in files. Without such a table, the difference comes from a file system that
+/// compresses, which the sites may not have.
+const HOLE_BYTES: &str = "SELECT COALESCE(SUM(file_size - LEAST(file_size, allocated_size)), 0) FROM information_schema.innodb_tablespaces \
+     WHERE EXISTS (SELECT 1 FROM information_schema.tables WHERE create_options REGEXP '(?i)COMPRESSION=.(zlib|lz4)')";
+
+/// What a clone of the restored copy occupies.
+#[derive(Clone, Copy)]
+pub(super) struct CloneSize {
+    data_bytes: u64,
+    redo_bytes: u64,
+}
+
+impl CloneSize {
+    /// `file_bytes` is the length of the copy's files, without its redo log.
+    pub(super) async fn read(copy: &mut Administrator, file_bytes: u64) -> Result<Self> {
+        Ok(Self {
+            data_bytes: file_bytes.saturating_sub(sql::value(copy, HOLE_BYTES).await?),
+            redo_bytes: read_redo_bytes(copy).await?,
+        })
+    }
+
+    /// MySQL demands room for the donor's whole redo log. At its restart, a site allocates its own beside the old one.
+    fn bytes_on_site(self, site_redo_bytes: u64) -> u64 {
+        self.data_bytes + self.redo_bytes.max(site_redo_bytes) + RESERVE_BYTES
+    }
+}
 
 /// The sites on one file system.
 #[derive(Default)]
@@ -46,24 +73,29 @@ pub(super) async fn require_known(task: &Task, sites: &[Site<'_>]) -> Result<()>
 }
 
 /// Refuses the restore unless each site has room for a clone of this size.
-pub(super) async fn require_room(task: &Task, data_bytes: u64) -> Result<()> {
+pub(super) async fn require_room(task: &Task, size: CloneSize) -> Result<()> {
     let sites = Site::open_all(task, &task.clients.group().await?).await?;
     let (mut volumes, deadline) = (BTreeMap::<_, Volume>::new(), Instant::now() + REPORT_TIMEOUT);
     for site in &sites {
+        let read = async { read_redo_bytes(&mut site.connect().await?).await };
+        let redo_bytes = timeout(STATEMENT_TIMEOUT, read)
+            .await
+            .with_context(|| format!("\"{}\" does not respond", site.name()))??;
+        let clone_bytes = size.bytes_on_site(redo_bytes);
         match measure(site, deadline).await {
             Ok((free, dropped_bytes)) => {
                 let volume = volumes.entry(free.volume).or_default();
                 volume.sites.push(format!("\"{}\"", site.name()));
                 volume.free_bytes = free.bytes;
-                volume.needed_bytes += (data_bytes + RESERVE_BYTES).saturating_sub(dropped_bytes);
+                volume.needed_bytes += clone_bytes.saturating_sub(dropped_bytes);
             }
-            Err(unknown) => check_declared_size(task, &unknown, data_bytes)?,
+            Err(unknown) => check_declared_size(task, &unknown, clone_bytes + redo_bytes + SYSTEM_FILE_BYTES)?,
         }
     }
     for volume in volumes.values() {
         ensure!(
             volume.free_bytes >= volume.needed_bytes,
-            "the volume of {} needs {} MiB of free space for the restored data, and has {} MiB; enlarge it, delete other \
+            "the volume of {} needs {} MiB of free space for the restored data and a new redo log, and has {} MiB; enlarge it, delete other \
              files from it, or leave a site out with `kubectl bloodraven pause`",
             volume.sites.join(" and "),
             volume.needed_bytes.div_ceil(1 << 20),
@@ -104,6 +136,17 @@ async fn read_dropped_bytes(session: &mut Administrator) -> Result<u64> {
     Ok(bytes)
 }
 
+/// The size of the redo log, whichever variables set it. Before MySQL 8.0.30, only the second form exists.
+async fn read_redo_bytes(session: &mut Administrator) -> Result<u64> {
+    match sql::rows(session, "SHOW GLOBAL STATUS LIKE 'Innodb_redo_log_capacity_resized'")
+        .await?
+        .pop()
+    {
+        Some(row) => row.get("value"),
+        None => sql::value(session, "@@innodb_log_file_size * @@innodb_log_files_in_group").await,
+    }
+}
+
 fn with_size_advice(unknown: &Error) -> Error {
     anyhow!(
         "{unknown:#}; set backup.site-volume-bytes to the space that each server can use, or run this release's sidecar with \
@@ -111,11 +154,11 @@ fn with_size_advice(unknown: &Error) -> Error {
     )
 }
 
-fn check_declared_size(task: &Task, unknown: &Error, data_bytes: u64) -> Result<()> {
+fn check_declared_size(task: &Task, unknown: &Error, file_bytes: u64) -> Result<()> {
     let size = task.clients.config.backup.site_volume_bytes;
     let size = size.ok_or_else(|| with_size_advice(unknown))?;
     // A file system uses about 5% of its volume itself.
-    let needed = data_bytes + data_bytes / 20 + SYSTEM_FILE_BYTES + RESERVE_BYTES;
+    let needed = file_bytes + file_bytes / 20;
     ensure!(
         size >= needed,
         "{unknown:#}; the restored data needs {} MiB, but backup.site-volume-bytes is {} MiB; enlarge the volume, and raise that \

@@ -27,12 +27,16 @@ impl Volume {
         self.0.path().join(name)
     }
 
-    /// Resizes a filler file, so that this much space is free.
+    /// Resizes the file system, so that this much space is free.
     pub(crate) fn leave_free(&self, mebibytes: u64) -> TestResult {
-        let filler = std::fs::File::create(self.path("filler"))?;
         let volume = nix::sys::statvfs::statvfs(self.0.path())?;
-        let excess = volume.blocks_available() * volume.fragment_size() - (mebibytes << 20);
-        Ok(nix::fcntl::posix_fallocate(&filler, 0, excess.try_into()?)?)
+        let size = (volume.blocks() - volume.blocks_available()) * volume.fragment_size() + (mebibytes << 20);
+        let resized = Command::new("mount")
+            .args(["-o", &format!("remount,size={size}")])
+            .arg(self.0.path())
+            .output()?;
+        assert!(resized.status.success(), "{resized:?}");
+        Ok(())
     }
 }
 

@@ -45,6 +45,9 @@ pub(super) async fn start(options: StackOptions) -> TestResult<Stack> {
     Ok(stack)
 }
 
+/// MySQL throttles a clone only after it has run at full speed for about 200 ms, which is enough for an empty server.
+pub(super) const PADDING: &str = "CREATE TABLE app.padding (id INT PRIMARY KEY) AUTOEXTEND_SIZE = 256M";
+
 /// Executes a statement, and returns its GTID.
 pub(super) async fn commit(stack: &Stack, site: &str, statement: &str) -> TestResult<String> {
     let before: GtidSet = executed_gtids(stack, site).await?.parse()?;

@@ -7,7 +7,7 @@ use bloodraven_stack::{Component, Stack, Storage};
 use bloodraven_types::Group;
 use bloodraven_types::backup::{Operation, OperationKind};
 
-use super::checks::{Contents, assert_refused, assert_restores, start};
+use super::checks::{Contents, PADDING, assert_refused, assert_restores, commit, start};
 use crate::fleet::fixture::{
     IAD, ORD, PDX, SCENARIO_TIMEOUT, TestResult, eventually, fail_over_to, insert, options, run,
 };
@@ -17,7 +17,14 @@ use crate::fleet::fixture::{
 #[tokio::test(flavor = "multi_thread")]
 async fn operations_are_killed_at_each_step() -> TestResult {
     let stack = start(options("backup-kills").with_backup(Storage::S3)).await?;
-    let verification = ["Planning", "Downloading", "Recovering", "Replaying", "Checking"];
+    let verification = [
+        "Planning",
+        "Downloading",
+        "Recovering",
+        "Replaying",
+        "Checking",
+        "Auditing",
+    ];
     let first_backup = kill_at_each(&stack, OperationKind::Verification, &verification)
         .await?
         .plan
@@ -87,6 +94,7 @@ async fn the_archive_outlasts_an_unreachable_bucket() -> TestResult {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_failover_waits_for_a_backup() -> TestResult {
     let stack = start(options("busy-donor").with_backup(Storage::Directory)).await?;
+    commit(&stack, IAD, PADDING).await?;
     run(&stack, &format!("pause orders {ORD}")).await?;
     stack.configure_archiver("backup.mysqld-options", r#"["--loose-clone-max-data-bandwidth=1"]"#);
     stack.restart(Component::Backup).await?;

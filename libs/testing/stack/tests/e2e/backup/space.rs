@@ -2,37 +2,37 @@
 
 use std::process::Command;
 
+use bloodraven_failover::restore::unfinished;
 use bloodraven_stack::{Component, Stack, Storage};
-use bloodraven_types::backup::{Operation, OperationKind, RestoreRequest};
+use bloodraven_types::backup::{Operation, OperationKind};
 
-use super::checks::{commit, start};
+use super::checks::{PADDING, start};
 use crate::fleet::fixture::{
-    IAD, ORD, PDX, SCENARIO_TIMEOUT, TestResult, as_root, catch_up, mysqld, options, prepare, wait_for_commit,
+    IAD, ORD, PDX, SCENARIO_TIMEOUT, TestResult, as_root, catch_up, eventually, mysqld, options, prepare, run,
+    wait_for_commit,
 };
 use crate::volume::Volume;
 
-/// Requires that the restore ends before it takes the claim, and returns its message.
-async fn refusal(stack: &Stack, request: RestoreRequest) -> TestResult<String> {
-    let epoch = stack.read_group().await?.epoch();
-    let id = stack.request_restore(OperationKind::Restore, request).await?;
-    let decided = stack.wait_until("a refusal or a claim", SCENARIO_TIMEOUT * 3, |group| {
+const AMPLE_MIB: u64 = 1200;
+
+/// Requires that the restore is refused, and returns the reason.
+async fn refusal(stack: &Stack) -> TestResult<String> {
+    let id = stack.request_operation(OperationKind::Restore).await?;
+    let decided = stack.wait_until("a refusal or the point of no return", SCENARIO_TIMEOUT * 3, |group| {
         let restore = Operation::latest(group, OperationKind::Restore);
-        group.epoch() != epoch || restore.is_some_and(|restore| restore.id == id && !restore.is_running())
+        unfinished(group).is_some() || restore.is_some_and(|restore| restore.id == id && !restore.is_running())
     });
-    assert_eq!(decided.await?.epoch(), epoch);
+    let group = decided.await?;
+    assert!(unfinished(&group).is_none(), "{:#?}", group.status.backup);
     Ok(stack.wait_for_operation(&id).await?.message)
 }
 
-/// A restore is refused by the real space of a volume that two sites share, and succeeds with the space that it asks for.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_must_fit_the_free_space() -> TestResult {
-    let Some(volume) = Volume::mount(1200)? else {
-        return Ok(());
-    };
-    let options = options("full-volume").with_backup(Storage::Directory);
+/// Starts a group in which these sites have their data on the volume, which is declared as far larger than it is.
+async fn start_on(volume: &Volume, hint: &str, sites: &[&str]) -> TestResult<Stack> {
+    let options = options(hint).with_backup(Storage::Directory);
     let options = options.with_setting(Component::Backup, "backup.site-volume-bytes", "1099511627776");
     let stack = Box::pin(Stack::provision(options)).await?;
-    for site in [PDX, ORD] {
+    for site in sites {
         let (data, moved) = (&stack.lab().site(site)?.data_dir, volume.path(site));
         stack.lab().stop(&mysqld(site)).await?;
         assert!(Command::new("mv").args([data, &moved]).status()?.success());
@@ -42,30 +42,91 @@ async fn a_restore_must_fit_the_free_space() -> TestResult {
     stack.start_components().await?;
     prepare(&stack).await?;
     stack.wait_until_archived().await?;
-    let create = "CREATE TABLE app.large (id INT PRIMARY KEY) AUTOEXTEND_SIZE = 160M";
-    as_root(&stack, IAD, &[create]).await?;
-    let mut request = RestoreRequest::default();
-    request.before_gtid = Some(commit(&stack, IAD, "DROP TABLE app.large").await?);
+    Ok(stack)
+}
+
+/// Nearly fills the volume, and returns the MiB that the refusal of a restore then asks for.
+async fn demand(stack: &Stack, volume: &Volume) -> TestResult<u64> {
+    volume.leave_free(60)?;
+    let message = refusal(stack).await?;
+    let (_, rest) = message.split_once(" needs ").ok_or(message.as_str())?;
+    volume.leave_free(AMPLE_MIB)?;
+    Ok(rest.split(' ').next().unwrap_or_default().parse()?)
+}
+
+/// A restore succeeds with exactly the space that its refusal asks for, also on a site with a large redo log.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_demanded_space_is_enough() -> TestResult {
+    let Some(volume) = Volume::mount(AMPLE_MIB)? else {
+        return Ok(());
+    };
+    let stack = start_on(&volume, "full-volume", &[PDX]).await?;
+    for redo in [16, 320] {
+        // The comment keeps the variable from servers before 8.0.30.
+        let resize = format!(
+            "SET @unused = 0 /*!80030 , PERSIST innodb_redo_log_capacity = {} */",
+            redo << 20
+        );
+        as_root(&stack, PDX, &[&resize]).await?;
+        stack.lab().stop(&mysqld(PDX)).await?;
+        stack.lab().start(&mysqld(PDX)).await?;
+        eventually("the allocation of all redo files", SCENARIO_TIMEOUT, async || {
+            let files = volume.path(PDX).join("#innodb_redo").read_dir().ok();
+            Ok(files.is_none_or(|files| files.count() >= 32).then_some(()))
+        })
+        .await?;
+        volume.leave_free(demand(&stack, &volume).await? + 1)?;
+        let id = stack.request_operation(OperationKind::Restore).await?;
+        stack.wait_for_success(&id).await?;
+        volume.leave_free(AMPLE_MIB)?;
+        stack.wait_until_archived().await?;
+    }
+    let log = std::fs::read_to_string(&stack.lab().site(PDX)?.log)?;
+    assert!(!log.contains("Cannot resize redo log file"), "{log}");
+    Ok(stack.down().await?)
+}
+
+/// Sites that share a volume need room for a clone each, but not for the tables that they have, even compressed ones.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_demand_is_what_the_clones_add() -> TestResult {
+    let Some(volume) = Volume::mount(AMPLE_MIB)? else {
+        return Ok(());
+    };
+    let stack = start_on(&volume, "shared-volume", &[PDX, ORD]).await?;
+    let both = demand(&stack, &volume).await?;
+    let packed = "CREATE TABLE app.packed (id INT PRIMARY KEY, body LONGTEXT) COMPRESSION = 'zlib'; \
+         INSERT INTO app.packed VALUES (1, REPEAT('x', 60 << 20))";
+    as_root(&stack, IAD, &[PADDING, packed]).await?;
     for site in [PDX, ORD] {
         catch_up(&stack, site, IAD).await?;
+        as_root(&stack, site, &["FLUSH TABLES app.packed FOR EXPORT"]).await?;
     }
+    run(&stack, "pause orders ord").await?;
+    // The clone also frees the binary log, which has the row uncompressed.
+    let one = demand(&stack, &volume).await? + 60;
+    assert!(
+        both.abs_diff(2 * one) < 40,
+        "{both} MiB for both sites, {one} MiB for one"
+    );
+    Ok(stack.down().await?)
+}
 
-    // This is enough for either site, but not for both.
-    volume.leave_free(340)?;
-    let message = refusal(&stack, request.clone()).await?;
-    let (_, rest) = (message.split_once("the volume of \"pdx\" and \"ord\" needs ")).ok_or(message.as_str())?;
-    let needed: u64 = rest.split(' ').next().unwrap_or_default().parse()?;
-    wait_for_commit(&stack, IAD).await?;
-
-    volume.leave_free(needed + 20)?;
-    let id = stack.request_restore(OperationKind::Restore, request).await?;
-    stack.wait_for_success(&id).await?;
-
-    // The space of the data that a site drops counts as free.
-    stack.wait_until_archived().await?;
-    volume.leave_free(needed + 60 - 2 * 160)?;
+/// A disk that fills while the restore waits for the claim is noticed before the fence.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_space_is_checked_again_with_the_claim() -> TestResult {
+    let Some(volume) = Volume::mount(AMPLE_MIB)? else {
+        return Ok(());
+    };
+    let stack = start_on(&volume, "filling-volume", &[PDX]).await?;
+    run(&stack, "claim orders --kind=update --owner=test").await?;
     let id = stack.request_operation(OperationKind::Restore).await?;
-    stack.wait_for_success(&id).await?;
+    stack.wait_for_step(0, "Claiming").await?;
+    volume.leave_free(60)?;
+    // This outlasts the sidecar's last report.
+    run(&stack, "claim orders --kind=update --owner=test --ttl=6s").await?;
+    let refused = stack.wait_for_operation(&id).await?;
+    assert!(refused.message.contains("the volume of \"pdx\" needs"), "{refused:#?}");
+    wait_for_commit(&stack, IAD).await?;
     Ok(stack.down().await?)
 }
 
@@ -80,7 +141,7 @@ async fn an_unmeasured_volume_needs_a_declared_size() -> TestResult {
     ] {
         let stack = start(options.with_backup(Storage::Directory)).await?;
         stack.kill_sidecar(ORD).await?;
-        let message = refusal(&stack, RestoreRequest::default()).await?;
+        let message = refusal(&stack).await?;
         assert!(message.contains(reason), "{message}");
         stack.down().await?;
     }
