@@ -65,7 +65,7 @@ impl Dispatcher<'_> {
                     let work = Box::pin(worker::run(self.clients.clone(), kind, fingerprint(&group, operation)));
                     AbortOnDropHandle::new(tokio::spawn(async move {
                         if let Err(error) = work.await {
-                            tracing::warn!(%kind, error = format!("{error:#}"), "the operation will be started again");
+                            tracing::warn!(%kind, error = format!("{error:#}"), "the attempt has ended without a result; another follows if the operation is still running");
                         }
                     }))
                 });

@@ -5,26 +5,36 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use bloodraven_archive::must_finish;
+use bloodraven_archive::{can_cancel, must_finish};
 use bloodraven_kubernetes::{JobState, KubernetesJobs};
 use bloodraven_ports::Clock as _;
 use bloodraven_types::backup::{Operation, OperationKind};
 use bloodraven_types::{Group, GroupStatus};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::clients::Clients;
+use crate::restore::release_unused_claim;
 use crate::task::{find_running, fingerprint};
 
 /// A Job's name may have 63 characters.
 const GROUP_NAME_CHARS: usize = 36;
 /// A pod that cannot start would block all later operations of its kind, even after the template is corrected.
 const START_TIMEOUT: Duration = Duration::from_hours(1);
+/// After this time without a pod, a restore gives back a group whose data is intact. Its next pod takes the claim again.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct JobRunner {
     jobs: KubernetesJobs,
     template: PathBuf,
     /// The Job that may exist for each kind.
-    started: BTreeMap<OperationKind, String>,
+    started: BTreeMap<OperationKind, StartedJob>,
+}
+
+struct StartedJob {
+    name: String,
+    /// Since when it has had no ready pod.
+    waiting_since: Option<Instant>,
 }
 
 impl JobRunner {
@@ -46,29 +56,34 @@ impl JobRunner {
             "{kind}-{:.GROUP_NAME_CHARS$}-{fingerprint}",
             group.key.name.replace('.', "-")
         );
-        // A pod that cannot start would never notice that its operation has ended. Other Jobs stay, for their logs.
-        let is_abandoned =
-            |started: &&String| **started != name || (!operation.is_running() && operation.attempts == 0);
-        if let Some(abandoned) = self.started.get(&kind).filter(is_abandoned) {
-            self.jobs.delete(abandoned).await?;
-            self.started.remove(&kind);
+        if let Some(job) = self
+            .started
+            .get(&kind)
+            .filter(|job| job.name != name || !operation.is_running())
+        {
+            // A pod that cannot start would never notice that its operation has ended. Other Jobs stay, for their logs.
+            let is_stuck = job.waiting_since.is_some() && self.jobs.state(&job.name).await? == JobState::Waiting;
+            if job.name != name || operation.attempts == 0 || is_stuck {
+                self.jobs.delete(&job.name).await?;
+                self.started.remove(&kind);
+            }
         }
         if !operation.is_running() {
+            self.started.entry(kind).and_modify(|job| job.waiting_since = None);
             return Ok(());
         }
-        self.started.insert(kind, name.clone());
-        let (message, has_ended) = match self.jobs.state(&name).await? {
-            JobState::Active
-                if operation.attempts == 0 && clients.clock.now().since(operation.start_time) > START_TIMEOUT =>
-            {
-                (
-                    format!(
-                        "the pod of the Job {name} has not started in an hour; check its Events, image, volume and resources"
-                    ),
-                    true,
-                )
-            }
-            JobState::Active => return Ok(()),
+        let state = self.jobs.state(&name).await?;
+        let waited = self.track_wait(kind, &name, &state);
+        let is_unattended = waited > CLAIM_TIMEOUT && can_cancel(group, kind);
+        let (message, has_ended) = match state {
+            JobState::Waiting if is_unattended && waited > START_TIMEOUT => (
+                format!(
+                    "the pod of the Job {name} has not started in an hour; check its Events, image, volume and resources"
+                ),
+                true,
+            ),
+            JobState::Waiting if waited > CLAIM_TIMEOUT => (format!("waiting for the pod of the Job {name}"), false),
+            JobState::Waiting | JobState::Active => return Ok(()),
             JobState::Ended(_) if must_finish(group, kind) => return Ok(self.jobs.delete(&name).await?),
             JobState::Ended(reason) => (
                 format!("the Job {name} has ended without a result ({reason}); see its log"),
@@ -81,6 +96,9 @@ impl JobRunner {
         };
         let change = |group: &Group, status: &mut GroupStatus| {
             if let Some(mut operation) = find_running(group, kind, &fingerprint).cloned() {
+                if is_unattended && kind == OperationKind::Restore {
+                    release_unused_claim(group, status)?;
+                }
                 operation.message.clone_from(&message);
                 if has_ended && !must_finish(group, kind) {
                     operation.end(Err(message.clone()), clients.clock.now());
@@ -90,6 +108,15 @@ impl JobRunner {
             Ok(())
         };
         clients.update_status(change).await.map(drop)
+    }
+
+    /// Returns for how long this process has seen the Job without a ready pod.
+    fn track_wait(&mut self, kind: OperationKind, name: &str, state: &JobState) -> Duration {
+        let earlier = self.started.get(&kind).and_then(|job| job.waiting_since);
+        let waiting_since = (*state != JobState::Active).then(|| earlier.unwrap_or_else(Instant::now));
+        let name = name.to_owned();
+        self.started.insert(kind, StartedJob { name, waiting_since });
+        waiting_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     async fn create(&self, group: &Group, name: &str, kind: OperationKind, fingerprint: &str) -> Result<()> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use bloodraven_archive::running_operation;
+use bloodraven_archive::{operation_uuid, running_operation};
 use bloodraven_types::backup::{Operation, OperationKind};
 use bloodraven_types::{Group, GroupStatus};
 use uuid::Uuid;
@@ -20,15 +20,6 @@ pub(crate) struct Task {
     /// For the scratch server. It may have the files of an earlier attempt.
     pub(crate) directory: PathBuf,
     pub(crate) progress: Progress,
-}
-
-/// Identifies an operation even if its ID has been used before.
-pub(crate) fn operation_uuid(group: &Group, operation: &Operation) -> Uuid {
-    let name = format!(
-        "{}/{}/{}/{}",
-        group.uid, operation.kind, operation.id, operation.start_time
-    );
-    Uuid::new_v5(&Uuid::NAMESPACE_OID, name.as_bytes())
 }
 
 /// A short form of [`operation_uuid`].

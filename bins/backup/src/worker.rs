@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use bloodraven_archive::must_finish;
+use bloodraven_archive::{can_cancel, must_finish, operation_uuid};
 use bloodraven_ports::Clock as _;
 use bloodraven_types::backup::OperationKind;
 use bloodraven_types::text::escape_controls;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::clients::Clients;
 use crate::progress::Progress;
 use crate::scratch::disk;
-use crate::task::{Task, find_running, operation_uuid};
+use crate::task::{Task, find_running};
 use crate::{base_backup, restore};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -89,8 +89,9 @@ async fn finish(task: &Task) -> Result<()> {
 
 async fn attempt(task: &Task) -> Result<String> {
     let kind = task.operation.kind;
+    let must_continue = |group: Group| must_finish(&group, kind) || !can_cancel(&group, kind);
     ensure!(
-        task.operation.attempts <= MAX_ATTEMPTS || must_finish(&task.clients.group().await?, kind),
+        task.operation.attempts <= MAX_ATTEMPTS || must_continue(task.clients.group().await?),
         "the operation was interrupted {MAX_ATTEMPTS} times; check the memory limit and the volume of its pod"
     );
     let work = match kind {

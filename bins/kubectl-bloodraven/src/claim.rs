@@ -82,7 +82,7 @@ pub(crate) async fn release(server: &Server, options: &Release) -> anyhow::Resul
         let group = server.group(&options.group).await?;
         if bloodraven_failover::restore::is_replacing_data(&group) && !options.force {
             let problem = "not released: a restore is replacing the sites' data, so a failover could promote a site with \
-                           the wrong data; wait for it, or choose another point with `restore --replace`. To repair the \
+                           the wrong data; wait for it, or run `restore --cancel` or `restore --replace`. To repair the \
                            sites manually, stop the archiver and its Job, and pass --force";
             return Ok(report_error(exit::NOT_STARTED, problem));
         }

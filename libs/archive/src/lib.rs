@@ -24,5 +24,7 @@ pub use format::{
 pub use journal::{Restored, UnrelatedHistory};
 pub use outline::{Outline, Window};
 pub use plan::{Plan, PlanError, Planner, Point, Replay};
-pub use requests::{RequestStep, can_cancel, must_finish, next_request_step, running_operation};
+pub use requests::{
+    RequestStep, can_cancel, check_url, must_finish, next_request_step, operation_uuid, running_operation,
+};
 pub use retention::expired_backups;

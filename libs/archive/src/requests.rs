@@ -3,6 +3,7 @@
 use bloodraven_failover::restore::{is_replacing_data, unfinished};
 use bloodraven_types::backup::{Operation, OperationKind, RestoreRequest};
 use bloodraven_types::{Group, Timestamp, annotation};
+use uuid::Uuid;
 
 use crate::plan::Point;
 
@@ -24,7 +25,19 @@ pub fn must_finish(group: &Group, kind: OperationKind) -> bool {
 
 /// Whether the operation has discarded no data. The write that cancels a restore must also release its claim.
 pub fn can_cancel(group: &Group, kind: OperationKind) -> bool {
-    kind != OperationKind::Restore || unfinished(group).is_none()
+    // A restore still runs after it has released the claim, until the group accepts writes.
+    let has_replaced_data = (group.status.restore.as_deref().zip(running_operation(group, kind)))
+        .is_some_and(|(restore, operation)| restore.marker.as_uuid() == operation_uuid(group, operation));
+    kind != OperationKind::Restore || (unfinished(group).is_none() && !has_replaced_data)
+}
+
+/// Identifies an operation even if its ID has been used before.
+pub fn operation_uuid(group: &Group, operation: &Operation) -> Uuid {
+    let name = format!(
+        "{}/{}/{}/{}",
+        group.uid, operation.kind, operation.id, operation.start_time
+    );
+    Uuid::new_v5(&Uuid::NAMESPACE_OID, name.as_bytes())
 }
 
 /// The group's running operation of this kind.
@@ -36,6 +49,19 @@ pub fn running_operation(group: &Group, kind: OperationKind) -> Option<&Operatio
 pub fn next_request_step(group: &Group, now: Timestamp) -> Option<RequestStep> {
     let accepted = OperationKind::ALL.iter().find_map(|kind| accept(group, *kind, now));
     accepted.or_else(|| cancel(group, now))
+}
+
+/// Refuses a bucket's URL that may have a secret, because URLs appear in the status and in logs.
+///
+/// # Errors
+/// With the reason, which does not repeat the URL.
+pub fn check_url(url: &str) -> Result<(), String> {
+    if url.contains(['@', '?']) {
+        return Err(
+            "the bucket's URL must not have credentials or a query; pass them as environment variables".to_owned(),
+        );
+    }
+    Ok(())
 }
 
 fn operation_id(text: &str) -> String {
@@ -68,6 +94,7 @@ fn read_request(group: &Group, value: &str, operation: &mut Operation) -> Result
     if let Some(unknown) = fields.keys().find(|name| known.get(name).is_none()) {
         return Err(format!("the field {unknown:?} is unknown or null"));
     }
+    check_url(request.from.as_deref().unwrap_or_default())?;
     Point::try_from(&request).map_err(|error| error.to_string())?;
     if operation.kind == OperationKind::Restore && request.confirm != Some(group.uid.to_string()) {
         return Err("`confirm` must be the group's metadata.uid; use `kubectl bloodraven restore`".to_owned());

@@ -39,10 +39,7 @@ impl Bucket {
     /// # Errors
     /// If the URL is invalid or credentials are missing.
     pub fn open(options: &BucketOptions, key: Key) -> Result<Self, BucketError> {
-        if options.url.contains(['@', '?']) {
-            let problem = "the bucket's URL must not have credentials or a query; pass them as environment variables";
-            return Err(BucketError::Unusable(problem.to_owned()));
-        }
+        bloodraven_archive::check_url(&options.url).map_err(BucketError::Unusable)?;
         let url = options.url.trim_end_matches('/').to_owned();
         let store = options
             .connect()

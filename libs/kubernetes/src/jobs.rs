@@ -25,7 +25,9 @@ pub struct KubernetesJobs {
 pub enum JobState {
     /// There is no such Job.
     Absent,
-    /// The Job has a pod, or will start one.
+    /// The Job has no ready pod, but will try to start one.
+    Waiting,
+    /// The Job has a ready pod.
     Active,
     /// The Job starts no more pods, for this reason.
     Ended(String),
@@ -60,7 +62,11 @@ impl KubernetesJobs {
         let end = conditions.into_iter().flatten().find(|condition| {
             ["Complete", "Failed"].contains(&text(condition, "type").as_str()) && text(condition, "status") == "True"
         });
-        Ok(end.map_or(JobState::Active, |end| JobState::Ended(text(end, "message"))))
+        Ok(match end {
+            Some(end) => JobState::Ended(text(end, "message")),
+            None if job.data.pointer("/status/ready").and_then(Value::as_u64) > Some(0) => JobState::Active,
+            None => JobState::Waiting,
+        })
     }
 
     /// Creates the Job of this manifest.

@@ -72,7 +72,7 @@ pub const VERIFY_BACKUP: &str = "bloodraven.shipstream.io/verify-backup";
 pub const RESTORE: &str = "bloodraven.shipstream.io/restore";
 /// Requests the plan of a restore, with the same value. The result appears in `status.backup.operations`.
 pub const RESTORE_DRY_RUN: &str = "bloodraven.shipstream.io/restore-dry-run";
-/// Cancels a backup, a verification, or a restore that has not taken the claim yet: `<id>`.
+/// Cancels a backup, a verification, or a restore that has not begun to discard data: `<id>`.
 pub const CANCEL_BACKUP_OPERATION: &str = "bloodraven.shipstream.io/cancel-backup-operation";
 
 /// The sites that are paused for maintenance: `<site>[,<site>]`. A paused site is not repaired, promoted, read from or

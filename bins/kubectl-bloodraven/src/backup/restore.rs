@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, Result, bail};
-use bloodraven_archive::{Point, running_operation};
+use bloodraven_archive::{Point, check_url, running_operation};
 use bloodraven_types::Group;
 use bloodraven_types::annotation::{RESTORE, RESTORE_DRY_RUN};
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestorePlan, RestoreRequest};
@@ -27,6 +27,12 @@ pub(crate) async fn restore(server: &Server, cluster: &Cluster, options: &Restor
             options.group
         );
         return Ok(exit::report_error(exit::NOT_STARTED, &problem));
+    }
+    if let Some(Err(problem)) = options.from.as_deref().map(check_url) {
+        return Ok(exit::report_error(
+            exit::NOT_STARTED,
+            &format!("not restored: {problem}"),
+        ));
     }
     let kind = if options.dry_run {
         OperationKind::DryRun

@@ -122,6 +122,34 @@ fn restore_that_discards_data_can_only_be_superseded() {
     assert_eq!(state(&group, Restore), ("b", Running));
 }
 
+/// A restore that has replaced the data and released the claim cannot be cancelled, but the next one can.
+#[test]
+fn installed_restore_cannot_be_cancelled() {
+    let mut group = group();
+    request(&mut group, RESTORE, &confirmed("a"));
+    let marker = bloodraven_archive::operation_uuid(&group, Operation::latest(&group, Restore).unwrap());
+    let installed = json!({"marker": marker, "epoch": 1, "startTime": at(0), "completionTime": at(1)});
+    group.status.restore = serde_json::from_value(installed).unwrap();
+    request(&mut group, CANCEL_BACKUP_OPERATION, "a");
+    assert_eq!(state(&group, Restore), ("a", Running));
+    request(&mut group, RESTORE, &confirmed("b"));
+    request(&mut group, CANCEL_BACKUP_OPERATION, "b");
+    assert_eq!(state(&group, Restore), ("b", Failed));
+}
+
+/// A URL with a signature is refused, and stays neither in the status nor in the annotations.
+#[test]
+fn credentials_in_a_url_are_not_recorded() {
+    let mut group = group();
+    request(
+        &mut group,
+        RESTORE_DRY_RUN,
+        r#"{"id": "r", "from": "az://backups/orders?sig=hunter2"}"#,
+    );
+    assert_eq!(state(&group, DryRun), ("r", Failed));
+    assert!(!format!("{group:?}").contains("hunter2"));
+}
+
 /// Sets the annotation, and applies the steps that follow.
 fn request(group: &mut Group, annotation: &str, value: &str) -> Vec<RequestStep> {
     group.annotations.insert(annotation.to_owned(), value.to_owned());
