@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
+use bloodraven_bucket::{Bucket, BucketOptions, Key};
+use bloodraven_gtid::GtidSet;
 use bloodraven_stack::{Component, Stack, Storage};
 use bloodraven_types::backup::{OperationKind, OperationPhase};
 
-use super::checks::{Contents, assert_refused, assert_restores, objects, start};
+use super::checks::{Contents, assert_refused, assert_restores, commit, objects, start};
 use crate::fleet::fixture::{IAD, TestResult, insert, options, wait_for_commit};
 
 /// A missing, truncated or altered object, a wrong key and a full disk are each named, and the group keeps its data.
@@ -115,5 +117,56 @@ async fn retention_keeps_the_last_verified_backup() -> TestResult {
     assert!(earliest.iter().all(|object| !object.exists()));
     assert_refused(&stack, &["--time", &time], "the earliest point is").await?;
     assert_restores(&stack, &[], &Contents::of(&stack, IAD).await?).await?;
+    Ok(stack.down().await?)
+}
+
+/// A verification fails if only the first backup of the window is damaged.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_verification_covers_the_whole_window() -> TestResult {
+    let stack = start(options("old-backup").with_backup(Storage::Directory)).await?;
+    let run = async |kind| stack.wait_for_operation(&stack.request_operation(kind).await?).await;
+    let part = objects(&stack, "base")?.pop().ok_or("no backup")?;
+    assert_eq!(run(OperationKind::Backup).await?.phase, OperationPhase::Succeeded);
+    std::fs::remove_file(&part)?;
+    let message = run(OperationKind::Verification).await?.message;
+    let problem = format!("{} is missing", part.display());
+    assert!(
+        message.contains("an earlier part of the window") && message.contains(&problem),
+        "{message}"
+    );
+    Ok(stack.down().await?)
+}
+
+/// A segment or a backup that lacks a transaction which the archive attributes to it is refused, despite valid checksums.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copy_must_have_the_expected_transactions() -> TestResult {
+    let stack = start(options("wrong-set").with_backup(Storage::Directory)).await?;
+    insert(&stack, IAD, 1).await?;
+    stack.wait_until_archived().await?;
+    stack.stop(Component::Backup).await?;
+    let absent: GtidSet = commit(&stack, IAD, "DELETE FROM app.orders").await?.parse()?;
+    let archive = stack.archive()?;
+    let location = BucketOptions {
+        url: archive.url.clone(),
+        ..BucketOptions::default()
+    };
+    let bucket = Bucket::open(&location, Key::open(&archive.key_file)?)?;
+
+    let mut entry = bucket.head().await?.ok_or("no journal")?;
+    (entry.number, entry.end) = (entry.number + 1, entry.end.union(&absent));
+    entry.segment.as_mut().ok_or("no segment")?.gtids = absent.clone();
+    bucket.append(&entry).await?;
+    assert_refused(&stack, &[], &format!("the replay has stopped without {absent}")).await?;
+
+    let mut backup = bucket.catalog(&entry).await?.backups.pop().ok_or("no backup")?;
+    backup.id.push('1');
+    (backup.entry_before, backup.entry_after, backup.gtid_set) = (entry.number, entry.number, entry.end);
+    bucket.commit_backup(&backup).await?;
+    assert_refused(
+        &stack,
+        &["--backup", &backup.id],
+        "does not have the expected transactions",
+    )
+    .await?;
     Ok(stack.down().await?)
 }

@@ -1,16 +1,17 @@
 //! Restores that replace a group's data.
 
-use bloodraven_stack::{Component, PasswordFile, Stack, StackOptions, Storage};
+use bloodraven_stack::{Component, PasswordFile, Stack, Storage};
 use bloodraven_types::backup::{Operation, OperationKind, OperationPhase, RestoreRequest};
 use bloodraven_types::enums::{EmergencyPhase, RecoveryState};
 use bloodraven_types::{Group, annotation};
 use mysql_async::prelude::Queryable as _;
 
+use super::checks::PADDING;
 use crate::fleet::fixture::*;
 use crate::support::{events, set_delay, writable_sites};
 
-const ALL_SITES: [&str; 3] = [IAD, PDX, ORD];
-/// Makes a clone into the site take about a minute.
+pub(super) const ALL_SITES: [&str; 3] = [IAD, PDX, ORD];
+/// Makes a clone of [`PADDING`] into the site take minutes.
 const THROTTLE: &str = "SET GLOBAL clone_autotune_concurrency = OFF, GLOBAL clone_max_concurrency = 1, GLOBAL clone_max_data_bandwidth = 1";
 
 async fn select(stack: &Stack, site: &str, expression: &str) -> TestResult<String> {
@@ -21,7 +22,7 @@ async fn select(stack: &Stack, site: &str, expression: &str) -> TestResult<Strin
 }
 
 /// Runs a statement, and returns the request that undoes it.
-async fn make_mistake(stack: &Stack, site: &str, statement: &str) -> TestResult<RestoreRequest> {
+pub(super) async fn make_mistake(stack: &Stack, site: &str, statement: &str) -> TestResult<RestoreRequest> {
     let before = select(stack, site, "@@gtid_executed").await?;
     as_root(stack, site, &[statement]).await?;
     let mut request = RestoreRequest::default();
@@ -34,7 +35,7 @@ async fn restore(stack: &Stack, request: RestoreRequest) -> TestResult<Operation
     Ok(stack.wait_for_success(&id).await?)
 }
 
-async fn assert_restore_fails(stack: &Stack, reason: &str) -> TestResult {
+pub(super) async fn assert_restore_fails(stack: &Stack, reason: &str) -> TestResult {
     let id = stack.request_operation(OperationKind::Restore).await?;
     let ended = stack.wait_for_operation(&id).await?;
     assert!(
@@ -61,7 +62,7 @@ fn assert_warns(operation: &Operation, text: &str) {
 }
 
 /// Requires the rows on these sites, a single writer, and no report of a loss.
-async fn assert_restored(stack: &Stack, sites: &[&str], rows: u64) -> TestResult {
+pub(super) async fn assert_restored(stack: &Stack, sites: &[&str], rows: u64) -> TestResult {
     let group = stack.read_group().await?;
     for site in sites {
         assert_eq!(count_rows(stack, site).await?, rows, "{site}");
@@ -177,14 +178,21 @@ async fn a_restore_continues_after_a_kill_at_each_step() -> TestResult {
     .await?;
     stack.wait_until_archived().await?;
     insert(&stack, IAD, 5).await?;
+    as_root(&stack, IAD, &[PADDING]).await?;
     let request = make_mistake(&stack, IAD, "DROP TABLE app.orders").await?;
     as_root(&stack, PDX, &[THROTTLE]).await?;
     let seen = stack.logs(Component::Backup).len();
     let id = stack.request_restore(OperationKind::Restore, request).await?;
     for step in [
+        "Preflight",
+        "Downloading",
+        "Replaying",
         "Preparing",
+        "Serving",
         "Rehearsing",
+        "Claiming",
         "Fencing",
+        "Archiving",
         "Closing",
         "Installing",
         "Restarting",
@@ -380,80 +388,4 @@ async fn a_new_group_takes_over_an_abandoned_archive() -> TestResult {
     former.wait_for_archiver_log(seen, "belongs to the group").await?;
     stack.down().await?;
     Ok(former.down().await?)
-}
-
-/// Requests a restore that, after its fence, waits for two rows that cannot be archived. Returns its ID.
-async fn hold_restore_at_fence(stack: &Stack, request: RestoreRequest) -> TestResult<String> {
-    run(stack, "claim orders --kind=update --owner=test --ttl=10m").await?;
-    let id = stack.request_restore(OperationKind::Restore, request).await?;
-    stack.wait_for_step(0, "Claiming").await?;
-    // The segments can no longer be written.
-    let segments = stack.archive()?.directory().ok_or("no directory")?.join("binlog");
-    std::fs::rename(&segments, segments.with_extension("moved"))?;
-    std::fs::write(&segments, "")?;
-    insert(stack, IAD, 2).await?;
-    run(stack, "claim orders --kind=update --owner=test --ttl=3s").await?;
-    Ok(id)
-}
-
-/// A restore that could not be undone needs consent. Its refusal after the fence leaves a writer, even without a write lease.
-#[tokio::test(flavor = "multi_thread")]
-async fn unarchived_transactions_are_discarded_only_on_request() -> TestResult {
-    let stack = start(StackOptions::for_test("restore-unarchived").with_backup(Storage::Directory)).await?;
-    stack.wait_until_archived().await?;
-    insert(&stack, IAD, 5).await?;
-    let request = make_mistake(&stack, IAD, "DELETE FROM app.orders").await?;
-    let command = format!(
-        "restore orders --confirm orders --before {}",
-        request.before_gtid.as_ref().ok_or("no GTID")?
-    );
-    let id = hold_restore_at_fence(&stack, request).await?;
-    let refused = stack.wait_for_operation(&id).await?;
-    assert!(refused.message.contains("because the archive lacks"), "{refused:#?}");
-    wait_for_commit(&stack, IAD).await?;
-    assert_eq!(count_rows(&stack, IAD).await?, 2);
-    let segments = stack.archive()?.directory().ok_or("no directory")?.join("binlog");
-    std::fs::remove_file(&segments)?;
-    std::fs::rename(segments.with_extension("moved"), &segments)?;
-
-    // No backup closes this gap.
-    as_root(&stack, IAD, &["ALTER SCHEMA app DEFAULT ENCRYPTION = 'Y'"]).await?;
-    stack.wait_for_archiver_log(0, "cannot be backed up").await?;
-    let id = stack
-        .request_restore(OperationKind::Restore, refused.request.ok_or("no request")?)
-        .await?;
-    let refused = stack.wait_for_operation(&id).await?;
-    assert!(
-        refused.step == "Preflight" && refused.message.contains("--discard-unarchived"),
-        "{refused:#?}"
-    );
-    run(&stack, &format!("{command} --discard-unarchived")).await?;
-    assert_restored(&stack, &ALL_SITES, 5).await?;
-    Ok(stack.down().await?)
-}
-
-/// A restore whose worker was lost after the fence can be cancelled, and the primary accepts writes again.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_can_be_cancelled_after_its_fence() -> TestResult {
-    let stack = start(options("restore-cancel").with_backup(Storage::Directory)).await?;
-    stack.wait_until_archived().await?;
-    insert(&stack, IAD, 5).await?;
-    let id = hold_restore_at_fence(&stack, RestoreRequest::default()).await?;
-    stack.wait_for_step(0, "Archiving").await?;
-    stack.kill(Component::Backup).await?;
-    assert!(writable_sites(&stack).await?.is_empty());
-    let cancel = format!("{}={id}", annotation::CANCEL_BACKUP_OPERATION);
-    let annotated = stack
-        .kubectl(["annotate", "mysqlfailovergroup", "orders", &cancel])
-        .await?;
-    assert!(annotated.status.success());
-    stack.start(Component::Backup).await?;
-    let ended = stack.wait_for_operation(&id).await?;
-    assert_eq!(
-        (ended.message.as_str(), ended.attempts),
-        ("the operation was cancelled", 1)
-    );
-    wait_for_commit(&stack, IAD).await?;
-    assert_eq!(count_rows(&stack, IAD).await?, 7);
-    Ok(stack.down().await?)
 }

@@ -1,5 +1,7 @@
 //! Backups, the archive of the binary log, and restores.
 
+mod accounts;
+mod after_fence;
 mod archive;
 mod checks;
 mod copy;
