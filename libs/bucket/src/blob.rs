@@ -4,6 +4,8 @@
 //! behind when the process is killed.
 
 use std::io::{self, BufRead, BufReader, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bloodraven_archive::Blob;
@@ -12,6 +14,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::PutMode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::error::BucketError;
@@ -20,6 +23,8 @@ use crate::objects::Bucket;
 const PART_BYTES: usize = 8 << 20;
 const CONCURRENT_PARTS: usize = 4;
 const READ_BUFFER_BYTES: usize = 128 << 10;
+/// The bucket may be unreachable.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Bucket {
     /// `write` runs on a thread of its own.
@@ -39,14 +44,29 @@ impl Bucket {
             )?
             .send()
         });
+        // After an error the parts in flight are awaited, so that none is stored after its deletion.
+        let has_failed = &AtomicBool::new(false);
         let uploads = stream::poll_fn(move |context| receiver.poll_recv(context))
+            .take_while(|_| std::future::ready(!has_failed.load(Ordering::Relaxed)))
             .enumerate()
             .map(|(index, part)| {
                 let (object, described) = (part_name(&name, index), (checksum(&part), part.len() as u64));
-                async move { self.put(&object, part, PutMode::Overwrite).await.map(|()| described) }
+                async move {
+                    let stored = self.put(&object, part, PutMode::Overwrite).await;
+                    has_failed.fetch_or(stored.is_err(), Ordering::Relaxed);
+                    stored.map(|()| described)
+                }
             });
-        let (parts, sizes): (Vec<String>, Vec<u64>) = uploads.buffered(CONCURRENT_PARTS).try_collect().await?;
-        writer.await.map_err(io::Error::other)??;
+        let results: Vec<_> = uploads.buffered(CONCURRENT_PARTS).collect().await;
+        let begun = (0..results.len()).map(|index| part_name(&name, index));
+        let written = writer.await.map_err(io::Error::other).flatten();
+        let stored: Result<(Vec<String>, Vec<u64>), _> = results.into_iter().collect();
+        if stored.is_err() || written.is_err() {
+            // In a full bucket, the parts would take the space that the archiver needs. Retention deletes what is left.
+            drop(timeout(CLEANUP_TIMEOUT, self.delete_objects(&name, begun.collect())).await);
+        }
+        let (parts, sizes) = stored?;
+        written?;
         Ok(Blob {
             name,
             parts,

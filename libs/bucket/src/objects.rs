@@ -161,12 +161,18 @@ impl Bucket {
     pub(crate) async fn delete(&self, directory: &str, matches: impl Fn(&str) -> bool) -> Result<(), BucketError> {
         let names = self.list(directory, None).await?;
         let doomed = names.iter().filter(|name| matches(name));
-        let paths: Vec<_> = doomed.map(|name| Path::from(format!("{directory}/{name}"))).collect();
+        self.delete_objects(directory, doomed.map(|name| format!("{directory}/{name}")).collect())
+            .await
+    }
+
+    /// Deletes those of the objects that exist. An error names their common `prefix`.
+    pub(crate) async fn delete_objects(&self, prefix: &str, names: Vec<String>) -> Result<(), BucketError> {
+        let paths = names.into_iter().map(Path::from);
         let mut results = self.store.delete_stream(futures::stream::iter(paths).map(Ok).boxed());
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.access_error(directory, &error)),
+                Err(error) => return Err(self.access_error(prefix, &error)),
             }
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! What retention deletes.
 
 use std::fs;
+use std::io::{self, Read as _};
 
 use crate::fixture::{Archive, assert_fails};
 
@@ -60,4 +61,28 @@ async fn deleting_the_manifest_unblocks_retention() {
     fs::remove_file(archive.path("manifests/b2.json.zst.age")).unwrap();
     archive.bucket.prune(&archive.catalog().await, &[]).await.unwrap();
     assert_eq!((archive.list("verified").len(), archive.list("base").len()), (1, 1));
+}
+
+/// An upload deletes its parts at once if its source fails, or if the bucket refuses a part.
+#[tokio::test]
+async fn a_failed_upload_leaves_no_parts() {
+    let archive = Archive::filled().await;
+    fs::create_dir_all(archive.path("base/refused.tar.zst.age.00000001/occupied")).unwrap();
+    let before = archive.list("base");
+    for (id, reason) in [
+        ("unreadable", "bad sector"),
+        ("refused", "refused.tar.zst.age.00000001"),
+    ] {
+        let upload = archive.bucket.upload_backup(id, move |output| {
+            // This does not compress, and is more than one part.
+            io::copy(&mut fs::File::open("/dev/urandom")?.take(12 << 20), output)?;
+            if id == "unreadable" {
+                Err(io::Error::other(reason))
+            } else {
+                Ok(())
+            }
+        });
+        assert_fails(upload.await, reason);
+        assert_eq!(archive.list("base"), before);
+    }
 }
