@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use bloodraven_archive::{can_cancel, must_finish};
+use bloodraven_archive::can_cancel;
 use bloodraven_kubernetes::{JobState, KubernetesJobs};
 use bloodraven_ports::Clock as _;
 use bloodraven_types::backup::{Operation, OperationKind};
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::clients::Clients;
 use crate::restore::release_unused_claim;
 use crate::task::{find_running, fingerprint};
+use crate::worker::must_resume;
 
 /// A Job's name may have 63 characters.
 const GROUP_NAME_CHARS: usize = 36;
@@ -84,7 +85,7 @@ impl JobRunner {
             ),
             JobState::Waiting if waited > CLAIM_TIMEOUT => (format!("waiting for the pod of the Job {name}"), false),
             JobState::Waiting | JobState::Active => return Ok(()),
-            JobState::Ended(_) if must_finish(group, kind) => return Ok(self.jobs.delete(&name).await?),
+            JobState::Ended(_) if must_resume(group, kind) => return Ok(self.jobs.delete(&name).await?),
             JobState::Ended(reason) => (
                 format!("the Job {name} has ended without a result ({reason}); see its log"),
                 true,
@@ -100,7 +101,7 @@ impl JobRunner {
                     release_unused_claim(group, status)?;
                 }
                 operation.message.clone_from(&message);
-                if has_ended && !must_finish(group, kind) {
+                if has_ended && !must_resume(group, kind) {
                     operation.end(Err(message.clone()), clients.clock.now());
                 }
                 status.backup.get_or_insert_default().record(operation);

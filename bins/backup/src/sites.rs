@@ -20,7 +20,7 @@ use crate::sql;
 /// Each statement is read after the one before it: no commit precedes the time, and none passes from owned to executed unseen.
 const STATE: &str = "SET time_zone = '+00:00'; SET @now = ROUND(UNIX_TIMESTAMP(NOW(6)) * 1000000), @owned = @@GLOBAL.gtid_owned; \
      SELECT CAST(@now AS SIGNED) AS now, @owned AS owned, @@GLOBAL.gtid_executed AS executed, @@GLOBAL.gtid_purged AS purged, \
-     @@GLOBAL.read_only AS read_only, @@server_uuid AS uuid";
+     @@GLOBAL.read_only AS read_only, @@partial_revokes AS partial_revokes, @@server_uuid AS uuid";
 
 /// A session with the server that the status records for a site.
 pub(crate) struct Server {
@@ -39,6 +39,7 @@ pub(crate) struct ServerState {
     pub(crate) logged: GtidSet,
     pub(crate) purged: GtidSet,
     pub(crate) is_writable: bool,
+    pub(crate) partial_revokes: bool,
 }
 
 impl Server {
@@ -95,6 +96,7 @@ impl Server {
             executed,
             purged: row.get("purged")?,
             is_writable: row.get::<u8>("read_only")? == 0,
+            partial_revokes: row.get::<u8>("partial_revokes")? == 1,
         })
     }
 }

@@ -56,6 +56,11 @@ pub(crate) async fn run(clients: Clients, kind: OperationKind, fingerprint: Stri
     disk::remove(&task.directory).await
 }
 
+/// Whether no number of interruptions may end the operation. A failure would suggest that the group is unchanged.
+pub(crate) fn must_resume(group: &Group, kind: OperationKind) -> bool {
+    must_finish(group, kind) || !can_cancel(group, kind)
+}
+
 async fn finish(task: &Task) -> Result<()> {
     let kind = task.operation.kind;
     loop {
@@ -89,9 +94,8 @@ async fn finish(task: &Task) -> Result<()> {
 
 async fn attempt(task: &Task) -> Result<String> {
     let kind = task.operation.kind;
-    let must_continue = |group: Group| must_finish(&group, kind) || !can_cancel(&group, kind);
     ensure!(
-        task.operation.attempts <= MAX_ATTEMPTS || must_continue(task.clients.group().await?),
+        task.operation.attempts <= MAX_ATTEMPTS || must_resume(&task.clients.group().await?, kind),
         "the operation was interrupted {MAX_ATTEMPTS} times; check the memory limit and the volume of its pod"
     );
     let work = match kind {

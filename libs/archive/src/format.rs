@@ -115,6 +115,9 @@ pub struct Entry {
     pub enabled_events: Vec<String>,
     /// Why the primary's binary log may have lacked changes at the time.
     pub warning: Option<String>,
+    /// Whether the primary had `partial_revokes` on. A replay without it would leave an account the access that was revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial_revokes: bool,
 }
 
 /// A transaction. Its time distinguishes it from another one that has had the same GTID.

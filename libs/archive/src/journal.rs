@@ -98,6 +98,7 @@ impl Entry {
             segment: None,
             enabled_events: Vec::new(),
             warning: None,
+            partial_revokes: false,
         }
     }
 

@@ -228,6 +228,13 @@ impl<'a> Planner<'a> {
         }
         self.plan.final_entry = self.plan.final_entry.max(entry.number);
         self.plan.warnings.extend(entry.warning.clone());
+        // The archiver samples the setting, so the entry with the first partial revoke may not show it yet.
+        if entry.partial_revokes || self.outline.head().partial_revokes {
+            self.plan
+                .backup
+                .settings
+                .insert("partial_revokes".to_owned(), "ON".to_owned());
+        }
         // An entry has the events as they were after its last transaction, which may be the mistake.
         if !self.is_reached && entry.number > entry.section.first_entry {
             self.plan.enabled_events.clone_from(&entry.enabled_events);

@@ -11,7 +11,7 @@ use bloodraven_types::sql::quoted;
 use crate::{Administrator, AdministratorError};
 
 /// Its value is `<Unix time on the server> <bytes> <volume>`.
-const VARIABLE: &str = "bloodraven_free_space";
+const VARIABLE: &str = "bloodraven.free_space";
 const MAX_AGE_SECONDS: u64 = 2 * FreeSpace::REPORT_INTERVAL.as_secs();
 
 /// The unused space of the file system that has a server's data directory.

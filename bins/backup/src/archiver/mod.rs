@@ -284,16 +284,22 @@ impl Session<'_> {
         let (bucket, watched) = (&self.clients.bucket, self.clients.watched.borrow().clone());
         let group = watched.as_deref().unwrap_or(self.group);
         let (events, warning) = (sites::enabled_events(group), sites::describe_unlogged_changes(group));
+        let partial_revokes = self
+            .samples
+            .back()
+            .map_or(self.head.partial_revokes, |sample| sample.partial_revokes);
+        let has_changed = (&events, &warning, partial_revokes)
+            != (&self.head.enabled_events, &self.head.warning, self.head.partial_revokes);
         let mut next = match self.spool.take()? {
             Some((file, mut segment, last)) => {
                 let id = self.clients.ids.next_id().simple().to_string();
                 segment.data = bucket.upload_segment(self.head.number + 1, &id, file).await?;
                 self.head.with_segment(segment, last)
             }
-            None if (&events, &warning) != (&self.head.enabled_events, &self.head.warning) => self.head.successor(),
+            None if has_changed => self.head.successor(),
             None => self.head.clone(),
         };
-        (next.enabled_events, next.warning) = (events, warning);
+        (next.enabled_events, next.warning, next.partial_revokes) = (events, warning, partial_revokes);
         while let Some(sample) = self.samples.pop_front_if(|sample| next.end.contains(&sample.executed)) {
             // A fenced server says nothing about the commits of its successor.
             next.complete_to = Some(sample.time).filter(|_| sample.is_writable).or(next.complete_to);

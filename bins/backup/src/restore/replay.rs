@@ -29,8 +29,6 @@ const MAX_DOWNLOADS: u64 = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The errors of a statement about an account, a role or a grant that was created without binary logging.
 const ACCOUNT_ERRORS: [u32; 9] = [1133, 1141, 1147, 1269, 1396, 1403, 1410, 3523, 3530];
-/// `ER_NONEXISTING_GRANT`.
-const NO_SUCH_GRANT: u32 = 1141;
 
 const APPLIER: &str = "SELECT c.service_state AS state, c.last_error_message AS reader_error, w.last_error_number AS code, \
      w.last_error_message AS error, w.applying_transaction AS gtid \
@@ -106,7 +104,6 @@ async fn apply(scratch: &mut Scratch, wanted: &GtidSet, progress: &Progress, rep
     const START: &str = "START REPLICA SQL_THREAD FOR CHANNEL 'restore'";
     scratch.session.query(START).await?;
     let (mut executed, mut last_activity) = (GtidSet::new(), Instant::now());
-    let mut retried = None;
     let wait = format!("WAIT_FOR_EXECUTED_GTID_SET('{wanted}', 1)");
     while sql::value::<u8>(&mut scratch.session, &wait)
         .await
@@ -136,17 +133,6 @@ async fn apply(scratch: &mut Scratch, wanted: &GtidSet, progress: &Progress, rep
             let error = error.split(" Query: ").next().unwrap_or_default();
             if !ACCOUNT_ERRORS.contains(&code) {
                 bail!("transaction {gtid} cannot be replayed; restore to before it, or from a later backup: {error}");
-            }
-            // The group may have enabled partial revokes since the backup, and skipping one would widen an account's access.
-            if retried.as_ref() == Some(&gtid) {
-                scratch.session.query("SET GLOBAL partial_revokes = OFF").await?;
-            } else if code == NO_SUCH_GRANT && sql::value::<u8>(&mut scratch.session, "@@partial_revokes").await? == 0 {
-                scratch
-                    .session
-                    .query(&format!("SET GLOBAL partial_revokes = ON; {START}"))
-                    .await?;
-                retried = Some(gtid);
-                continue;
             }
             progress.warn(format!(
                 "skipped {gtid}, which changes an account that was set up without binary logging: {error}"

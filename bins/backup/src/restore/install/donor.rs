@@ -14,7 +14,7 @@ use bloodraven_types::sql::quoted;
 use secrecy::ExposeSecret as _;
 
 use super::accounts::{self, Accounts};
-use super::space::CloneSize;
+use super::clone_size::CloneSize;
 use crate::restore::rebuild;
 use crate::scratch::{self, ACCOUNT, Scratch, check, disk};
 use crate::sql;

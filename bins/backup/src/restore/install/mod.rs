@@ -11,6 +11,7 @@
 
 mod accounts;
 mod claim;
+mod clone_size;
 mod donor;
 mod preflight;
 mod record;

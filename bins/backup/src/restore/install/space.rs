@@ -7,14 +7,13 @@ use anyhow::{Context as _, Error, Result, anyhow, ensure};
 use bloodraven_mysql::{Administrator, FreeSpace};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::clone_size::{CloneSize, read_redo_bytes};
 use super::site::{STATEMENT_TIMEOUT, Site};
 use crate::sql;
 use crate::task::Task;
 
 /// A site keeps its system tablespaces and its undo logs until it restarts with the clone.
 const SYSTEM_FILE_BYTES: u64 = 160 << 20;
-/// For the temporary files of the restart, and for the first writes.
-const RESERVE_BYTES: u64 = 64 << 20;
 /// Enough for a sidecar to reconnect.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,33 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TABLESPACE_BYTES: &str = "SELECT COALESCE(SUM(t.allocated_size), 0) FROM information_schema.innodb_tablespaces t \
      JOIN (SELECT DISTINCT space FROM information_schema.innodb_datafiles WHERE path NOT LIKE '/%') f USING (space) \
      WHERE t.space_type IN ('Single', 'General') AND t.name <> 'mysql' AND t.name NOT LIKE 'mysql/%'";
-
-/// The holes that page compression leaves in files. Without such a table, the difference comes from a file system that
-/// compresses, which the sites may not have.
-const HOLE_BYTES: &str = "SELECT COALESCE(SUM(file_size - LEAST(file_size, allocated_size)), 0) FROM information_schema.innodb_tablespaces \
-     WHERE EXISTS (SELECT 1 FROM information_schema.tables WHERE create_options REGEXP '(?i)COMPRESSION=.(zlib|lz4)')";
-
-/// What a clone of the restored copy occupies.
-#[derive(Clone, Copy)]
-pub(super) struct CloneSize {
-    data_bytes: u64,
-    redo_bytes: u64,
-}
-
-impl CloneSize {
-    /// `file_bytes` is the length of the copy's files, without its redo log.
-    pub(super) async fn read(copy: &mut Administrator, file_bytes: u64) -> Result<Self> {
-        Ok(Self {
-            data_bytes: file_bytes.saturating_sub(sql::value(copy, HOLE_BYTES).await?),
-            redo_bytes: read_redo_bytes(copy).await?,
-        })
-    }
-
-    /// MySQL demands room for the donor's whole redo log. At its restart, a site allocates its own beside the old one.
-    fn bytes_on_site(self, site_redo_bytes: u64) -> u64 {
-        self.data_bytes + self.redo_bytes.max(site_redo_bytes) + RESERVE_BYTES
-    }
-}
 
 /// The sites on one file system.
 #[derive(Default)]
@@ -134,17 +106,6 @@ async fn read_dropped_bytes(session: &mut Administrator) -> Result<u64> {
         }
     }
     Ok(bytes)
-}
-
-/// The size of the redo log, whichever variables set it. Before MySQL 8.0.30, only the second form exists.
-async fn read_redo_bytes(session: &mut Administrator) -> Result<u64> {
-    match sql::rows(session, "SHOW GLOBAL STATUS LIKE 'Innodb_redo_log_capacity_resized'")
-        .await?
-        .pop()
-    {
-        Some(row) => row.get("value"),
-        None => sql::value(session, "@@innodb_log_file_size * @@innodb_log_files_in_group").await,
-    }
 }
 
 fn with_size_advice(unknown: &Error) -> Error {

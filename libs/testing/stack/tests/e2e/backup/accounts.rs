@@ -15,7 +15,7 @@ async fn partial_revokes_are_merged() -> TestResult {
         as_root(&stack, site, &["SET PERSIST partial_revokes = ON"]).await?;
     }
     let earlier = "CREATE USER analyst; GRANT SELECT, UPDATE, CREATE TEMPORARY TABLES ON *.* TO analyst; \
-         REVOKE SELECT, UPDATE ON hr.* FROM analyst; REVOKE CREATE TEMPORARY TABLES ON lifted.* FROM analyst";
+         REVOKE /*!80030 IF EXISTS */ SELECT, UPDATE ON hr.* FROM analyst; REVOKE CREATE TEMPORARY TABLES ON lifted.* FROM analyst";
     as_root(&stack, IAD, &[earlier]).await?;
     let mut request = RestoreRequest::default();
     request.before_gtid = Some(commit(&stack, IAD, "REVOKE UPDATE ON mistake.* FROM analyst").await?);
