@@ -292,7 +292,8 @@ impl Scenario {
     /// Whether the scenario saturates the machine, so that no other scenario can run in parallel.
     pub fn is_exclusive(&self) -> bool {
         let mut faults = self.objects.iter().map(|object| &object.fault);
-        faults.any(|fault| matches!(fault, Fault::StressChaos(_)))
+        // Beside these consecutive failovers, two cores were too few for either group to admit a planned failover.
+        self.during == Activity::Failovers(6) || faults.any(|fault| matches!(fault, Fault::StressChaos(_)))
     }
 
     /// Whether the scenario takes five minutes or more, which is too long for the smoke set.
