@@ -11,6 +11,7 @@
 
 mod definition;
 mod hold;
+pub mod latest;
 mod read;
 mod resource;
 mod rules;

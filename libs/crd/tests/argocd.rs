@@ -60,6 +60,17 @@ fn a_held_group_is_degraded() {
     assert_eq!(health(&group(status)).0, "Healthy");
 }
 
+/// A group that is ready but has lost its archiver is Degraded.
+#[test]
+fn a_lost_archiver_degrades_the_group() {
+    for (archiving, expected) in [("True", "Healthy"), ("False", "Degraded")] {
+        let mut status = steady_status();
+        status["conditions"] =
+            json!([{ "type": "Ready", "status": "True" }, { "type": "Archiving", "status": archiving }]);
+        assert_eq!(health(&group(status)).0, expected);
+    }
+}
+
 /// A group whose replicas are joining is Progressing, and Degraded if one has not joined after ten minutes.
 #[test]
 fn a_replica_that_never_joins_degrades_the_group() {

@@ -175,6 +175,15 @@ impl GtidSet {
         self.filter_by_uuid(|source| source != uuid)
     }
 
+    /// The GTIDs that the server `from` originated, with the same tags and numbers under the UUID `to`.
+    #[must_use]
+    pub fn renamed(&self, from: Uuid, to: Uuid) -> Self {
+        let sources = self.only_from(from).sources.into_iter();
+        Self {
+            sources: sources.map(|(tsid, list)| (Tsid { uuid: to, ..tsid }, list)).collect(),
+        }
+    }
+
     /// The GTIDs that the set lacks although it has a later one of the same source.
     ///
     /// ```

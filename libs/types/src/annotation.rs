@@ -58,6 +58,9 @@ pub const LAST_FAILOVER_REPLICA_SESSION: &str = "bloodraven.shipstream.io/last-f
 /// An administrator's choice of the site to promote when the candidates have diverged or data loss is certain:
 /// `<runID>:site=<site>` (report B11).
 pub const EMERGENCY_CHOICE: &str = "bloodraven.shipstream.io/emergency-choice";
+/// An administrator's confirmation that the unreachable candidates are stopped, for the emergency failover `<runID>`. It
+/// replaces the consent of their sidecars. If they are only cut off, two sites accept writes.
+pub const EMERGENCY_CONFIRM_STOPPED: &str = "bloodraven.shipstream.io/emergency-confirm-stopped";
 
 /// Requests a reclone, which replaces a site's data with a clone of another site: `<site>:gtidPrefix=<prefix>` or
 /// `<site>:confirm=<group>`.

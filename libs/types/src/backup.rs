@@ -37,6 +37,12 @@ pub struct ArchiveStatus {
     /// When the archiver last wrote this block, which it does at least every 30 s between failovers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update_time: Option<Timestamp>,
+    /// The transactions that are archived. Sidecars keep the binary logs that have others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gtid_set: Option<String>,
+    /// The time up to which every transaction is archived.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_time: Option<Timestamp>,
     /// The current timeline. Each restore begins a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeline: Option<u64>,

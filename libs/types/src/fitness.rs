@@ -51,6 +51,9 @@ pub struct SiteProblem {
     /// For a replaced server: how many its predecessor had executed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_count: Option<u64>,
+    /// For `DiscardedTransactions`: their GTIDs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gtid_set: Option<String>,
 }
 
 impl SiteProblem {
@@ -62,6 +65,7 @@ impl SiteProblem {
             unfit_for: unfit_for.to_vec(),
             since: None,
             transaction_count: None,
+            gtid_set: None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! `status.history`: summaries of a group's latest runs, for people. No decision depends on them.
+//! `status.history` and `status.operations`: summaries of a group's latest runs and operations, for people. No decision depends on them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -125,5 +125,47 @@ impl RunSummary {
         starts.push((phase, elapsed.max(since)));
         let items: Vec<String> = starts.iter().map(|(phase, start)| format!("{phase}={start}")).collect();
         self.phases = items.join(",");
+    }
+}
+
+/// The summary of a rewind, a clone or a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct OperationSummary {
+    /// `Rewind`, `AutomaticClone`, `Reclone` or `Restore`.
+    // A string, so that this release can read the kinds of later ones.
+    pub kind: String,
+    /// The site whose data was changed. Absent for a restore, which changes every site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<SiteName>,
+    /// When the operation began. For a rewind, when the site was first seen to replicate again.
+    pub start_time: Timestamp,
+    /// When a clone or a restore ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completion_time: Option<Timestamp>,
+    /// `Succeeded`, `Failed`, or `Unknown` if its end was not seen. Absent while it is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<String>,
+    /// The emergency failover whose unacknowledged transactions the operation discarded.
+    #[serde(default, rename = "failoverRunID", skip_serializing_if = "Option::is_none")]
+    pub failover_run_id: Option<RunId>,
+    /// A human-readable message.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+}
+
+impl OperationSummary {
+    /// The summary of an operation that began at `start`.
+    pub fn new(kind: &str, site: Option<SiteName>, start: Timestamp) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            site,
+            start_time: start.whole_seconds(),
+            completion_time: None,
+            outcome: None,
+            failover_run_id: None,
+            message: String::new(),
+        }
     }
 }

@@ -98,6 +98,21 @@ uuid_id!(
     ServerUuid
 );
 
+impl ServerUuid {
+    /// The UUID that this server gets when it is rewound, so that it never assigns the GTIDs of its tail again. It is derived
+    /// from the old one, which lets every component recognise that the data is the same.
+    #[must_use]
+    pub fn after_rewind(self) -> Self {
+        Self(Uuid::new_v5(&self.0, b"rewind"))
+    }
+
+    /// The UUID of the tombstones for this server's discarded transactions. Each has the number of the one that it stands for.
+    #[must_use]
+    pub fn for_tombstones(self) -> Self {
+        Self(Uuid::new_v5(&self.0, b"tombstone"))
+    }
+}
+
 impl RunId {
     /// The ID used for a legacy block that has none (PF-DUR-10).
     pub const UNKNOWN: Self = Self(Uuid::nil());

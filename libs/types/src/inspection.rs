@@ -53,6 +53,8 @@ pub struct TableInventory {
     pub emptied: BTreeSet<String>,
     /// The schemas with `READ ONLY = 1`, which a clone cannot drop.
     pub read_only_schemas: BTreeSet<String>,
+    /// InnoDB's estimate of the rows in each of the first tables, by name.
+    pub row_estimates: BTreeMap<String, u64>,
 }
 
 /// The configuration of one replication channel.
@@ -67,6 +69,8 @@ pub struct ChannelSettings {
     pub auto_position: bool,
     /// Whether the receiver is started and has not reached its source yet.
     pub connecting: bool,
+    /// Whether the sidecar keeps the receiver stopped, because relay logs have nearly filled the volume.
+    pub is_receiver_paused: bool,
     /// The kind of `UNTIL` condition that the applier was last started with, such as `SQL_BEFORE_GTIDS`.
     pub until: Option<String>,
     /// Options of `CHANGE REPLICATION SOURCE TO` that differ from the default and that the controllers do not set, such

@@ -175,6 +175,10 @@ pub enum SidecarRequest {
 
 /// A sidecar's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would break programs that match the variant"
+)]
 pub enum SidecarAnswer {
     /// A promise, already persisted to disk.
     Promise(Promise),

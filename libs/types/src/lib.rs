@@ -22,6 +22,7 @@ pub mod history;
 pub mod hold;
 pub mod ids;
 pub mod inspection;
+pub mod latest;
 pub mod leader;
 pub mod lease;
 pub mod lineage;

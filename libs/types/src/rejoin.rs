@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::RunId;
+use crate::time::Timestamp;
 
 /// With `Automatic`, an empty server is cloned, and a former primary is rewound or recloned if its extra transactions were
 /// provably never acknowledged. The default is `Manual`, which discards nothing without a request.
@@ -24,13 +25,19 @@ pub struct SavedTail {
     /// The emergency failover that replaced the primary.
     #[serde(rename = "runID")]
     pub run_id: RunId,
-    /// The transactions. The server uses these GTIDs again when it is next promoted.
+    /// The transactions.
     pub gtid_set: String,
     /// The binary log file that has them, in the sidecar's container.
     pub path: String,
     /// The running server's errant transactions, once they were found to be the saved ones and not later ones with their GTIDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified_gtid: Option<String>,
+    /// When the server last started, if that was after it had logged the last transaction that the group has kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_start_time: Option<Timestamp>,
+    /// When the server was shut down, if its clients may still have waited for these commits. A shutdown confirms them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfenced_shutdown_time: Option<Timestamp>,
 }
 
 impl SavedTail {
@@ -41,6 +48,8 @@ impl SavedTail {
             gtid_set,
             path,
             verified_gtid: None,
+            server_start_time: None,
+            unfenced_shutdown_time: None,
         }
     }
 }

@@ -21,6 +21,10 @@ pub struct Restore {
     /// When the restore released its claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completion_time: Option<Timestamp>,
+    /// The sites' own GTIDs that the restore discards. The restored servers count them as purged, so that they are never
+    /// assigned again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_gtid: Option<String>,
     /// The replication settings that the replicas get back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub channels: Vec<SavedChannel>,
@@ -47,6 +51,7 @@ impl Restore {
             epoch,
             start_time: now.whole_seconds(),
             completion_time: None,
+            reserved_gtid: None,
             channels,
         }
     }

@@ -141,8 +141,9 @@ mod tests {
         for section in Section::ALL {
             assert!(headings.iter().any(|link| link == section.link()), "{section:?}");
         }
-        for reason in EventReason::ALL {
-            assert!(Section::of_event(*reason).is_none() || reason.is_warning(), "{reason}");
+        for reason in crate::latest::AnyEventReason::all() {
+            let is_valid = |link: &str| reason.is_warning() && headings.iter().any(|heading| heading == link);
+            assert!(reason.runbook_link().is_none_or(is_valid), "{reason}");
         }
     }
 }

@@ -1,7 +1,20 @@
 //! Quoting for MySQL statements.
 
-/// The MySQL role with which the controllers kill an administrator's session. It is active only for that statement.
+/// The MySQL role with which the controllers and sidecars kill an administrator's session. It is active only for that statement.
 pub const KILL_ROLE: &str = "bloodraven_kill";
+
+/// The global privileges with which a sidecar lists, rotates and purges binary logs, finds their readers, and stops a receiver.
+pub const PURGE_PRIVILEGES: &[&str] = &[
+    "BINLOG_ADMIN",
+    "RELOAD",
+    "PROCESS",
+    "REPLICATION CLIENT",
+    "REPLICATION SLAVE",
+    "REPLICATION_SLAVE_ADMIN",
+];
+
+/// The privilege to commit a GTID that has a tag, from MySQL 8.3 on.
+pub const GTID_TAG_PRIVILEGE: &str = "TRANSACTION_GTID_TAG";
 
 /// Quotes a string literal with backslash escapes.
 ///

@@ -95,7 +95,11 @@ pub const CONTROLLERS: [Component; 8] = [
             grant(STATUS, &["patch"], "Records the observed state of the sites.").required(),
             EMIT_EVENTS.optional(),
             READ_CREDENTIALS,
-            grant(LEASES, WRITE_LEASE_VERBS, "Transfers and revokes the write lease."),
+            grant(
+                LEASES,
+                WRITE_LEASE_VERBS,
+                "Transfers and revokes the write lease, and stores the problems with the sites' data.",
+            ),
             grant(
                 LEASES,
                 &["list", "watch"],

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 vocabulary!(
-    /// The reasons of Kubernetes Events (reference, "Events").
+    /// The reasons of Kubernetes Events (reference, "Events"). Newer ones are in [`crate::latest::AddedEventReason`].
     EventReason {
         /// A request was accepted, or a deferred one resumed.
         PlannedFailoverStarted,

@@ -45,6 +45,8 @@ macro_rules! vocabulary {
     };
 }
 
+pub(crate) use vocabulary;
+
 mod emergency;
 mod ends;
 mod events;

@@ -58,7 +58,8 @@ pub const VARIABLES: &[&str] = &[
 /// The statements for [`parse_channels`].
 pub const CHANNELS_QUERY: &str = "SHOW REPLICA STATUS; SELECT a.channel_name AS name, a.privilege_checks_user AS checks_user, \
      a.require_row_format AS row_format, a.require_table_primary_key_check AS primary_key, c.compression_algorithm AS compression, \
-     FLOOR(c.heartbeat_interval) AS heartbeat FROM performance_schema.replication_applier_configuration a \
+     FLOOR(c.heartbeat_interval) AS heartbeat, IS_USED_LOCK('bloodraven.receiver_paused') AS paused_by \
+     FROM performance_schema.replication_applier_configuration a \
      JOIN performance_schema.replication_connection_configuration c USING (channel_name)";
 
 /// The columns of `SHOW REPLICA STATUS` that hold filters.
@@ -188,6 +189,7 @@ fn parse_channel(row: &Row, configurations: &[Row]) -> Result<ChannelSettings, P
         if text(configuration, "name")? == channel.name {
             channel.options = parse_channel_options(configuration)?;
             channel.heartbeat_seconds = number(configuration, "heartbeat")?;
+            channel.is_receiver_paused = configuration.get("paused_by").is_some_and(Option::is_some);
         }
     }
     Ok(channel)

@@ -1,0 +1,105 @@
+//! The Event reasons that [`EventReason`] does not have.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::enums::{EventReason, vocabulary};
+use crate::runbook::Section;
+
+vocabulary!(
+    /// The newer reasons of Kubernetes Events (reference, "Events").
+    #[non_exhaustive]
+    AddedEventReason {
+        /// A site's volume is filling up with binary logs that are still needed. The message says by what, and when they
+        /// will be purged.
+        BinaryLogsAtRisk,
+        /// The primary has purged binary logs that an unreachable site needs. The message has the command for its reclone.
+        NeededBinaryLogsPurged,
+    }
+);
+
+impl AddedEventReason {
+    /// Whether the Event's type is `Warning` rather than `Normal`.
+    pub const fn is_warning(self) -> bool {
+        match self {
+            Self::BinaryLogsAtRisk | Self::NeededBinaryLogsPurged => true,
+        }
+    }
+
+    /// The runbook's section for a warning. `None` if no alert covers the state that the Event reports.
+    pub const fn runbook_link(self) -> Option<&'static str> {
+        match self {
+            Self::BinaryLogsAtRisk => Some("k8s/runbook.md#mysqlbinarylogsatrisk"),
+            Self::NeededBinaryLogsPurged => Some(Section::SiteNeedsReclone.link()),
+        }
+    }
+}
+
+/// The reason of any Event. Both kinds convert into it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum AnyEventReason {
+    /// A value of [`EventReason`].
+    Base(EventReason),
+    /// A newer reason.
+    Added(AddedEventReason),
+}
+
+impl AnyEventReason {
+    /// Every reason, in the order of `k8s/reference.md`.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let base = EventReason::ALL.iter().copied().map(Self::Base);
+        base.chain(AddedEventReason::ALL.iter().copied().map(Self::Added))
+    }
+
+    /// The value used in the API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Base(reason) => reason.as_str(),
+            Self::Added(reason) => reason.as_str(),
+        }
+    }
+
+    /// The user-facing description.
+    pub fn meaning(self) -> &'static str {
+        match self {
+            Self::Base(reason) => reason.meaning(),
+            Self::Added(reason) => reason.meaning(),
+        }
+    }
+
+    /// Whether the Event's type is `Warning` rather than `Normal`.
+    pub const fn is_warning(self) -> bool {
+        match self {
+            Self::Base(reason) => reason.is_warning(),
+            Self::Added(reason) => reason.is_warning(),
+        }
+    }
+
+    /// The runbook's section for a warning. `None` if no alert covers the state that the Event reports.
+    pub fn runbook_link(self) -> Option<&'static str> {
+        match self {
+            Self::Base(reason) => Section::of_event(reason).map(Section::link),
+            Self::Added(reason) => reason.runbook_link(),
+        }
+    }
+}
+
+impl From<EventReason> for AnyEventReason {
+    fn from(reason: EventReason) -> Self {
+        Self::Base(reason)
+    }
+}
+
+impl From<AddedEventReason> for AnyEventReason {
+    fn from(reason: AddedEventReason) -> Self {
+        Self::Added(reason)
+    }
+}
+
+impl fmt::Display for AnyEventReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}

@@ -1,0 +1,23 @@
+//! The fields of `status` that [`crate::GroupStatus`] does not have.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The condition that new transactions reach the archive. Only a group that has an archive has it.
+pub const ARCHIVING_CONDITION: &str = "Archiving";
+
+/// The newer fields of `status`. An older CRD drops them, and so does a status write by an older component, so no
+/// safety rule may depend on their absence.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct StatusAdditions {
+    /// The sites that may acknowledge commits without being told to: those that have not been seen with
+    /// `rpl_semi_sync_replica_enabled=OFF` since `semiSync` was first written, or have turned it on themselves. An emergency
+    /// failover waits for these and for `semiSync.ackers`, or for every site if the field is absent, unless they are excluded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unverified_ackers: Option<Vec<crate::SiteName>>,
+    /// Summaries of the last five rewinds, clones and restores, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub operations: Vec<crate::history::OperationSummary>,
+}
