@@ -1,17 +1,21 @@
 //! Probes, fences and guards the MySQL server next to a sidecar. Nothing in this module makes the server writable.
 //!
 //! ```text
-//! probe ── fence ── shut ── guard ── renewal ── events ── space     separate connections, so that a hung one blocks no other
+//! probe ── fence ── shut ── guard ── renewal ── events ── space ── logs ── waits     separate connections, so that a hung one blocks no other
 //! ```
 //!
 //! The guard connection holds `GET_LOCK('bloodraven.lease')` with a `wait_timeout` chosen by the caller. An event
 //! inside mysqld fences the server when the lock is free, the server is writable (X-LEASE-03), and the lease time last
 //! reported to the guard has expired (X-LEASE-06). The account needs `SYSTEM_VARIABLES_ADMIN`, `CONNECTION_ADMIN` and
-//! access to the guard's table, but no privileges on other data.
+//! access to the guard's table, but no privileges on other data. Only the purge of binary logs needs more.
+
+mod binary_logs;
+mod shutdown;
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::PoisonError;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bloodraven_ports::{LocalDatabase, LocalError, LocalProbe, Password, SemiSyncWaits};
@@ -20,6 +24,8 @@ use mysql_async::{Conn, OptsBuilder, ServerError};
 use secrecy::ExposeSecret as _;
 use tokio::sync::Mutex;
 
+pub use self::binary_logs::{BinaryLogs, PurgeBlocker, VolumeSpace};
+pub use self::shutdown::CommitWaits;
 use crate::connection::query;
 use crate::connector::client_tls;
 use crate::error_text::error_text;
@@ -64,6 +70,8 @@ pub struct LocalServer {
     clock: std::sync::Mutex<Option<ServerClock>>,
     /// The error from the most recent login, if the server rejected it.
     refusal: std::sync::Mutex<Option<String>>,
+    /// Whether the most recent failure to connect was due to a shutdown.
+    is_shutting_down: AtomicBool,
     probe: Mutex<Option<Conn>>,
     fence: Mutex<Option<Conn>>,
     shut: Mutex<Option<Conn>>,
@@ -71,6 +79,8 @@ pub struct LocalServer {
     renewal: Mutex<Option<Conn>>,
     events: Mutex<Option<Conn>>,
     space: Mutex<Option<Conn>>,
+    logs: Mutex<Option<Conn>>,
+    waits: Mutex<Option<Conn>>,
 }
 
 impl LocalDatabase for LocalServer {
@@ -243,6 +253,7 @@ impl LocalServer {
             options,
             clock: std::sync::Mutex::default(),
             refusal: std::sync::Mutex::default(),
+            is_shutting_down: AtomicBool::new(false),
             probe: Mutex::default(),
             fence: Mutex::default(),
             shut: Mutex::default(),
@@ -250,6 +261,8 @@ impl LocalServer {
             renewal: Mutex::default(),
             events: Mutex::default(),
             space: Mutex::default(),
+            logs: Mutex::default(),
+            waits: Mutex::default(),
         }
     }
 
@@ -374,6 +387,7 @@ impl LocalServer {
         match connection.query_drop(settings).await {
             Ok(()) => {
                 self.record_refusal(None);
+                self.is_shutting_down.store(false, Ordering::Relaxed);
                 // Record the process now, to distinguish a later exit from a process that was never visible.
                 self.process.running_pid();
                 Ok(connection)
@@ -430,6 +444,8 @@ impl LocalServer {
         } else {
             false
         };
+        let is_shutting_down = no_process_listens && self.process.is_orderly_exit();
+        self.is_shutting_down.store(is_shutting_down, Ordering::Relaxed);
         if let mysql_async::Error::Server(refusal) = error {
             return self.login_error(&refusal, None);
         }

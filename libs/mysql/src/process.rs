@@ -48,6 +48,13 @@ impl ServerProcess {
         Some(pid)
     }
 
+    /// Whether a server that no longer listens is shutting down or has done so. A crash closes the sockets last, and leaves
+    /// the PID file behind.
+    pub(crate) fn is_orderly_exit(&self) -> bool {
+        let was_seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        self.running_pid().is_some() || was_seen && self.pid_file.as_ref().is_some_and(|file| !file.exists())
+    }
+
     /// Whether a process that was seen running has exited and has not been replaced.
     pub(crate) fn has_exited(&self) -> bool {
         if self.running_pid().is_some() {

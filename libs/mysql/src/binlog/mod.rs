@@ -7,8 +7,21 @@ mod tail;
 mod transactions;
 mod values;
 
+use std::future::ready;
+use std::io;
+
+use bloodraven_ports::contain_panic;
+use futures::FutureExt as _;
+
 pub use print::{PrintError, Printer};
 pub use stream::{Received, TransactionEvent, TransactionStream};
 pub use summary::Summary;
 pub use tail::{Cut, Tail, TailError, was_left_open};
 pub use transactions::{TransactionHeader, copy_transactions};
+
+/// The client library panics on some malformed events.
+fn contain_library_panic<T>(parse: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let parsed = contain_panic(ready(()).map(|()| parse())).now_or_never();
+    let parsed = parsed.and_then(Result::ok);
+    parsed.unwrap_or_else(|| Err(io::Error::other("an event is malformed")))
+}

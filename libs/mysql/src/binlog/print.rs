@@ -4,17 +4,34 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead};
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_ports::contain_panic;
 use bloodraven_types::sql::quoted;
 use bloodraven_types::text::escape_controls;
 use futures::TryStreamExt as _;
-use mysql_async::binlog::BinlogVersion;
 use mysql_async::binlog::events::{Event, EventData, RowsEventData, TableMapEvent};
+use mysql_async::binlog::{BinlogVersion, EventType};
 use mysql_async::{BinlogStreamRequest, Sid};
 use mysql_common::binlog::{BinlogFileHeader, EventStreamReader};
 use uuid::Uuid;
 
+use super::transactions::{is_one_of, read_raw_event, verify_checksum};
 use super::values::Table;
 use crate::administrator::{Administrator, AdministratorError};
+
+const PRINTED_EVENTS: [EventType; 12] = [
+    EventType::GTID_EVENT,
+    EventType::GTID_TAGGED_LOG_EVENT,
+    EventType::QUERY_EVENT,
+    EventType::TRANSACTION_PAYLOAD_EVENT,
+    EventType::TABLE_MAP_EVENT,
+    EventType::WRITE_ROWS_EVENT,
+    EventType::UPDATE_ROWS_EVENT,
+    EventType::PARTIAL_UPDATE_ROWS_EVENT,
+    EventType::DELETE_ROWS_EVENT,
+    EventType::WRITE_ROWS_EVENT_V1,
+    EventType::UPDATE_ROWS_EVENT_V1,
+    EventType::DELETE_ROWS_EVENT_V1,
+];
 
 /// Why transactions could not be printed.
 #[derive(Debug, thiserror::Error)]
@@ -54,12 +71,18 @@ impl<F: FnMut(String) -> io::Result<()>> Printer<F> {
     ///
     /// # Errors
     /// If the file is incomplete or malformed.
-    pub async fn print_file(&mut self, mut file: impl BufRead) -> Result<(), PrintError> {
+    pub async fn print_file(&mut self, file: impl BufRead) -> Result<(), PrintError> {
+        let printed = contain_panic(Box::pin(self.print_events(file))).await;
+        printed.map_err(|_| io::Error::other("an event is malformed"))?
+    }
+
+    async fn print_events(&mut self, mut file: impl BufRead) -> Result<(), PrintError> {
         BinlogFileHeader::read(&mut file)?;
         let mut reader = EventStreamReader::new(BinlogVersion::Version4);
-        while let Some(event) = reader.read(&mut file)? {
+        while let Some(event) = reader.read(read_raw_event(&mut file)?.as_slice())? {
+            verify_checksum(&event)?;
             self.print_event(&event).await?;
-            if let Some(EventData::TransactionPayloadEvent(payload)) = event.read_data()? {
+            if let Some(EventData::TransactionPayloadEvent(payload)) = read_printed_data(&event)? {
                 let mut payload = payload.decompressed()?;
                 while let Some(event) = reader.read_decompressed(&mut payload)? {
                     self.print_event(&event).await?;
@@ -91,7 +114,7 @@ impl<F: FnMut(String) -> io::Result<()>> Printer<F> {
             wanted.intersect(&executed).count(),
         );
         while let Some(event) = events.try_next().await? {
-            if let Some(EventData::GtidEvent(_)) = event.read_data()? {
+            if let Some(EventData::GtidEvent(_)) = read_printed_data(&event)? {
                 // A replica may have applied more since its set was read.
                 let Some(rest) = left.checked_sub(1) else { break };
                 left = rest;
@@ -102,7 +125,7 @@ impl<F: FnMut(String) -> io::Result<()>> Printer<F> {
     }
 
     async fn print_event(&mut self, event: &Event) -> Result<(), PrintError> {
-        match event.read_data()? {
+        match read_printed_data(event)? {
             Some(EventData::GtidEvent(gtid)) => {
                 self.tables.clear();
                 let tag = gtid.tag().map(|tag| format!("{}:", tag.as_str())).unwrap_or_default();
@@ -136,7 +159,11 @@ impl<F: FnMut(String) -> io::Result<()>> Printer<F> {
             format!("{}.{}", table.map.database_name(), table.map.table_name()),
             self.read_column_names(&table.map).await?,
         );
-        for images in rows.rows(&table.map) {
+        for (count, images) in rows.rows(&table.map).enumerate() {
+            // A row without columns has no bytes, so the library would return it forever.
+            if count >= rows.rows_data().len() {
+                return Err(io::Error::other("a row change has no columns").into());
+            }
             let (before, after) = images?;
             let images = [
                 before.zip(rows.columns_before_image()),
@@ -182,6 +209,15 @@ impl<F: FnMut(String) -> io::Result<()>> Printer<F> {
     /// A line break in a value must not look like another change.
     fn print(&mut self, line: &str) -> io::Result<()> {
         (self.output)(escape_controls(line))
+    }
+}
+
+/// Parses only the events that are printed. The library allocates whatever size a damaged set of previous GTIDs claims.
+fn read_printed_data(event: &Event) -> io::Result<Option<EventData<'_>>> {
+    if is_one_of(event, &PRINTED_EVENTS) {
+        event.read_data()
+    } else {
+        Ok(None)
     }
 }
 

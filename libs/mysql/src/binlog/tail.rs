@@ -1,6 +1,9 @@
 //! Finds the transactions at the end of a server's binary logs that are not part of a given history.
 //!
-//! Only the beginning of each event is read. One event can be as large as 1 GiB, and this runs within the sidecar's memory limit.
+//! No large event is held in memory. One can be as large as 1 GiB, and this runs within the sidecar's memory limit.
+//!
+//! After a power loss, the part of the last log that was not synced can be missing, or have zeros in any of its blocks. That log
+//! therefore ends at its first invalid event, as it does for the server's crash recovery.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
@@ -8,18 +11,28 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bloodraven_gtid::{GtidSet, Tag};
+use bloodraven_types::Timestamp;
+use flate2::CrcReader;
 use mysql_async::binlog::BinlogVersion;
 use mysql_async::binlog::events::{Event, FormatDescriptionEvent, GtidEvent};
 use uuid::Uuid;
 
+use super::contain_library_panic;
+use super::transactions::has_checksums;
+
 const MAGIC: [u8; 4] = *b"\xfebin";
 const ENCRYPTED_MAGIC: [u8; 4] = *b"\xfdbin";
 const HEADER_BYTES: u32 = 19;
+const CHECKSUM_BYTES: u32 = 4;
+/// A format description or a GTID event is a fraction of this.
+const MAX_SMALL_EVENT_BYTES: u64 = 4096;
 /// `LOG_EVENT_BINLOG_IN_USE_F`, which the server clears in the first event when it closes the file.
 const IN_USE: u16 = 1;
 
 /// Event types.
 const QUERY: u8 = 2;
+const STOP: u8 = 3;
+const FORMAT_DESCRIPTION: u8 = 15;
 const GTID: u8 = 33;
 const TAGGED_GTID: u8 = 42;
 /// `Xid`, `Table_map`, `Rows_query`, and the four kinds of row changes.
@@ -41,10 +54,12 @@ pub enum TailError {
 pub struct Tail {
     /// Their GTIDs.
     pub gtids: GtidSet,
-    /// The Unix time of the latest one.
-    pub last_commit: u32,
-    /// The Unix time of the last start of the server before that, or 0 if the history has a later transaction.
-    pub last_start: u32,
+    /// The time of the latest one.
+    pub last_commit: Option<Timestamp>,
+    /// The last start of the server before that, unless the history has a later transaction.
+    pub last_start: Option<Timestamp>,
+    /// The time of a clean shutdown during which some of them may have been in progress.
+    pub shutdown: Option<Timestamp>,
     /// Absent unless crash recovery could roll all of them back.
     pub cut: Option<Cut>,
     /// Each file's format description and its events of the tail, newest file first.
@@ -100,7 +115,7 @@ impl Tail {
             }
             if !tail.gtids.is_empty() {
                 // This time is 0 in a file that a rotation has created.
-                tail.last_start = tail.last_start.max(log.format.create_timestamp());
+                tail.last_start = tail.last_start.max(to_time(log.format.create_timestamp()));
             }
         }
         Ok(tail)
@@ -135,7 +150,7 @@ impl Tail {
 
     fn scan(&mut self, log: &mut Log, history: &GtidSet) -> Result<Scan, TailError> {
         let (mut found, mut has_rows) = (Scan::default(), false);
-        while let Some(header) = log.next_event()? {
+        while let Some(header) = log.next_event(found.start.is_some())? {
             if header.kind == GTID || header.kind == TAGGED_GTID {
                 let (uuid, tag, number) = log.read_gtid(header.kind)?;
                 if !history.contains_gtid(uuid, tag.as_ref(), number) {
@@ -143,7 +158,7 @@ impl Tail {
                     self.gtids
                         .insert_interval(uuid, tag.as_ref(), number, number)
                         .map_err(io::Error::other)?;
-                    (self.last_commit, has_rows) = (self.last_commit.max(header.time), false);
+                    (self.last_commit, has_rows) = (self.last_commit.max(to_time(header.time)), false);
                 } else if found.start.is_some() {
                     return Err(TailError::Unsupported(
                         "has errant transactions between those of the group",
@@ -154,6 +169,9 @@ impl Tail {
             } else if ROW_TRANSACTION_EVENTS.contains(&header.kind) {
                 has_rows = true;
             } else if found.start.is_some() {
+                if header.kind == STOP {
+                    self.shutdown = Some(Timestamp::from_unix_seconds(header.time.into()));
+                }
                 let text = if header.kind == QUERY {
                     log.read_statement_start()?
                 } else {
@@ -179,6 +197,10 @@ struct Scan {
     is_irreversible: bool,
 }
 
+fn to_time(unix_seconds: u32) -> Option<Timestamp> {
+    (unix_seconds != 0).then(|| Timestamp::from_unix_seconds(unix_seconds.into()))
+}
+
 /// The logs are looked up next to the index, since its paths are those of the server's container.
 fn list_logs(index: &Path) -> io::Result<Vec<PathBuf>> {
     let text = std::fs::read_to_string(index)?;
@@ -201,6 +223,7 @@ struct Log {
     /// The position of the last complete event that was read.
     event: Range<u64>,
     is_in_use: bool,
+    has_checksums: bool,
     format: FormatDescriptionEvent<'static>,
 }
 
@@ -213,24 +236,27 @@ impl Log {
             reader: BufReader::new(file).take(start),
             event: 0..start,
             is_in_use: false,
+            has_checksums: false,
             format: FormatDescriptionEvent::new(BinlogVersion::Version4),
         };
         let format = match log.read()? {
-            MAGIC => log.next_event()?,
+            MAGIC => log
+                .next_event(false)?
+                .filter(|header| header.kind == FORMAT_DESCRIPTION),
             ENCRYPTED_MAGIC => return Err(TailError::Unsupported("is encrypted")),
             _ => None,
         };
         log.is_in_use = format.ok_or(TailError::Unsupported("has no valid header"))?.flags & IN_USE != 0;
         let event = log.read_whole_event()?;
-        log.format = event
-            .read_event::<FormatDescriptionEvent<'_>>()?
-            .into_owned()
-            .with_footer(event.footer());
+        let format = contain_library_panic(|| event.read_event::<FormatDescriptionEvent<'_>>())?;
+        log.format = format.into_owned().with_footer(event.footer());
+        log.has_checksums = has_checksums(&event);
         Ok(log)
     }
 
-    /// `None` at the end of the file, which a crash may have left in the middle of an event.
-    fn next_event(&mut self) -> Result<Option<Header>, TailError> {
+    /// `None` at the end of the file, which a crash may have left in the middle of an event. Of the events before the tail,
+    /// only those with a GTID are verified.
+    fn next_event(&mut self, is_in_tail: bool) -> Result<Option<Header>, TailError> {
         let (start, unread) = (self.event.end, self.reader.limit());
         if start + u64::from(HEADER_BYTES) > self.size {
             return Ok(None);
@@ -241,14 +267,40 @@ impl Log {
         let (length, next) = (u32::from_le_bytes(self.read()?), u32::from_le_bytes(self.read()?));
         let (flags, end) = (u16::from_le_bytes(self.read()?), start + u64::from(length));
         if length < HEADER_BYTES || end % (1 << 32) != u64::from(next) {
-            return Err(TailError::Unsupported("has a corrupt event"));
+            return self.end_at_invalid_event();
         }
         if end > self.size {
             return Ok(None);
         }
+        if self.has_checksums && (is_in_tail || kind == GTID || kind == TAGGED_GTID) && !self.verify_checksum(length)? {
+            return self.end_at_invalid_event();
+        }
         self.reader.set_limit((length - HEADER_BYTES).into());
         self.event = start..end;
         Ok(Some(Header { time, kind, flags }))
+    }
+
+    const fn end_at_invalid_event(&self) -> Result<Option<Header>, TailError> {
+        if self.is_in_use {
+            Ok(None)
+        } else {
+            Err(TailError::Unsupported("has a corrupt event"))
+        }
+    }
+
+    /// Begins and ends right after the header of an event of this length.
+    fn verify_checksum(&mut self, length: u32) -> io::Result<bool> {
+        let Some(body) = length.checked_sub(HEADER_BYTES + CHECKSUM_BYTES) else {
+            return Ok(false);
+        };
+        let (file, mut stored) = (self.reader.get_mut(), [0; CHECKSUM_BYTES as usize]);
+        file.seek_relative(-i64::from(HEADER_BYTES))?;
+        let mut content = CrcReader::new(file.take((HEADER_BYTES + body).into()));
+        io::copy(&mut content, &mut io::sink())?;
+        let computed = content.crc().sum();
+        file.read_exact(&mut stored)?;
+        file.seek_relative(-i64::from(length - HEADER_BYTES))?;
+        Ok(computed == u32::from_le_bytes(stored))
     }
 
     fn read_gtid(&mut self, kind: u8) -> io::Result<(Uuid, Option<Tag>, u64)> {
@@ -257,7 +309,8 @@ impl Log {
             return Ok((Uuid::from_bytes(uuid), None, u64::from_le_bytes(self.read()?)));
         }
         // A tagged GTID has a variable encoding.
-        let gtid: GtidEvent = self.read_whole_event()?.read_event()?;
+        let event = self.read_whole_event()?;
+        let gtid: GtidEvent = contain_library_panic(|| event.read_event())?;
         let tag = gtid
             .tag()
             .map(|tag| tag.as_str().parse())
@@ -268,9 +321,13 @@ impl Log {
 
     /// Only for small events, right after their header was read.
     fn read_whole_event(&mut self) -> io::Result<Event> {
+        let length = self.event.end - self.event.start;
+        if length > MAX_SMALL_EVENT_BYTES {
+            return Err(io::Error::other("an event has an impossible size"));
+        }
         self.reader.get_mut().seek_relative(-i64::from(HEADER_BYTES))?;
-        self.reader.set_limit(self.event.end - self.event.start);
-        Event::read(&self.format, &mut self.reader)
+        self.reader.set_limit(length);
+        contain_library_panic(|| Event::read(&self.format, &mut self.reader))
     }
 
     /// The first bytes of a `Query` event's statement, which follows the status variables and the schema's name.

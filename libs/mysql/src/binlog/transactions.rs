@@ -9,6 +9,8 @@ use mysql_common::binlog::BinlogFileHeader;
 use mysql_common::proto::MySerialize as _;
 use uuid::Uuid;
 
+use super::contain_library_panic;
+
 /// The offset of the creation time in the body of a format description.
 const CREATION_TIME_OFFSET: usize = 52;
 
@@ -53,6 +55,11 @@ pub(super) fn is_one_of(event: &Event, types: &[EventType]) -> bool {
     event.header().event_type().is_ok_and(|own| types.contains(&own))
 }
 
+/// Whether the event's log has checksums. A format description has room for one either way.
+pub(super) fn has_checksums(event: &Event) -> bool {
+    event.footer().get_checksum_alg() == Ok(Some(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32))
+}
+
 /// Writing an event computes its checksum again, which would make a corrupt event look valid.
 pub(super) fn verify_checksum(event: &Event) -> io::Result<()> {
     let computed = || {
@@ -60,7 +67,7 @@ pub(super) fn verify_checksum(event: &Event) -> io::Result<()> {
             .calc_checksum(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32)
             .to_le_bytes()
     };
-    if event.checksum().is_some_and(|stored| stored != computed()) {
+    if has_checksums(event) && event.checksum().is_some_and(|stored| stored != computed()) {
         let position = event.header().log_pos();
         return Err(io::Error::other(format!(
             "the event that ends at position {position} has a wrong checksum"
@@ -79,9 +86,8 @@ pub(super) fn file_header(format: &Event) -> io::Result<Vec<u8>> {
         .skip(CREATION_TIME_OFFSET)
         .take(4)
         .for_each(|byte| *byte = 0);
-    let has_checksums = format.footer().get_checksum_alg() == Ok(Some(BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_CRC32));
     // MySQL refuses a relay log without a set of previous GTIDs. This is the empty set, and room for the checksum.
-    let previous = vec![0; if has_checksums { 12 } else { 8 }];
+    let previous = vec![0; if has_checksums(format) { 12 } else { 8 }];
     let mut file = BinlogFileHeader::VALUE.to_vec();
     for (kind, body) in [
         (EventType::FORMAT_DESCRIPTION_EVENT, body),
@@ -111,9 +117,9 @@ pub fn copy_transactions(
     BinlogFileHeader::read(&mut input)?.write(BinlogVersion::Version4, &mut output)?;
     let mut format = FormatDescriptionEvent::new(BinlogVersion::Version4);
     while !input.fill_buf()?.is_empty() {
-        let raw = read_small_event(&mut input)?;
-        let event = Event::read(&format, raw.as_slice())?;
-        let Some(header) = TransactionHeader::of(&event)? else {
+        let raw = read_raw_event(&mut input)?;
+        let event = contain_library_panic(|| Event::read(&format, raw.as_slice()))?;
+        let Some(header) = contain_library_panic(|| TransactionHeader::of(&event))? else {
             format = format.with_footer(event.footer());
             output.write_all(&raw)?;
             if is_one_of(&event, &[EventType::PREVIOUS_GTIDS_EVENT]) {
@@ -151,16 +157,21 @@ fn rotation_after(previous: &Event) -> io::Result<Event> {
     Event::read(previous.fde(), event.as_slice())
 }
 
-/// The library panics on an incomplete event, so it only gets complete ones.
-fn read_small_event(input: &mut impl Read) -> io::Result<Vec<u8>> {
+/// The bytes of the next event, or none at the end of the input. The library panics on an incomplete event, and allocates
+/// whatever size a header claims.
+pub(super) fn read_raw_event(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
+    if input.fill_buf()?.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut header = [0; BinlogEventHeader::LEN];
     input.read_exact(&mut header)?;
     let [_, _, _, _, _, _, _, _, _, size @ .., _, _, _, _, _, _] = header;
-    let size = u32::from_le_bytes(size) as usize;
-    if !(header.len() + 4..4096).contains(&size) {
-        return Err(io::Error::other("an event between transactions has an impossible size"));
+    let (size, mut event) = (u64::from(u32::from_le_bytes(size)), header.to_vec());
+    input
+        .take(size.saturating_sub(header.len() as u64))
+        .read_to_end(&mut event)?;
+    if event.len() as u64 != size {
+        return Err(io::Error::other("an event is incomplete, or has an impossible size"));
     }
-    let mut body = vec![0; size - header.len()];
-    input.read_exact(&mut body)?;
-    Ok([header.as_slice(), &body].concat())
+    Ok(event)
 }

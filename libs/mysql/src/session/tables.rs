@@ -48,6 +48,12 @@ const IS_HIDDEN_QUERY: &str = "SELECT NOT (@@GLOBAL.read_only OR @@GLOBAL.perfor
 const READ_ONLY_SCHEMAS_QUERY: &str =
     "SELECT schema_name AS name FROM information_schema.schemata_extensions WHERE options LIKE '%READ ONLY=1%'";
 
+/// A sample bounds the cost: the server reads the statistics only of the tables that the join returns.
+const ROW_ESTIMATES_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) AS name, IFNULL(table_rows, 0) AS estimate \
+     FROM (SELECT table_schema, table_name FROM information_schema.tables WHERE engine = 'InnoDB' \
+     AND table_schema NOT IN ('mysql', 'sys', 'bloodraven') ORDER BY 1, 2 LIMIT 1000) AS sample \
+     JOIN information_schema.tables USING (table_schema, table_name)";
+
 /// Unlike [`INNODB_QUERY`], this omits a table whose creation is not committed. It opens no table. `mysql.user` is listed
 /// to show that the account sees all of them.
 const TABLE_LIST_QUERY: &str = "SELECT CONCAT(table_schema, '.', table_name) AS name, CAST(create_time AS CHAR) AS created \
@@ -70,7 +76,7 @@ impl MysqlSession {
     pub(super) async fn read_table_inventory(&self) -> Result<TableInventory, DatabaseError> {
         let statement = Statement::read_only(format!(
             "SET SESSION information_schema_stats_expiry = 0; {INNODB_QUERY}; {OTHER_ENGINES_QUERY}; {OPENED_FILES_QUERY}; {EMPTIED_QUERY}; \
-             {IS_HIDDEN_QUERY}; {READ_ONLY_SCHEMAS_QUERY}"
+             {IS_HIDDEN_QUERY}; {READ_ONLY_SCHEMAS_QUERY}; {ROW_ESTIMATES_QUERY}"
         ))
         .with_display_text("SELECT the tables and their storage engines");
         let tables = self.read(statement, INVENTORY_TIMEOUT, |answer| {
@@ -80,6 +86,11 @@ impl MysqlSession {
             tables.uncloneable = names(2).chain(names(3)).collect::<Result<_, _>>()?;
             tables.emptied = names(4).collect::<Result<_, _>>()?;
             tables.read_only_schemas = names(6).collect::<Result<_, _>>()?;
+            for row in rows(answer, 7) {
+                tables
+                    .row_estimates
+                    .insert(display_column(row, "name")?, column(row, "estimate")?);
+            }
             let is_hidden: bool = column(only_row(answer, 5)?, "is_hidden")?;
             Ok((!is_hidden).then_some(tables))
         });
