@@ -5,21 +5,31 @@
 //! listed in status.semiSync.ackers ─► acknowledging ─► … ─► confirmed disabled, others have its data ─► excluded
 //! ```
 //!
-//! A site that is neither listed nor excluded may acknowledge too: the record may be new, and an unreachable site keeps
-//! its settings. Each commit is acknowledged by `waitCount` of the possible ackers. Once the topology manager has
+//! A site that is neither listed nor excluded may acknowledge too if it is in `status.unverifiedAckers`: it was in the
+//! group when the record began, and an unreachable site keeps its settings. A site that joins later is listed before it is
+//! configured to acknowledge. Until then it is like any server outside the group, whose acknowledgements the primary's
+//! count of semi-sync clients would reveal.
+//!
+//! Each commit is acknowledged by `waitCount` of the possible ackers. Once the topology manager has
 //! stopped all but `waitCount − 1` of them, no further commit is acknowledged, and that many sites together have
 //! received every acknowledged transaction.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::enums::{Durability, EmergencyPhase, RecoveryState};
+use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyPhase, ReclonePhase, RecoveryState};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, SemiSyncStatus, SiteSpec, SiteStatus};
 use bloodraven_types::inspection::CommitActivity;
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{Group, GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
+use bloodraven_types::{GroupSpec, Phase, RunRef, ServerUuid, SiteName, SiteState};
 
 use crate::fitness::{self, code};
 use crate::ownership::claim::{self, Claim};
+
+/// The problem of a surveyed site that is configured to acknowledge, although the status rules that out.
+pub const UNLISTED_ACKER: &str = "UnlistedAcknowledger";
+/// The problem of a surveyed former primary that was shut down, without a fence, while its commits were stalled.
+pub const STALLED_AT_SHUTDOWN: &str = "StalledAtShutdown";
 
 /// The number of acknowledgements that a commit must wait for, or `None` under asynchronous replication.
 pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {
@@ -30,7 +40,7 @@ pub const fn wait_count(spec: &GroupSpec) -> Option<u32> {
 }
 
 /// Whether the spec or the status shows that Bloodraven manages semi-sync. Otherwise users may have configured it themselves.
-pub const fn manages_semi_sync(group: &Group) -> bool {
+pub fn manages_semi_sync(group: &Group) -> bool {
     wait_count(&group.spec).is_some() || group.status.semi_sync.is_some()
 }
 
@@ -200,12 +210,31 @@ pub fn async_advice(group: &Group) -> String {
 
 /// Every site other than `primary` that may acknowledge, or may hold the only copy of a commit that it acknowledged.
 pub fn possible_ackers(group: &Group, primary: &SiteName) -> Vec<SiteName> {
+    // Only while the record is in force is the primary known to have no unknown acknowledgers.
+    let status = group.status.semi_sync.as_ref();
+    let is_in_force = status.is_some_and(|status| status.in_force.is_some());
+    listed_or(group, primary, |site| !is_in_force || is_unverified(group, site))
+}
+
+/// The sites that explain a semi-sync client of `primary`. Any further client may be a site that has joined since.
+pub fn accounted_ackers(group: &Group, primary: &SiteName) -> Vec<SiteName> {
+    listed_or(group, primary, |site| is_unverified(group, site))
+}
+
+/// Whether the site's server may acknowledge without being told to, for example because of its option file.
+pub fn is_unverified(group: &Group, site: &SiteName) -> bool {
+    let unverified = group.added_status.unverified_ackers.as_ref();
+    group.status.semi_sync.is_none() || unverified.is_none_or(|sites| sites.contains(site))
+}
+
+/// The listed sites, and the selected ones among those that could acknowledge and are not excluded.
+fn listed_or(group: &Group, primary: &SiteName, is_selected: impl Fn(&SiteName) -> bool) -> Vec<SiteName> {
     let status = group.status.semi_sync.as_ref();
     let eligible = group
         .spec
         .sites
         .iter()
-        .filter(|site| site.role.may_acknowledge())
+        .filter(|site| site.role.may_acknowledge() && is_selected(&site.name))
         .map(|site| &site.name);
     let eligible = eligible.filter(|site| status.is_none_or(|status| !status.excluded.contains(site)));
     let listed = status.into_iter().flat_map(|status| &status.ackers);
@@ -224,6 +253,17 @@ pub struct Quorum {
     pub wait_count: u32,
     /// Any set of this many ackers includes at least one that acknowledged a given commit.
     pub needed: usize,
+}
+
+impl Quorum {
+    /// The quorum with one more site that may have acknowledged.
+    pub(crate) fn including(mut self, site: &SiteName) -> Self {
+        if !self.ackers.contains(site) {
+            self.ackers.push(site.clone());
+            self.needed += 1;
+        }
+        self
+    }
 }
 
 /// The ackers of `primary`, which may be the current or the former one. `None` if its commits wait for no
@@ -316,4 +356,47 @@ pub fn with_site_excluded(group: &Group, status: &SemiSyncStatus, site: &SiteNam
         next.excluded.sort();
     }
     next
+}
+
+/// The former primary that the promotion in progress excludes: it has no channel, and has not responded during this
+/// failover, so it cannot acknowledge for its successor until a controller attaches it. `None` if too few other sites are
+/// listed to form a quorum without it.
+pub fn lost_former_primary(group: &Group) -> Option<&SiteName> {
+    let run = group.status.emergency.as_deref()?;
+    let (source, target) = run.source_site.as_ref().zip(run.target_site.as_ref())?;
+    let surveyed = run.candidates.iter().find(|site| site.name == *source)?;
+    // A site that was lost during its own promotion may still have its channel.
+    let is_detached = run.cause != EmergencyCause::PromotedSiteLost
+        && fitness::status_of(group, source)?.source_host.is_none()
+        && surveyed.server_uuid.is_none()
+        && surveyed.unapplied_gtid.is_none();
+    let listed = group.status.semi_sync.as_ref()?.ackers.iter();
+    let others = listed.filter(|site| ![source, target].contains(site)).count();
+    (run.phase == EmergencyPhase::Promoting && is_detached && others >= wait_count(&group.spec)? as usize)
+        .then_some(source)
+}
+
+/// Whether a clone is replacing the site's data. Its receiver is stopped, and its server restarts at the end.
+pub fn is_being_cloned(group: &Group, site: &SiteName) -> bool {
+    let reclone = group.status.reclone.as_deref();
+    reclone.is_some_and(|reclone| reclone.site == *site && reclone.phase == ReclonePhase::Cloning)
+}
+
+/// The status without the recipient of a clone, if that site is still listed and the reclone has shown that it need not be.
+///
+/// Before a requested reclone discards complete data without errant transactions, it stops the receiver and finds all of
+/// the site's transactions on another replica. The topology manager excludes other recipients after a check of its own, but
+/// that needs the primary and a free claim.
+pub fn with_recipient_excluded(group: &Group) -> Option<SemiSyncStatus> {
+    let (reclone, status) = (group.status.reclone.as_deref()?, group.status.semi_sync.as_ref()?);
+    let site = &reclone.site;
+    if !is_being_cloned(group, site) || !is_listed_acker(group, site) || is_unverified(group, site) {
+        return None;
+    }
+    let known = fitness::status_of(group, site).filter(|known| known.server_uuid == Some(reclone.server_uuid))?;
+    let is_about_data = |problem: &SiteProblem| fitness::is_persistent(problem) || fitness::skips_changes(problem);
+    let has_second_copy = reclone.automatic_retries.is_none()
+        && reclone.discarded_transaction_count == 0
+        && !known.problems.iter().any(is_about_data);
+    has_second_copy.then(|| with_site_excluded(group, status, site))
 }

@@ -9,6 +9,8 @@
 //! This crate uses no clock, I/O, randomness or async. The caller passes in `now` and any new ids. Crash recovery calls
 //! the same functions again, because all the state they need is in the object.
 
+pub mod archiver;
+pub mod binary_logs;
 pub mod cache_topology;
 pub mod checks;
 pub mod deadlines;

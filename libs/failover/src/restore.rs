@@ -1,13 +1,14 @@
 //! Distinguishes the sites that a restore has reached from those that it has not.
 //!
-//! A restored primary uses the discarded GTIDs again, so no comparison of sets shows that a site still has the old data.
-//! The restored data therefore has one more GTID, the marker, which is in no binary log. Only a clone transfers it, and
-//! MySQL refuses a replica that lacks it.
+//! The restored servers count the discarded GTIDs as purged, so that they never assign them again. No comparison of sets
+//! therefore shows that a site still has the old data. The restored data has one more GTID for that, the marker, which is in
+//! no binary log. Only a clone transfers it, and MySQL refuses a replica or any other reader that lacks it.
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::Group;
+use bloodraven_types::ServerUuid;
 use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::group::ClaimKind;
+use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::Restore;
 
@@ -36,6 +37,22 @@ pub fn in_effect(group: &Group) -> Option<&Restore> {
 /// Whether the group was restored, and a server with this set was not.
 pub fn has_missed(group: &Group, executed: &GtidSet) -> bool {
     in_effect(group).is_some_and(|restore| !executed.contains_gtid(restore.marker.as_uuid(), None, 1))
+}
+
+/// The GTIDs that the sites' servers are known to have assigned. `live` has the UUID and the `gtid_executed` of those that
+/// respond. The others are recloned later, which reserves the rest of their GTIDs.
+pub fn assigned_gtids<'a>(group: &Group, live: impl Iterator<Item = (ServerUuid, &'a GtidSet)>) -> GtidSet {
+    let recorded = group.status.sites.iter().filter_map(|site| {
+        let executed = site.gtid_executed.as_ref().and_then(|executed| executed.parse().ok());
+        Some((site.server_uuid?, executed.unwrap_or_default()))
+    });
+    let servers: Vec<(ServerUuid, GtidSet)> = live
+        .map(|(server, set)| (server, set.clone()))
+        .chain(recorded)
+        .collect();
+    let all = servers.iter().fold(GtidSet::new(), |all, (_, set)| all.union(set));
+    let own = servers.iter().map(|(server, _)| all.only_from(server.as_uuid()));
+    own.fold(GtidSet::new(), |assigned, own| assigned.union(&own))
 }
 
 /// The primary that the restore chose, unless a failover has followed.

@@ -3,8 +3,9 @@
 //! A cache loses its data when it becomes a replica. It is therefore only attached to a master that also has that data
 //! (X-CCH-01): either they share a replication ID, or the master has at least as many keys.
 
+use bloodraven_types::SiteName;
 use bloodraven_types::cache::{CacheObservation, CacheReport, StaleReason};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::latest::Group;
 
 use super::plan::{CacheProbe, is_empty};
 use super::view::View;

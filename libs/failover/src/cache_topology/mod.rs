@@ -25,7 +25,8 @@ mod view;
 mod warnings;
 
 use bloodraven_types::cache::{CacheEngine, CachePhase, CacheSiteRole, DragonflyStatus, StaleReason};
-use bloodraven_types::{Group, SiteName, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{SiteName, Timestamp};
 
 use leader::MasterState;
 pub use pairing::{Pairing, evaluate_pairing};

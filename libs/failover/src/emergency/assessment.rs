@@ -5,8 +5,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyWaitReason, RecoveryState, Unpromotable};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{ServerUuid, SiteName, SiteRole};
 
 use crate::fitness::{self, code};
 use crate::lineage::{self, Defect, History, SiteData, Standing};
@@ -176,6 +177,11 @@ impl<'a> Survey<'a> {
         } else {
             format!("{problem}; {}", advice(self))
         }
+    }
+
+    /// Whether the site is the running primary of a forecast. Its absence is the premise, not an obstacle.
+    pub(super) fn is_assumed_lost(&self, site: &Assessment<'_>) -> bool {
+        self.is_forecast && self.history.primary().is_some_and(|lost| lost.site == site.site.site)
     }
 
     pub(super) fn site(&self, name: &SiteName) -> Option<&Assessment<'a>> {

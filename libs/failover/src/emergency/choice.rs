@@ -10,7 +10,8 @@ use std::time::Duration;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{CandidateStatus, EmergencyFailover, EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason, Unpromotable};
-use bloodraven_types::{Group, ServerUuid, SiteName, SiteRole};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ServerUuid, SiteName, SiteRole};
 
 use super::advice::suggest_way_out;
 use super::assessment::{Assessment, MAX_GTID_SET_BYTES, Survey, describe_transactions, union};
@@ -310,19 +311,16 @@ fn wait_without_candidate(survey: &Survey<'_>) -> Choice {
     let reasons: Vec<String> = assessments
         .iter()
         .filter(|assessment| assessment.site.role == SiteRole::PrimaryCandidate)
-        .filter(|assessment| {
-            !survey.is_forecast
-                || survey
-                    .history
-                    .primary()
-                    .is_none_or(|lost| lost.site != assessment.site.site)
-        })
+        .filter(|assessment| !survey.is_assumed_lost(assessment))
         .map(describe_obstacle)
         .collect();
     wait(EmergencyWaitReason::NoCandidate, reasons.join("; "))
 }
 
 fn describe_obstacle(assessment: &Assessment<'_>) -> String {
+    if let SurveyAnswer::Silent { detail } = &assessment.site.answer {
+        return format!("candidate \"{}\" is unreachable ({detail})", assessment.site.site);
+    }
     let obstacle = assessment
         .reason
         .map(|reason| describe_unpromotable(reason, assessment.detail.as_deref()));

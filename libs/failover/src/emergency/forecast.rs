@@ -14,9 +14,10 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::{Consent, LeaseSight, PrimaryLost, SurveyAnswer, Surveyed, SurveyedSite};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::Channel;
 use bloodraven_types::text::counted;
-use bloodraven_types::{ConfigDuration, Group, RunId, ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::{ConfigDuration, RunId, ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::assessment::Survey;
 use super::choice::{Choice, Selection, select};
@@ -60,6 +61,14 @@ pub struct Evidence<'a> {
 
 /// The site that would take over and the data that would be lost, or the obstacle.
 pub fn forecast(group: &Group, evidence: &Evidence<'_>, now: Timestamp) -> ConditionState {
+    let mut state = play_failover(group, evidence, now);
+    if !state.holds && state.reason != reason::NO_PRIMARY {
+        state.message = format!("if {} died now, {}", evidence.primary, state.message);
+    }
+    state
+}
+
+fn play_failover(group: &Group, evidence: &Evidence<'_>, now: Timestamp) -> ConditionState {
     let mut group = group.clone();
     group.status.sites = evidence.sites.to_vec();
     let primary = fitness::status_of(&group, evidence.primary)
@@ -110,7 +119,7 @@ pub fn forecast(group: &Group, evidence: &Evidence<'_>, now: Timestamp) -> Condi
 /// Records the run in the group, or returns the reason why it would not begin.
 fn begin(group: &mut Group, lost: &PrimaryLost, now: Timestamp) -> Option<ConditionState> {
     if !can_handle_loss(group, lost) {
-        let message = "spec.writeLease.enabled is false, so an administrator would have to promote a site";
+        let message = "an administrator would have to promote a site, because spec.writeLease.enabled is false";
         return Some(not_ready(reason::WRITE_LEASE_DISABLED, message));
     }
     let run = new_run(RunId::UNKNOWN, lost, now);
@@ -122,7 +131,7 @@ fn begin(group: &mut Group, lost: &PrimaryLost, now: Timestamp) -> Option<Condit
         } else {
             wait.detail
         };
-        not_ready(wait.reason.as_str(), message)
+        not_ready(wait.reason.as_str(), format!("the failover would wait: {message}"))
     })
 }
 
@@ -173,7 +182,7 @@ fn survey(group: &Group, evidence: &Evidence<'_>, primary: ServerUuid, committed
 fn survey_site(group: &Group, evidence: &Evidence<'_>, site: &SiteSpec) -> SurveyedSite {
     let status = fitness::status_of(group, &site.name);
     let responds = site.name != *evidence.primary && status.is_some_and(|status| status.state == SiteState::ReadOnly);
-    let silent = ProbeOutcome::Unresponsive("it does not respond".to_owned());
+    let silent = ProbeOutcome::Unresponsive("it does not respond to probes".to_owned());
     let probe = evidence.probes.get(&site.name).filter(|_| responds);
     let consent = match status.and_then(|status| status.sidecar_problem.clone()) {
         Some(detail) => Consent::Missing { detail },
@@ -216,7 +225,12 @@ fn describe(
             from,
             ..
         } => (site, goal, applied, from),
-        Choice::Wait(wait) => return not_ready(wait.reason.as_str(), wait.detail),
+        Choice::Wait(wait) => {
+            return not_ready(
+                wait.reason.as_str(),
+                format!("the failover would wait: {}", wait.detail),
+            );
+        }
     };
     if !applied {
         let work = from.as_ref().map_or_else(

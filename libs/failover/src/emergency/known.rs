@@ -6,13 +6,28 @@
 //! that an earlier survey saw there is missing.
 
 use bloodraven_gtid::{GtidSet, ParseGtidError};
+use bloodraven_types::SiteName;
 use bloodraven_types::emergency::{AckersHeard, CandidateStatus, EmergencyFailover, Surveyed};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::latest::Group;
 
 use super::assessment::{Assessment, Survey, describe_transactions, union};
 use crate::durability::{self, Quorum};
 use crate::fitness;
 use crate::planned::follow_up;
+
+const SHUT_DOWN: &str =
+    "the primary was shut down while its commits waited for a replica, so MySQL may have confirmed them without one";
+
+/// Whether the ackers' responses prove nothing. A wait for this reason outlasts the sidecar that reported it.
+fn was_stalled_at_shutdown(survey: &Survey<'_>) -> bool {
+    let run = survey.group.status.emergency.as_deref().filter(|_| !survey.is_forecast);
+    run.and_then(|run| run.wait_detail.as_deref())
+        .is_some_and(|detail| detail.starts_with(SHUT_DOWN))
+        || survey
+            .sites
+            .iter()
+            .any(|site| fitness::has_problem(&site.problems, durability::STALLED_AT_SHUTDOWN))
+}
 
 /// Whether the site's response includes every transaction that it ever acknowledged.
 fn has_complete_history(assessment: &Assessment<'_>) -> bool {
@@ -51,7 +66,11 @@ pub(super) fn responding_ackers(group: &Group, surveyed: &Surveyed) -> Option<Ac
     let run = group.status.emergency.as_deref()?;
     let quorum = durability::ackers_to_stop(group, run.source_site.as_ref()?, run.source_server_uuid?)?;
     let survey = Survey::new(group, surveyed, true);
-    if check_committed_present(&survey).is_some() || !survey.history.is_primary(run.source_server_uuid?) {
+    let quorum = with_unlisted_ackers(&survey, quorum);
+    if was_stalled_at_shutdown(&survey) && intact_primary(&survey).is_none()
+        || check_committed_present(&survey).is_some()
+        || !survey.history.is_primary(run.source_server_uuid?)
+    {
         return None;
     }
     let heard: Vec<SiteName> = survey
@@ -94,7 +113,17 @@ fn check_committed_present(survey: &Survey<'_>) -> Option<String> {
 fn quorum(survey: &Survey<'_>) -> Option<Quorum> {
     let source = survey.group.status.emergency.as_deref()?.source_site.as_ref();
     let primary = survey.history.primary().map(|primary| &primary.site);
-    durability::quorum(survey.group, primary.or(source)?)
+    let quorum = durability::quorum(survey.group, primary.or(source)?)?;
+    Some(with_unlisted_ackers(survey, quorum))
+}
+
+/// Adds the sites that were configured to acknowledge behind the status's back. The recipient of a clone has been cut off
+/// since before its data was discarded.
+fn with_unlisted_ackers(survey: &Survey<'_>, quorum: Quorum) -> Quorum {
+    let unlisted = survey.sites.iter().filter(|site| {
+        fitness::has_problem(&site.problems, durability::UNLISTED_ACKER) && site.received_or_executed.is_some()
+    });
+    unlisted.fold(quorum, |quorum, site| quorum.including(&site.site.site))
 }
 
 /// The last primary, if it responds and has lost nothing. It then has every acknowledged transaction.
@@ -157,6 +186,9 @@ pub(super) fn check_acker_coverage(survey: &Survey<'_>, goal: &GtidSet) -> Optio
         let is_crash_safe = !fitness::has_problem(&primary.problems, fitness::code::NOT_CRASH_SAFE);
         goal.contains(&primary.executed) && (is_crash_safe || is_confirmed)
     });
+    if !has_everything && was_stalled_at_shutdown(survey) {
+        return Some(SHUT_DOWN.to_owned());
+    }
     (!has_everything && quorum.ackers.len() - unknown.len() < quorum.needed).then(|| {
         format!(
             "writes were acknowledged by {} of {} sites, and the transactions received by these sites are unknown: {}",

@@ -27,7 +27,8 @@ mod survey;
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{EmergencyFailover, LeaseSight, PrimaryLost};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
-use bloodraven_types::{Group, RunId, SiteName, Timestamp, annotation};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{RunId, SiteName, Timestamp, annotation};
 
 use self::record::{end_run, illegal_input};
 use crate::restore;
@@ -42,6 +43,7 @@ pub use choice::{Choice, Selection, choose_target, describe_unpromotable, was_ju
 pub use choosing::{alternative_candidates, chosen_site};
 pub use known::has_errant_transactions;
 pub use record::{IllegalInput, Input};
+pub use revoking::are_peers_confirmed_stopped;
 pub use starting::missing_lease_wait;
 pub use survey::surveyed_site;
 

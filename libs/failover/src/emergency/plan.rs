@@ -124,6 +124,7 @@ impl<'a> Plan<'a> {
         let wait_count = durability::wait_count(&group.spec).filter(|_| !target.is_last_primary)?;
         let sites = self.survey.sites.iter();
         let others = sites.filter(|other| other.site.site != target.site.site && other.site.role.may_acknowledge());
+        let others = others.filter(|other| !self.survey.is_assumed_lost(other));
         let obstacle = |other: &Assessment<'_>| {
             let site = group.site(&other.site.site)?;
             // Only a delayed replica drops what it has not applied, and it must then fetch all of its relay log again.
@@ -134,6 +135,7 @@ impl<'a> Plan<'a> {
                 &other.data
             };
             let cause = match (&other.received_or_executed, &target.site.replication_login_error) {
+                (None, _) if other.server_uuid.is_some() => "has no usable data",
                 (None, _) => "is unreachable",
                 (Some(_), Some(error)) => error,
                 (Some(all), None) if !all.contains(&target.purged) => {
@@ -149,12 +151,16 @@ impl<'a> Plan<'a> {
         };
         let obstacles: Vec<String> = others.clone().filter_map(obstacle).collect();
         let available = others.count() - obstacles.len();
+        let causes = if obstacles.is_empty() {
+            "the group has too few sites".to_owned()
+        } else {
+            obstacles.join("; ")
+        };
         (available < wait_count as usize).then(|| {
             format!(
                 "no commit could succeed on \"{}\": it needs {wait_count} and only {available} can \
-                 acknowledge ({})",
+                 acknowledge ({causes})",
                 target.site.site,
-                obstacles.join("; "),
                 wait_count = counted(wait_count, "acknowledgement")
             )
         })

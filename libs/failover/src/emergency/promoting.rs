@@ -9,13 +9,15 @@ use bloodraven_types::emergency::{
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::fact::Published;
 use bloodraven_types::group::FailoverRecord;
+use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::DnsPublication;
-use bloodraven_types::{EventReason, Group, SiteName, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, SiteName, StepState, Timestamp, Warning};
 
 use super::choosing::survey_again;
 use super::loss::{describe_hidden_loss, record_loss};
 use super::record::{add_event, clear_wait, end_run, record_wait as wait_on, release_claim, write_next_revision};
+use crate::durability;
 use crate::lineage::{self, History};
 use crate::status::{history, roles, run_history};
 use crate::step::{Effect, Verdict, Write};
@@ -148,6 +150,9 @@ pub(super) fn handle_promoted(
     release_claim(&mut step);
     if let Write::Status(status) = &mut step.write {
         history::store_failover_record(status, record);
+        if let Some((semi_sync, source)) = status.semi_sync.as_mut().zip(durability::lost_former_primary(group)) {
+            *semi_sync = durability::with_site_excluded(group, semi_sync, source);
+        }
         // A late confirmation has no set. Its entry was recorded when the target stopped responding.
         if run.gtid_set.is_some() {
             let entry = LineageEntry::new(

@@ -1,11 +1,13 @@
 //! The `Revoking` and `WaitingForLease` phases: from taking the claim to the proof that the former primary has stopped.
 
+use bloodraven_types::Timestamp;
+use bloodraven_types::annotation::EMERGENCY_CONFIRM_STOPPED;
 use bloodraven_types::command::Command;
 use bloodraven_types::emergency::{
     EmergencyFailover, EmergencyLease, EmergencyWaiting, EndLease, LeaseRevoked, StopProof, WriterStopped,
 };
 use bloodraven_types::enums::{EmergencyPhase, EmergencyWaitReason};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::latest::Group;
 
 use super::record::{clear_wait, record_wait as wait_on, write_next_revision};
 use crate::step::Verdict;
@@ -15,6 +17,12 @@ pub(super) fn end_lease_command(run: &EmergencyFailover) -> Command {
         source: run.source_site.clone(),
         revoked: run.revoked(),
     })
+}
+
+/// Whether an administrator has confirmed, for this run, that the unreachable candidates are stopped.
+pub fn are_peers_confirmed_stopped(group: &Group, run: &EmergencyFailover) -> bool {
+    let value = group.annotation(EMERGENCY_CONFIRM_STOPPED);
+    value.is_some_and(|value| value.parse() == Ok(run.run_id))
 }
 
 /// Handles a repeated revocation. The topology manager's wait restarts with the duration that this revocation recorded.

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ServerUuid, SiteName};
 
 use super::status_of;
 
@@ -31,7 +32,10 @@ impl FullCopies {
 
     /// Records the server that responded at a site, and the effect of a reclone on it.
     pub(super) fn record_probe(&mut self, group: &Group, site: &SiteName, server: ServerUuid, is_primary: bool) {
-        let same_server = self.0.get(site).filter(|(known, _)| *known == server);
+        let same_server = self
+            .0
+            .get(site)
+            .filter(|(known, _)| [*known, known.after_rewind()].contains(&server));
         let mut evidence = same_server.and_then(|(_, evidence)| *evidence);
         if let Some(reclone) = group
             .status

@@ -7,10 +7,12 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::SiteJob::{self, Acknowledger, Donor, Replica, Source, Target};
 use bloodraven_types::fitness::SiteProblem;
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, ServerUuid, SiteName, Timestamp};
+use bloodraven_types::{ServerUuid, SiteName, Timestamp};
 
 use super::{annotations, can_be_accepted, code, has_problem, is_persistent, skips_changes};
+use crate::lineage::tombstones;
 use crate::names::format_name_list;
 use crate::status::roles::published_primary;
 
@@ -33,9 +35,9 @@ pub(super) struct Subject<'a> {
 
 impl ProblemHistory {
     pub(super) fn from_status(recorded: &[SiteProblem]) -> Self {
-        let kept = recorded
-            .iter()
-            .filter(|problem| can_be_accepted(problem) || skips_changes(problem));
+        let kept = recorded.iter().filter(|problem| {
+            can_be_accepted(problem) || skips_changes(problem) || problem.code == code::WRITTEN_AFTER_FENCE
+        });
         Self {
             problems: kept.cloned().collect(),
             inspected_count: 0,
@@ -206,36 +208,57 @@ impl ProblemHistory {
         );
     }
 
-    /// Compares a replica with the transactions that the latest reclone discards. `received` is `None` if it does not
-    /// respond. A recloned server keeps its UUID and assigns their GTIDs again, after which no set shows the divergence.
+    /// Compares a replica with the transactions that reclones have discarded. `received` is `None` if it does not respond.
     pub(super) fn record_discarded(&mut self, subject: Subject<'_>, received: Option<&GtidSet>) {
-        let reclone = subject
-            .group
-            .status
-            .reclone
-            .as_deref()
-            .filter(|reclone| reclone.site != *subject.site);
-        let Some((reclone, Ok(discarded))) =
-            reclone.and_then(|reclone| Some((reclone, reclone.discarded_gtid.as_ref()?.parse::<GtidSet>())))
+        let lacks = |set: &GtidSet| {
+            received
+                .is_some_and(|received| tombstones::with_tombstone_in(set, received).contains(&received.intersect(set)))
+        };
+        let reclone = subject.group.status.reclone.as_deref();
+        let reclone = reclone.filter(|reclone| reclone.site != *subject.site);
+        let latest = reclone.and_then(|reclone| {
+            let discarded: GtidSet = reclone.discarded_gtid.as_ref()?.parse().ok()?;
+            Some((reclone, discarded.only_from(reclone.server_uuid.as_uuid())))
+        });
+        self.problems.retain(|problem| match gtids_of(problem) {
+            _ if problem.code != code::DISCARDED_TRANSACTIONS => true,
+            Some(set) => !lacks(&set),
+            // An earlier release recorded no set.
+            None => !latest
+                .as_ref()
+                .is_some_and(|(reclone, set)| problem.since >= Some(reclone.start_time.whole_seconds()) && lacks(set)),
+        });
+        let Some((reclone, set)) =
+            latest.filter(|(reclone, set)| !reclone.phase.is_terminal() && !set.is_empty() && !lacks(set))
         else {
             return;
         };
-        let reusable = discarded.only_from(reclone.server_uuid.as_uuid());
-        if received.unwrap_or(&reusable).intersect(&reusable).is_empty() {
-            let start = Some(reclone.start_time.whole_seconds());
-            self.problems
-                .retain(|problem| problem.code != code::DISCARDED_TRANSACTIONS || problem.since < start);
-        } else if !reclone.phase.is_terminal() {
-            let message = format!(
-                "it may have transactions that the reclone of \"{}\" discarded, and whose GTIDs that server will use again; \
-                 if this problem remains while the site responds, reclone it too",
-                reclone.site
-            );
-            self.remember(
-                subject,
-                SiteProblem::new(code::DISCARDED_TRANSACTIONS, &[Donor], message),
-                Some(subject.now.max(reclone.start_time)),
-            );
+        let message = format!(
+            "it may have transactions that the reclone of \"{}\" discarded; if this problem remains while the site responds, \
+             reclone it too",
+            reclone.site
+        );
+        self.remember(
+            subject,
+            SiteProblem::new(code::DISCARDED_TRANSACTIONS, &[Donor], message),
+            Some(subject.now.max(reclone.start_time)),
+        );
+        for problem in &mut self.problems {
+            if problem.code == code::DISCARDED_TRANSACTIONS {
+                problem.gtid_set = Some(gtids_of(problem).unwrap_or_default().union(&set).to_string());
+            }
+        }
+    }
+
+    /// Records whether a former primary, which has not rejoined yet, has committed since it was first seen to be fenced.
+    pub(super) fn record_late_commits(&mut self, subject: Subject<'_>, has_committed: Option<bool>) {
+        let message = "it has committed transactions after it was fenced, and a client may have been told so";
+        match has_committed {
+            Some(true) => self.remember(subject, SiteProblem::new(code::WRITTEN_AFTER_FENCE, &[], message), None),
+            Some(false) => {}
+            None => self
+                .problems
+                .retain(|problem| problem.code != code::WRITTEN_AFTER_FENCE),
         }
     }
 
@@ -330,6 +353,10 @@ impl Subject<'_> {
             self.accept_command()
         )
     }
+}
+
+fn gtids_of(problem: &SiteProblem) -> Option<GtidSet> {
+    problem.gtid_set.as_ref()?.parse().ok()
 }
 
 /// The problem of a server that the latest reclone left with empty tables, unless it was accepted or promoted since.

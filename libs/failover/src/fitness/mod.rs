@@ -11,6 +11,7 @@
 //! back, so such a problem is remembered until the site is recloned or an administrator accepts its data.
 
 pub mod annotations;
+pub mod data_problems;
 mod full_copy;
 mod memory;
 pub mod planned;
@@ -25,7 +26,8 @@ mod unlogged;
 
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{SiteSpec, SiteStatus};
-use bloodraven_types::{Group, SiteName, SiteRole};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{SiteName, SiteRole};
 
 pub use annotations::is_paused;
 pub use memory::describe_missing_tables;
@@ -77,10 +79,21 @@ pub mod code {
     pub const SERVER_REPLACED: &str = "ServerReplaced";
     /// The replica lacks tables of the primary that replication does not deliver.
     pub const TABLES_MISSING: &str = "TablesMissing";
-    /// The site may have transactions that a reclone discarded on their origin, which will use their GTIDs again.
+    /// The site may have transactions that a reclone discarded on their origin, and whose GTIDs the primary may have.
     pub const DISCARDED_TRANSACTIONS: &str = "DiscardedTransactions";
+    /// A former primary has committed transactions after it was seen to be fenced.
+    pub const WRITTEN_AFTER_FENCE: &str = "WrittenAfterFence";
+    /// A former primary was shut down while it accepted writes.
+    pub const UNFENCED_SHUTDOWN: &str = "UnfencedShutdown";
     /// A session has set `sql_log_bin`, so the site may have rows that no other site has.
     pub const UNLOGGED_WRITES: &str = "UnloggedWrites";
+    /// The site's volume is filling up with binary logs that are still needed.
+    pub const BINARY_LOGS_AT_RISK: &str = "BinaryLogsAtRisk";
+    /// `spec.binaryLogs.autoPurge` is set, but the site's sidecar does not purge logs.
+    pub const BINARY_LOGS_UNMANAGED: &str = "BinaryLogsUnmanaged";
+    /// The site is unreachable, and the primary has purged logs that it needs. A reachable one has the recovery state
+    /// `NeedsReclone` instead.
+    pub const TRANSACTIONS_PURGED: &str = "TransactionsPurged";
     /// Commits hang.
     pub const COMMITS_BLOCKED: &str = "CommitsBlocked";
     /// The primary refuses new connections of applications.
@@ -141,13 +154,16 @@ fn apply_role(problems: &mut [SiteProblem], role: SiteRole) {
 
 /// Whether the problem may be an administrator's choice, and so is reported without making the group `Degraded`. A long
 /// `ALTER TABLE` stalls every applier, and must not fail the deployment that runs it. Open sessions keep writing at the
-/// connection limit.
+/// connection limit. Problems with binary logs have alerts of their own.
 pub fn is_warning(problem: &SiteProblem) -> bool {
     [
         code::CHANNEL_OPTIONS_MISSING,
         code::NOT_CRASH_SAFE,
         code::APPLIER_STALLED,
         code::TOO_MANY_CONNECTIONS,
+        code::BINARY_LOGS_AT_RISK,
+        code::BINARY_LOGS_UNMANAGED,
+        code::TRANSACTIONS_PURGED,
     ]
     .contains(&problem.code.as_str())
 }

@@ -9,8 +9,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
 use bloodraven_types::inspection::{CommitActivity, ServerSettings};
+use bloodraven_types::latest::{DataProblems, Group};
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{Group, ServerUuid, SiteName, SiteState, Timestamp};
+use bloodraven_types::{ServerUuid, SiteName, SiteState, Timestamp};
 
 use super::full_copy::FullCopies;
 use super::memory::{ProblemHistory, Subject};
@@ -23,7 +24,7 @@ use super::{
     annotations, apply_role, code, find_problem, has_problem, is_persistent, skips_changes, status_of, unlogged,
 };
 use crate::checks::gtids;
-use crate::repair::reclone;
+use crate::repair::{reclone, tail};
 use crate::restore;
 
 /// A replica that has received nothing for this long, while it lacks older transactions, has stalled.
@@ -53,6 +54,8 @@ pub struct Tracker {
     full_copies: FullCopies,
     /// The site that was last seen to accept writes.
     primary: Option<SiteName>,
+    /// The problems that an earlier object of this group recorded, until their site responds.
+    restored: DataProblems,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,6 +85,8 @@ struct Sample {
     executed: GtidSet,
     /// Executed or in the relay log.
     received: GtidSet,
+    /// What a former primary had executed when it was first seen to be fenced. Absent once it has rejoined.
+    fenced_at: Option<GtidSet>,
     is_writable: bool,
     time: Timestamp,
     /// When the site was last probed, with or without success, and when `received` last changed. Both are monotonic.
@@ -106,6 +111,11 @@ impl Tracker {
             primary: group.status.active_site.clone(),
             ..Self::default()
         }
+    }
+
+    /// Continues with the [kept problems](super::data_problems) of the sites that have not responded yet.
+    pub fn restore(&mut self, problems: DataProblems) {
+        self.restored = problems;
     }
 
     /// Records a failed probe.
@@ -136,7 +146,19 @@ impl Tracker {
         };
         let subject = Subject { group, site: name, now };
         let is_writable = observation.serves_writes();
-        let before = site.sample.take();
+        let restored = self
+            .restored
+            .remove(name)
+            .filter(|kept| kept.server_uuid == observation.server_uuid);
+        site.memory
+            .problems
+            .extend(restored.into_iter().flat_map(|kept| kept.problems));
+        let mut before = site.sample.take();
+        if let Some(rewound) = &mut before
+            && rewound.server_uuid.after_rewind() == observation.server_uuid
+        {
+            rewound.server_uuid = observation.server_uuid;
+        }
         if let Some(replaced) = before
             .as_ref()
             .filter(|before| before.server_uuid != observation.server_uuid)
@@ -189,12 +211,21 @@ impl Tracker {
             self.history.record(monotonic, &executed);
             self.primary = Some(name.clone());
         }
+        let former_server = tail::replacing_failover(group, name).and_then(|run| run.source_server_uuid);
+        let first_fence = before.as_ref().and_then(|before| before.fenced_at.clone());
+        let fenced_at = first_fence.or_else(|| observation.is_fenced().then(|| executed.clone()));
+        let has_committed = former_server.map(|server| {
+            let own = executed.only_from(server.as_uuid());
+            fenced_at.as_ref().is_some_and(|fenced| !fenced.contains(&own))
+        });
+        site.memory.record_late_commits(subject, has_committed);
         let unchanged = before.as_ref().filter(|before| before.received == received);
         let idle = before.as_ref().filter(|before| before.executed == executed);
         let unapplied_since = idle.and_then(|before| before.unapplied_since).unwrap_or(monotonic);
         site.sample = Some(Sample {
             unapplied_since: (executed != received).then_some(unapplied_since),
             server_uuid: observation.server_uuid,
+            fenced_at: fenced_at.filter(|_| former_server.is_some()),
             progressed: unchanged.map_or(monotonic, |before| before.progressed),
             executed,
             received,
@@ -326,8 +357,12 @@ impl Tracker {
                 .as_ref()
                 .map(|sample| sample.probed.saturating_sub(sample.progressed));
             if status.replicating && lag.min(idle.unwrap_or_default()) >= RECEIVER_STALL_THRESHOLD {
-                let message = "it receives no transactions although its replication threads are running; check the \
-                               network to the primary and the replica's disk";
+                let message = if status.divergent_gtid.is_some() {
+                    "it receives no transactions from the primary, from which it has diverged"
+                } else {
+                    "it receives no transactions although its replication threads are running; check the network to the \
+                     primary and the replica's disk"
+                };
                 problems.push(SiteProblem::new(code::RECEIVER_STALLED, &[], message));
             }
         }
@@ -431,6 +466,7 @@ impl Site {
             Some(Sample {
                 server_uuid: status.server_uuid?,
                 received: executed.clone(),
+                fenced_at: (status.state == SiteState::ReadOnly).then(|| executed.clone()),
                 executed,
                 is_writable: status.state == SiteState::Writable,
                 time: status.last_seen?,

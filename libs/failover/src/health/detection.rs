@@ -150,6 +150,7 @@ impl SiteDetector {
             detector.status.gtid_executed.clone_from(&recorded.gtid_executed);
             detector.status.last_seen = recorded.last_seen;
             detector.status.source_delay_seconds = recorded.source_delay_seconds;
+            detector.status.replicating = recorded.replicating;
             let served = recorded.server_uuid.zip(recorded.gtid_executed.clone());
             detector.served = served.filter(|_| recorded.state == SiteState::Writable);
         }
@@ -194,6 +195,7 @@ impl SiteDetector {
         let applies = self.status.state == SiteState::Unknown && self.is_failing();
         if applies {
             self.status.state = SiteState::Unreachable;
+            self.status.replicating = false;
         }
         applies
     }
@@ -307,7 +309,9 @@ impl SiteDetector {
         } else {
             0
         };
-        self.status.replicating = self.healthy_probes >= REPLICATING_PROBE_THRESHOLD;
+        // Neither a lost probe nor a new leader is evidence that replication had stopped.
+        self.status.replicating =
+            healthy && self.status.replicating || self.healthy_probes >= REPLICATING_PROBE_THRESHOLD;
         self.status.seconds_behind_source = channel.and_then(|channel| channel.seconds_behind_source);
         self.status.source_delay_seconds = channel.map_or(0, |channel| channel.delay_seconds);
         let error = channel.and_then(|channel| channel.io_error.as_deref());

@@ -10,11 +10,13 @@
 //! give other data. So a larger set is not a better one, and a hole cannot be filled afterwards.
 
 mod record;
+pub mod tombstones;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{HolderIdentity, ServerUuid, SiteName};
 
 use crate::fitness;
 use crate::status::history;
@@ -205,12 +207,13 @@ impl<'a> History<'a> {
 
     /// The part of `set` that belongs to the history. If a lost primary's promotion is not recorded, any transaction may.
     pub fn part_of(&self, set: &GtidSet) -> GtidSet {
+        let set = set.subtract(&tombstones::discarded(set, &self.known));
         match self.primary().filter(|_| self.is_anchored) {
             Some(_) if self.is_complete => set.intersect(&self.known),
             Some(primary) => set
                 .intersect(&self.known)
                 .union(&set.only_from(primary.server_uuid.as_uuid())),
-            None => set.clone(),
+            None => set,
         }
     }
 

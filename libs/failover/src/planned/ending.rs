@@ -4,9 +4,10 @@ use bloodraven_types::annotation::{self, PlannedFailoverRequest};
 use bloodraven_types::group::{
     ClaimKind, ClaimStatus, Condition, FailoverRecord, GroupStatus, HELD_CONDITION, PlannedFailoverHold,
 };
+use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::record::{PlannedFailover, Rollback, RunResult};
-use bloodraven_types::{EventReason, Group, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
+use bloodraven_types::{EventReason, Outcome, Phase, Reason, SiteName, StepState, Timestamp, Warning};
 
 use super::promoting;
 use crate::lineage;
@@ -61,10 +62,7 @@ pub(super) fn end_run(group: &Group, mut run: PlannedFailover, end: RunEnd, now:
             };
         }
         status.unconfirmed_promotion = naming.or_else(|| follow_up::unconfirmed_target(group));
-        let after = Group {
-            status: (**status).clone(),
-            ..group.clone()
-        };
+        let after = group.with_status((**status).clone());
         status.unattributed_fence = follow_up::unattributed_fence(&after);
         step.effects.extend(follow_up::completion_logs(&after));
     }

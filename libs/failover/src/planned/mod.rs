@@ -29,7 +29,8 @@ pub mod triggers;
 use bloodraven_types::annotation;
 use bloodraven_types::command::Command;
 use bloodraven_types::enums::DeferReason;
-use bloodraven_types::{Group, Phase, PlannedFailover, TerminalMarker, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Phase, PlannedFailover, TerminalMarker, Timestamp};
 
 use crate::ownership::{automation_hold, claim};
 use crate::status::outage;

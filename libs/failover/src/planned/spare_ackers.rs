@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use bloodraven_types::fitness::SiteJob;
-use bloodraven_types::{Group, Outcome, Phase, SiteName, SiteRole, SiteSpec};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, SiteName, SiteRole, SiteSpec};
 
 use crate::{durability, fitness};
 

@@ -6,15 +6,16 @@
 //!             ─► the run completes ─► the hook returns ─► mysqld receives SIGTERM
 //! ```
 //!
-//! No safety rule depends on this. If the hook gives up, mysqld stops and an emergency failover follows.
+//! If the hook gives up, it fences a semi-synchronous primary. mysqld then stops, and an emergency failover follows.
 
 use std::time::Duration;
 
 use bloodraven_types::annotation::TERMINATING_PRIMARY;
 use bloodraven_types::enums::{Check, OnSyncTimeout, Severity};
+use bloodraven_types::latest::Group;
 use bloodraven_types::preflight::Finding;
 use bloodraven_types::record::DragonflySettings;
-use bloodraven_types::{ConfigDuration, Group, SiteName, SiteRole, Timestamp};
+use bloodraven_types::{ConfigDuration, SiteName, SiteRole, Timestamp};
 
 use crate::ownership::claim::{self, Claim};
 use crate::ownership::hold::{self, HoldSummary};

@@ -24,13 +24,15 @@ pub mod automatic;
 mod donors;
 mod error;
 mod preservation;
+pub mod reservation;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, ReclonePhase, RecoveryState};
 use bloodraven_types::group::ClaimKind;
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
-use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
+use bloodraven_types::{Reclone, RecloneRequest, ServerUuid, SiteName, Timestamp, annotation};
 
 pub use self::donors::may_donate;
 use self::error::ConsentError;
@@ -39,8 +41,10 @@ pub use self::preservation::{
     DataLoss, Inventories, check_clone, check_discarded, check_droppable, check_second_copy, check_tables,
     needs_second_copy,
 };
+use self::reservation::Reservation;
 use crate::checks::judge::{ProbeResult, ProbeResults};
 use crate::fitness::{self, code};
+use crate::lineage::tombstones;
 use crate::ownership::claim::{self, Claim};
 use crate::restore;
 
@@ -75,6 +79,8 @@ pub struct Survey {
     pub primary: GtidSet,
     /// The possible donors, best first.
     pub donors: Vec<SiteName>,
+    /// The GTIDs that the recipient would assign again.
+    pub reservation: Reservation,
     /// The recipient's `SOURCE_DELAY`.
     pub delay_seconds: u64,
 }
@@ -261,7 +267,9 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
     }
     let primary_set = parse_executed(active, primary)?;
     let held = executed_or_received(site, recipient)?;
-    let mut own = held.subtract(&primary_set);
+    let mut own = held
+        .subtract(&primary_set)
+        .union(&tombstones::discarded(&held, &primary_set));
     if is_replicating_from(recipient, primary.server_uuid)
         || fitness::has_problem(&fitness::recorded_problems(group, site), code::SOURCE_HISTORY_SHRANK)
     {
@@ -278,6 +286,13 @@ pub fn survey(group: &Group, site: &SiteName, answers: &ProbeResults) -> Result<
         errant: own,
         is_empty: held.is_empty(),
         donors: donors::rank(group, site, answers, primary.server_uuid, &primary_set),
+        reservation: Reservation::new(
+            group,
+            (site, recipient.server_uuid),
+            &held,
+            (primary.server_uuid, &primary_set),
+            answers,
+        ),
         primary: primary_set,
         delay_seconds: recipient.channels.first().map_or(0, |channel| channel.delay_seconds),
     })

@@ -1,18 +1,16 @@
-//! The recovery of a former primary: its progress, and the status of the transactions that only it has (PF-TOP-03).
+//! The recovery of a former primary: its progress and its Events (PF-TOP-03).
 
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::{EMERGENCY_CHOICE, emergency_choice};
-use bloodraven_types::enums::{
-    ConvergenceReason, ConvergenceState, DivergentTail, EmergencyOutcome, EventReason, RecoveryState,
-};
+use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, DivergentTail, EventReason, RecoveryState};
 use bloodraven_types::group::SiteStatus;
+use bloodraven_types::latest::Group;
 use bloodraven_types::rejoin::RejoinPolicy;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EmergencyFailover, Group, SiteName, Timestamp};
+use bloodraven_types::{EmergencyFailover, SiteName, Timestamp};
 
-use crate::fitness;
 use crate::planned::follow_up;
 
 /// After this time from an emergency failover, a replica that lacks its former delay is assumed to have been changed by
@@ -47,26 +45,6 @@ pub const fn derive_recovery_state(state: ConvergenceState, reason: ConvergenceR
             | ConvergenceReason::RecloneFailed,
         )
         | (ConvergenceState::Converged, _) => None,
-    }
-}
-
-/// Whether any client may have been told that a site's divergent transactions are durable (report B12).
-///
-/// They were never acknowledged only if the record of the emergency failover that replaced this primary proves it:
-/// enough ackers responded to cover every acknowledged transaction, and none of them had received any of the divergent
-/// ones. Stopping an acker proves nothing about its transactions. All other transactions may have been acknowledged:
-/// those of another site or server, and those known to be left behind.
-pub fn classify_divergent_tail(group: &Group, site: &SiteName, divergent: &GtidSet) -> DivergentTail {
-    let never = replacing_failover(group, site).is_some_and(|run| {
-        let own = run
-            .source_server_uuid
-            .is_some_and(|server| divergent.without(server.as_uuid()).is_empty());
-        own && left_behind_transactions(run).is_some_and(|left| divergent.subtract(&left) == *divergent)
-    });
-    if never {
-        DivergentTail::NeverAcknowledged
-    } else {
-        DivergentTail::AcknowledgedPossible
     }
 }
 
@@ -108,25 +86,6 @@ pub fn suspended_delay(group: &Group, site: &SiteName, now: Timestamp) -> Option
 /// Whether sites rejoin without an administrator.
 pub fn is_automatic(group: &Group) -> bool {
     group.spec.replication.rejoin == Some(RejoinPolicy::Automatic)
-}
-
-/// The emergency failover that replaced `site` with full knowledge of its ackers' transactions, unless a site has been promoted
-/// since. It says nothing about a site that has become a replica again, whose errant transactions are more recent.
-pub(super) fn replacing_failover<'a>(group: &'a Group, site: &SiteName) -> Option<&'a EmergencyFailover> {
-    let run = group.status.emergency.as_deref()?;
-    let applies = run.result.as_ref()?.outcome == EmergencyOutcome::Promoted
-        && run.ackers_heard.is_some()
-        && run.source_site.as_ref() == Some(site)
-        && run.target_site != run.source_site
-        && run.target_site == Some(follow_up::last_failover_target(group)?)
-        && fitness::status_of(group, site).is_none_or(|status| status.source_host.is_none());
-    applies.then_some(run)
-}
-
-/// The transactions that other sites had and the promoted site lacked. `None` if the set cannot be parsed, and so
-/// proves nothing.
-fn left_behind_transactions(run: &EmergencyFailover) -> Option<GtidSet> {
-    run.left_behind.as_deref().unwrap_or_default().parse().ok()
 }
 
 /// The Event to emit if a site's recovery state differs from the recorded one. A recorded state has already been

@@ -1,14 +1,19 @@
-//! Decides when a former primary's tail, the transactions that its successor lacks, may be saved and cut from its binary log.
+//! Decides when a former primary's tail, the transactions that its successor lacks, is saved and cut from its binary log.
 //!
 //! A commit that waits for an acknowledgement is in the binary log, but only prepared in InnoDB. Crash recovery commits it if the
 //! log has it, and otherwise rolls it back. InnoDB keeps the GTIDs of what it had committed, so a cut cannot hide those.
+//!
+//! Replicas and other readers may have received the tail. The server therefore gets a new UUID with the cut, and the tail's GTIDs
+//! are never assigned again.
 
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::enums::{DivergentTail, Durability, EmergencyWaitReason};
-use bloodraven_types::{Group, RunId, SiteName, SiteState, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{RunId, ServerUuid, SiteName, Timestamp};
 
-use super::rejoin::{classify_divergent_tail, is_automatic, replacing_failover};
-use crate::{durability, fitness, restore};
+use super::rejoin::is_automatic;
+use super::tail::replacing_failover;
+use crate::{fitness, restore};
 
 /// The point at which the group went on without a former primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,10 +22,10 @@ pub struct Fork {
     pub run_id: RunId,
     /// The transactions that the successor had at its promotion.
     pub history: GtidSet,
-    /// The former primary was fenced by this time, so a later commit is an administrator's.
-    fenced_by: Timestamp,
-    /// A server starts read-only, so the same holds for any commit after a restart that followed this.
-    lost_at: Timestamp,
+    /// The UUID that the server gets if it is rewound.
+    pub next_server_uuid: ServerUuid,
+    /// A later commit may be an administrator's, which only a probe of the running server can tell.
+    pub fenced_by: Timestamp,
 }
 
 /// What to do before a crashed server starts.
@@ -30,36 +35,23 @@ pub enum StartDecision {
     Wait,
     /// Start the server unchanged, for this reason.
     Unchanged(&'static str),
-    /// Cut the tail, if [`Fork::covers`] it.
+    /// Cut the tail, if it was [never acknowledged](super::tail::prove_unacknowledged).
     Rewind(Fork),
 }
 
 impl Fork {
-    fn of(group: &Group, site: &SiteName) -> Option<Self> {
-        let run = replacing_failover(group, site).filter(|_| is_automatic(group))?;
-        let promotion = group
-            .status
-            .lineage
-            .first()
-            .filter(|entry| Some(entry.server_uuid) == run.target_server_uuid)?;
+    /// The fork at which the latest failover replaced the site, if the status has the successor's GTID set.
+    pub fn of(group: &Group, site: &SiteName) -> Option<Self> {
+        let run = replacing_failover(group, site)?;
+        let mut lineage = group.status.lineage.iter().take(1);
+        let promotion = lineage.find(|entry| Some(entry.server_uuid) == run.target_server_uuid)?;
+        let end = run.result.as_ref()?.completion_time;
         Some(Self {
             run_id: run.run_id,
-            lost_at: run.start_time,
             history: promotion.gtid_executed.parse().ok()?,
-            fenced_by: run
-                .result
-                .as_ref()?
-                .completion_time
-                .after(group.spec.sidecar.lease_timeout.get()),
+            next_server_uuid: run.source_server_uuid?.after_rewind(),
+            fenced_by: end.after(group.spec.sidecar.lease_timeout.get()),
         })
-    }
-
-    /// Whether the record proves that no transaction of the tail was acknowledged. The Unix times are those of its last commit,
-    /// and of the start of the server before that.
-    pub fn covers(&self, group: &Group, site: &SiteName, tail: &GtidSet, last_commit: u32, last_start: u32) -> bool {
-        classify_divergent_tail(group, site, tail) == DivergentTail::NeverAcknowledged
-            && i64::from(last_commit) <= self.fenced_by.inner().as_second()
-            && i64::from(last_start) < self.lost_at.inner().as_second()
     }
 }
 
@@ -77,7 +69,7 @@ pub fn decide_start(group: &Group, site: &SiteName) -> StartDecision {
         return StartDecision::Unchanged("a restore is replacing the group's data");
     }
     if let Some(fork) = Fork::of(group, site) {
-        return check_other_sites(group, site).unwrap_or(StartDecision::Rewind(fork));
+        return StartDecision::Rewind(fork);
     }
     let live = group.status.emergency.as_deref().filter(|run| run.is_live());
     let was_primary = group.status.lineage.first().is_some_and(|last| last.site == *site)
@@ -94,48 +86,20 @@ pub fn decide_start(group: &Group, site: &SiteName) -> StartDecision {
     }
 }
 
-/// The server will use the tail's GTIDs again, which would hide the divergence of another site that has received them. A reclone
-/// tracks such sites. A rewind needs all of them attached to the new primary, which follows a comparison with it.
-fn check_other_sites(group: &Group, site: &SiteName) -> Option<StartDecision> {
-    let primary = group.status.lineage.first().and_then(|last| group.site(&last.site));
-    let address = primary.map(|primary| format!("{}:{}", primary.host, primary.port));
-    let mut decision = None;
-    for other in group
-        .spec
-        .sites
-        .iter()
-        .filter(|other| other.name != *site && Some(*other) != primary)
-    {
-        let status = fitness::status_of(group, &other.name).filter(|status| {
-            status.state == SiteState::ReadOnly
-                && durability::can_replicate(status)
-                && !fitness::is_paused(group, &other.name)
-        });
-        match status {
-            Some(status) if address.is_some() && status.source_host == address => {}
-            Some(_) => decision = Some(StartDecision::Wait),
-            None => {
-                return Some(StartDecision::Unchanged(
-                    "a site that does not follow the new primary may have received the tail",
-                ));
-            }
-        }
-    }
-    decision
-}
-
-/// The fork and the errant transactions of a running server, which must be saved before it can be recloned automatically.
-pub fn tail_to_save(group: &Group, site: &SiteName) -> Option<(Fork, String)> {
-    let status = fitness::status_of(group, site)
-        .filter(|status| status.divergent_tail == Some(DivergentTail::NeverAcknowledged))?;
-    Fork::of(group, site).zip(status.divergent_gtid.clone())
-}
-
-/// Whether the site's sidecar has saved these transactions, as opposed to earlier ones with the same GTIDs.
-pub fn is_saved(group: &Group, site: &SiteName, tail: &GtidSet) -> bool {
-    let saved = fitness::status_of(group, site).and_then(|status| status.saved_tail.as_ref());
-    let has_tail = |set: &String| set.parse().is_ok_and(|set: GtidSet| set.contains(tail));
-    saved.zip(replacing_failover(group, site)).is_some_and(|(saved, run)| {
-        saved.run_id == run.run_id && has_tail(&saved.gtid_set) && saved.verified_gtid.as_ref().is_some_and(has_tail)
-    })
+/// The errant transactions of a running former primary, which must be saved before it can be recloned automatically.
+pub fn tail_to_save<'a>(group: &'a Group, site: &SiteName) -> Option<&'a str> {
+    let status = fitness::status_of(group, site)?;
+    let is_due = is_automatic(group)
+        && status.divergent_tail == Some(DivergentTail::NeverAcknowledged)
+        && replacing_failover(group, site).is_some();
+    // A reclone has begun, and its mark is in no log.
+    let is_marked = |errant: &str| {
+        errant
+            .parse()
+            .is_ok_and(|errant| super::reclone::has_discarded_data(&errant))
+    };
+    status
+        .divergent_gtid
+        .as_deref()
+        .filter(|errant| is_due && !is_marked(errant))
 }

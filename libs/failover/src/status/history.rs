@@ -2,8 +2,9 @@
 
 use bloodraven_types::annotation;
 use bloodraven_types::group::{FailoverRecord, GroupStatus, SiteStatus};
+use bloodraven_types::latest::Group;
 use bloodraven_types::record::ClaimBaseline;
-use bloodraven_types::{Group, PlannedFailover, SiteName, Timestamp};
+use bloodraven_types::{PlannedFailover, SiteName, Timestamp};
 
 /// The maximum size in bytes of a fenced set stored in an annotation. Kubernetes limits an object's annotations to 256
 /// KiB in total (PF-DUR-08, report B07).

@@ -4,6 +4,7 @@ pub mod availability;
 mod blocked_commits;
 pub mod history;
 mod late_loss;
+pub mod operations;
 pub mod outage;
 pub mod readiness;
 pub mod roles;

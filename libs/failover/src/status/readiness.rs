@@ -10,7 +10,8 @@
 use std::time::Duration;
 
 use bloodraven_types::group::{Condition, FAILOVER_READY_CONDITION, GroupStatus};
-use bloodraven_types::{EmergencyFailover, Group, Phase, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, Phase, Timestamp};
 
 use super::roles;
 use super::summary::{ConditionState, set_condition};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::ClaimKind;
-use bloodraven_types::{Group, Outcome, Phase, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::fitness;
 use crate::ownership::claim;

@@ -1,11 +1,11 @@
-//! Derives the `Ready`, `Degraded` and `CacheReady` conditions from the observed state, and records when an
+//! Derives the `Ready`, `Degraded`, `CacheReady` and `Archiving` conditions from the observed state, and records when an
 //! unattributed fence has been lifted.
 //!
 //! ```text
 //! status.sites, status.activeSite, the spec's problems, who holds the claim ─► Ready, Degraded ─► kubectl wait --for=condition=Ready
 //! ```
 //!
-//! The messages never contain a lag or a timestamp, so that a group in steady state causes no status writes.
+//! The messages never contain a lag or the current time, so that a group in steady state causes no status writes.
 
 use bloodraven_types::cache::CachePhase;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
@@ -13,7 +13,8 @@ use bloodraven_types::group::{
     CACHE_READY_CONDITION, ClaimKind, Condition, DEGRADED_CONDITION, FAILOVER_READY_CONDITION, GroupStatus,
     READY_CONDITION, SiteSpec, SiteStatus, UnattributedFence,
 };
-use bloodraven_types::{Group, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::latest::{ARCHIVING_CONDITION, Group};
+use bloodraven_types::{SiteName, SiteRole, SiteState, Timestamp};
 
 use crate::deadlines::MAX_HOST_CLOCK_SKEW;
 use crate::fitness::{self, code};
@@ -21,7 +22,7 @@ use crate::ownership::claim::{self, Claim};
 use crate::planned::follow_up;
 use crate::status::{blocked_commits, late_loss, readiness, roles};
 use crate::step::{Step, Verdict, Write};
-use crate::{cache_topology, lineage};
+use crate::{archiver, cache_topology, durability, lineage};
 
 /// An emergency failover that has waited this long is considered stuck. Shorter waits are normal.
 const EMERGENCY_STUCK_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(3);
@@ -43,6 +44,13 @@ type ObservedSite<'a> = (&'a SiteSpec, &'a SiteStatus);
 /// Returns the status with an updated summary, or `None` if it is up to date. Also returns `None` while a run owns the
 /// sites, because the run writes the summary along with its own record.
 pub fn updated_summary(group: &Group, now: Timestamp) -> Option<GroupStatus> {
+    // The reclone still holds the claim, and the primary may die before it is released.
+    if let Some(semi_sync) = durability::with_recipient_excluded(group) {
+        return Some(GroupStatus {
+            semi_sync: Some(semi_sync),
+            ..group.status.clone()
+        });
+    }
     if is_owned(group) && !is_emergency_stuck(group, now) {
         return None;
     }
@@ -84,7 +92,27 @@ pub fn conditions(group: &Group, now: Timestamp) -> Vec<Condition> {
         None if group.spec.dragonfly.as_ref().is_some_and(|cache| cache.enabled) => {}
         None => conditions.retain(|condition| condition.kind != CACHE_READY_CONDITION),
     }
+    if group.status.backup.is_some() {
+        set_condition(
+            &mut conditions,
+            group,
+            ARCHIVING_CONDITION,
+            archiving_condition(group, now),
+            now,
+        );
+    } else {
+        conditions.retain(|condition| condition.kind != ARCHIVING_CONDITION);
+    }
     conditions
+}
+
+fn archiving_condition(group: &Group, now: Timestamp) -> ConditionState {
+    let outage = archiver::outage(group, now);
+    ConditionState {
+        holds: outage.is_none(),
+        reason: if outage.is_none() { "Archiving" } else { "NotBackedUp" },
+        message: outage.map_or_else(String::new, |outage| format!("{}; {}", outage.problem, outage.fix)),
+    }
 }
 
 /// The state of the caches; none without a cache, and while it is being determined.
@@ -123,7 +151,7 @@ fn cache_ready_condition(group: &Group) -> Option<ConditionState> {
 
 /// Whether the sites are owned by a run, which writes the summary itself, or by a brief repair. During a hold or a long
 /// operation by another component, the summary is still written.
-fn is_owned(group: &Group) -> bool {
+pub fn is_owned(group: &Group) -> bool {
     match claim::holder(group) {
         Claim::Planned { .. } => true,
         Claim::Other { kind, .. } => matches!(kind, ClaimKind::Emergency | ClaimKind::Recovery),
@@ -278,7 +306,7 @@ fn degraded_condition(group: &Group) -> ConditionState {
     if !silent.is_empty() {
         return is("Degraded", format!("unreachable sites: {}", format_site_list(&silent)));
     }
-    if let Some(message) = describe_unfit_site(&sites, primary) {
+    if let Some(message) = describe_unfit_site(group, &sites, primary) {
         return is("SiteUnfit", message);
     }
     let limit = u64::from(group.spec.replication.max_lag_seconds);
@@ -302,7 +330,7 @@ fn describe_blocked_commits(sites: &[ObservedSite<'_>], primary: &SiteName) -> O
 
 /// Returns the first problem on a site that a failover may need, starting with the primary. A site under maintenance
 /// counts only if no other site could be promoted.
-fn describe_unfit_site(sites: &[ObservedSite<'_>], primary: &SiteName) -> Option<String> {
+fn describe_unfit_site(group: &Group, sites: &[ObservedSite<'_>], primary: &SiteName) -> Option<String> {
     let is_successor = |spec: &SiteSpec| spec.role == SiteRole::PrimaryCandidate && spec.name != *primary;
     let has_successor = sites
         .iter()
@@ -314,6 +342,10 @@ fn describe_unfit_site(sites: &[ObservedSite<'_>], primary: &SiteName) -> Option
     relevant.sort_by_key(|(spec, _)| spec.name != *primary);
     relevant.into_iter().find_map(|(spec, site)| {
         let problem = site.problems.iter().find(|problem| !fitness::is_warning(problem))?;
+        // The clone causes some problems and ends others, so their advice would mislead.
+        if durability::is_being_cloned(group, &spec.name) {
+            return Some(format!("\"{}\" is being cloned", spec.name));
+        }
         Some(format!("\"{}\" ({}): {}", spec.name, problem.code, problem.message))
     })
 }
@@ -407,10 +439,7 @@ pub(crate) fn with_summary(group: &Group, verdict: Verdict, now: Timestamp) -> V
             effects,
             next_input: then,
         }) if has_summary(&status) => {
-            let after = Group {
-                status: (*status).clone(),
-                ..group.clone()
-            };
+            let after = group.with_status((*status).clone());
             status.conditions = conditions(&after, now);
             Verdict::Write(Step {
                 write: Write::Status(status),

@@ -8,8 +8,9 @@ use bloodraven_failover::health::detection::{
 };
 use bloodraven_types::emergency::LeaseSight;
 use bloodraven_types::enums::EmergencyCause;
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{GtidMode, ServerObservation};
-use bloodraven_types::{Group, SiteName, SiteState};
+use bloodraven_types::{SiteName, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, server, servers, site};
 

@@ -8,7 +8,8 @@ use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_types::emergency::{EmergencyWaiting, SurveyAnswer, Surveyed};
 use bloodraven_types::enums::{Durability, EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::{FailoverRecord, SemiSyncInForce, SemiSyncStatus, SiteStatus};
-use bloodraven_types::{EmergencyFailover, EventReason, Group, Phase, SiteName, SiteSpec};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, EventReason, Phase, SiteName, SiteSpec};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, gtids, server, servers, site};
 

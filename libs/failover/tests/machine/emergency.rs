@@ -8,8 +8,9 @@ use bloodraven_types::emergency::{
 };
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase, EmergencyWaitReason, Unpromotable};
 use bloodraven_types::group::{ClaimKind, FailoverRecord};
+use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    Command, ConfigDuration, Epoch, EventReason, Group, HolderIdentity, LeaseEpoch, RunId, RunRef, StepState,
+    Command, ConfigDuration, Epoch, EventReason, HolderIdentity, LeaseEpoch, RunId, RunRef, StepState,
 };
 use uuid::Uuid;
 
@@ -158,10 +159,9 @@ fn nothing_is_promoted_without_proof() {
 fn a_restart_gives_the_same_commands() {
     for phase in EmergencyPhase::ALL {
         let fixture = EmergencyFixture::at_phase(*phase);
-        let again: Group = Group {
-            status: serde_json::from_value(serde_json::to_value(&fixture.group.status).unwrap()).unwrap(),
-            ..fixture.group.clone()
-        };
+        let again: Group = fixture
+            .group
+            .with_status(serde_json::from_value(serde_json::to_value(&fixture.group.status).unwrap()).unwrap());
         assert_eq!(commands(&again), commands(&fixture.group), "{phase}");
         let mut ticked = EmergencyFixture::at_phase(*phase);
         let _ = ticked.input(Input::Tick);

@@ -5,12 +5,16 @@ use std::time::Duration;
 use bloodraven_failover::fitness::settings::{Settings, assess};
 use bloodraven_failover::fitness::tables::ComparedTables;
 use bloodraven_failover::fitness::{self, Inspection, Tracker, code};
+use bloodraven_failover::lineage::tombstones::tombstones_for;
+use bloodraven_failover::lineage::{History, SiteData};
 use bloodraven_failover::repair::reclone::{self, RequestDecision};
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{FullCopy, SiteJob, SiteProblem};
 use bloodraven_types::inspection::{CommitActivity, CommitWait, ServerSettings, WaitingCommit};
-use bloodraven_types::{Group, RecloneRequest, SiteRole};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{HolderIdentity, RecloneRequest, SiteRole, SiteState};
 
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
 
@@ -291,6 +295,72 @@ fn discarded_gtids_are_remembered_after_their_reuse() {
         monitor.poll_healthy(FRA, 20);
         assert_eq!(monitor.problem_codes(FRA), expected);
     }
+}
+
+/// A site that has discarded GTIDs is sound and fit if it also has their tombstones, even without a source. Otherwise it has
+/// diverged, even if the status has no record of the reclone.
+#[test]
+fn tombstones_tell_empty_transactions_from_discarded_ones() {
+    let set = |numbers| gtids(AMS, numbers).parse::<GtidSet>().unwrap();
+    let (old, tombstones) = (set("1-7"), tombstones_for(&set("6-7")));
+    let current = old.union(&tombstones);
+    for (held, errant) in [
+        (&current, None),
+        (&set("1-5").union(&tombstones), None),
+        (&old, Some(set("6-7"))),
+    ] {
+        let mut group = groups::orders();
+        let history = History::complete(&group, HolderIdentity::new(site(IAD), server(IAD)), &current);
+        let data = SiteData {
+            server_uuid: server(FRA),
+            transactions: held,
+            problems: &[],
+        };
+        assert_eq!(history.classify(data).into_errant(), errant);
+
+        let reclone = serde_json::json!({
+            "site": AMS, "serverUUID": server(AMS), "phase": "Cloning", "startTime": at(0), "discardedGtid": gtids(AMS, "6-7"),
+        });
+        group.status.reclone = serde_json::from_value(reclone).unwrap();
+        let (mut tracker, mut seen) = (Tracker::new(&group), servers::replica(FRA));
+        seen.gtid_executed = held.to_string();
+        tracker.record_probe(&group, &site(FRA), &seen, at(1), Duration::ZERO);
+        let mut status = groups::status_of(&mut group, FRA).clone();
+        tracker.fill_site_status(&group, group.site(&site(FRA)).unwrap(), &mut status);
+        assert_eq!(
+            fitness::has_problem(&status.problems, code::DISCARDED_TRANSACTIONS),
+            errant.is_some()
+        );
+    }
+}
+
+/// A former primary that commits after it was seen to be fenced has a problem until it rejoins, also across a restart of the
+/// topology manager. A rewind, which changes its UUID, keeps what is known about its data.
+#[test]
+fn a_former_primary_is_watched_until_it_rejoins() {
+    let mut group = crate::recovery::group_after_emergency(&[PDX, FRA], "");
+    let status = groups::status_of(&mut group, IAD);
+    (status.state, status.source_host) = (SiteState::Unreachable, None);
+    (status.server_uuid, status.full_copy) = (Some(server(IAD)), Some(FullCopy::Original));
+    let probe = |group: &mut Group, server_uuid, executed: &str| {
+        let (mut tracker, mut seen) = (Tracker::new(group), servers::replica(IAD));
+        (seen.server_uuid, seen.gtid_executed) = (server_uuid, gtids(IAD, executed));
+        tracker.record_probe(group, &site(IAD), &seen, at(20), Duration::ZERO);
+        let known = group.clone();
+        let status = groups::status_of(group, IAD);
+        (status.state, status.last_seen) = (SiteState::ReadOnly, Some(at(20)));
+        (status.server_uuid, status.gtid_executed) = (Some(server_uuid), Some(seen.gtid_executed));
+        tracker.fill_site_status(&known, known.site(&site(IAD)).unwrap(), status);
+        assert_eq!(status.full_copy, Some(FullCopy::Original));
+        Vec::from_iter(status.problems.iter().map(|problem| problem.code.clone()))
+    };
+    assert!(probe(&mut group, server(IAD), "1-103").is_empty());
+    assert!(probe(&mut group.clone(), server(IAD).after_rewind(), "1-103").is_empty());
+    for _ in 0..2 {
+        assert_eq!(probe(&mut group, server(IAD), "1-104"), [code::WRITTEN_AFTER_FENCE]);
+    }
+    groups::status_of(&mut group, IAD).source_host = Some("pdx:3306".to_owned());
+    assert!(probe(&mut group, server(IAD), "1-104").is_empty());
 }
 
 /// A filter under which no transaction was applied is forgotten once it is removed.

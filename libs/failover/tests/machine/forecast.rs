@@ -11,8 +11,9 @@ use bloodraven_failover::status::summary::{self, ConditionState};
 use bloodraven_types::enums::{Durability, EmergencyPhase};
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::{ClaimKind, FAILOVER_READY_CONDITION, SemiSyncInForce, SemiSyncStatus};
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
-use bloodraven_types::{EventReason, Group, SiteRole, SiteState};
+use bloodraven_types::{EventReason, SiteRole, SiteState};
 
 use crate::kit::emergency::{EmergencyFixture, promoted, set_hold};
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, servers, site};
@@ -240,4 +241,25 @@ fn a_failover_withdraws_the_condition() {
         "FailoverInProgress"
     );
     assert!(!Debounce::default().is_due(&group, &ready, Duration::ZERO));
+}
+
+/// An obstacle is stated as a consequence of the primary's death, and never blames the primary, which is running.
+#[test]
+fn the_forecast_does_not_blame_the_primary() {
+    for (durability, lost) in [
+        (Durability::SemiSync, FRA),
+        (Durability::SemiSync, PDX),
+        (Durability::Async, PDX),
+    ] {
+        let mut scene = Scene::new(durability);
+        groups::status_of(&mut scene.group, lost).state = SiteState::Unreachable;
+        let message = scene.forecast().message;
+        let obstacle = message
+            .strip_prefix("if iad died now, ")
+            .unwrap_or_else(|| panic!("{message}"));
+        assert!(
+            obstacle.contains(lost) && !obstacle.contains(IAD) && !obstacle.contains("Silent"),
+            "{message}"
+        );
+    }
 }

@@ -6,8 +6,9 @@ use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::emergency::{Surveyed, SurveyedSite};
 use bloodraven_types::enums::{DivergentTail, EmergencyPhase, EmergencyWaitReason};
 use bloodraven_types::group::FailoverRecord;
+use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
-use bloodraven_types::{Group, HolderIdentity, SiteState};
+use bloodraven_types::{HolderIdentity, SiteState};
 
 use crate::kit::emergency::{EmergencyFixture, not_promoted};
 use crate::kit::{AMS, FRA, IAD, PDX, at, groups, gtids, server, servers, site};
@@ -52,7 +53,7 @@ fn an_observed_primary_is_recorded() {
     let mut group = groups::orders();
     for (executed, recorded) in [("1-10", "1-10"), ("1-20", "1-10"), ("1-3", "1-3")] {
         groups::status_of(&mut group, IAD).gtid_executed = Some(gtids(IAD, executed));
-        group.status = updated_summary(&group, at(0)).unwrap_or(group.status);
+        group.status = updated_summary(&group, at(0)).unwrap_or_else(|| group.status.clone());
         assert_eq!(group.status.lineage, [entry(IAD, &gtids(IAD, recorded))]);
     }
 }

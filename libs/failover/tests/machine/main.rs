@@ -15,6 +15,7 @@ mod absence;
 mod admission;
 mod authority;
 mod availability;
+mod binary_logs;
 mod cache;
 mod cache_completeness;
 mod cache_restarts;

@@ -1,11 +1,13 @@
 //! The return of a former primary: how its divergent tail is classified and reported.
 
-use bloodraven_failover::repair::rejoin::{classify_divergent_tail, derive_recovery_state, recovery_event};
+use bloodraven_failover::repair::rejoin::{derive_recovery_state, recovery_event};
+use bloodraven_failover::repair::tail::classify;
 use bloodraven_gtid::GtidSet;
 use bloodraven_types::emergency::AckersHeard;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState, DivergentTail, RecoveryState};
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EmergencyFailover, EventReason, Group};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, EventReason};
 
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
 
@@ -46,56 +48,41 @@ fn gtid_set(text: &str) -> GtidSet {
 fn a_tail_that_no_acker_had_was_never_acknowledged() {
     let own = gtid_set(&gtids(IAD, "101-103"));
     let group = group_after_emergency(&RESPONDING_ACKERS, "");
-    assert_eq!(
-        classify_divergent_tail(&group, &site(IAD), &own),
-        DivergentTail::NeverAcknowledged
-    );
+    assert_eq!(classify(&group, &site(IAD), &own), DivergentTail::NeverAcknowledged);
 
     let possible = DivergentTail::AcknowledgedPossible;
-    assert_eq!(
-        classify_divergent_tail(&group, &site(FRA), &own),
-        possible,
-        "another site"
-    );
+    assert_eq!(classify(&group, &site(FRA), &own), possible, "another site");
     let others = gtid_set(&format!("{}:101-103,{}:1", server(IAD), server(FRA)));
     assert_eq!(
-        classify_divergent_tail(&group, &site(IAD), &others),
+        classify(&group, &site(IAD), &others),
         possible,
         "another server's transaction is in it"
     );
     let seen = group_after_emergency(&RESPONDING_ACKERS, &gtids(IAD, "102"));
-    assert_eq!(
-        classify_divergent_tail(&seen, &site(IAD), &own),
-        possible,
-        "an acker had one of them"
-    );
+    assert_eq!(classify(&seen, &site(IAD), &own), possible, "an acker had one of them");
     let unknown = group_after_emergency(&RESPONDING_ACKERS, "junk");
     assert_eq!(
-        classify_divergent_tail(&unknown, &site(IAD), &own),
+        classify(&unknown, &site(IAD), &own),
         possible,
         "what the ackers had is unknown"
     );
     assert_eq!(
-        classify_divergent_tail(&group_after_emergency(&[], ""), &site(IAD), &own),
+        classify(&group_after_emergency(&[], ""), &site(IAD), &own),
         possible,
         "stopped ackers alone say nothing of what they had: one may have lost it at a restart"
     );
     let mut later = group_after_emergency(&RESPONDING_ACKERS, "");
     groups::record_failover(&mut later, FRA, 50);
     assert_eq!(
-        classify_divergent_tail(&later, &site(IAD), &own),
+        classify(&later, &site(IAD), &own),
         possible,
         "another site was promoted since"
     );
     let mut live = group_after_emergency(&RESPONDING_ACKERS, "");
     live.status.emergency.as_mut().unwrap().result = None;
+    assert_eq!(classify(&live, &site(IAD), &own), possible, "it has not ended");
     assert_eq!(
-        classify_divergent_tail(&live, &site(IAD), &own),
-        possible,
-        "it has not ended"
-    );
-    assert_eq!(
-        classify_divergent_tail(&groups::orders(), &site(IAD), &own),
+        classify(&groups::orders(), &site(IAD), &own),
         possible,
         "no emergency at all"
     );

@@ -1,14 +1,17 @@
 //! The evidence that a rewind and an automatic reclone need.
 
 use bloodraven_failover::fitness::code;
-use bloodraven_failover::repair::reclone::automatic::{next_request, retry_time};
+use bloodraven_failover::repair::reclone::automatic::{explain_inaction, next_request, retry_time};
 use bloodraven_failover::repair::rewind::{StartDecision, decide_start};
+use bloodraven_failover::repair::tail::{classify, prove_unacknowledged};
+use bloodraven_types::EmergencyFailover;
 use bloodraven_types::annotation::PAUSED_SITES;
+use bloodraven_types::enums::DivergentTail;
 use bloodraven_types::enums::Durability;
 use bloodraven_types::fitness::{FullCopy, SiteProblem};
+use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::rejoin::RejoinPolicy;
-use bloodraven_types::{EmergencyFailover, Group};
 use serde_json::{from_value, json};
 
 use crate::kit::{FRA, IAD, PDX, at, groups, gtids, server, site};
@@ -55,31 +58,63 @@ fn replaced(change: Change) -> Group {
     group
 }
 
-/// A tail is cut only if every other site follows the new primary, and it has only the server's own transactions from before its fence.
+/// A tail is cut only if it has only the server's own transactions, from before it was lost.
 #[test]
 fn a_rewind_needs_the_whole_proof() {
-    let may_cut = |group: Group, origin, seconds| {
-        let StartDecision::Rewind(fork) = decide_start(&group, &site(IAD)) else {
-            return false;
-        };
-        let time = at(seconds).inner().as_second().try_into().unwrap();
-        fork.covers(&group, &site(IAD), &gtids(origin, "101").parse().unwrap(), time, 0)
+    let may_cut = |group: Group, origin, started| {
+        let tail = gtids(origin, "101").parse().unwrap();
+        matches!(decide_start(&group, &site(IAD)), StartDecision::Rewind(_))
+            && prove_unacknowledged(&group, &site(IAD), &tail, Some(at(started))).is_ok()
     };
-    assert!(may_cut(replaced(|_| ()), IAD, 0));
-    assert!(!may_cut(replaced(|_| ()), IAD, 60) && !may_cut(replaced(|_| ()), FRA, 0));
-    let more: [Change; 2] = [
-        |group| group.status.sites[2].source_host = Some("iad:3306".to_owned()),
-        |group| run(group).left_behind = Some(gtids(IAD, "101")),
-    ];
+    assert!(may_cut(replaced(|_| ()), IAD, -60));
+    assert!(!may_cut(replaced(|_| ()), IAD, 5) && !may_cut(replaced(|_| ()), FRA, -60));
+    let more: [Change; 1] = [|group| run(group).left_behind = Some(gtids(IAD, "101"))];
     for (index, doubt) in DOUBTS.into_iter().chain(more).enumerate() {
-        assert!(!may_cut(replaced(doubt), IAD, 0), "{index}");
+        assert!(!may_cut(replaced(doubt), IAD, -60), "{index}");
+    }
+}
+
+/// What keeps the policy from trusting a tail also changes its class in the status.
+#[test]
+fn later_commits_change_the_class_of_a_tail() {
+    let later: [Change; 2] = [
+        |group| group.status.sites[0].saved_tail.as_mut().unwrap().server_start_time = Some(at(5)),
+        |group| group.status.sites[0].problems = vec![SiteProblem::new(code::WRITTEN_AFTER_FENCE, &[], "")],
+    ];
+    for group in later.map(replaced) {
+        let tail = gtids(IAD, "101-103").parse().unwrap();
+        assert_eq!(classify(&group, &site(IAD), &tail), DivergentTail::AcknowledgedPossible);
+        assert!(
+            explain_inaction(&group, &site(IAD))
+                .unwrap()
+                .contains("after it was fenced or restarted")
+        );
+    }
+}
+
+/// A replica that received part of the saved tail is recloned too, and before the server that it still replicates from.
+#[test]
+fn a_replica_with_the_saved_tail_goes_first() {
+    let mut group = replaced(|group| group.spec.durability = Durability::Async);
+    let source = group.site(&site(IAD)).map(|own| format!("{}:{}", own.host, own.port));
+    group.status.sites[2].source_host = source;
+    for (received, expected) in [("101", Some(site(FRA))), ("101-104", None)] {
+        group.status.sites[2].divergent_gtid = Some(gtids(IAD, received));
+        assert_eq!(next_request(&group, "").map(|request| request.site), expected);
+        assert!(
+            explain_inaction(&group, &site(IAD))
+                .unwrap()
+                .contains("still replicates from it")
+        );
     }
 }
 
 /// A diverged site is recloned only if this very tail is saved, it can have no other rows of its own, and commits can do without it.
+/// Otherwise the status has the command.
 #[test]
 fn an_automatic_reclone_needs_the_whole_proof() {
     assert!(next_request(&replaced(|_| ()), "").is_some());
+    assert_eq!(explain_inaction(&replaced(|_| ()), &site(IAD)), None);
     let more: [Change; 6] = [
         |group| group.status.sites[0].saved_tail = None,
         |group| group.status.sites[0].divergent_gtid = Some(gtids(IAD, "101-104")),
@@ -89,7 +124,11 @@ fn an_automatic_reclone_needs_the_whole_proof() {
         |group| group.status.sites[2].replicating = false,
     ];
     for (index, doubt) in DOUBTS.into_iter().chain(more).enumerate() {
-        assert_eq!(next_request(&replaced(doubt), ""), None, "{index}");
+        let group = replaced(doubt);
+        assert_eq!(next_request(&group, ""), None, "{index}");
+        let command = format!("kubectl bloodraven reclone orders iad --gtid-prefix {}", server(IAD));
+        let is_explained = explain_inaction(&group, &site(IAD)).is_some_and(|text| text.ends_with(&command));
+        assert_eq!(is_explained, group.spec.replication.rejoin.is_some(), "{index}");
     }
 }
 
@@ -104,4 +143,12 @@ fn failures_back_off() {
         .unwrap();
         assert_eq!(retry_time(&group), Some(at(seconds)));
     }
+}
+
+/// The mark of a failed reclone does not change the class of a tail.
+#[test]
+fn the_mark_of_a_reclone_is_no_part_of_a_tail() {
+    let errant = format!("{},{}:1", gtids(IAD, "101-103"), bloodraven_types::reclone::GIVEN_UP);
+    let class = classify(&replaced(|_| {}), &site(IAD), &errant.parse().unwrap());
+    assert_eq!(class, DivergentTail::NeverAcknowledged);
 }

@@ -3,16 +3,20 @@
 use std::time::Duration;
 
 use bloodraven_failover::emergency::Input;
+use bloodraven_failover::status::operations::{MAX_OPERATIONS, latest_operations};
 use bloodraven_failover::status::run_history::{MAX_RUNS, latest_runs};
 use bloodraven_failover::{Verdict, step};
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack};
 use bloodraven_types::enums::{EmergencyCause, EmergencyOutcome, EmergencyPhase};
+use bloodraven_types::history::OperationSummary;
 use bloodraven_types::history::{RunKind, RunSummary};
+use bloodraven_types::latest::Group;
+use bloodraven_types::rejoin::SavedTail;
 use bloodraven_types::{Phase, RunId};
 use uuid::Uuid;
 
 use crate::kit::emergency::{EmergencyFixture, loss, loss_input, published};
-use crate::kit::{IAD, PDX, World, at, facts, site};
+use crate::kit::{IAD, PDX, World, at, facts, groups, gtids, server, site};
 
 fn ended(id: u128, outcome: &str) -> RunSummary {
     let mut summary = RunSummary::new(RunId::new(Uuid::from_u128(id)), RunKind::Planned, at(0));
@@ -90,4 +94,58 @@ fn the_start_of_a_group_is_not_a_failover() {
     fixture.deliver(Input::PrimaryRecovered(PrimaryBack { site: site(IAD) }));
     assert_eq!(fixture.outcome(), EmergencyOutcome::NotNeeded);
     assert_eq!(latest_runs(&fixture.group.status), []);
+}
+
+/// Records the operations at `second`, as the status writer does, and returns their kinds and outcomes.
+fn record_operations(group: &mut Group, second: i64) -> Vec<String> {
+    group.added_status.operations = latest_operations(group, at(second));
+    let describe = |known: &OperationSummary| format!("{} {}", known.kind, known.outcome.as_deref().unwrap_or("-"));
+    group.added_status.operations.iter().map(describe).collect()
+}
+
+fn set_clone(group: &mut Group, second: i64, phase: &str, discarded: Option<&str>) {
+    let reclone = serde_json::json!({
+        "site": PDX, "serverUUID": server(PDX), "phase": phase, "donor": IAD, "startTime": at(second), "automaticRetries": 0,
+        "discardedGtid": discarded,
+    });
+    group.status.reclone = Some(serde_json::from_value(reclone).unwrap());
+}
+
+/// A saved tail counts as one rewind however long it stays in the status, and as none if a clone discarded it.
+#[test]
+fn a_tail_is_discarded_once() {
+    let (mut group, tail) = (World::orders().group, gtids(PDX, "8-9"));
+    let save = |group: &mut Group, id| {
+        let saved = SavedTail::new(RunId::new(Uuid::from_u128(id)), tail.clone(), "/tail".to_owned());
+        groups::status_of(group, PDX).saved_tail = Some(saved);
+    };
+    save(&mut group, 1);
+    groups::status_of(&mut group, PDX).replicating = false;
+    assert_eq!(record_operations(&mut group, 0), [""; 0]);
+    groups::status_of(&mut group, PDX).replicating = true;
+    for second in [1, 2] {
+        assert_eq!(record_operations(&mut group, second), ["Rewind Succeeded"]);
+    }
+    save(&mut group, 2);
+    set_clone(&mut group, 10, "Succeeded", Some(&tail));
+    assert_eq!(
+        record_operations(&mut group, 11),
+        ["AutomaticClone Succeeded", "Rewind Succeeded"]
+    );
+
+    set_clone(&mut group, 20, "Cloning", None);
+    assert_eq!(record_operations(&mut group, 20)[0], "AutomaticClone -");
+    set_clone(&mut group, 21, "Failed", None);
+    assert_eq!(
+        record_operations(&mut group, 21)[..2],
+        ["AutomaticClone Failed", "AutomaticClone Unknown"]
+    );
+    for second in 30..40 {
+        set_clone(&mut group, second, "Succeeded", None);
+        record_operations(&mut group, second);
+    }
+    assert_eq!(
+        record_operations(&mut group, 50),
+        ["AutomaticClone Succeeded"; MAX_OPERATIONS + 1]
+    );
 }

@@ -3,7 +3,8 @@
 use bloodraven_failover::status::summary::updated_summary;
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::{Condition, SpecProblem};
-use bloodraven_types::{Group, Phase, SiteState, WaitReason};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Phase, SiteState, WaitReason};
 
 use crate::kit::{AMS, FRA, IAD, PDX, World, at, facts, groups, site};
 
@@ -23,10 +24,7 @@ fn condition(group: &Group, kind: &str) -> Condition {
 /// The status and reason of `Ready` and `Degraded`.
 fn summary_conditions(group: &Group, seconds: i64) -> [(String, String); 2] {
     let status = updated_summary(group, at(seconds)).unwrap();
-    let group = Group {
-        status,
-        ..group.clone()
-    };
+    let group = group.with_status(status);
     ["Ready", "Degraded"].map(|kind| {
         let Condition { status, reason, .. } = condition(&group, kind);
         (status, reason)
@@ -243,4 +241,21 @@ fn an_invalid_spec_is_reported_and_fences_nothing() {
         Phase::Admitting,
         "also when the probes had passed before"
     );
+}
+
+/// `Archiving` is false from the loss of the archiver until an administrator confirms it, and the group stays `Ready`.
+#[test]
+fn a_lost_archiver_shows_in_a_condition() {
+    let mut group = observed_group();
+    group.status.backup.get_or_insert_default().archive.update_time = Some(at(0));
+    group.status = updated_summary(&group, at(120)).unwrap();
+    assert_eq!(condition(&group, "Archiving").status, "True");
+    group.status = updated_summary(&group, at(121)).unwrap();
+    let lost = condition(&group, "Archiving");
+    assert!(lost.status == "False" && lost.message.ends_with("--forget"), "{lost:?}");
+    assert_eq!(condition(&group, "Ready").status, "True");
+    assert_eq!(updated_summary(&group, at(3600)), None);
+    group.status.backup = None;
+    group.status = updated_summary(&group, at(3601)).unwrap();
+    assert_eq!(group.condition("Archiving"), None);
 }

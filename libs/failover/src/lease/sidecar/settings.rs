@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, LeaseDuration, SiteName, SiteRole};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{LeaseDuration, SiteName, SiteRole};
 
 use crate::lease::HolderSettings;
 

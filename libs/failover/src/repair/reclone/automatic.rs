@@ -4,17 +4,19 @@
 use std::time::Duration;
 
 use bloodraven_gtid::GtidSet;
-use bloodraven_types::enums::{DivergentTail, ReclonePhase, RecoveryState};
+use bloodraven_types::enums::{ReclonePhase, RecoveryState};
+use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ServerObservation;
 use bloodraven_types::reclone::{GIVEN_UP, RecloneConsent};
-use bloodraven_types::{Group, Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
+use bloodraven_types::{Reclone, RecloneRequest, ServerUuid, SiteName, SiteRole, SiteState, Timestamp};
 
 use super::donors::full_copy;
-use super::{DataLoss, Inventories, RequestDecision, Survey, evaluate_request, gtid_prefix};
+use super::{DataLoss, Inventories, RequestDecision, Survey, SurveyError, evaluate_request, gtid_prefix};
 use crate::ownership::claim;
-use crate::repair::rejoin::{classify_divergent_tail, is_automatic};
-use crate::repair::rewind;
+use crate::repair::rejoin::is_automatic;
+use crate::repair::tail::{self, Doubt};
 use crate::{durability, fitness};
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(60);
@@ -24,6 +26,31 @@ const MAX_ATTEMPTS: u32 = 3;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long commits may wait for the other acknowledgers before an empty server becomes one.
 const MAX_STALL: Duration = Duration::from_secs(5);
+/// InnoDB's estimates are too rough to compare smaller tables.
+const MIN_COMPARED_ROWS: u64 = 100;
+
+/// Why the policy does not reclone a site that needs it.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("its errant transactions may have been acknowledged: {0}")]
+    MayBeAcknowledged(#[from] Doubt),
+    #[error("its tail is not saved yet, for which its sidecar needs sidecar.binlog-index and sidecar.pid-file")]
+    NotSaved,
+    #[error("its tail is not saved: {0}")]
+    CannotSave(String),
+    #[error("it may have other rows that the primary lacks ({0})")]
+    OtherRows(String),
+    #[error(
+        "it may have the only copy of data that predates replication, since the primary's tables were not compared with it"
+    )]
+    OnlyFullCopy,
+    #[error("it has data")]
+    HasData,
+    #[error("site \"{0}\" still replicates from it, and must be recloned first")]
+    HasReplica(String),
+    #[error("{0}")]
+    Refused(String),
+}
 
 /// The next request that could begin, apart from the backoff. Candidates go first, and the site that has just failed goes last.
 pub fn next_request(group: &Group, owner: &str) -> Option<RecloneRequest> {
@@ -31,9 +58,31 @@ pub fn next_request(group: &Group, owner: &str) -> Option<RecloneRequest> {
     let sites = group.spec.sites.iter().filter(|_| is_automatic(group));
     sites
         .filter_map(|site| Some((site.role, request_for(group, &site.name)?)))
-        .filter(|(_, request)| evaluate_request(group, request, owner) == RequestDecision::Begin)
+        .filter(|(_, request)| check_request(group, request, owner).is_ok_and(|may_begin| may_begin))
         .min_by_key(|(role, request)| (Some(&request.site) == failed, *role != SiteRole::PrimaryCandidate))
         .map(|(_, request)| request)
+}
+
+/// Why the policy does not reclone a site that needs it now, and the command that does. `None` if the reclone is only
+/// waiting for its turn.
+pub fn explain_inaction(group: &Group, site: &SiteName) -> Option<String> {
+    let request = request_for(group, site).filter(|_| is_automatic(group))?;
+    let why = match check_request(group, &request, "") {
+        Err(obstacle) => obstacle.to_string(),
+        Ok(_) => {
+            let (failed, time) = last_failure(group).zip(retry_time(group))?;
+            let message = (failed.site == *site).then_some(&failed.message)?;
+            format!("the last attempt failed, and the next begins at {time}: {message}")
+        }
+    };
+    let consent = match &request.consent {
+        RecloneConsent::GtidPrefix(prefix) => format!("--gtid-prefix {prefix}"),
+        RecloneConsent::Group(_) => "--cold".to_owned(),
+    };
+    Some(format!(
+        "not recloned automatically, because {why}; to discard its data, run: kubectl bloodraven reclone {} {site} {consent}",
+        group.key.name
+    ))
 }
 
 /// The end of the backoff after a failure.
@@ -87,17 +136,40 @@ fn has_transactions(status: &SiteStatus) -> bool {
 pub fn new_reclone(group: &Group, request: &RecloneRequest, survey: &Survey, now: Timestamp) -> Option<Reclone> {
     let failed = last_failure(group);
     (survey.is_empty || may_discard(group, &request.site, &survey.errant)).then(|| Reclone {
-        automatic_retries: Some(
-            failed
-                .and_then(|failed| failed.automatic_retries)
-                .map_or(0, |count| count.saturating_add(1)),
-        ),
+        automatic_retries: Some(count_retries(group)),
         // The donor shows that an earlier clone has dropped the site's data.
         donor: failed
             .filter(|failed| failed.server_uuid == survey.server_uuid)
             .and_then(|failed| failed.donor.clone()),
         ..super::new_reclone(request, survey, now)
     })
+}
+
+/// The record of an automatic reclone that an obstacle on the servers keeps from beginning. The status would not show
+/// that obstacle otherwise.
+pub fn refused_reclone(group: &Group, site: &SiteName, error: &SurveyError, now: Timestamp) -> Option<Reclone> {
+    let is_lasting = matches!(error, SurveyError::HasReplica { .. } | SurveyError::SameServer { .. });
+    Some(Reclone {
+        site: site.clone(),
+        server_uuid: fitness::status_of(group, site)?.server_uuid.filter(|_| is_lasting)?,
+        phase: ReclonePhase::Preparing,
+        donor: None,
+        start_time: now,
+        completion_time: None,
+        attempts: 0,
+        least_transaction_count: 0,
+        discarded_gtid: None,
+        discarded_transaction_count: 0,
+        source_delay_seconds: None,
+        incomplete: false,
+        automatic_retries: Some(count_retries(group)),
+        message: error.to_string(),
+    })
+}
+
+fn count_retries(group: &Group) -> u32 {
+    let failed = last_failure(group).and_then(|failed| failed.automatic_retries);
+    failed.map_or(0, |count| count.saturating_add(1))
 }
 
 /// Checks the evidence again just before the data is discarded.
@@ -108,11 +180,32 @@ pub fn check_evidence(group: &Group, site: &SiteName, survey: &Survey, tables: &
     let has_no_tables = tables
         .get(site)
         .is_some_and(|own| own.innodb.is_empty() && own.uncloneable.is_empty());
-    if (survey.is_empty && has_no_tables) || may_discard(group, site, &survey.errant) {
+    let is_new = survey.is_empty && has_no_tables;
+    if !is_new && !may_discard(group, site, &survey.errant) {
+        return Err(DataLoss::NeedsRequest);
+    }
+    let fuller = find_fuller_tables(group, site, tables).unwrap_or_default();
+    if fuller.is_empty() {
         Ok(())
     } else {
-        Err(DataLoss::NeedsRequest)
+        Err(DataLoss::OnlyCopyOfRows(fuller))
     }
+}
+
+/// The tables that have ten times as many rows on the site as on a primary that is not known to be a full copy. Such a
+/// primary may have been given the tables without the rows that predate replication.
+fn find_fuller_tables(group: &Group, site: &SiteName, tables: &Inventories) -> Option<Vec<String>> {
+    let primary = group.status.active_site.as_ref();
+    let primary = primary.filter(|primary| may_be_only_full_copy(group, site, primary))?;
+    let (own, other) = (&tables.get(site)?.row_estimates, &tables.get(primary)?.row_estimates);
+    let fuller = own.iter().filter(|(name, rows)| {
+        **rows >= MIN_COMPARED_ROWS && other.get(*name).is_some_and(|other| *other < **rows / 10)
+    });
+    Some(fuller.map(|(name, _)| name.clone()).collect())
+}
+
+fn may_be_only_full_copy(group: &Group, site: &SiteName, primary: &SiteName) -> bool {
+    full_copy(group, site).is_some() && full_copy(group, primary).is_none()
 }
 
 /// Whether an automatic reclone should fail instead of making another attempt.
@@ -121,20 +214,53 @@ pub fn has_given_up(reclone: &Reclone, now: Timestamp) -> bool {
     reclone.automatic_retries.is_some() && (is_stuck || reclone.attempts >= MAX_ATTEMPTS)
 }
 
+/// The request that the site needs, whether or not the policy may make it.
 fn request_for(group: &Group, site: &SiteName) -> Option<RecloneRequest> {
     let status = fitness::status_of(group, site).filter(|status| status.state == SiteState::ReadOnly)?;
-    if let Some(errant) = &status.divergent_gtid {
-        return may_discard(group, site, &errant.parse().ok()?).then(|| RecloneRequest {
-            site: site.clone(),
-            consent: RecloneConsent::GtidPrefix(gtid_prefix(errant).to_owned()),
-        });
-    }
-    let needs_clone = status.recovery_state == Some(RecoveryState::NeedsReclone)
-        || (status.source_host.is_none() && prefers_clone(group, site, status.server_uuid?));
-    (needs_clone && status.gtid_executed.as_ref()?.is_empty()).then(|| RecloneRequest {
+    let is_new = || {
+        status.source_host.is_none()
+            && status.gtid_executed.as_ref().is_some_and(String::is_empty)
+            && status
+                .server_uuid
+                .is_some_and(|server| prefers_clone(group, site, server))
+    };
+    let consent = match &status.divergent_gtid {
+        Some(errant) => RecloneConsent::GtidPrefix(gtid_prefix(errant).to_owned()),
+        None if status.recovery_state == Some(RecoveryState::NeedsReclone) || is_new() => {
+            RecloneConsent::Group(group.key.name.clone())
+        }
+        None => return None,
+    };
+    Some(RecloneRequest {
         site: site.clone(),
-        consent: RecloneConsent::Group(group.key.name.clone()),
+        consent,
     })
+}
+
+/// Checks a request against the status. `false` means that it has begun, or only waits for its turn.
+fn check_request(group: &Group, request: &RecloneRequest, owner: &str) -> Result<bool, Obstacle> {
+    let (site, decision) = (&request.site, evaluate_request(group, request, owner));
+    let status = fitness::status_of(group, site).filter(|_| decision != RequestDecision::InProgress);
+    let Some((status, spec)) = status.zip(group.site(site)) else {
+        return Ok(false);
+    };
+    match status.divergent_gtid.as_deref().map(str::parse) {
+        Some(Ok(errant)) => check_disposable(group, site, &errant)?,
+        None if status.gtid_executed.as_ref().is_some_and(String::is_empty) => {}
+        Some(Err(_)) | None => return Err(Obstacle::HasData),
+    }
+    let address = Some(format!("{}:{}", spec.host, spec.port));
+    let mut others = group.status.sites.iter();
+    if let Some(replica) =
+        others.find(|other| other.state == SiteState::ReadOnly && other.replicating && other.source_host == address)
+    {
+        return Err(Obstacle::HasReplica(replica.name.clone()));
+    }
+    match decision {
+        RequestDecision::Begin => Ok(true),
+        RequestDecision::InProgress | RequestDecision::Wait(_) => Ok(false),
+        RequestDecision::Refuse(why) => Err(Obstacle::Refused(why)),
+    }
 }
 
 /// The servers of a new group are full copies already.
@@ -149,25 +275,40 @@ fn prefers_clone(group: &Group, site: &SiteName, server: ServerUuid) -> bool {
         && last_failure(group).is_none_or(|failed| failed.server_uuid != server)
 }
 
-/// Whether a diverged site provably has nothing that the primary lacks, apart from a saved tail that was never acknowledged.
 fn may_discard(group: &Group, site: &SiteName, errant: &GtidSet) -> bool {
+    !errant.is_empty() && check_disposable(group, site, errant).is_ok()
+}
+
+/// Proves that a diverged site has nothing that the primary lacks, apart from a saved tail that was never acknowledged.
+fn check_disposable(group: &Group, site: &SiteName, errant: &GtidSet) -> Result<(), Obstacle> {
     let tail = errant.without(GIVEN_UP.as_uuid());
-    let is_disposable = tail.is_empty()
-        || (classify_divergent_tail(group, site, &tail) == DivergentTail::NeverAcknowledged
-            && rewind::is_saved(group, site, &tail));
-    let may_have_other_rows = fitness::recorded_problems(group, site).iter().any(|problem| {
-        problem.code != fitness::code::SERVER_REPLACED
+    if !tail.is_empty() {
+        tail::prove_unacknowledged(group, site, &tail, None)?;
+        if !tail::is_saved(group, site, &tail) {
+            let problem = fitness::status_of(group, site).and_then(|status| status.sidecar_problem.clone());
+            return Err(problem.map_or(Obstacle::NotSaved, Obstacle::CannotSave));
+        }
+    }
+    let suggests_other_rows = |problem: &SiteProblem| {
+        ![fitness::code::SERVER_REPLACED, fitness::code::DISCARDED_TRANSACTIONS].contains(&problem.code.as_str())
             && (fitness::can_be_accepted(problem) || fitness::skips_changes(problem))
-    });
-    let is_primary_complete = group
-        .status
-        .active_site
-        .as_ref()
-        .is_some_and(|primary| full_copy(group, primary).is_some());
-    !errant.is_empty()
-        && is_disposable
-        && !may_have_other_rows
-        && (is_primary_complete || full_copy(group, site).is_none())
+    };
+    let mut problems = fitness::recorded_problems(group, site).into_iter();
+    // Without a set, the errant transactions do not include those that this problem is about.
+    if let Some(problem) = problems.find(|problem| {
+        suggests_other_rows(problem)
+            || (problem.code == fitness::code::DISCARDED_TRANSACTIONS && problem.gtid_set.is_none())
+    }) {
+        return Err(Obstacle::OtherRows(problem.code));
+    }
+    let is_uncompared = |primary: &SiteName| {
+        may_be_only_full_copy(group, site, primary)
+            && !fitness::status_of(group, primary).is_some_and(|status| status.tables_verified)
+    };
+    if group.status.active_site.as_ref().is_some_and(is_uncompared) {
+        return Err(Obstacle::OnlyFullCopy);
+    }
+    Ok(())
 }
 
 fn last_failure(group: &Group) -> Option<&Reclone> {

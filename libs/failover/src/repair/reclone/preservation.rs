@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bloodraven_gtid::GtidSet;
+use bloodraven_types::annotation::ACCEPTED_DATA;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::inspection::TableInventory;
+use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{Group, Reclone, SiteName};
+use bloodraven_types::{Reclone, SiteName};
 
 use super::donors::full_copy;
 use super::{Survey, abbreviate, count_transactions, has_discarded_data};
 use crate::checks::gtids;
 use crate::checks::probe_results::{ProbeResults, observation_of};
 use crate::names::format_name_list;
+use crate::repair::tail;
 use crate::{durability, fitness};
 
 const CONVERSION_ADVICE: &str = "convert them on the primary with ALTER TABLE … ENGINE=InnoDB, or drop them";
@@ -36,6 +39,27 @@ pub enum DataLoss {
         format_name_list(.0)
     )]
     OnlyCopyOfTables(Vec<String>),
+    /// These tables have far more rows on the recipient than on the primary.
+    #[error(
+        "the site may have the only copy of rows that predate replication, in {}; compare them with the primary's",
+        format_name_list(.0)
+    )]
+    OnlyCopyOfRows(Vec<String>),
+    /// The recipient has this many errant transactions of its own.
+    #[error(
+        "the site would assign the GTIDs of its {0} errant transactions again, and they are too many to reserve; start it \
+         with an empty data directory, which gives it a new server_uuid"
+    )]
+    TooManyGtids(u128),
+    /// The recipient has errant transactions with tags, and the controllers may not commit such GTIDs.
+    #[error(
+        "the site would assign its tagged GTIDs again, and the controllers' account needs TRANSACTION_GTID_TAG to reserve \
+         them; run kubectl bloodraven prepare, or grant it on the primary"
+    )]
+    TaggedGtids,
+    /// This replica of the primary has some of the recipient's errant transactions.
+    #[error("site \"{0}\" has the same errant transactions, which would no longer be detected there; reclone it first")]
+    SharedWithReplica(SiteName),
     /// The recipient has these tables, on which a clone fails after it has dropped others.
     #[error(
         "a clone cannot drop a table that has a backtick in its name: {}; rename it, or start the site with an empty data directory",
@@ -96,12 +120,17 @@ pub fn check_tables(
         check_droppable(own)?;
     }
     // A recipient that does not replicate may only have missed a DROP TABLE, or have an errant CREATE TABLE. That
-    // explanation is trusted unless nothing shows that the primary is a full copy.
+    // explanation is trusted if the primary is a full copy, or had all of the tables when it replaced the recipient.
     let is_current = fitness::status_of(group, recipient).is_some_and(|status| status.replicating)
         && survey.errant.is_empty()
         && has_complete_data(group, recipient);
     let of_primary = full_copy(group, primary);
-    let may_have_more = full_copy(group, recipient) > of_primary && (is_current || of_primary.is_none());
+    let had_all_tables = tail::replacing_failover(group, recipient).is_some()
+        && fitness::status_of(group, primary).is_some_and(|status| status.tables_verified)
+        // Missing tables count as verified once an administrator has accepted them.
+        && group.annotation(ACCEPTED_DATA).is_none();
+    let may_have_more =
+        full_copy(group, recipient) > of_primary && (is_current || of_primary.is_none() && !had_all_tables);
     let own = tables.get(recipient).filter(|_| may_have_more);
     let extra: BTreeSet<String> = own.map(|own| &own.innodb - &wanted.innodb).unwrap_or_default();
     let has_all = |donor: &&SiteName| {

@@ -10,9 +10,10 @@ use bloodraven_types::group::{
     PlannedFailoverSpec, SidecarSpec, SiteSpec, SiteStatus, WriteLeaseSpec,
 };
 use bloodraven_types::hold::StandingHold;
+use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    ConfigDuration, Epoch, Group, GroupKey, GroupSpec, GroupStatus, ObjectUid, Reason, ResourceVersion, RunId,
-    ServerUuid, SiteName, SiteRole, SiteState, Timestamp,
+    ConfigDuration, Epoch, GroupKey, GroupSpec, GroupStatus, ObjectUid, Reason, ResourceVersion, RunId, ServerUuid,
+    SiteName, SiteRole, SiteState, Timestamp,
 };
 use uuid::Uuid;
 
@@ -79,7 +80,7 @@ fn site_status(name: &str, state: SiteState) -> SiteStatus {
 
 /// `orders` with `iad` active and everything healthy.
 pub(crate) fn orders() -> Group {
-    Group {
+    Group::from(bloodraven_types::Group {
         key: GroupKey::new("shop", "orders"),
         uid: ObjectUid::new("uid-1"),
         resource_version: ResourceVersion::new("1"),
@@ -122,7 +123,7 @@ pub(crate) fn orders() -> Group {
         },
         holds: Vec::new(),
         problems: Vec::new(),
-    }
+    })
 }
 
 /// Adds a cache with this policy.

@@ -1,0 +1,31 @@
+//! Selects the problems that must survive the deletion of the group's object, as in a GitOps prune. No server shows that
+//! a filter once made it skip rows, so a group that is applied again would otherwise promote it.
+
+use bloodraven_types::SiteName;
+use bloodraven_types::fitness::SiteProblem;
+use bloodraven_types::group::SiteStatus;
+use bloodraven_types::latest::{DataProblems, ServerProblems};
+
+use super::{code, is_persistent, skips_changes};
+
+/// The problems to keep.
+pub fn select(sites: &[SiteStatus]) -> DataProblems {
+    // GTID sets show an empty server, and transactions that have tombstones.
+    let is_kept = |problem: &&SiteProblem| {
+        skips_changes(problem)
+            || is_persistent(problem) && problem.code != code::SERVER_REPLACED && problem.gtid_set.is_none()
+    };
+    let entries = sites.iter().filter_map(|site| {
+        let problems: Vec<SiteProblem> = site.problems.iter().filter(is_kept).cloned().collect();
+        let server = site.server_uuid.filter(|_| !problems.is_empty())?;
+        Some((SiteName::new(&site.name), ServerProblems::new(server, problems)))
+    });
+    entries.collect()
+}
+
+/// Whether the site has not responded since the status began. Only then does the copy count.
+pub fn is_unseen(sites: &[SiteStatus], name: &SiteName) -> bool {
+    !sites
+        .iter()
+        .any(|site| site.name == name.as_str() && site.server_uuid.is_some())
+}
