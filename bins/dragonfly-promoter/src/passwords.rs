@@ -2,7 +2,7 @@
 
 use bloodraven_cache::{CacheCredentials, CachePasswords};
 use bloodraven_kubernetes::KubernetesCaches;
-use bloodraven_types::Group;
+use bloodraven_types::latest::Group;
 
 /// Loads the cache adapter's credentials from Secrets.
 #[derive(Clone)]

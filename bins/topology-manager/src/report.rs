@@ -22,6 +22,9 @@ const RECLONING: &str = "bloodraven_site_recloning";
 const SIDECAR_UNREADY: &str = "bloodraven_site_sidecar_unready";
 const DELAY: &str = "bloodraven_replication_delay_seconds";
 const UNFIT: &str = "bloodraven_site_unfit";
+const LOGS_AT_RISK: &str = "bloodraven_site_binary_logs_at_risk";
+const LOGS_UNMANAGED: &str = "bloodraven_site_binary_logs_unmanaged";
+const ARCHIVING: &str = "bloodraven_archiving";
 const AUTOMATION_HELD: &str = "bloodraven_automation_held";
 const FAILOVER_READY: &str = "bloodraven_failover_ready";
 const IN_FLIGHT: &str = "bloodraven_run_in_flight";
@@ -68,6 +71,18 @@ pub(crate) fn describe_metrics() {
     metrics::describe_gauge!(
         SIDECAR_UNREADY,
         "1 for a candidate whose sidecar does not respond to the topology manager or reports a problem."
+    );
+    metrics::describe_gauge!(
+        LOGS_AT_RISK,
+        "1 while a site's volume is filling up with logs that are still needed."
+    );
+    metrics::describe_gauge!(
+        LOGS_UNMANAGED,
+        "1 while spec.binaryLogs.autoPurge is set and the site's sidecar does not purge logs."
+    );
+    metrics::describe_gauge!(
+        ARCHIVING,
+        "1 while the group's archiver works, 0 while it does not report or is over 10 minutes behind, and -1 without an archive."
     );
     metrics::describe_gauge!(RECLONING, "1 for a site that is being recloned.");
     metrics::describe_gauge!(
@@ -131,6 +146,16 @@ pub(crate) fn report(group: &GroupKey, report: Report<'_>) {
         Report::FailoverReady(is_ready) => {
             metrics::gauge!(FAILOVER_READY, &labels(group, &[])).set(is_ready.map_or(f64::NAN, f64::from));
         }
+        Report::BinaryLogs {
+            site,
+            is_at_risk,
+            is_unmanaged,
+        } => {
+            let labels = labels(group, &[("site", &site)]);
+            metrics::gauge!(LOGS_AT_RISK, &labels).set(f64::from(is_at_risk));
+            metrics::gauge!(LOGS_UNMANAGED, &labels).set(f64::from(is_unmanaged));
+        }
+        Report::Archiving(works) => metrics::gauge!(ARCHIVING, &labels(group, &[])).set(works.map_or(-1.0, f64::from)),
         Report::InFlight(kind, is_live) => {
             metrics::gauge!(IN_FLIGHT, &labels(group, &[("kind", &kind)])).set(f64::from(u8::from(is_live)));
         }

@@ -20,6 +20,7 @@
 mod adaptive_timeout;
 mod cache;
 mod connect;
+mod data_problems;
 mod events;
 mod failure;
 mod group_secrets;

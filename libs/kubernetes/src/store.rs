@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use bloodraven_crd::{API_GROUP, API_VERSION, KIND, ReadError, StoredGroup, status_value};
+use bloodraven_crd::{API_GROUP, API_VERSION, KIND, ReadError, StoredGroup, latest, status_value};
 use bloodraven_ports::{AnnotationChanges, Clock, GroupStore, LeaseError, LeaseStore, SitesUpdate, StoreError};
 use bloodraven_types::cache::DragonflyStatus;
 use bloodraven_types::hold::DeploymentHold;
+use bloodraven_types::latest::{AnyEventReason, DataProblems, Group};
 use bloodraven_types::preflight::DryRun;
-use bloodraven_types::{EventReason, Group, GroupKey, GroupStatus, LeaseContent, ObjectUid, Outcome, WriteLease};
+use bloodraven_types::{GroupKey, GroupStatus, LeaseContent, ObjectUid, Outcome, WriteLease};
 use kube::Client;
 use serde_json::{Value, json};
 
 use crate::events::EventSink;
-use crate::holds;
 use crate::lease::KubernetesLeases;
 use crate::requests::GroupRequests;
+use crate::{data_problems, holds};
 
 /// Maximum number of attempts to write an observation to an object that is being modified concurrently.
 const SITES_ATTEMPTS: usize = 3;
@@ -192,7 +193,7 @@ impl GroupStore for KubernetesStore {
                 "status.plannedFailover holds a record in an unrecognized format; that run must be finished before a new run replaces it",
             ));
         }
-        let mut wanted = status_value(status).map_err(|error| malformed(key, error))?;
+        let whole = latest::status_value(status, &group.added_status).map_err(|error| malformed(key, error))?;
         let body = json!({
             "apiVersion": format!("{API_GROUP}/{API_VERSION}"),
             "kind": KIND,
@@ -202,7 +203,7 @@ impl GroupStore for KubernetesStore {
                 "uid": group.uid,
                 "resourceVersion": group.resource_version,
             },
-            "status": wanted,
+            "status": whole,
         });
         let committed = self
             .requests
@@ -215,7 +216,8 @@ impl GroupStore for KubernetesStore {
             return committed;
         }
         // An outdated CRD that drops these must not fail a failover. No decision depends on `history`, and `lastFailover`
-        // stands in for `lineage`.
+        // stands in for `lineage`. The additions are not compared either.
+        let mut wanted = status_value(status).map_err(|error| malformed(key, error))?;
         if let Some(fields) = wanted.as_object_mut() {
             fields.remove("lineage");
             fields.remove("history");
@@ -265,7 +267,15 @@ impl GroupStore for KubernetesStore {
         self.write_observation(key, uid, &operations, &first).await
     }
 
-    async fn emit_with_outcome(&self, group: &Group, reason: EventReason, message: &str, outcome: Option<Outcome>) {
+    async fn read_data_problems(&self, key: &GroupKey) -> Result<DataProblems, StoreError> {
+        data_problems::read(&self.requests, key).await
+    }
+
+    async fn write_data_problems(&self, key: &GroupKey, problems: &DataProblems) -> Result<(), StoreError> {
+        data_problems::write(&self.requests, key, problems).await
+    }
+
+    async fn emit_with_outcome(&self, group: &Group, reason: AnyEventReason, message: &str, outcome: Option<Outcome>) {
         self.events.emit(group, reason, message, outcome);
     }
 }
@@ -284,7 +294,7 @@ fn sites_patch(uid: &ObjectUid, update: &SitesUpdate) -> Value {
 }
 
 fn parse_group(key: &GroupKey, object: StoredGroup) -> Result<Group, StoreError> {
-    object.read().map_err(|error: ReadError| malformed(key, error))
+    object.read_latest().map_err(|error: ReadError| malformed(key, error))
 }
 
 fn malformed(key: &GroupKey, detail: impl ToString) -> StoreError {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bloodraven_crd::StoredGroup;
-use bloodraven_types::{Group, GroupKey, ObjectUid};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, ObjectUid};
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use kube::runtime::WatchStreamExt;
@@ -127,7 +128,7 @@ impl KnownGroups {
                 uid: former,
             });
         }
-        events.push(match object.read() {
+        events.push(match object.read_latest() {
             Ok(group) => GroupEvent::Applied(Box::new(group)),
             Err(error) => GroupEvent::Unreadable {
                 key,

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use bloodraven_types::GroupKey;
 use bloodraven_types::group::CredentialsSpec;
-use bloodraven_types::{Group, GroupKey};
+use bloodraven_types::latest::Group;
 use futures::future::BoxFuture;
 use secrecy::{ExposeSecret as _, SecretString};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bloodraven_types::{Group, GroupKey};
+use bloodraven_types::GroupKey;
+use bloodraven_types::latest::Group;
 
 use crate::allowed_hosts::AllowedHosts;
 

@@ -1,6 +1,6 @@
 //! Proves that errant transactions change no data, by reading a binary log.
 //!
-//! A server that is recloned or restored keeps its UUID, and assigns the discarded GTIDs again. So a proof is never
+//! A server that is recloned keeps its UUID, and gets empty transactions with the discarded GTIDs. So a proof is never
 //! reused, and a failed one is remembered only until the group's next reclone.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bloodraven_failover::repair::evidence;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{DatabaseError, DatabaseSession};
-use bloodraven_types::{Group, ServerUuid, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ServerUuid, Timestamp};
 
 /// More errant transactions than this are not examined: one empty transaction is committed for each, in a single round trip.
 const MAX_TRANSACTIONS: u128 = 1_000;

@@ -9,7 +9,8 @@ use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{
     Clock, DatabaseError, DatabaseSession, Ports, RoleLockAcquired, ServerAddress, ServerObservation,
 };
-use bloodraven_types::{Fact, Group, RunRef, SiteName, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Fact, RunRef, SiteName, Timestamp};
 
 use crate::common::lease::GrantError;
 use crate::common::step_context::{CLAIM_READ_MAX_AGE, CancelFlag, Refused, StepContext};

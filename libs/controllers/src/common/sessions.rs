@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bloodraven_ports::{Database, DatabaseError, DatabaseSession, ServerAddress};
+use bloodraven_types::latest::Group;
 use bloodraven_types::tls::ChannelTls;
-use bloodraven_types::{Group, GroupKey, SiteName};
+use bloodraven_types::{GroupKey, SiteName};
 
 /// At most this many idle sessions are kept for one server: one each to act, to probe and to inspect.
 const MAX_IDLE_PER_SERVER: usize = 3;

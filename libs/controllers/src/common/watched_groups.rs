@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bloodraven_types::{Group, GroupKey};
+use bloodraven_types::GroupKey;
+use bloodraven_types::latest::Group;
 use futures::stream::{Stream, StreamExt};
 use tokio::sync::watch;
 

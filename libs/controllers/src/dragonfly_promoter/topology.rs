@@ -12,7 +12,8 @@ use bloodraven_failover::cache_topology::{CacheAction, CachePlan, CacheTopology,
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_ports::{Cache, CacheAddress, CacheError, CacheLabels, CachePublication, Clock, GroupStore, Ports};
 use bloodraven_types::cache::{CachePromotionResult, DragonflyStatus};
-use bloodraven_types::{EventReason, Group, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EventReason, SiteName};
 use tokio::sync::watch;
 
 use super::CacheContext;

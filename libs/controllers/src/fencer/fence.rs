@@ -10,7 +10,8 @@ use bloodraven_failover::ownership::claim::NotLive;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, FenceReadBack, GroupStore, Ports, ServerObservation};
 use bloodraven_types::command::FenceSource;
 use bloodraven_types::fact::{CaughtUp, Fact, Fenced, StepFailed};
-use bloodraven_types::{Group, Reason, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Reason, SiteName};
 
 use crate::common::fence_blockers::ClearedBlockers;
 use crate::common::role_lock::{LockedSession, StepError};

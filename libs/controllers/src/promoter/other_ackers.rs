@@ -14,7 +14,8 @@ use bloodraven_failover::repair::reclone;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_ports::{Channel, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::fact::PromotionReach;
-use bloodraven_types::{Fact, Group, GroupKey, Phase, RunRef, SiteSpec};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Fact, GroupKey, Phase, RunRef, SiteSpec};
 use futures::future::{BoxFuture, Either, join_all, select};
 
 use crate::common::step_context::{Refused, StepContext};

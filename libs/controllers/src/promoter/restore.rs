@@ -7,8 +7,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerObservation};
 use bloodraven_types::command::RestoreTarget;
 use bloodraven_types::fact::{Fact, TargetRestored, UnfenceFailed, UnfenceObstacle};
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::{ServerUuid, SiteName};
 
 use crate::common::role_lock::{LockedSession, StepError};
 use crate::common::step_context::{CancelFlag, LossWindow, ReceivedCommand, Refused, StepContext};

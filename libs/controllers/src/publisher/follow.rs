@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bloodraven_failover::status::roles;
 use bloodraven_ports::{Clock, GroupStore, NodeTaints, Publication, PublicationError};
-use bloodraven_types::{Group, SiteState};
+use bloodraven_types::SiteState;
+use bloodraven_types::latest::Group;
 use tokio::sync::watch;
 
 use super::{Publisher, publish};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use bloodraven_failover::{Effect, Write, commands, emergency};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
 use bloodraven_types::command::Command;
-use bloodraven_types::{Group, GroupKey, RunRef};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, RunRef};
 
 use super::commands_given::{FIRST_ATTEMPT, IssuedCommands};
 use super::settle::{WriteOutcome, resolve_ambiguous_write};
@@ -151,7 +152,9 @@ impl<S: GroupStore, B: Bus, C: Clock> Record<S, B, C> {
         for effect in effects {
             (self.listener)(group, effect);
             if let Effect::Event { reason, message } = effect {
-                self.store.emit_with_outcome(group, *reason, message, outcome).await;
+                self.store
+                    .emit_with_outcome(group, (*reason).into(), message, outcome)
+                    .await;
             }
         }
     }

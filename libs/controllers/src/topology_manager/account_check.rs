@@ -8,9 +8,10 @@ use bloodraven_failover::durability;
 use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::rules::has_writing_init_connect;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress};
+use bloodraven_types::SiteRole;
 use bloodraven_types::group::SiteSpec;
 use bloodraven_types::inspection::ServerSettings;
-use bloodraven_types::{Group, SiteRole};
+use bloodraven_types::latest::Group;
 
 use super::preflight::INIT_CONNECT_FAILED;
 use crate::common::step_context::StepContext;

@@ -6,10 +6,12 @@
 
 use std::time::Duration;
 
-use bloodraven_failover::durability;
 use bloodraven_failover::lease::AckersStopped;
-use bloodraven_ports::{DatabaseError, DatabaseSession, Ports};
-use bloodraven_types::{Group, HolderIdentity, RunRef, SiteName};
+use bloodraven_failover::{durability, fitness};
+use bloodraven_ports::{DatabaseError, DatabaseSession, Ports, SemiSyncReplica, ServerAddress};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{HolderIdentity, RunRef, SiteName, SiteState};
+use futures::future::join_all;
 
 use crate::common::step_context::{CancelFlag, StepContext};
 use crate::common::stop_receiver::stop_under_role_lock;
@@ -33,12 +35,42 @@ pub(super) async fn stop_ackers<P: Ports>(
         let stop = stop_under_role_lock(ctx, about, cancel, site, STOP_TIMEOUT, stop_acknowledging);
         timeout(&ctx.clock, STOP_TIMEOUT, stop).await?.then(|| site.clone())
     });
-    let stopped: Vec<SiteName> = futures::future::join_all(stops).await.into_iter().flatten().collect();
-    (stopped.len() >= quorum.needed).then(|| AckersStopped {
+    let (stopped, unlisted) = futures::join!(join_all(stops), find_unlisted_ackers(ctx, group, &former.site));
+    let stopped: Vec<SiteName> = stopped.into_iter().flatten().collect();
+    // An unlisted acknowledger is left as it is, so that the survey finds it too. The wait for the lease covers it.
+    (stopped.len() >= quorum.needed && !unlisted.iter().any(|(_, replica)| replica.active)).then(|| AckersStopped {
         stopped,
         ackers: u32::try_from(quorum.ackers.len()).unwrap_or(u32::MAX),
         wait_count: quorum.wait_count,
     })
+}
+
+/// The replicas that are configured to acknowledge although the status rules that out, as far as they respond.
+pub(super) async fn find_unlisted_ackers<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    primary: &SiteName,
+) -> Vec<(SiteName, SemiSyncReplica)> {
+    let possible = durability::possible_ackers(group, primary);
+    let unlisted = group.spec.sites.iter().filter(|site| {
+        durability::is_acker(&group.spec, site)
+            && site.name != *primary
+            && !possible.contains(&site.name)
+            && fitness::status_of(group, &site.name).is_none_or(|status| status.state != SiteState::Unreachable)
+    });
+    let checks = unlisted.map(|site| {
+        let check = async move {
+            let address = ServerAddress::administrative(group, site);
+            let mut session = ctx.sessions.take_verified(&address).await.ok()?;
+            let replica = session.read_semi_sync().await.ok()?.replica;
+            let replica = replica.filter(|replica| replica.enabled || replica.active);
+            let has_channel = replica.is_some() && !session.observe().await.ok()?.channels.is_empty();
+            ctx.sessions.put(session);
+            Some((site.name.clone(), replica.filter(|_| has_channel)?))
+        };
+        timeout(&ctx.clock, STOP_TIMEOUT, check)
+    });
+    join_all(checks).await.into_iter().flatten().flatten().collect()
 }
 
 /// Stops one replica's acknowledgements. A server without a channel sends none. Semi-sync is also disabled, so that a

@@ -8,7 +8,8 @@ use bloodraven_failover::planned::spare_ackers;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars};
 use bloodraven_types::command::ProbeGrant;
 use bloodraven_types::fact::Waiting;
-use bloodraven_types::{Command, Fact, Group, GroupKey};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Command, Fact, GroupKey};
 
 use super::end_lease::{Waits, end_lease};
 use super::grant;

@@ -20,7 +20,8 @@ use bloodraven_ports::{
 };
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, GroupKey, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, SiteName};
 
 pub use self::after_promotion::repoint_replicas;
 pub use self::judge::ConvergenceResult;
@@ -155,6 +156,13 @@ async fn try_converge<P: Ports>(
             divergent: None,
             detail: Some(detail),
         }
+    } else if is_receiver_paused(&mut session, &observed, primary).await? {
+        // Only the applier can free the space that the receiver needs.
+        if observed.channels.iter().any(|channel| !channel.sql_running) {
+            session.apply_relay_log(false).await?;
+        }
+        ctx.release_role_lock(session).await;
+        work.problem.unwrap_or_else(paused)
     } else {
         repoint(ctx, &group, primary, session, observed, work).await?
     };
@@ -253,6 +261,9 @@ async fn check_replica<P: Ports>(
         }));
     };
     let has_no_error = stopped.reason == ConvergenceReason::SourceMismatch;
+    if has_no_error && is_receiver_paused(session, &observed, primary).await? {
+        return Ok(ReplicaCheck::Done(paused()));
+    }
     // A restart would begin the handshake again. MySQL ends one that takes too long with an error.
     if has_no_error
         && session
@@ -290,6 +301,24 @@ fn count_running_threads(replica: &ServerObservation, primary: &SiteSpec) -> usi
     channel.map_or(0, |channel| {
         usize::from(channel.io_running) + usize::from(channel.sql_running)
     })
+}
+
+/// Whether the sidecar has stopped a receiver that points to the primary, because relay logs fill the replica's volume.
+async fn is_receiver_paused(
+    session: &mut impl DatabaseSession,
+    replica: &ServerObservation,
+    primary: &SiteSpec,
+) -> Result<bool, DatabaseError> {
+    let is_stopped = |channel: &Channel| !channel.io_running && points_to(channel, primary);
+    Ok(replica.channels.iter().any(is_stopped)
+        && (session.channel_settings().await?.iter()).any(|channel| channel.is_receiver_paused))
+}
+
+fn paused() -> ConvergenceResult {
+    ConvergenceResult {
+        detail: Some("the receiver is stopped until the applier has freed space on the volume".to_owned()),
+        ..starting()
+    }
 }
 
 fn starting() -> ConvergenceResult {

@@ -4,6 +4,7 @@
 //! The wait is kept in memory and restarts in a new process, because a monotonic timestamp means nothing to another
 //! process. The wait reason and the final proof are stored in the status.
 
+mod lost_peers;
 mod receivers;
 mod start;
 mod waits;
@@ -17,10 +18,10 @@ use bloodraven_ports::{Bus, Clock, DatabaseSession, GroupStore, LeaseError, Leas
 use bloodraven_types::emergency::{EmergencyWaiting, EndLease, LeaseRevoked, StopProof, WriterStopped};
 use bloodraven_types::enums::{EmergencyCause, EmergencyWaitReason};
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::latest::Group;
 use bloodraven_types::lease::Consented;
 use bloodraven_types::{
-    ConfigDuration, Fact, Group, HolderIdentity, LeaseDuration, LeaseEpoch, MonotonicTime, ServerUuid, SiteName,
-    SiteRole,
+    ConfigDuration, Fact, HolderIdentity, LeaseDuration, LeaseEpoch, MonotonicTime, ServerUuid, SiteName, SiteRole,
 };
 
 pub use self::waits::Waits;
@@ -150,6 +151,7 @@ impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
         {
             waiter.record_consent(&site, consented, received);
         }
+        self.accept_confirmation(group, &mut waiter).await;
         if let Some(server) = fence {
             waiter.record_fence_proof(server);
         }
@@ -342,7 +344,7 @@ impl<P: Ports, X: Sidecars, B: Bus> LeaseRevocation<'_, P, X, B> {
                 reason: EmergencyWaitReason::ConsentMissing,
                 // The epoch is left out: a detail that changed with each revocation would cause a status write each
                 // time.
-                detail: "no candidate's sidecar has consented to the revocation of the write lease".to_owned(),
+                detail: lost_peers::describe_missing_consent(group, waiter),
             }),
         }
     }

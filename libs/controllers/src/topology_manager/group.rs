@@ -1,5 +1,6 @@
 //! One group's tasks. Combines the probes of its sites into `status.sites` and `status.activeSite`.
 
+mod inherited;
 mod status;
 
 use std::borrow::Cow;
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use bloodraven_failover::emergency::forecast::AccountProblems;
 use bloodraven_failover::fitness::{self, Tracker};
+use bloodraven_failover::fitness::{code, has_problem};
 use bloodraven_failover::health::detection::{PrimaryState, ProbeOutcome, SiteDetector};
 use bloodraven_failover::health::readers::Readers;
 use bloodraven_failover::repair::rejoin;
@@ -16,16 +18,20 @@ use bloodraven_failover::status::history;
 use bloodraven_failover::status::summary::ConditionState;
 use bloodraven_ports::{Bus, Clock, Ports, Sidecars, SitesUpdate};
 use bloodraven_types::enums::{ConvergenceReason, RecoveryState};
+use bloodraven_types::latest::Group;
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{Group, SiteName, SiteState, Timestamp};
+use bloodraven_types::{SiteName, SiteState, Timestamp};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use self::inherited::Inherited;
 use super::converge::ConvergenceResult;
+use super::data_problems;
 use super::failover_slots::FailoverSlots;
 use super::latest_probes::LatestProbes;
+use super::log_monitor::LogMonitor;
 use super::loss_detector::{LossDetector, RunIdGenerator};
 use super::maintenance::Maintenance;
 use super::observations::ObservationWriter;
@@ -143,11 +149,14 @@ pub fn create_tasks<P: Ports, B: Bus, K: Sidecars, R: PresenceResponder>(
     ));
     let locks = reader_locks::watch_promotions(ctx.clone(), watch(), cancel.clone());
     tasks.push((format!("locks {key}"), locks.boxed()));
+    let logs = LogMonitor::new(Reporter::clone(report));
+    let log_reports = logs.subscribe();
     let asked = sidecars::poll_sidecars(
         ctx.clone(),
         context.sidecars.clone(),
         watch(),
         sender.downgrade(),
+        logs,
         pace.clone(),
         cancel.clone(),
     );
@@ -162,7 +171,7 @@ pub fn create_tasks<P: Ports, B: Bus, K: Sidecars, R: PresenceResponder>(
     let repairs = repairer.run(watch(), seen.subscribe(), cancel.clone()).boxed();
     tasks.push((format!("repairs {key}"), repairs));
     let (updates, observed) = watch::channel(None);
-    let observations = ObservationWriter::new(ctx.clone(), watch(), pace.clone());
+    let observations = ObservationWriter::new(ctx.clone(), watch(), pace.clone()).with_log_reports(log_reports);
     tasks.push((
         format!("observations {key}"),
         observations.run(observed, cancel.clone()).boxed(),
@@ -185,6 +194,7 @@ struct Topology<P: Ports, B> {
     primary_sight: watch::Sender<PrimaryState>,
     detectors: BTreeMap<SiteName, SiteDetector>,
     converged: BTreeMap<SiteName, ConvergenceResult>,
+    inherited: Inherited,
     /// Each site's semi-sync problem, if it cannot meet `spec.durability`.
     semi_sync: BTreeMap<SiteName, String>,
     fitness: Tracker,
@@ -196,6 +206,7 @@ struct Topology<P: Ports, B> {
     /// When each sidecar's certificate expires.
     certificates: BTreeMap<SiteName, Timestamp>,
     saved_tails: BTreeMap<SiteName, Option<SavedTail>>,
+    unfenced_shutdowns: BTreeMap<SiteName, bool>,
     /// When a site was last seen able to commit. Initially, when probing started.
     written_at: Duration,
     /// When to rebuild the metrics and the status although nothing has changed.
@@ -250,6 +261,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 )
             })
             .collect();
+        let inherited = Inherited::new(first, ctx.clock.monotonic());
         Self {
             written_at: ctx.clock.monotonic(),
             readers: Readers::new(first, ctx.clock.monotonic()),
@@ -261,12 +273,14 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             primary_sight,
             detectors,
             converged: BTreeMap::new(),
-            semi_sync: BTreeMap::new(),
+            semi_sync: inherited.field(|site| site.semi_sync_problem.clone()),
             fitness: Tracker::new(first),
             generations: BTreeMap::new(),
             sidecars: sidecars::recorded_problems(first),
-            certificates: BTreeMap::new(),
-            saved_tails: BTreeMap::new(),
+            certificates: inherited.field(|site| site.sidecar_certificate_end),
+            saved_tails: inherited.field(|site| Some(site.saved_tail.clone())),
+            unfenced_shutdowns: inherited.field(|site| Some(has_problem(&site.problems, code::UNFENCED_SHUTDOWN))),
+            inherited,
             routine: Routine::new(pace.clone()),
             changes: 0,
             unreported: BTreeSet::new(),
@@ -288,7 +302,13 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         cancel: CancellationToken,
     ) {
         let Some(mut presence) = presence.await else { return };
-        let key = self.group.borrow().key.clone();
+        let first = self.group.borrow().clone();
+        let key = first.key.clone();
+        let restored = cancel
+            .run_until_cancelled(Box::pin(data_problems::load(&self.ctx, &first)))
+            .await;
+        self.fitness.restore(restored.unwrap_or_default());
+        drop(first);
         loop {
             let is_ready = self.has_probed_every_site();
             let update = tokio::select! {
@@ -373,6 +393,7 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 let was_judged = self.converged.get(&news.site).is_some_and(needs_reclone);
                 let says_nothing = converged.reason == ConvergenceReason::ProbeFailed && was_judged;
                 if !is_moot && !says_nothing {
+                    self.inherited.forget_convergence(&news.site);
                     self.converged.insert(news.site, *converged);
                 }
             }
@@ -391,6 +412,9 @@ impl<P: Ports, B: Bus> Topology<P, B> {
             }
             SiteChange::SavedTail(saved) => {
                 self.saved_tails.insert(news.site, saved);
+            }
+            SiteChange::UnfencedShutdown(was_seen) => {
+                self.unfenced_shutdowns.insert(news.site, was_seen);
             }
             SiteChange::Certificate(end) => {
                 self.certificates.insert(news.site, end);
@@ -433,19 +457,25 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         }
         self.changes += u64::from(summary != summarize(detector));
         self.unreported.insert(name.clone());
+        // One lost probe changes nothing that is known about a replica.
+        let is_lost = matches!(detector.status().state, SiteState::Unreachable | SiteState::Saturated);
         match look {
             ProbeOutcome::Responded(answer) => {
                 self.fitness.record_probe(&group, name, answer, now, monotonic);
                 self.changes += u64::from(self.generations.insert(name.clone(), generation) != Some(generation));
                 // The primary has no source to converge on.
                 if answer.serves_writes() {
+                    self.inherited.forget_convergence(name);
                     self.converged.remove(name);
                 }
             }
             ProbeOutcome::TooManyConnections(_) | ProbeOutcome::Unresponsive(_) => {
                 self.fitness.record_failed_probe(name, monotonic);
-                self.converged.remove(name);
-                self.semi_sync.remove(name);
+                if is_lost {
+                    self.inherited.forget_convergence(name);
+                    self.converged.remove(name);
+                    self.semi_sync.remove(name);
+                }
             }
         }
     }

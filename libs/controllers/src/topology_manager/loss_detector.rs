@@ -22,9 +22,9 @@ use bloodraven_types::GroupKey;
 use bloodraven_types::emergency::{LeaseSight, PrimaryBack, PrimaryLost};
 use bloodraven_types::enums::EmergencyPhase;
 use bloodraven_types::group::FailoverRecord;
+use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    EmergencyFailover, Epoch, EventReason, Fact, Group, Revision, RunId, RunRef, SiteName, SiteState, StepState,
-    Timestamp,
+    EmergencyFailover, Epoch, EventReason, Fact, Revision, RunId, RunRef, SiteName, SiteState, StepState, Timestamp,
 };
 
 use crate::common::pace::Pace;

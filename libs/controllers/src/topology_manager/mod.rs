@@ -6,6 +6,7 @@ mod ackers;
 mod cache_check;
 mod commands;
 pub mod converge;
+mod data_problems;
 pub mod dry_run;
 pub mod dry_run_requests;
 pub mod end_lease;
@@ -14,6 +15,7 @@ pub mod grant;
 pub mod group;
 pub mod latest_probes;
 mod lease_watch;
+mod log_monitor;
 pub mod loss_detector;
 mod maintenance;
 mod observations;
@@ -33,7 +35,7 @@ pub mod survey;
 mod table_comparison;
 mod target_locks;
 
-use bloodraven_types::Group;
+use bloodraven_types::latest::Group;
 
 pub use commands::TopologyManager;
 

@@ -4,15 +4,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::binary_logs::problems::{self as log_problems, Reports};
 use bloodraven_failover::fitness;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::rejoin;
 use bloodraven_failover::status::semi_sync_events::SemiSyncEvents;
 use bloodraven_ports::{Clock, GroupStore, Ports, SitesUpdate, StoreError};
-use bloodraven_types::{EventReason, Group, SiteState};
+use bloodraven_types::latest::{DataProblems, Group};
+use bloodraven_types::{EventReason, SiteState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::data_problems;
 use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
 
@@ -27,6 +30,8 @@ pub(crate) struct ObservationWriter<P: Ports> {
     ctx: StepContext<P>,
     group: watch::Receiver<Arc<Group>>,
     written: Option<SitesUpdate>,
+    saved_problems: DataProblems,
+    log_reports: Option<watch::Receiver<Reports>>,
     pace: Pace,
     refresh_at: Duration,
 }
@@ -37,16 +42,32 @@ impl<P: Ports> ObservationWriter<P> {
             ctx,
             group,
             written: None,
+            saved_problems: DataProblems::new(),
+            log_reports: None,
             pace,
             refresh_at: REFRESH_INTERVAL,
         }
+    }
+
+    /// Adds the problems with binary logs to each observation.
+    pub(crate) fn with_log_reports(mut self, reports: watch::Receiver<Reports>) -> Self {
+        self.log_reports = Some(reports);
+        self
+    }
+
+    fn latest(&self, updates: &mut watch::Receiver<Option<SitesUpdate>>) -> Option<SitesUpdate> {
+        let mut update = updates.borrow_and_update().clone()?;
+        if let Some(reports) = &self.log_reports {
+            log_problems::apply(&self.group.borrow(), &reports.borrow(), &mut update.sites);
+        }
+        Some(update)
     }
 
     /// Writes observations until cancelled or until the sender is dropped.
     pub(crate) async fn run(mut self, mut updates: watch::Receiver<Option<SitesUpdate>>, cancel: CancellationToken) {
         let mut semi_sync = SemiSyncEvents::new(&self.group.borrow());
         while matches!(cancel.run_until_cancelled(updates.changed()).await, Some(Ok(()))) {
-            let Some(mut update) = updates.borrow_and_update().clone() else {
+            let Some(mut update) = self.latest(&mut updates) else {
                 continue;
             };
             // Under overload, queued refreshes would delay the changes that decisions depend on.
@@ -58,7 +79,7 @@ impl<P: Ports> ObservationWriter<P> {
                 if updates.has_changed().is_err() || cancel.is_cancelled() {
                     break;
                 }
-                update = updates.borrow_and_update().clone().unwrap_or(update);
+                update = self.latest(&mut updates).unwrap_or(update);
                 if self.is_due(&update, may_refresh) {
                     slot.run(&clock, Box::pin(self.write(update.clone()))).await;
                 }
@@ -103,6 +124,7 @@ impl<P: Ports> ObservationWriter<P> {
                     tracing::info!(group = %group.key, active, "recorded the active site");
                 }
                 self.emit_site_events(&group, &update).await;
+                data_problems::save(&self.ctx, &group.key, &update.sites, &mut self.saved_problems).await;
                 self.written = Some(update);
                 let period = self.pace.stretch(REFRESH_INTERVAL).min(MAX_REFRESH_INTERVAL);
                 self.refresh_at = now + self.pace.until_turn(period, now);
@@ -132,6 +154,10 @@ impl<P: Ports> ObservationWriter<P> {
     async fn emit_site_events(&self, group: &Group, update: &SitesUpdate) {
         for site in &update.sites {
             let before = group.status.sites.iter().find(|before| before.name == site.name);
+            if let Some((reason, message)) = log_problems::event(before, site) {
+                tracing::warn!(group = %group.key, site = site.name, event = %reason, detail = message, "binary log retention");
+                self.ctx.store.emit_event(group, reason, &message).await;
+            }
             let Some(primary) = &update.active_site else { continue };
             let blocked = fitness::find_problem(&site.problems, fitness::code::COMMITS_BLOCKED)
                 .filter(|_| site.name == primary.as_str());

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, GroupKey, SiteName, SiteRole, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, SiteName, SiteRole, SiteState};
 
 /// An observation or an action.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +52,17 @@ pub enum Report<'a> {
     InFlight(&'static str, bool),
     /// Whether another site would take over if the primary died now. `None` if that is unknown or not wanted.
     FailoverReady(Option<bool>),
+    /// The state of a site's binary logs.
+    BinaryLogs {
+        /// The site.
+        site: &'a str,
+        /// Whether its volume is filling up with logs that are still needed.
+        is_at_risk: bool,
+        /// Whether its sidecar fails to purge logs.
+        is_unmanaged: bool,
+    },
+    /// Whether new transactions are being archived. `None` if the group has no archive.
+    Archiving(Option<bool>),
     /// A clone was started to replace a site's data.
     CloneStarted(&'a SiteName),
 }
@@ -69,6 +81,7 @@ impl Drop for GaugeReset {
     fn drop(&mut self) {
         let tell = |report: Report<'_>| (self.report)(&self.group.key, report);
         tell(Report::Held(false));
+        tell(Report::Archiving(None));
         tell(Report::FailoverReady(None));
         tell(Report::InFlight("planned", false));
         tell(Report::InFlight("emergency", false));
@@ -80,6 +93,11 @@ impl Drop for GaugeReset {
                 ..SiteStatus::default()
             };
             tell(Report::Site(site.role, &unknown));
+            tell(Report::BinaryLogs {
+                site: name,
+                is_at_risk: false,
+                is_unmanaged: false,
+            });
             tell(Report::Divergent(name, 0));
             tell(Report::NeedsReclone(name, false));
             tell(Report::Recloning(name, false));

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_ports::{Channel, ServerObservation};
-use bloodraven_types::{Group, GroupSpec, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupSpec, SiteName};
 
 use crate::common::pace::Pace;
 
@@ -188,7 +189,7 @@ mod tests {
     /// in doubt.
     #[test]
     fn only_a_settled_bystander_may_skip_a_probe() {
-        let spec = WorldBuilder::new(1).build().group().spec;
+        let spec = WorldBuilder::new(1).build().group().base.spec;
         let (site, healthy) = (SiteName::new(TARGET), PrimaryState::Present(SOURCE.into()));
         let mut counter = ChangeCounter::default();
         for _ in 0..spec.failure_threshold {

@@ -9,6 +9,7 @@
 //! waits for fewer replicas, and after the opposite changes. Nothing here stalls writes that were flowing: the primary
 //! starts waiting only once enough replicas acknowledge.
 
+mod enlisting;
 mod under_claim;
 
 use bloodraven_failover::checks::gtids::executed_or_received;
@@ -23,7 +24,8 @@ use bloodraven_ports::{
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::{SemiSyncInForce, SemiSyncStatus, SiteSpec};
 use bloodraven_types::inspection::CommitWait;
-use bloodraven_types::{Group, GroupKey, ServerUuid, SiteName, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, ServerUuid, SiteName, SiteState};
 
 use crate::common::step_context::StepContext;
 use crate::common::{probe, role_lock};
@@ -61,13 +63,7 @@ pub async fn reconcile<P: Ports>(
         .take_verified(&ServerAddress::administrative(group, site))
         .await?;
     let found = session.read_semi_sync().await?;
-    let step = Reconciliation {
-        ctx,
-        key: &group.key,
-        primary: &primary.name,
-        site,
-        claim: claim::holder(group),
-    };
+    let step = Reconciliation::new(ctx, group, primary, site);
     let problem = if step.claim != Claim::Free {
         step.enlist_under_claim(group, &mut session, found).await?;
         None
@@ -80,6 +76,36 @@ pub async fn reconcile<P: Ports>(
     Ok(problem)
 }
 
+/// Lists a server without a channel whose own configuration would make it acknowledge as soon as it gets one.
+///
+/// # Errors
+/// [`SemiSyncError`] if the server must not be attached yet.
+pub(super) async fn list_before_attaching<P: Ports>(
+    ctx: &StepContext<P>,
+    group: &Group,
+    primary: &SiteSpec,
+    site: &SiteSpec,
+) -> Result<(), SemiSyncError> {
+    let is_detached = fitness::status_of(group, &site.name).is_none_or(|status| status.source_host.is_none());
+    if !is_detached
+        || !durability::is_acker(&group.spec, site)
+        || durability::is_listed_acker(group, &site.name)
+        || fitness::is_paused(group, &site.name)
+    {
+        return Ok(());
+    }
+    let address = ServerAddress::administrative(group, site);
+    let mut session = ctx.sessions.take_verified(&address).await?;
+    let found = session.read_semi_sync().await?;
+    ctx.sessions.put(session);
+    if found.replica.is_some_and(|replica| replica.enabled) {
+        Reconciliation::new(ctx, group, primary, site)
+            .list_acker(group, true)
+            .await?;
+    }
+    Ok(())
+}
+
 struct Reconciliation<'a, P: Ports> {
     ctx: &'a StepContext<P>,
     key: &'a GroupKey,
@@ -89,7 +115,17 @@ struct Reconciliation<'a, P: Ports> {
     claim: Claim,
 }
 
-impl<P: Ports> Reconciliation<'_, P> {
+impl<'a, P: Ports> Reconciliation<'a, P> {
+    fn new(ctx: &'a StepContext<P>, group: &'a Group, primary: &'a SiteSpec, site: &'a SiteSpec) -> Self {
+        Self {
+            ctx,
+            key: &group.key,
+            primary: &primary.name,
+            site,
+            claim: claim::holder(group),
+        }
+    }
+
     async fn reconcile_replica(
         &self,
         group: &Group,
@@ -110,7 +146,7 @@ impl<P: Ports> Reconciliation<'_, P> {
         }
         match (durability::ack_duty(group, self.primary, self.site), found.replica) {
             (AckDuty::Acknowledge, None) => Ok(Some(missing_plugin_message("semisync_replica"))),
-            (AckDuty::Acknowledge, Some(replica)) => self.enable_acknowledgements(group, session, replica).await,
+            (AckDuty::Acknowledge, Some(replica)) => self.reconcile_acker(group, session, replica).await,
             (duty @ (AckDuty::StandBy | AckDuty::Never), replica) => {
                 self.retire_acker(group, session, duty, replica).await.map(|()| None)
             }
@@ -136,11 +172,7 @@ impl<P: Ports> Reconciliation<'_, P> {
                     .has_enough_other_ackers(group, name, u64::from(replica.active))
                     .await?
             {
-                return if is_listed {
-                    Ok(())
-                } else {
-                    self.record_acker(true).await
-                };
+                return self.list_acker(group, true).await;
             }
             self.take_role_lock(session).await?;
             session.set_semi_sync_replica(false).await?;
@@ -156,7 +188,7 @@ impl<P: Ports> Reconciliation<'_, P> {
             }
             session.release_role_lock().await?;
         } else if durability::wait_count(&group.spec).is_none() {
-            self.record_acker(false).await?;
+            self.unlist_acker().await?;
         } else if durability::possible_ackers(group, self.primary).contains(name)
             && self.has_enough_other_ackers(group, name, 0).await?
         {
@@ -164,54 +196,6 @@ impl<P: Ports> Reconciliation<'_, P> {
                 .await?;
         }
         Ok(())
-    }
-
-    /// Enables acknowledgements on a replica.
-    async fn enable_acknowledgements(
-        &self,
-        group: &Group,
-        session: &mut P::Session,
-        replica: SemiSyncReplica,
-    ) -> Result<Option<String>, SemiSyncError> {
-        if !durability::is_listed_acker(group, &self.site.name) {
-            self.record_acker(true).await?;
-        }
-        if replica.enabled && replica.active {
-            return Ok(None);
-        }
-        // A disconnected receiver negotiates semi-sync when it connects, so it needs no restart.
-        let observed = session.observe().await?;
-        let is_connected = observed.channels.iter().any(|channel| channel.io_running);
-        if !is_connected && (replica.enabled || !fitness::is_fit(group, &self.site.name, SiteJob::Replica)) {
-            return Ok(Some(
-                "the site is not connected to the primary, so it cannot acknowledge commits".to_owned(),
-            ));
-        }
-        // A primary without the plugin never requests acknowledgements, however often the receiver restarts.
-        let unasked = replica
-            .enabled
-            .then(|| "semi-sync is enabled on the site, but the primary has not requested acknowledgements".to_owned());
-        let now = self.ctx.clock.monotonic();
-        if !self.ctx.restarts.try_restart(self.key, &self.site.name, now) && unasked.is_some() {
-            return Ok(unasked);
-        }
-        self.take_role_lock(session).await?;
-        // The promoter may have attached the replica meanwhile, and commits would wait for a restart.
-        let current = session.read_semi_sync().await?.replica;
-        if current.is_some_and(|replica| replica.enabled && replica.active) {
-            session.release_role_lock().await?;
-            return Ok(None);
-        }
-        session.set_semi_sync_replica(true).await?;
-        // A former primary has no channel. The server's error would advise attaching it, although it may have diverged.
-        if !observed.channels.is_empty() {
-            restart_receiver(session).await?;
-        }
-        session.release_role_lock().await?;
-        if unasked.is_none() {
-            tracing::info!(group = %self.key, site = %self.site.name, "enabled semi-sync acknowledgements on the replica");
-        }
-        Ok(unasked)
     }
 
     async fn reconcile_primary(
@@ -233,15 +217,12 @@ impl<P: Ports> Reconciliation<'_, P> {
             }
             return Ok(Some(missing_plugin_message("semisync_source")));
         };
-        if self.site.role.may_acknowledge() && !durability::is_listed_acker(group, &self.site.name) {
+        if self.site.role.may_acknowledge() {
             // List the primary too: it will be the first replica of its successor, and may acknowledge from then on.
-            self.record_acker(true).await?;
+            let is_enabled = found.replica.is_some_and(|replica| replica.enabled);
+            self.list_acker(group, is_enabled).await?;
         }
-        let mut known = durability::possible_ackers(group, self.primary).len();
-        if source.clients > known as u64 {
-            // Another site may have been listed a moment ago.
-            known = durability::possible_ackers(&self.read_unchanged_group().await?, self.primary).len();
-        }
+        let known = self.count_known_ackers(group, source.clients).await?;
         for site in self
             .retired_sites(group)
             .iter()
@@ -282,6 +263,26 @@ impl<P: Ports> Reconciliation<'_, P> {
         session.release_role_lock().await?;
         tracing::info!(group = %self.key, site = %self.site.name, wait_count, "enabled semi-sync on the primary; commits now wait for acknowledgements");
         Ok(None)
+    }
+
+    /// How many sites may be among the primary's semi-sync clients. If there are more clients, every site that is not
+    /// excluded may be one of them from now on.
+    async fn count_known_ackers(&self, group: &Group, clients: u64) -> Result<usize, SemiSyncError> {
+        let count = |group: &Group| durability::accounted_ackers(group, self.primary).len();
+        if clients <= count(group) as u64 {
+            return Ok(count(group));
+        }
+        // Another site may have been listed a moment ago.
+        let group = self.read_unchanged_group().await?;
+        if clients <= count(&group) as u64 {
+            return Ok(count(&group));
+        }
+        self.update_record(|status, unverified| {
+            let is_unknown = |site: &SiteName| !status.ackers.contains(site) && !status.excluded.contains(site);
+            unverified.extend(eligible_sites(&group).filter(is_unknown));
+        })
+        .await?;
+        Ok(count(&self.read_unchanged_group().await?))
     }
 
     /// Whether enough other sites acknowledge, and have received everything that was ever acknowledged. Until then
@@ -430,16 +431,14 @@ impl<P: Ports> Reconciliation<'_, P> {
                 session.set_semi_sync_replica(false).await?;
                 session.release_role_lock().await?;
             }
-            self.record_acker(false).await?;
+            self.unlist_acker().await?;
         }
         Ok(())
     }
 
-    async fn record_acker(&self, may_acknowledge: bool) -> Result<(), SemiSyncError> {
-        self.update_status(|status| {
-            *status = durability::with_acker_listed(Some(status), &self.site.name, may_acknowledge)
-        })
-        .await
+    async fn unlist_acker(&self) -> Result<(), SemiSyncError> {
+        self.update_status(|status| *status = durability::with_acker_listed(Some(status), &self.site.name, false))
+            .await
     }
 
     /// Takes the role lock and verifies under it that nobody has taken the claim. The claim is also checked first, because
@@ -463,19 +462,36 @@ impl<P: Ports> Reconciliation<'_, P> {
         }
     }
 
-    /// Updates `status.semiSync` with a conditional write. The field is removed when no site acknowledges and no commit
-    /// waits.
     async fn update_status(&self, change: impl Fn(&mut SemiSyncStatus)) -> Result<(), SemiSyncError> {
+        self.update_record(|status, _| change(status)).await
+    }
+
+    /// Updates `status.semiSync` and `status.unverifiedAckers` with a conditional write. The fields are removed when no
+    /// site acknowledges and no commit waits.
+    async fn update_record(
+        &self,
+        change: impl Fn(&mut SemiSyncStatus, &mut Vec<SiteName>),
+    ) -> Result<(), SemiSyncError> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
-            let group = self.read_unchanged_group().await?;
+            let mut group = self.read_unchanged_group().await?;
             let mut next = group.status.semi_sync.clone().unwrap_or_default();
-            change(&mut next);
+            let mut unverified: Vec<SiteName> = eligible_sites(&group)
+                .filter(|site| durability::is_unverified(&group, site))
+                .collect();
+            change(&mut next, &mut unverified);
+            unverified.sort();
+            unverified.dedup();
             let next = (next != SemiSyncStatus::default()).then_some(next);
-            if next == group.status.semi_sync {
+            let unverified = next
+                .as_ref()
+                .and(durability::wait_count(&group.spec))
+                .map(|_| unverified);
+            if next == group.status.semi_sync && unverified == group.added_status.unverified_ackers {
                 return Ok(());
             }
             let mut status = group.status.clone();
             status.semi_sync = next;
+            group.added_status.unverified_ackers = unverified;
             match self.ctx.store.write_status(&group, &status).await {
                 Ok(_) => return Ok(()),
                 Err(StoreError::Conflict { .. }) => {}
@@ -484,6 +500,11 @@ impl<P: Ports> Reconciliation<'_, P> {
         }
         Err(SemiSyncError::Busy)
     }
+}
+
+fn eligible_sites(group: &Group) -> impl Iterator<Item = SiteName> {
+    let sites = group.spec.sites.iter().filter(|site| site.role.may_acknowledge());
+    sites.map(|site| site.name.clone())
 }
 
 /// Restarts the receiver, which makes the replica's semi-sync setting take effect. The applier keeps running.

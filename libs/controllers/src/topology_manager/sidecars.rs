@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::binary_logs;
 use bloodraven_ports::{CERTIFICATE_EXPIRY_WARNING_PERIOD, Clock, GroupStore, Ports, Sidecars};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{EventReason, Group, SiteName, SiteRole, Timestamp};
+use bloodraven_types::latest::{Group, SidecarReport};
+use bloodraven_types::{EventReason, SiteName, SiteRole, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::log_monitor::LogMonitor;
 use super::site::{SiteChange, SiteUpdate};
 use crate::common::pace::Pace;
 use crate::common::step_context::StepContext;
@@ -26,6 +29,7 @@ pub(crate) async fn poll_sidecars<P: Ports, K: Sidecars>(
     sidecars: K,
     group: watch::Receiver<Arc<Group>>,
     news: mpsc::WeakSender<SiteUpdate>,
+    mut logs: LogMonitor,
     pace: Pace,
     cancel: CancellationToken,
 ) {
@@ -43,6 +47,7 @@ pub(crate) async fn poll_sidecars<P: Ports, K: Sidecars>(
         {
             return;
         }
+        logs.report_archiver(&group.borrow(), ctx.clock.now());
         // The number of groups is known only now. Each poll is a TLS handshake, and a new leader that made them all
         // within one nominal interval would be too busy to complete them in time.
         let has_problem = all.values().any(|known| known.had_problem);
@@ -54,7 +59,7 @@ pub(crate) async fn poll_sidecars<P: Ports, K: Sidecars>(
         for site in &current.spec.sites {
             let known = all.entry(site.name.clone()).or_default();
             let Some(found) = cancel
-                .run_until_cancelled(Box::pin(known.poll(&ctx, &sidecars, &current, site)))
+                .run_until_cancelled(Box::pin(known.poll(&ctx, &sidecars, &current, site, &mut logs)))
                 .await
             else {
                 return;
@@ -103,12 +108,24 @@ impl SidecarState {
         sidecars: &K,
         group: &Group,
         site: &SiteSpec,
+        logs: &mut LogMonitor,
     ) -> Vec<SiteChange> {
         let name = &site.name;
         let mut found = Vec::new();
-        let (problem, end) = if group.spec.write_lease.enabled {
-            match sidecars.status(&group.into(), site).await {
-                Ok(status) => {
+        let answer = if group.spec.write_lease.enabled || binary_logs::is_enabled(group) {
+            Some(sidecars.report(&group.into(), site).await)
+        } else {
+            None
+        };
+        logs.record_poll(group, name, answer.as_ref().and_then(|answer| answer.as_ref().ok()));
+        let (problem, end) = if let Some(answer) = answer.filter(|_| group.spec.write_lease.enabled) {
+            match answer {
+                Ok(SidecarReport {
+                    status,
+                    unfenced_shutdown,
+                    ..
+                }) => {
+                    found.push(SiteChange::UnfencedShutdown(unfenced_shutdown.is_some()));
                     found.push(SiteChange::SavedTail(status.saved_tail));
                     let said = || format!("the sidecar of \"{name}\" is not ready: {}", status.problems.join("; "));
                     ((!status.problems.is_empty()).then(said), status.certificate_end)
@@ -251,6 +268,7 @@ mod tests {
             certified.clone(),
             group,
             news.downgrade(),
+            LogMonitor::new(Arc::new(|_, _| {})),
             Pace::default(),
             cancel.clone(),
         );

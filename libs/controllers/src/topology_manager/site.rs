@@ -24,8 +24,9 @@ use bloodraven_failover::status::roles;
 use bloodraven_ports::{Clock, Ports, ServerAddress};
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::{FailoverRecord, SiteSpec};
+use bloodraven_types::latest::Group;
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{Group, Phase, SiteName, Timestamp};
+use bloodraven_types::{Phase, SiteName, Timestamp};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -69,6 +70,8 @@ pub(crate) enum SiteChange {
     Certificate(Timestamp),
     /// The latest tail that the sidecar has saved.
     SavedTail(Option<SavedTail>),
+    /// Whether the sidecar saw its server shut down without a fence.
+    UnfencedShutdown(bool),
 }
 
 /// The clients and state shared by a site's tasks.
@@ -386,6 +389,10 @@ async fn converge_replica<P: Ports>(
     // Let a previous generation's step on this site finish first. Two steps that repoint one replica would undo each
     // other.
     let _step = begin_convergence(ctx, group, site, generation)?;
+    if let Err(error) = semi_sync::list_before_attaching(ctx, group, primary, site).await {
+        tracing::debug!(group = %group.key, site = %site.name, %error, "could not reconcile semi-sync; retrying");
+        return None;
+    }
     converge::converge(ctx, group, primary, site).await
 }
 

@@ -17,7 +17,8 @@ use bloodraven_failover::planned::spare_ackers;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_ports::{DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::fact::Granted;
-use bloodraven_types::{Group, Phase, RunId, SiteSpec};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Phase, RunId, SiteSpec};
 use futures::future::join_all;
 
 use crate::common::partial_transaction::replication_source;

@@ -10,14 +10,16 @@ use bloodraven_failover::fitness::settings::assess;
 use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::ProbeOutcome;
 use bloodraven_ports::{Clock, GroupStore, Ports, ServerAddress, Sidecars};
-use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed};
+use bloodraven_types::emergency::{Consent, StopProof, SurveyAnswer, SurveyCandidates, Surveyed, SurveyedSite};
 use bloodraven_types::enums::EmergencyCause;
 use bloodraven_types::fitness::{SiteJob, SiteProblem};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{ConfigDuration, Fact, Group, SiteRole, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ConfigDuration, Fact, SiteRole, SiteState};
 use futures::future::{Either, select};
 
 use super::account_check::is_account_unusable;
+use super::ackers::find_unlisted_ackers;
 use crate::common::step_context::{CancelFlag, ReceivedCommand, Refused, StepContext};
 use crate::common::stop_receiver::OPTIONAL_PROBE_TIMEOUT;
 use crate::common::{inspection, probe};
@@ -46,8 +48,23 @@ pub async fn survey<P: Ports, X: Sidecars>(
     }
     let group = ctx.store.get(&given.about.group).await.map_err(Refused::GroupDeleted)?;
     bloodraven_failover::emergency::check_claimed(&group, &given.about)?;
+    let sites = Box::pin(survey_sites(ctx, sidecars, &group, given));
+    let mut surveyed = with_source_shutdown(ctx, sidecars, &group, sites).await;
+    mark_harmless_transactions(ctx, &group, &mut surveyed, given.command.paced).await;
+    if cancel.is_set() {
+        return Err(Refused::Cancelled);
+    }
+    Ok(Fact::Surveyed(surveyed))
+}
+
+async fn survey_sites<P: Ports, X: Sidecars>(
+    ctx: &StepContext<P>,
+    sidecars: &X,
+    group: &Group,
+    given: &ReceivedCommand<SurveyCandidates>,
+) -> Surveyed {
     let run = group.status.emergency.as_deref();
-    let state = |site| fitness::status_of(&group, site).map(|site| site.state);
+    let state = |site| fitness::status_of(group, site).map(|site| site.state);
     let is_unreachable = |site| state(site) == Some(SiteState::Unreachable);
     // A former primary that is back may be the only way out, so it gets as much time as any other site.
     let source = run
@@ -78,9 +95,9 @@ pub async fn survey<P: Ports, X: Sidecars>(
                     site.name
                 ));
             }
-            probe::probe_for_detector(ctx, &group, site, probe_timeout).await
+            probe::probe_for_detector(ctx, group, site, probe_timeout).await
         };
-        let (look, consent) = probe_and_consent(look, request_consent(sidecars, &group, site, given)).await;
+        let (look, consent) = probe_and_consent(look, request_consent(sidecars, group, site, given)).await;
         bloodraven_failover::emergency::surveyed_site(site, &look, consent)
     });
     let mut sites = futures::future::join_all(looks).await;
@@ -93,29 +110,75 @@ pub async fn survey<P: Ports, X: Sidecars>(
         .collect();
     let logins = responding
         .iter()
-        .map(|site| async { Some((&site.name, replication_login_error(ctx, &group, site).await?)) });
-    let (settings, logins) = futures::join!(
-        inspection::read_sites_settings(ctx, &group, responding.iter().copied(), SETTINGS_TIMEOUT),
-        futures::future::join_all(logins)
+        .map(|site| async { Some((&site.name, replication_login_error(ctx, group, site).await?)) });
+    let unlisted = async {
+        let primary = run?.source_site.as_ref()?;
+        Some(find_unlisted_ackers(ctx, group, primary).await)
+    };
+    let (settings, logins, unlisted) = futures::join!(
+        inspection::read_sites_settings(ctx, group, responding.iter().copied(), SETTINGS_TIMEOUT),
+        futures::future::join_all(logins),
+        unlisted
     );
     let mut login_errors: BTreeMap<_, _> = logins.into_iter().flatten().collect();
     for (site, surveyed) in group.spec.sites.iter().zip(&mut sites) {
         let primary = run.and_then(|run| run.source_site.as_ref());
         surveyed.problems = settings
             .contains_key(&site.name)
-            .then(|| assess(&group, site, &settings, primary));
+            .then(|| assess(group, site, &settings, primary));
         if let Some(problems) = &mut surveyed.problems {
-            problems.extend(check_repeated_lease_loss(sidecars, &group, site).await);
+            problems.extend(check_repeated_lease_loss(sidecars, group, site).await);
+        }
+        if unlisted.iter().flatten().any(|(name, _)| *name == site.name) {
+            let message = "it is configured to acknowledge commits, but status.semiSync.ackers does not list it";
+            add_problem(group, surveyed, durability::UNLISTED_ACKER, message);
         }
         surveyed.purged = settings.get(&site.name).map(|settings| settings.purged.clone());
         surveyed.replication_login_error = login_errors.remove(&site.name);
     }
-    let mut surveyed = Surveyed { sites };
-    mark_harmless_transactions(ctx, &group, &mut surveyed, given.command.paced).await;
-    if cancel.is_set() {
-        return Err(Refused::Cancelled);
+    Surveyed { sites }
+}
+
+fn add_problem(group: &Group, site: &mut SurveyedSite, code: &str, message: &str) {
+    let recorded = || fitness::recorded_problems(group, &site.site);
+    site.problems
+        .get_or_insert_with(recorded)
+        .push(SiteProblem::new(code, &[], message));
+}
+
+/// Asks the former primary's sidecar, during the survey, how its server stopped. A running host refuses a connection within one
+/// round trip. Any other host is not waited for, since that would prolong the outage.
+async fn with_source_shutdown<P: Ports, X: Sidecars>(
+    ctx: &StepContext<P>,
+    sidecars: &X,
+    group: &Group,
+    survey: impl Future<Output = Surveyed> + Unpin,
+) -> Surveyed {
+    let run = group.status.emergency.as_deref();
+    let run = run.filter(|_| group.spec.write_lease.enabled && durability::wait_count(&group.spec).is_some());
+    let Some(source) = run.and_then(|run| group.site(run.source_site.as_ref()?)) else {
+        return survey.await;
+    };
+    let began = ctx.clock.monotonic();
+    let probe = Box::pin(probe::probe_for_detector(ctx, group, source, PROBE_TIMEOUT));
+    let survey = match select(probe, survey).await {
+        Either::Left((_, survey)) if ctx.clock.monotonic() < began + PROBE_TIMEOUT => survey,
+        Either::Left((_, survey)) => return survey.await,
+        Either::Right((surveyed, _)) => return surveyed,
+    };
+    let access = group.into();
+    let (mut surveyed, report) = futures::join!(survey, sidecars.report(&access, source));
+    let shutdown = report.ok().and_then(|report| report.unfenced_shutdown);
+    let site = surveyed.sites.iter_mut().find(|site| site.site == source.name);
+    if let Some(site) = site.filter(|_| shutdown.is_some_and(|shutdown| shutdown.was_stalled)) {
+        add_problem(
+            group,
+            site,
+            durability::STALLED_AT_SHUTDOWN,
+            "it was shut down while its commits were stalled",
+        );
     }
-    Ok(Fact::Surveyed(surveyed))
+    surveyed
 }
 
 /// Marks errant transactions that change no data. The primary may have been lost before they were repaired, and they

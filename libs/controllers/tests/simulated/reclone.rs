@@ -5,13 +5,15 @@ use std::time::Duration;
 use bloodraven_controllers::topology_manager::converge::converge;
 use bloodraven_controllers::topology_manager::repair::reclone::{RecloneProgress, advance, begin};
 use bloodraven_failover::ownership::claim::{Claim, holder};
+use bloodraven_ports::{DatabaseSession as _, ServerAddress};
 use bloodraven_sim::fixture::{PEER, SOURCE, TARGET, uuid_of};
 use bloodraven_sim::{Fault, Kind, World, WorldBuilder};
 use bloodraven_types::annotation::RECLONE_SITE;
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, Condition, FailoverRecord, HELD_CONDITION};
-use bloodraven_types::{EventReason, Group, Reclone, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EventReason, Reclone, SiteName};
 
 const OWNER: &str = "topology-manager 1";
 
@@ -90,6 +92,42 @@ fn a_diverged_site_replicates_again() {
     assert_eq!(world.violations(), Vec::<String>::new());
 }
 
+/// The primary gets the discarded GTIDs only after the site is marked, so the site never passes as a sound replica.
+#[test]
+fn a_site_is_marked_before_its_gtids_are_reserved() {
+    let world = diverged_world(3);
+    let discarded = executed(&world, PEER).subtract(&executed(&world, SOURCE));
+    begin_reclone(&world);
+    step(&world);
+    assert!(bloodraven_failover::repair::reclone::has_discarded_data(&executed(
+        &world, PEER
+    )));
+    assert!(world.state().server(PEER).unwrap().super_read_only);
+    assert!(!executed(&world, SOURCE).contains(&discarded));
+    assert_eq!(run_to_completion(&world).phase, ReclonePhase::Succeeded);
+    assert!(executed(&world, SOURCE).contains(&discarded) && executed(&world, PEER).contains(&discarded));
+}
+
+/// A reclone is refused while a replica of the primary has the same errant transaction, because it would hide that.
+#[test]
+fn a_reservation_hides_no_divergence_of_a_replica() {
+    let world = diverged_world(4);
+    let errant = executed(&world, PEER).subtract(&executed(&world, SOURCE));
+    let (ctx, group) = (world.step_context(), world.group());
+    let copy = async {
+        let address = ServerAddress::administrative(&group, group.site(&TARGET.into()).unwrap());
+        ctx.sessions
+            .take(&address)
+            .await?
+            .commit_empty_transactions(&errant)
+            .await
+    };
+    world.run(copy).unwrap().unwrap();
+    begin_reclone(&world);
+    assert_eq!(world.group().status.reclone, None);
+    assert!(world.journal().emitted_events().contains(&EventReason::RecloneRejected));
+}
+
 /// A request is not lost if another controller writes the status right after the annotation is removed. spec: PF-TOP-03
 #[test]
 fn a_request_survives_a_concurrent_status_write() {
@@ -116,6 +154,7 @@ fn a_request_survives_a_concurrent_status_write() {
 fn a_refused_clone_is_retried() {
     let world = diverged_world(2);
     begin_reclone(&world);
+    assert_eq!(step(&world), Some(RecloneProgress::Waiting), "the site is marked");
     world.inject_fault(PEER, Kind::CloneFrom, Fault::Refuse(3862));
     assert_eq!(step(&world), None);
     assert!(
@@ -132,7 +171,7 @@ fn a_refused_clone_is_retried() {
 fn a_promotion_after_the_clone_completes_the_reclone() {
     let world = diverged_world(4);
     begin_reclone(&world);
-    let reclone = || world.group().status.reclone.unwrap();
+    let reclone = || world.group().base.status.reclone.unwrap();
     while reclone().phase != ReclonePhase::Rejoining {
         step(&world);
         world.run(world.time.sleep(Duration::from_secs(1))).unwrap();
@@ -200,7 +239,7 @@ fn a_site_promoted_before_its_clone_stays_writable() {
         let overdue = world.group().spec.clone_timeout.get();
         world.run(world.time.sleep(overdue)).unwrap();
         step(&world);
-        assert_eq!(world.group().status.reclone.unwrap().phase, phase, "{name}");
+        assert_eq!(world.group().base.status.reclone.unwrap().phase, phase, "{name}");
         assert!(!world.state().server(PEER).unwrap().super_read_only, "{name}");
     }
 }
@@ -230,7 +269,7 @@ fn an_overdue_clone_fails_during_a_hold() {
     let overdue = world.group().spec.clone_timeout.get();
     world.run(world.time.sleep(overdue)).unwrap();
     step(&world);
-    let reclone = world.group().status.reclone.unwrap();
+    let reclone = world.group().base.status.reclone.unwrap();
     assert_eq!(reclone.phase, ReclonePhase::Failed, "{reclone:#?}");
     let mut state = world.state();
     let server = state.server(PEER).unwrap();
@@ -251,7 +290,10 @@ fn the_primarys_data_is_never_replaced() {
     begin_reclone(&world);
     assert!(world.journal().emitted_events().contains(&EventReason::RecloneRejected));
     assert_eq!(
-        (world.group().annotation(RECLONE_SITE), world.group().status.reclone),
+        (
+            world.group().annotation(RECLONE_SITE),
+            world.group().base.status.reclone
+        ),
         (None, None)
     );
     assert!(world.journal().role_changes(SOURCE).is_empty());
@@ -277,7 +319,7 @@ fn a_stopped_receiver_does_not_skip_the_second_copy_check() {
             .state()
             .change(PEER, |server| server.channels[0].io_started = false);
         step(&world);
-        let reclone = world.group().status.reclone.unwrap();
+        let reclone = world.group().base.status.reclone.unwrap();
         assert_eq!(reclone.phase, phase, "{reclone:#?}");
         if !has_copy {
             assert!(reclone.message.contains("the only replica that has"), "{reclone:#?}");

@@ -8,7 +8,8 @@ use bloodraven_kubernetes::{ConnectOptions, KubernetesStore, StoreOptions, conne
 use bloodraven_lab::{Lab, LabOptions, Wait, kubectl};
 use bloodraven_ports::GroupStore;
 use bloodraven_service::SystemClock;
-use bloodraven_types::{Group, GroupKey};
+use bloodraven_types::GroupKey;
+use bloodraven_types::latest::Group;
 use kube::Client;
 use serde_json::Value;
 

@@ -2,7 +2,8 @@
 
 use bloodraven_ports::{AnnotationChanges, GroupStore, SitesUpdate, StoreError};
 use bloodraven_types::group::{ClaimStatus, SiteStatus};
-use bloodraven_types::{Epoch, Group, SiteState, annotation};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Epoch, SiteState, annotation};
 
 use crate::cluster::Cluster;
 
@@ -81,10 +82,8 @@ async fn another_object_of_the_name_is_a_conflict(cluster: &Cluster) {
     ));
     assert!(is_conflict(&store.write_sites(&key, &former.uid, &update).await));
     // The old uid is rejected even with the new object's version.
-    let forged = Group {
-        resource_version: recreated.resource_version.clone(),
-        ..former.clone()
-    };
+    let mut forged = former.clone();
+    forged.resource_version = recreated.resource_version.clone();
     assert!(is_conflict(&store.write_status(&forged, &epoch(&former, 8)).await));
     assert!(is_conflict(
         &store.write_annotations(&forged, &change("a/b", Some("c"))).await
@@ -178,7 +177,7 @@ async fn a_rewritten_annotation_survives_the_removal(cluster: &Cluster) {
 /// either evaluated or replaced by the user's next one.
 /// spec: PF-REQ-08; report: B59
 ///
-/// A normal test run covers a tenth of them; `cargo xtask test --all` covers all.
+/// Only `cargo xtask test --all` covers more than a tenth of them.
 async fn no_interleaving_loses_a_request(cluster: &Cluster) {
     let all = std::env::var("BLOODRAVEN_PART").is_ok_and(|part| part == "all");
     let writes: u32 = if all { 1000 } else { 100 };

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::latest::Group;
 
 use crate::credentials::GroupAccess;
 

@@ -6,9 +6,8 @@ use std::time::Duration;
 use bloodraven_ports::{AnnotationChanges, SitesUpdate, StoreError};
 use bloodraven_types::cache::DragonflyStatus;
 use bloodraven_types::hold::DeploymentHold;
-use bloodraven_types::{
-    Group, GroupKey, GroupStatus, LeaseContent, ObjectUid, ResourceVersion, WriteLease, annotation,
-};
+use bloodraven_types::latest::{Group, StatusAdditions};
+use bloodraven_types::{GroupKey, GroupStatus, LeaseContent, ObjectUid, ResourceVersion, WriteLease, annotation};
 
 use crate::journal::Writer;
 
@@ -78,7 +77,7 @@ pub(crate) struct Request {
 /// The content of a write.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
-    Status(Box<GroupStatus>),
+    Status(Box<GroupStatus>, Box<StatusAdditions>),
     Annotations(AnnotationChanges),
     Sites(SitesUpdate),
     Dragonfly(Box<DragonflyStatus>),
@@ -121,7 +120,7 @@ impl ApiServer {
     }
 
     /// The object's name.
-    pub const fn key(&self) -> &GroupKey {
+    pub fn key(&self) -> &GroupKey {
         &self.group.key
     }
 
@@ -166,7 +165,7 @@ impl ApiServer {
     pub(crate) fn is_status_fence(change: &Change) -> bool {
         match change {
             Change::Annotations(changes) => changes.keys().all(|key| key == annotation::STATUS_FENCE),
-            Change::Status(_) | Change::Sites(_) | Change::Dragonfly(_) => false,
+            Change::Status(..) | Change::Sites(_) | Change::Dragonfly(_) => false,
         }
     }
 
@@ -184,7 +183,10 @@ impl ApiServer {
 
 pub(crate) fn apply(group: &mut Group, change: Change) {
     match change {
-        Change::Status(status) => group.status = as_stored(*status),
+        Change::Status(status, added) => {
+            group.status = as_stored(*status);
+            group.added_status = *added;
+        }
         Change::Annotations(changes) => {
             for (key, value) in changes {
                 match value {

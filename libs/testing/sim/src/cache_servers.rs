@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bloodraven_controllers::dragonfly_promoter::CacheGate;
 use bloodraven_ports::CacheLabels;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::SiteName;
+use bloodraven_types::latest::Group;
 
 /// Whether a cache server responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

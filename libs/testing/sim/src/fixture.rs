@@ -11,9 +11,10 @@ use bloodraven_types::group::{
     DnsSpec, DragonflyPlannedFailoverSpec, DragonflySpec, PlannedFailoverSpec, SemiSyncInForce, SemiSyncSpec,
     SemiSyncStatus, SidecarSpec, SiteCacheSpec, SiteSpec, SiteStatus, WriteLeaseSpec,
 };
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::SemiSyncSource;
 use bloodraven_types::{
-    Command, ConfigDuration, Group, GroupKey, GroupSpec, GroupStatus, ObjectUid, Phase, ResourceVersion, RunId, RunRef,
+    Command, ConfigDuration, GroupKey, GroupSpec, GroupStatus, ObjectUid, Phase, ResourceVersion, RunId, RunRef,
     ServerUuid, SiteName, SiteRole, SiteState, Timestamp,
 };
 use uuid::Uuid;
@@ -175,7 +176,7 @@ impl WorldBuilder {
             replicating: server.super_read_only,
             ..SiteStatus::default()
         });
-        Group {
+        Group::from(bloodraven_types::Group {
             key: GroupKey::new("default", "orders"),
             uid: ObjectUid::new("uid-1"),
             resource_version: ResourceVersion::new("1"),
@@ -221,7 +222,7 @@ impl WorldBuilder {
             },
             holds: Vec::new(),
             problems: Vec::new(),
-        }
+        })
     }
 }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bloodraven_ports::StoreError;
-use bloodraven_types::{Group, GroupStatus, ObjectUid, annotation};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupStatus, ObjectUid, annotation};
 
 use crate::api::{ApiServer, Change, Request, apply, changed_annotations};
 use crate::bus_state::Body;
@@ -124,7 +125,7 @@ impl WorldState {
             });
         }
         let forbidden = match &request.change {
-            Change::Status(_) => self.api.forbids_status,
+            Change::Status(..) => self.api.forbids_status,
             Change::Annotations(_) => self.api.forbids_annotations,
             Change::Sites(_) | Change::Dragonfly(_) => None,
         };

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bloodraven_failover::ownership::{automation_hold, claim};
 use bloodraven_failover::planned::{marked, stall};
-use bloodraven_failover::status::{readiness, summary};
+use bloodraven_failover::status::{operations, readiness, summary};
 use bloodraven_failover::{Effect, Input, LogLine, Step, Verdict, Write, deadlines};
 use bloodraven_ports::{Bus, Clock, GroupStore, StoreError};
+use bloodraven_types::latest::Group;
 use bloodraven_types::marker::TerminalMarker;
-use bloodraven_types::{EventReason, Group, GroupStatus, ObjectUid, RunId, Timestamp, annotation};
+use bloodraven_types::{EventReason, GroupStatus, ObjectUid, RunId, Timestamp, annotation};
 
 use super::{InputResult, RecordWriter};
 
@@ -40,6 +41,8 @@ pub(super) struct ReportState {
     last_fence_report: Option<(RunId, Input, Duration)>,
     /// When writing the group's summary last failed.
     summary_failed: Option<Duration>,
+    /// The same for `status.operations`.
+    operations_failed: Option<Duration>,
 }
 
 impl ReportState {
@@ -205,6 +208,38 @@ impl<S: GroupStore, B: Bus, C: Clock> RecordWriter<S, B, C> {
     /// pace.
     pub async fn update_summary(&mut self) {
         self.write_conditions(summary::updated_summary).await;
+        self.write_operations().await;
+    }
+
+    async fn write_operations(&mut self) {
+        let now = self.record.clock.monotonic();
+        let waits = |tried| now.saturating_sub(tried) < deadlines::RECORD_RETRY_INTERVAL;
+        let group = self
+            .record
+            .cached_group
+            .as_ref()
+            .filter(|group| !summary::is_owned(group));
+        let Some(group) = group.filter(|_| !self.seen.operations_failed.is_some_and(waits)) else {
+            return;
+        };
+        let operations = operations::latest_operations(group, self.record.clock.now());
+        if operations == group.added_status.operations {
+            return;
+        }
+        let mut next = Group::clone(group);
+        next.added_status.operations = operations;
+        self.seen.operations_failed = match self.record.store.write_status(&next, &next.status).await {
+            Ok(committed) => {
+                // An outdated CRD drops the field.
+                let is_dropped = committed.added_status.operations.is_empty();
+                self.record_own_version(committed);
+                is_dropped.then_some(now)
+            }
+            Err(error) => {
+                self.record.cached_group = None;
+                (!matches!(error, StoreError::Conflict { .. })).then_some(now)
+            }
+        };
     }
 
     /// Sets `FailoverReady` to false on behalf of an absent topology manager.

@@ -3,8 +3,9 @@
 use bloodraven_failover::repair::reclone;
 use bloodraven_failover::{durability, fitness};
 use bloodraven_ports::{DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress, ServerObservation};
+use bloodraven_types::RunRef;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, RunRef};
+use bloodraven_types::latest::Group;
 
 use super::repoint::attach;
 use super::{Urgency, read_group_if_allowed, try_converge};
@@ -31,6 +32,8 @@ pub async fn repoint_replicas<P: Ports>(ctx: &StepContext<P>, about: &RunRef) {
     let others = group.spec.sites.iter().filter(|other| other.name != site.name);
     let others = others.filter(|other| is_emergency || durability::is_acker(&group.spec, other));
     let others = others.filter(|other| reclone::replication_obstacle(&group, &other.name).is_none());
+    // If it has just returned, it must not begin to acknowledge before the status excludes it.
+    let others = others.filter(|other| durability::lost_former_primary(&group) != Some(&other.name));
     let attempts = others.map(|replica| async {
         let is_done = fenced_source == Some(&replica.name)
             && matches!(

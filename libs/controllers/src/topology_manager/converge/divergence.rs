@@ -9,7 +9,8 @@ use bloodraven_failover::repair::rejoin;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, ServerUuid, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ServerUuid, SiteName};
 
 use super::judge::points_to;
 use crate::common::admissions::Admissions;

@@ -9,8 +9,9 @@ use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Channel, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
 use bloodraven_types::enums::{ConvergenceReason, ConvergenceState};
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, HolderIdentity, ServerUuid, SiteName};
+use bloodraven_types::{HolderIdentity, ServerUuid, SiteName};
 
 use crate::common::step_context::StepContext;
 

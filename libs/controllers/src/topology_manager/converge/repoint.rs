@@ -13,10 +13,11 @@ use bloodraven_failover::repair::receiver::ReceiverFault;
 use bloodraven_failover::repair::rejoin;
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Channel, Clock, DatabaseError, DatabaseSession, Ports, ServerAddress, ServerObservation};
+use bloodraven_types::SiteName;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{Group, SiteName};
 
 use super::judge::{compare_with_primary, parse_gtid_set, points_to};
 use super::{ConvergenceResult, Repoint, starting};
@@ -86,6 +87,10 @@ pub(super) async fn attach<P: Ports>(
 ) -> Result<(), DatabaseError> {
     let site = session.address().site.clone();
     record_start(ctx, group, primary, &site);
+    // A former primary may have kept this setting from its time as a replica.
+    if (group.status.semi_sync.as_ref()).is_some_and(|status| status.excluded.contains(&site)) {
+        session.set_semi_sync_replica(false).await?;
+    }
     session.change_source(&replication_source(primary)).await?;
     role::start_replica(&mut session, group).await?;
     session.release_role_lock().await?;

@@ -10,8 +10,9 @@ use bloodraven_failover::{emergency, fitness};
 use bloodraven_ports::{Bus, Clock, LeaseStore, Ports, Sidecars};
 use bloodraven_types::emergency::{EmergencyWaiting, PrimaryBack};
 use bloodraven_types::enums::EmergencyCause;
+use bloodraven_types::latest::Group;
 use bloodraven_types::{
-    Fact, Group, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, ServerUuid, SiteName, SiteRole, WriteLease,
+    Fact, HolderIdentity, LeaseDuration, LeaseEpoch, LeaseState, ServerUuid, SiteName, SiteRole, WriteLease,
 };
 
 use super::{LOSS_CONFIRMATION_TIMEOUT, LeaseRevocation, PROBE_TIMEOUT, RevocationStart, lease_unreachable_wait};

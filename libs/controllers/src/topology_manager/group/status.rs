@@ -5,14 +5,15 @@ use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::health::detection::PrimaryState;
 use bloodraven_failover::health::topology;
 use bloodraven_failover::ownership::claim;
-use bloodraven_failover::repair::{reclone, rejoin};
+use bloodraven_failover::repair::{reclone, rejoin, tail};
 use bloodraven_failover::status::readiness;
 use bloodraven_failover::status::summary::ConditionState;
 use bloodraven_ports::{Bus, Clock, Ports, SitesUpdate};
 use bloodraven_types::enums::RecoveryState;
 use bloodraven_types::fitness::SiteProblem;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{EmergencyFailover, Group, Phase, SiteName, SiteState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EmergencyFailover, Phase, SiteName, SiteState};
 
 use super::Topology;
 use crate::common::presence::Availability;
@@ -126,6 +127,8 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 status.semi_sync_problem = self.semi_sync.get(&site.name).cloned();
                 status.topology_generation = self.generations.get(&site.name).copied();
                 self.fitness.fill_site_status(group, site, &mut status);
+                self.inherited
+                    .add_stalls(group, &mut status, &site.name, self.ctx.clock.monotonic());
                 if status.state == SiteState::Writable && status.message.is_none() {
                     let about_guard = |problem: &&SiteProblem| {
                         [code::GUARD_NOT_RUNNING, code::EVENT_SCHEDULER_OFF].contains(&problem.code.as_str())
@@ -139,6 +142,13 @@ impl<P: Ports, B: Bus> Topology<P, B> {
                 status.sidecar_problem = self.sidecars.get(&site.name).cloned().flatten();
                 status.sidecar_certificate_end = self.certificates.get(&site.name).copied();
                 status.saved_tail = self.saved_tails.get(&site.name).cloned().flatten();
+                let has_role = status.replicating || status.state == SiteState::Writable;
+                if !has_role && self.unfenced_shutdowns.get(&site.name) == Some(&true) {
+                    let message = tail::Doubt::ShutDown.to_string();
+                    status
+                        .problems
+                        .push(SiteProblem::new(code::UNFENCED_SHUTDOWN, &[], message));
+                }
                 Some(status)
             })
             .collect();
@@ -170,6 +180,8 @@ impl<P: Ports, B: Bus> Topology<P, B> {
 
     fn add_convergence(&self, group: &Group, status: &mut SiteStatus, site: &SiteName) {
         let Some(converged) = self.converged.get(site).filter(|_| status.state == SiteState::ReadOnly) else {
+            self.inherited
+                .add_convergence(status, site, self.writable_site().as_ref());
             // Replicas are not compared while there is no primary. One that needed a reclone still does, and an
             // emergency failover must know that (report B14).
             let mut known = group.status.sites.iter();
@@ -188,10 +200,12 @@ impl<P: Ports, B: Bus> Topology<P, B> {
         if let Some(divergent) = &converged.divergent {
             status.divergent_gtid = Some(divergent.to_string());
             status.divergent_transaction_count = Some(reclone::count_transactions(divergent));
-            status.divergent_tail = Some(rejoin::classify_divergent_tail(group, site, divergent));
+            status.divergent_tail = Some(tail::classify(group, site, divergent));
         }
-        if status.message.is_none() {
-            status.message.clone_from(&converged.detail);
-        }
+        let detail = status.message.take().or_else(|| converged.detail.clone());
+        let parts = detail
+            .into_iter()
+            .chain(reclone::automatic::explain_inaction(group, site));
+        status.message = parts.reduce(|detail, inaction| format!("{detail}; {inaction}"));
     }
 }

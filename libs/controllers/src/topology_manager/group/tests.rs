@@ -253,6 +253,7 @@ fn ongoing_conditions_are_reported() {
     });
     let request = RecloneRequest::parse(&format!("{PEER}:confirm=orders")).unwrap();
     let survey = reclone::Survey {
+        reservation: reclone::reservation::Reservation::default(),
         delay_seconds: 0,
         server_uuid: uuid_of(PEER),
         errant: GtidSet::default(),

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bloodraven_failover::health::topology;
 use bloodraven_failover::repair::{self, Resolution, split};
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ServerAddress};
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, SiteName, SiteRole};
+use bloodraven_types::{EventReason, GroupKey, ServerUuid, SiteName, SiteRole};
 
 use super::{Blocked, HeldClaim, address, take_claim};
 use crate::common::fence_blockers::ClearedBlockers;

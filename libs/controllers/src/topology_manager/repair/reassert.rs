@@ -5,7 +5,8 @@ use bloodraven_failover::checks::judge::ProbeResults;
 use bloodraven_failover::repair::{self, IdentifiedPrimary, reassert as rule};
 use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerObservation, Sidecars};
 use bloodraven_types::group::GroupStatus;
-use bloodraven_types::{EventReason, Group, GroupKey, ServerUuid, StepState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EventReason, GroupKey, ServerUuid, StepState};
 
 use super::{Blocked, HeldClaim, address, take_claim_with_fallback};
 use crate::common::lease;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! begin:   probe ─► tables ─► annotation removed ─► claim + Preparing
+//! reserve: claim ─► role lock ─► recipient marked ─► release ─► empty transactions on the primary
 //! advance: claim ─► donor ─► role lock ─► probe ─► close ─► Cloning recorded ─► CLONE INSTANCE ─► release
 //!          poll until the server is back with its new data ─► tables ─► Rejoining ─► convergence ─► Succeeded
 //! ```
@@ -14,12 +15,14 @@ mod begin;
 mod cloning;
 mod ending;
 mod evidence;
+mod reservation;
 
 use bloodraven_failover::repair::reclone::{self as rule, Progress, Survey, SurveyError};
 use bloodraven_failover::status::roles::published_primary;
 use bloodraven_ports::{Clock, GroupStore, Ports};
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::{Group, GroupKey, Reclone, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{GroupKey, Reclone, SiteName};
 
 pub use begin::{begin, begin_automatic};
 

@@ -3,9 +3,10 @@
 
 use bloodraven_failover::repair::schedule as rule;
 use bloodraven_ports::{DatabaseError, DatabaseSession, GroupStore, Ports};
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::ScheduledEvent;
 use bloodraven_types::schedule::EventSchedule;
-use bloodraven_types::{EventReason, Group, GroupKey, SiteName};
+use bloodraven_types::{EventReason, GroupKey, SiteName};
 
 use super::{Blocked, address};
 use crate::common::step_context::StepContext;

@@ -7,9 +7,9 @@ use bloodraven_failover::repair::reclone;
 use bloodraven_failover::{fitness, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::{Channel, Clock, DatabaseSession, Ports, SemiSync, ServerAddress, ServerObservation};
-use bloodraven_types::Group;
 use bloodraven_types::group::{ClaimStatus, SiteSpec};
 use bloodraven_types::inspection::CommitWait;
+use bloodraven_types::latest::Group;
 
 use super::{Reconciliation, SemiSyncError};
 use crate::common::partial_transaction::replication_source;
@@ -63,7 +63,8 @@ impl<P: Ports> Reconciliation<'_, P> {
             && self.may_connect(group, primary, session, &observed).await?
             && (self.ctx.restarts).try_restart_with_max_backoff(STOPPED_RECEIVER_MAX_BACKOFF, self.key, site, now)
         {
-            self.connect_receiver(group, primary, session, channel).await?;
+            self.connect_receiver(group, primary, session, channel, replica.enabled)
+                .await?;
         }
         Ok(())
     }
@@ -75,12 +76,11 @@ impl<P: Ports> Reconciliation<'_, P> {
         primary: &SiteSpec,
         session: &mut P::Session,
         channel: &Channel,
+        is_enabled: bool,
     ) -> Result<(), SemiSyncError> {
         let site = &self.site.name;
-        if !durability::is_listed_acker(group, site) {
-            self.record_acker(true).await?;
-        }
-        let group = self.take_role_lock(session).await?;
+        self.list_acker(group, is_enabled).await?;
+        let group = self.take_role_lock_as_acker(session).await?;
         let is_unchanged = |now: &Channel| {
             now.sql_running && now.source_host == channel.source_host && now.source_port == channel.source_port
         };

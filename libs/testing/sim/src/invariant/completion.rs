@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bloodraven_failover::status::roles;
-use bloodraven_types::{Group, Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Outcome, Phase, PlannedFailover, Reason, SiteName, Warning, annotation};
 
 use super::Invariant;
 use crate::world::{World, WorldState};

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::status::history;
 use bloodraven_types::group::{ClaimKind, ClaimStatus};
-use bloodraven_types::{Fact, Group, Outcome, Phase, PlannedFailover, Reason, RunRef, StepState};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Fact, Outcome, Phase, PlannedFailover, Reason, RunRef, StepState};
 
 use super::Invariant;
 use crate::processes::TOPOLOGY_MANAGER;

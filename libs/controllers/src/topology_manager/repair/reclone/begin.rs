@@ -5,11 +5,15 @@ use std::collections::BTreeMap;
 use bloodraven_failover::repair::reclone::{self as rule, RequestDecision, Survey, automatic};
 use bloodraven_ports::{Clock, GroupStore, Ports, StoreError};
 use bloodraven_types::annotation::RECLONE_SITE;
+use bloodraven_types::enums::ReclonePhase;
+use bloodraven_types::latest::Group;
 use bloodraven_types::reclone::RecloneConsent;
 use bloodraven_types::text::counted;
-use bloodraven_types::{EventReason, Group, GroupKey, Reclone, RecloneRequest, SiteName};
+use bloodraven_types::{EventReason, GroupKey, Reclone, RecloneRequest, SiteName};
 
+use super::ending::end_reclone;
 use super::evidence::{await_second_copy, read_inventories};
+use super::reservation::check_reservation;
 use super::survey_sites;
 use crate::common::step_context::StepContext;
 use crate::topology_manager::repair::{Blocked, take_claim};
@@ -88,9 +92,15 @@ pub async fn begin_automatic<P: Ports>(ctx: &StepContext<P>, key: &GroupKey, own
     let Some(request) = automatic::next_request(&group, owner).filter(|_| is_due) else {
         return Ok(());
     };
-    let survey = survey_sites(ctx, &group, &request.site)
-        .await
-        .map_err(|error| Blocked::Other(error.to_string()))?;
+    let survey = match survey_sites(ctx, &group, &request.site).await {
+        Ok(survey) => survey,
+        Err(error) => {
+            let refused = automatic::refused_reclone(&group, &request.site, &error, ctx.clock.now());
+            let refused = refused.ok_or_else(|| Blocked::Other(error.to_string()))?;
+            let ended = end_reclone(ctx, &group, refused, ReclonePhase::Failed, error.to_string());
+            return ended.await.map(drop);
+        }
+    };
     match automatic::new_reclone(&group, &request, &survey, ctx.clock.now()) {
         Some(begun) => record_reclone(ctx, &mut group, owner, &request, &begun).await,
         None => Ok(()),
@@ -104,6 +114,7 @@ async fn check_data_is_preserved<P: Ports>(
     site: &SiteName,
     survey: &Survey,
 ) -> Result<(), Blocked> {
+    check_reservation(ctx, group, &survey.reservation).await?;
     let tables = read_inventories(ctx, group, site).await?;
     if rule::check_tables(group, site, survey, &tables)?.is_empty() {
         let why = "the primary's commits hang, and no replica has all of its data; retry when the primary can commit";

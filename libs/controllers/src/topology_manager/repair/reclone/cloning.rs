@@ -7,11 +7,13 @@ use bloodraven_failover::ownership::claim::{self, Claim};
 use bloodraven_failover::repair::reclone::{self as rule, Inventories, Survey, automatic};
 use bloodraven_ports::{Clock, DatabaseError, DatabaseSession, GroupStore, Ports, ReplicationSource, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
-use bloodraven_types::{Group, Reclone, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{Reclone, SiteName};
 use futures::future::{Either, select};
 
 use super::ending::{end_reclone, fail_reclone};
 use super::evidence::{await_second_copy, read_inventories};
+use super::reservation::{check_reservation, reserve_gtids};
 use super::{RecloneProgress, survey_sites, write_reclone_status};
 use crate::common::partial_transaction;
 use crate::common::step_context::StepContext;
@@ -35,6 +37,9 @@ pub(super) async fn attempt<P: Ports>(
     if let Some(why) = find_reason_to_give_up(ctx, group, reclone).await? {
         return fail_reclone(ctx, group, owner, reclone.clone(), why).await;
     }
+    if Box::pin(reserve_gtids(ctx, group, reclone)).await? {
+        return Ok(RecloneProgress::Waiting);
+    }
     // Listing many tables is slow, and an emergency failover would wait for the claim.
     let tables = read_inventories(ctx, group, &reclone.site).await?;
     let current = ctx.store.get(&group.key).await?;
@@ -44,7 +49,7 @@ pub(super) async fn attempt<P: Ports>(
     let taken = take_claim(ctx, &current, owner, &reclone.site, |status| status).await?;
     let progress = async {
         let why = match clone_under_claim(ctx, &taken, reclone, &tables).await {
-            Ok(()) => return Ok(RecloneProgress::CloneStarted(reclone.site.clone())),
+            Ok(progress) => return Ok(progress),
             Err(Blocked::DataLoss(loss)) => loss.to_string(),
             Err(Blocked::Server(
                 error @ DatabaseError::Refused {
@@ -125,7 +130,7 @@ async fn clone_under_claim<P: Ports>(
     taken: &HeldClaim<'_>,
     reclone: &Reclone,
     tables: &Inventories,
-) -> Result<(), Blocked> {
+) -> Result<RecloneProgress, Blocked> {
     let group = taken.read_claimed_group(ctx).await?;
     let address = address(&group, &reclone.site)?;
     if reclone.phase == ReclonePhase::Cloning {
@@ -141,6 +146,7 @@ async fn clone_under_claim<P: Ports>(
         )));
     }
     rule::check_discarded(&group, reclone, &survey)?;
+    check_reservation(ctx, &group, &survey.reservation).await?;
     if reclone.automatic_retries.is_some() && reclone.phase == ReclonePhase::Preparing {
         automatic::check_evidence(&group, &reclone.site, &survey, tables)?;
     }
@@ -166,6 +172,12 @@ async fn clone_under_claim<P: Ports>(
         }
         await_second_copy(ctx, &group, &reclone.site).await?;
     }
+    if !survey.reservation.gtids.is_empty() {
+        // Once the primary has the reserved GTIDs, only the mark keeps this site from passing as a sound replica.
+        let marked = session.prepare_for_clone().await;
+        restore_fence(&mut session).await;
+        return Ok(marked.map(|()| RecloneProgress::Waiting)?);
+    }
     let begun = Reclone {
         phase: ReclonePhase::Cloning,
         attempts: reclone.attempts.saturating_add(1),
@@ -178,7 +190,7 @@ async fn clone_under_claim<P: Ports>(
     if sent.is_err() {
         restore_fence(&mut session).await;
     }
-    sent
+    sent.map(|()| RecloneProgress::CloneStarted(reclone.site.clone()))
 }
 
 /// Closes the site to applications, records the `Cloning` phase, and starts the clone.

@@ -5,7 +5,8 @@ use bloodraven_failover::repair::reclone::{self as rule, Progress};
 use bloodraven_ports::{Clock, DatabaseSession, GroupStore, Ports, ServerAddress};
 use bloodraven_types::enums::ReclonePhase;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{EventReason, Group, Reclone, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{EventReason, Reclone, SiteName};
 
 use super::cloning::restore_fence;
 use super::evidence::read_tables;
