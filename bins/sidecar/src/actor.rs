@@ -1,19 +1,21 @@
 //! Connects the sidecar loop from `bloodraven_controllers` to this binary's MySQL, Kubernetes and peer clients.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bloodraven_controllers::common::error_log::ErrorLog;
 use bloodraven_controllers::sidecar::{IncomingRequest, Report, SidecarContext, SidecarLoop, poll_settings};
-use bloodraven_failover::lease::sidecar::PersistedState;
+use bloodraven_failover::lease::ServerState;
+use bloodraven_failover::lease::sidecar::{Notice, PersistedState};
 use bloodraven_kubernetes::{ConnectOptions, KubernetesLeases, KubernetesStore, StoreOptions};
 use bloodraven_mysql::{ClientTls, LocalOptions, LocalServer};
 use bloodraven_ports::GroupStore;
 use bloodraven_service::config::Config as _;
 use bloodraven_service::{BoxError, Context, ReadinessCheck, listen};
 use bloodraven_sidecar_api::{Answer, Credentials, Request, Responder, SidecarClient, serve};
-use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{Group, GroupKey, SiteName};
+use bloodraven_types::latest::{BinaryLogReport, Group, SidecarReport, UnfencedShutdown};
+use bloodraven_types::{GroupKey, SiteName};
 use futures::channel::oneshot;
 use futures::stream::unfold;
 use tokio::sync::{mpsc, watch};
@@ -21,10 +23,12 @@ use tokio::sync::{mpsc, watch};
 use crate::config::SidecarConfig;
 use crate::lifecycle::PendingStop;
 use crate::promises::PromiseFile;
-use crate::rewind::Rewinder;
+use crate::rewind::{Rewinder, TailReport};
 use crate::roles::Roles;
 use crate::saved_tails::SavedTails;
-use crate::{lifecycle, report};
+use crate::shutdown::{FenceMark, ShutdownFence};
+use crate::shutdown_watch::ShutdownWatch;
+use crate::{lifecycle, purger, report};
 
 /// How long the lease holder keeps running after a shutdown signal. When the sidecar is an init container, the pod
 /// stops mysqld first. A probe that finds mysqld gone releases the lease, so another site can take over without waiting
@@ -39,7 +43,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 struct RequestSender {
     requests: mpsc::Sender<IncomingRequest>,
-    saved_tail: watch::Receiver<Option<SavedTail>>,
+    saved_tail: watch::Receiver<TailReport>,
+    binary_logs: watch::Receiver<BinaryLogReport>,
+    shutdown: watch::Receiver<Option<UnfencedShutdown>>,
     stop: PendingStop,
 }
 
@@ -57,10 +63,17 @@ impl Responder for RequestSender {
         }
         let mut answer = answered.await.unwrap_or_else(|_| gone());
         if let Answer::Status(status) = &mut answer {
-            status.saved_tail.clone_from(&self.saved_tail.borrow());
+            let tail = self.saved_tail.borrow().clone();
+            status.saved_tail = tail.saved;
+            status.problems.extend(tail.problem);
             status.problems.extend(self.stop.problem());
         }
         answer
+    }
+
+    fn complete_report(&self, report: &mut SidecarReport) {
+        report.binary_logs = Some(self.binary_logs.borrow().clone());
+        report.unfenced_shutdown = *self.shutdown.borrow();
     }
 }
 
@@ -84,7 +97,11 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
     let store = KubernetesStore::new(client.clone(), context.clock, options);
     let credentials = Credentials::load_and_watch(&own.identity(), context.clock)?;
     let roles = Roles::serve(&context.health, &site);
-    let reporter = reporter(context.health.register_check("lease-path"), roles.clone());
+    let reporter = reporter(
+        context.health.register_check("lease-path"),
+        roles.clone(),
+        FenceMark::new(&own.state_dir),
+    );
     let ctx = SidecarContext {
         offline_mode_lock: Arc::default(),
         group: group.clone(),
@@ -102,13 +119,15 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         .map_err(|error| format!("sidecar.listen = {}: {error}", own.listen))?;
     start_space_reports(context, Arc::clone(&ctx.server));
     let (latest_group, groups) = watch::channel(None);
-    let saved_tail = start_rewinder(context, store.clone(), &group, groups);
+    let shutdown = start_shutdown_watch(context, Arc::clone(&ctx.server), groups.clone());
     let (requests, questions) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
     let (served, cancel) = (credentials.clone(), context.cancel.clone());
     let stop = PendingStop::default();
     let responder = RequestSender {
         requests,
-        saved_tail,
+        binary_logs: start_purger(context, Arc::clone(&ctx.server), groups.clone()),
+        saved_tail: start_rewinder(context, store.clone(), &group, groups, shutdown.clone()),
+        shutdown,
         stop: stop.clone(),
     };
     context.tasks.spawn_loop("questions", async move {
@@ -122,11 +141,7 @@ pub(crate) async fn start(context: &Context<SidecarConfig>) -> Result<(), BoxErr
         promises: ctx.file.record(),
         enabled_offline_mode: ctx.file.is_closed(),
     };
-    let mut update_lifecycle = lifecycle::serve(
-        &context.health,
-        site.clone(),
-        start_hook_file(context, ctx.leases.clone(), stop),
-    );
+    let mut update_lifecycle = start_hooks(context, Arc::clone(&ctx.server), ctx.leases.clone(), stop);
     let on_read = move |group: Option<Group>| {
         roles.record_group(group.clone());
         latest_group.send_replace(group.clone());
@@ -155,17 +170,70 @@ fn start_space_reports(context: &Context<SidecarConfig>, server: Arc<LocalServer
     });
 }
 
-/// Starts the task that answers the `preStop` command, if mysqld's directory is shared. Returns the sender of its groups.
-fn start_hook_file(
+/// Starts the task that purges binary logs. Returns its latest report.
+fn start_purger(
     context: &Context<SidecarConfig>,
+    server: Arc<LocalServer>,
+    groups: watch::Receiver<Option<Group>>,
+) -> watch::Receiver<BinaryLogReport> {
+    let (own, cancel) = (&context.config.sidecar, context.cancel.clone());
+    let (report, latest) = watch::channel(BinaryLogReport::default());
+    let purger = purger::Purger {
+        server,
+        site: SiteName::new(&own.site),
+        clock: context.clock,
+        marker: own.state_dir.join("auto-purge"),
+        groups,
+        report,
+    };
+    context.tasks.spawn_loop("purger", async move {
+        cancel.run_until_cancelled(Box::pin(purger.run())).await;
+        Ok::<(), BoxError>(())
+    });
+    latest
+}
+
+/// Starts the task that notices a shutdown without a fence. Returns its latest report.
+fn start_shutdown_watch(
+    context: &Context<SidecarConfig>,
+    server: Arc<LocalServer>,
+    groups: watch::Receiver<Option<Group>>,
+) -> watch::Receiver<Option<UnfencedShutdown>> {
+    let (own, cancel) = (&context.config.sidecar, context.cancel.clone());
+    let (report, latest) = watch::channel(None);
+    let watch = ShutdownWatch {
+        server,
+        site: SiteName::new(&own.site),
+        groups,
+        fence: FenceMark::new(&own.state_dir),
+        file: own.state_dir.join("unfenced-shutdown"),
+        report,
+    };
+    context.tasks.spawn_loop("shutdown-watch", async move {
+        Box::pin(run_with_shutdown_grace(cancel.cancelled(), watch.run())).await;
+        Ok::<(), BoxError>(())
+    });
+    latest
+}
+
+/// Serves the kubelet's endpoints, and answers the `preStop` command if mysqld's directory is shared. Returns the function to
+/// call after each read of the group.
+fn start_hooks(
+    context: &Context<SidecarConfig>,
+    server: Arc<LocalServer>,
     leases: KubernetesLeases,
     stop: PendingStop,
-) -> watch::Sender<lifecycle::LatestGroup> {
+) -> impl FnMut(Option<Group>) + Send + use<> {
     let (own, (sender, groups)) = (&context.config.sidecar, watch::channel(None));
+    let fence = ShutdownFence {
+        server,
+        mark: FenceMark::new(&own.state_dir),
+    };
+    let update = lifecycle::serve(&context.health, SiteName::new(&own.site), sender, fence.clone());
     if let Some(file) = own.pid_file.as_ref().map(|pid_file| pid_file.with_file_name("prestop")) {
         let (site, cancel) = (SiteName::new(&own.site), context.cancel.clone());
         context.tasks.spawn_loop("prestop", async move {
-            let answers = lifecycle::serve_hook_file(&file, site, groups, |is_stopping| {
+            let answers = lifecycle::serve_hook_file(&file, site, groups, fence, |is_stopping| {
                 stop.record_hook(is_stopping);
                 leases.announce_stop(is_stopping);
             });
@@ -173,7 +241,7 @@ fn start_hook_file(
             Ok::<(), BoxError>(())
         });
     }
-    sender
+    update
 }
 
 /// Starts the task that saves tails, if the binary logs are available. Returns the latest saved tail.
@@ -182,10 +250,14 @@ fn start_rewinder(
     store: impl GroupStore,
     key: &GroupKey,
     groups: watch::Receiver<Option<Group>>,
-) -> watch::Receiver<Option<SavedTail>> {
+    shutdown: watch::Receiver<Option<UnfencedShutdown>>,
+) -> watch::Receiver<TailReport> {
     let own = &context.config.sidecar;
     let tails = SavedTails::new(&own.state_dir);
-    let (latest, saved_tail) = watch::channel(tails.read_latest());
+    let (latest, saved_tail) = watch::channel(TailReport {
+        saved: tails.read_latest(),
+        problem: None,
+    });
     if let Some((binlog_index, pid_file)) = own.binlog_index.clone().zip(own.pid_file.clone()) {
         let rewinder = Rewinder {
             store,
@@ -194,6 +266,8 @@ fn start_rewinder(
             binlog_index,
             pid_file,
             tails,
+            fence: FenceMark::new(&own.state_dir),
+            shutdown,
             latest,
         };
         let cancel = context.cancel.clone();
@@ -239,13 +313,23 @@ async fn run_with_shutdown_grace(shutdown: impl Future<Output = ()>, life: impl 
 }
 
 /// Turns the loop's reports into metrics, log lines, the role endpoints and the `lease-path` readiness check.
-fn reporter(ready: ReadinessCheck, roles: Roles) -> bloodraven_controllers::sidecar::Reporter {
+fn reporter(ready: ReadinessCheck, roles: Roles, fence: FenceMark) -> bloodraven_controllers::sidecar::Reporter {
+    let has_fenced = AtomicBool::new(false);
     Arc::new(move |report| match report {
-        Report::Notice(notice) => report::log_notice(notice),
+        Report::Notice(notice) => {
+            has_fenced.fetch_or(matches!(notice, Notice::FenceProven), Ordering::Relaxed);
+            report::log_notice(notice);
+        }
         Report::CommitsReleased(commits) => report::log_released_commits(commits),
         Report::State(sidecar, now) => {
             let problems = sidecar.problems(now);
             if let Some(holder) = sidecar.holder() {
+                // The server's exit ends a fence too.
+                if has_fenced.swap(false, Ordering::Relaxed)
+                    && matches!(holder.server_state(), ServerState::ReadOnly { .. })
+                {
+                    fence.record();
+                }
                 roles.record_server(holder.server_state(), now);
                 report::update_gauges(holder, now, sidecar.has_guard_lock(), problems.len());
             }

@@ -13,12 +13,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bloodraven_failover::durability::manages_semi_sync;
 use bloodraven_failover::planned::termination::{HANDOVER_START_TIMEOUT, HANDOVER_TIMEOUT, stop_delay};
 use bloodraven_failover::status::availability::Readiness;
 use bloodraven_service::{Failing, Health};
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::SiteName;
+use bloodraven_types::annotation::TERMINATING_PRIMARY;
+use bloodraven_types::latest::Group;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::shutdown::ShutdownFence;
 
 /// The group as it was last read. `None` before the first read, and if it does not exist.
 pub(crate) type LatestGroup = Option<Arc<Group>>;
@@ -54,6 +59,7 @@ pub(crate) fn serve(
     health: &Health,
     site: SiteName,
     groups: watch::Sender<LatestGroup>,
+    fence: ShutdownFence,
 ) -> impl FnMut(Option<Group>) + Send + use<> {
     // Without a group the site counts as ready: an API server outage must not remove it from its Services.
     let (problem, latest_problem) = watch::channel(None::<Failing>);
@@ -61,7 +67,19 @@ pub(crate) fn serve(
         std::future::ready(latest_problem.borrow().clone())
     });
     let (own, latest_group) = (site.clone(), groups.subscribe());
-    health.serve_hook("prestop", move |_| wait_for_handover(own.clone(), latest_group.clone()));
+    health.serve_hook("prestop", move |_| {
+        let (site, groups, fence) = (own.clone(), latest_group.clone(), fence.clone());
+        async move {
+            let failure = wait_for_handover(site.clone(), groups.clone()).await;
+            // Only the annotation shows that the caller is the kubelet.
+            let is_terminating = (groups.borrow().as_ref())
+                .is_some_and(|group| group.annotation(TERMINATING_PRIMARY) == Some(site.as_str()));
+            if is_terminating && may_have_waiting_commits(&groups) {
+                fence.apply().await;
+            }
+            failure
+        }
+    });
     let mut readiness = Readiness::default();
     move |group| {
         let reason = group.as_ref().and_then(|group| readiness.update(group, &site));
@@ -78,6 +96,7 @@ pub(crate) async fn serve_hook_file(
     file: &Path,
     site: SiteName,
     groups: watch::Receiver<LatestGroup>,
+    fence: ShutdownFence,
     announce: impl Fn(bool),
 ) {
     loop {
@@ -90,11 +109,18 @@ pub(crate) async fn serve_hook_file(
             tracing::info!(%site, "the server is about to be stopped");
             announce(true);
             wait_for_handover(site.clone(), groups.clone()).await;
+            if may_have_waiting_commits(&groups) {
+                fence.apply().await;
+            }
             announce(false);
         }
         // A hook that has timed out removes the file itself.
         let _ = std::fs::remove_file(file);
     }
+}
+
+fn may_have_waiting_commits(groups: &watch::Receiver<LatestGroup>) -> bool {
+    groups.borrow().as_deref().is_none_or(manages_semi_sync)
 }
 
 /// Waits until the server may stop. Returns a failure if it is still needed when the time is up.
@@ -136,7 +162,6 @@ async fn wait_for_handover(site: SiteName, mut groups: watch::Receiver<LatestGro
 mod tests {
     use std::collections::BTreeMap;
 
-    use bloodraven_types::annotation::TERMINATING_PRIMARY;
     use bloodraven_types::enums::Durability;
     use bloodraven_types::{ConfigDuration, GroupKey, GroupSpec, ObjectUid, ResourceVersion};
     use serde_json::{from_value, json};
@@ -153,7 +178,7 @@ mod tests {
                 { "name": replica, "state": "read-only", "replicating": true, "secondsBehindSource": 0 },
             ],
         });
-        Group {
+        Group::from(bloodraven_types::Group {
             key: GroupKey::new("shop", "orders"),
             uid: ObjectUid::new("uid-1"),
             resource_version: ResourceVersion::new("1"),
@@ -182,7 +207,7 @@ mod tests {
             status: from_value(status).unwrap(),
             holds: Vec::new(),
             problems: Vec::new(),
-        }
+        })
     }
 
     fn terminating() -> Group {

@@ -11,10 +11,13 @@ mod actor;
 mod config;
 mod lifecycle;
 mod promises;
+mod purger;
 mod report;
 mod rewind;
 mod roles;
 mod saved_tails;
+mod shutdown;
+mod shutdown_watch;
 
 use std::process::ExitCode;
 

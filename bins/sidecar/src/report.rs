@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bloodraven_failover::binary_logs::Usage;
 use bloodraven_failover::lease::sidecar::Notice;
 use bloodraven_failover::lease::{FenceCause, Holder, ServerState};
 use bloodraven_types::{GroupKey, MonotonicTime, SiteName};
@@ -16,6 +17,9 @@ const WRITABLE: &str = "bloodraven_sidecar_server_writable";
 const GUARD_HELD: &str = "bloodraven_sidecar_guard_held";
 const INFO: &str = "bloodraven_sidecar_info";
 const PROBLEMS: &str = "bloodraven_sidecar_problems";
+const BINARY_LOG_BYTES: &str = "bloodraven_sidecar_binary_log_bytes";
+const FREE_BYTES: &str = "bloodraven_sidecar_volume_free_bytes";
+const PURGED_BYTES: &str = "bloodraven_sidecar_purged_bytes_total";
 
 /// Describes the metrics.
 pub(crate) fn describe_metrics() {
@@ -50,6 +54,19 @@ pub(crate) fn describe_metrics() {
         PROBLEMS,
         "Number of problems that prevent this sidecar from holding the write lease; 0 when the site can be promoted."
     );
+    metrics::describe_gauge!(
+        BINARY_LOG_BYTES,
+        "The size of the server's binary logs, with `spec.binaryLogs.autoPurge`."
+    );
+    metrics::describe_gauge!(
+        FREE_BYTES,
+        "The free space of the binary logs' volume, with `spec.binaryLogs.autoPurge`."
+    );
+    metrics::describe_counter!(
+        PURGED_BYTES,
+        "The size of the binary logs that this sidecar has purged."
+    );
+    metrics::counter!(PURGED_BYTES).absolute(0);
     metrics::counter!(SELF_FENCES).absolute(0);
     for cause in CAUSES {
         metrics::counter!(FENCES, "cause" => cause).absolute(0);
@@ -78,6 +95,26 @@ pub(crate) fn update_gauges(holder: &Holder, now: MonotonicTime, guard_held: boo
     metrics::gauge!(TIME_TO_DEADLINE).set(left.as_secs_f64());
     metrics::gauge!(GUARD_HELD).set(f64::from(u8::from(guard_held)));
     metrics::gauge!(PROBLEMS).set(f64::from(u32::try_from(problems).unwrap_or(u32::MAX)));
+}
+
+/// Updates the gauges of the binary logs.
+pub(crate) fn update_binary_log_gauges(usage: &Usage) {
+    metrics::gauge!(BINARY_LOG_BYTES).set(usage.log_bytes() as f64);
+    metrics::gauge!(FREE_BYTES).set(usage.free as f64);
+}
+
+/// Logs and counts a purge. `deprived` names what still needed the logs.
+pub(crate) fn log_purge(bytes: u64, deprived: &[String]) {
+    metrics::counter!(PURGED_BYTES).increment(bytes);
+    match (bytes, deprived) {
+        (0, _) => {}
+        (_, []) => tracing::info!(bytes, "purged binary logs"),
+        _ => tracing::warn!(
+            bytes,
+            detail = deprived.join(" and "),
+            "purged binary logs that were still needed, because the volume is nearly full"
+        ),
+    }
 }
 
 /// Logs and counts commits that were released without an acknowledgement so that they would not block the fence.

@@ -1,31 +1,43 @@
 //! Saves the unacknowledged tail of a former primary: for `rewind.sh` before mysqld starts, or else for a reclone afterwards.
 //!
 //! ```text
-//! rewind.request: ID ─► rewind.answer: ID wait ─► the failover ends ─► tail saved ─► ID cut SIZE OFFSET FILE, or ID start
+//! rewind.request: ID ─► rewind.answer: ID wait ─► the failover ends ─► tail saved ─► ID cut-as SIZE OFFSET UUID FILE, or ID start
 //! ```
 //!
-//! The sidecar only reads the server's files.
+//! The sidecar only reads the server's files. A script that cannot change the UUID does not know `cut-as`, and starts the
+//! server unchanged.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bloodraven_failover::repair::rewind::{self, Fork, StartDecision};
+use bloodraven_failover::repair::tail::{Doubt, prove_unacknowledged};
 use bloodraven_mysql::binlog::{self, Cut, Tail};
 use bloodraven_ports::GroupStore;
+use bloodraven_types::latest::{Group, UnfencedShutdown};
 use bloodraven_types::rejoin::SavedTail;
-use bloodraven_types::{Group, GroupKey, SiteName};
+use bloodraven_types::{GroupKey, ServerUuid, SiteName};
 use tokio::fs;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::saved_tails::SavedTails;
+use crate::shutdown::FenceMark;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Enough to detect a loss and outlast a lease with the default settings. The script allows another 10 s to save the tail.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
-const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(300);
+const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What the sidecar reports about its server's tail.
+#[derive(Clone, Default)]
+pub(crate) struct TailReport {
+    pub(crate) saved: Option<SavedTail>,
+    /// Why the tail that the status shows cannot be saved.
+    pub(crate) problem: Option<String>,
+}
 
 pub(crate) struct Rewinder<S> {
     pub(crate) store: S,
@@ -35,7 +47,9 @@ pub(crate) struct Rewinder<S> {
     /// Its directory is shared with the server's container, so it also has the request and the answer.
     pub(crate) pid_file: PathBuf,
     pub(crate) tails: SavedTails,
-    pub(crate) latest: watch::Sender<Option<SavedTail>>,
+    pub(crate) fence: FenceMark,
+    pub(crate) shutdown: watch::Receiver<Option<UnfencedShutdown>>,
+    pub(crate) latest: watch::Sender<TailReport>,
 }
 
 impl<S: GroupStore> Rewinder<S> {
@@ -53,36 +67,53 @@ impl<S: GroupStore> Rewinder<S> {
                 answered = request;
             }
             let due = groups.borrow().as_ref().and_then(|group| {
-                let tail = rewind::tail_to_save(group, &self.site)?;
-                let is_recent = last_attempt
-                    .as_ref()
-                    .is_some_and(|(last, until)| *last == tail && Instant::now() < *until);
-                (!is_recent).then(|| (group.clone(), tail))
+                let errant = rewind::tail_to_save(group, &self.site)?;
+                Some((Fork::of(group, &self.site), errant.to_owned()))
             });
-            if let Some((group, tail)) = due {
-                last_attempt = Some((tail.clone(), Instant::now() + SAVE_RETRY_INTERVAL));
-                if let Err(error) = self.save_errant(group, tail).await {
+            let is_recent = last_attempt
+                .as_ref()
+                .is_some_and(|(last, until)| *last == due && Instant::now() < *until);
+            if !is_recent {
+                last_attempt = Some((due.clone(), Instant::now() + SAVE_RETRY_INTERVAL));
+                let saved = match due {
+                    Some((fork, errant)) => self.save_errant(fork, errant).await,
+                    None => Ok(()),
+                };
+                let problem = saved.err().map(|error| format!("{error:#}"));
+                if let Some(error) = problem.as_ref().filter(|_| self.latest.borrow().problem != problem) {
                     tracing::warn!(
-                        error = format!("{error:#}"),
+                        error,
                         "the tail is not saved, so the site is not recloned automatically"
                     );
                 }
+                self.latest.send_modify(|report| report.problem = problem);
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// After a cut the tail is saved already, but only the logs show whether someone has used its GTIDs again.
-    async fn save_errant(&self, group: Group, (fork, errant): (Fork, String)) -> anyhow::Result<()> {
-        let run_id = fork.run_id;
-        let is_verified = |saved: &SavedTail| saved.run_id == run_id && saved.verified_gtid.as_ref() == Some(&errant);
-        if !self.latest.borrow().as_ref().is_some_and(is_verified) {
-            self.save(group, fork).await?;
-            let saved = self.latest.borrow().clone().filter(|saved| saved.run_id == run_id);
-            let mut saved = saved.context("the binary logs no longer have it")?;
-            saved.verified_gtid = Some(errant);
-            self.latest.send_replace(Some(saved));
+    /// After a cut the tail is saved already, and the logs no longer have it.
+    async fn save_errant(&self, fork: Option<Fork>, errant: String) -> anyhow::Result<()> {
+        let fork = fork.context("status.lineage lacks the GTID set of the new primary")?;
+        let saved = || {
+            self.latest
+                .borrow()
+                .saved
+                .clone()
+                .filter(|saved| saved.run_id == fork.run_id)
+        };
+        if saved().is_some_and(|saved| saved.verified_gtid.as_ref() == Some(&errant)) {
+            return Ok(());
         }
+        let tail = self.find_tail(&fork).await?;
+        if !tail.gtids.is_empty() {
+            self.save(&fork, tail).await?;
+        }
+        let mut saved = saved().context("the binary logs no longer have the errant transactions")?;
+        // An older CustomResourceDefinition drops this field from the status.
+        ensure!(saved.unfenced_shutdown_time.is_none(), Doubt::ShutDown);
+        saved.verified_gtid = Some(errant);
+        self.latest.send_modify(|report| report.saved = Some(saved));
         Ok(())
     }
 
@@ -93,12 +124,13 @@ impl<S: GroupStore> Rewinder<S> {
             None
         });
         match cut {
-            Some(Cut { name, size, offset }) => {
+            Some((Cut { name, size, offset }, uuid)) => {
                 tracing::warn!(
                     detail = format!("{name} ends at {offset} instead of {size}"),
                     "rewinding the server"
                 );
-                self.answer(format!("{id} cut {size} {offset} {name}\n")).await
+                self.answer(format!("{id} cut-as {size} {offset} {uuid} {name}\n"))
+                    .await
             }
             None => self.answer(format!("{id} start\n")).await,
         }
@@ -110,71 +142,81 @@ impl<S: GroupStore> Rewinder<S> {
         fs::rename(partial, self.pid_file.with_file_name("rewind.answer")).await
     }
 
-    /// `None` if there is nothing to cut.
-    async fn prepare_cut(&self) -> anyhow::Result<Option<Cut>> {
+    /// The cut and the server's next UUID. `None` if there is nothing to cut, as after an interrupted start that has already
+    /// saved and cut the tail.
+    async fn prepare_cut(&self) -> anyhow::Result<Option<(Cut, ServerUuid)>> {
         let index = self.binlog_index.clone();
         if !spawn_blocking(move || binlog::was_left_open(&index)).await?? {
             return Ok(None);
         }
+        // The server was killed during its shutdown, and the status may not show that yet.
+        ensure!(self.shutdown.borrow().is_none(), Doubt::ShutDown);
         self.check_stopped().await?;
-        let (group, fork) = timeout(FAILOVER_TIMEOUT, self.await_fork())
-            .await
-            .context("the other sites do not follow a new primary yet")??;
-        let Some(tail) = self.save(group, fork).await? else {
+        let (group, fork) = self.await_fork().await?;
+        let mut tail = self.find_tail(&fork).await?;
+        if tail.gtids.is_empty() {
             return Ok(None);
-        };
+        }
+        prove_unacknowledged(&group, &self.site, &tail.gtids, tail.last_start)
+            .with_context(|| format!("{} may have been acknowledged", tail.gtids))?;
+        ensure!(
+            tail.last_commit <= Some(fork.fenced_by),
+            "the tail has commits from after the failover"
+        );
+        let cut = tail.cut.take();
+        self.save(&fork, tail).await?;
         self.check_stopped().await?;
-        tail.cut
-            .context("the tail has more than uncompressed changes to InnoDB rows, or was committed")
-            .map(Some)
+        let cut = cut.context("the tail has more than uncompressed changes to InnoDB rows, or was committed")?;
+        Ok(Some((cut, fork.next_server_uuid)))
     }
 
+    /// The file outlives a crash. After a reboot its PID is often that of another process, such as the script itself.
     async fn check_stopped(&self) -> anyhow::Result<()> {
         let pid = fs::read_to_string(&self.pid_file).await.unwrap_or_default();
         let program = fs::read_link(Path::new("/proc").join(pid.trim()).join("exe")).await;
-        ensure!(program.is_err(), "the process in sidecar.pid-file is still running");
+        let name = program
+            .ok()
+            .and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
+        // mysqld may have been started through the dynamic loader.
+        let is_server = name.is_some_and(|name| name.starts_with("mysqld") || name.starts_with("ld"));
+        ensure!(!is_server, "the process in sidecar.pid-file is still running");
         Ok(())
     }
 
+    /// Errors are retried, because a node's network is often not ready right after a reboot.
     async fn await_fork(&self) -> anyhow::Result<(Group, Fork)> {
-        loop {
-            let group = self.store.get(&self.key).await?;
-            match rewind::decide_start(&group, &self.site) {
-                StartDecision::Wait => sleep(POLL_INTERVAL).await,
-                StartDecision::Unchanged(reason) => anyhow::bail!(reason),
-                StartDecision::Rewind(fork) => return Ok((group, fork)),
+        let mut obstacle = anyhow!("the API server does not respond");
+        let waiting = async {
+            loop {
+                obstacle = match self.store.get(&self.key).await {
+                    Err(error) => error.into(),
+                    Ok(group) => match rewind::decide_start(&group, &self.site) {
+                        StartDecision::Wait => anyhow!("no site has replaced this one yet"),
+                        StartDecision::Unchanged(reason) => bail!(reason),
+                        StartDecision::Rewind(fork) => return Ok((group, fork)),
+                    },
+                };
+                sleep(POLL_INTERVAL).await;
             }
-        }
+        };
+        let result = timeout(FAILOVER_TIMEOUT, waiting).await;
+        result.unwrap_or(Err(obstacle))
     }
 
-    /// `None` if the logs have no tail. One that an interrupted start has already saved and cut is then kept.
-    async fn save(&self, group: Group, fork: Fork) -> anyhow::Result<Option<Tail>> {
-        let (index, site, tails, latest) = (
-            self.binlog_index.clone(),
-            self.site.clone(),
-            self.tails.clone(),
-            self.latest.clone(),
+    async fn find_tail(&self, fork: &Fork) -> anyhow::Result<Tail> {
+        let (index, history) = (self.binlog_index.clone(), fork.history.clone());
+        Ok(spawn_blocking(move || Tail::find(&index, &history)).await??)
+    }
+
+    async fn save(&self, fork: &Fork, tail: Tail) -> anyhow::Result<()> {
+        let (tails, fence, run_id) = (self.tails.clone(), self.fence.clone(), fork.run_id);
+        let saved = spawn_blocking(move || tails.save(run_id, &tail, &fence)).await?;
+        let saved = saved.context("cannot save the tail in sidecar.state-dir")?;
+        tracing::warn!(
+            detail = format!("{} in {}", saved.gtid_set, saved.path),
+            "saved unacknowledged transactions"
         );
-        spawn_blocking(move || {
-            let tail = Tail::find(&index, &fork.history)?;
-            if tail.gtids.is_empty() {
-                return Ok(None);
-            }
-            ensure!(
-                fork.covers(&group, &site, &tail.gtids, tail.last_commit, tail.last_start),
-                "{} may have been acknowledged",
-                tail.gtids
-            );
-            let saved = tails
-                .save(fork.run_id, &tail)
-                .context("cannot save the tail in sidecar.state-dir")?;
-            tracing::warn!(
-                detail = format!("{} in {}", saved.gtid_set, saved.path),
-                "saved unacknowledged transactions"
-            );
-            latest.send_replace(Some(saved));
-            Ok(Some(tail))
-        })
-        .await?
+        self.latest.send_modify(|report| report.saved = Some(saved));
+        Ok(())
     }
 }

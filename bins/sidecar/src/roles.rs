@@ -7,7 +7,8 @@ use std::time::Duration;
 use bloodraven_failover::lease::ServerState;
 use bloodraven_failover::status::roles::{published_primary, readable_sites};
 use bloodraven_service::{Failing, Health};
-use bloodraven_types::{ConfigDuration, Group, MonotonicTime, SiteName};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ConfigDuration, MonotonicTime, SiteName};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

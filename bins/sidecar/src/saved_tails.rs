@@ -9,6 +9,8 @@ use bloodraven_mysql::binlog::Tail;
 use bloodraven_types::RunId;
 use bloodraven_types::rejoin::SavedTail;
 
+use crate::shutdown::FenceMark;
+
 /// The tails usually share a volume with the server's data.
 const MAX_TOTAL_MIB: u64 = 256;
 const LATEST: &str = "latest.json";
@@ -29,7 +31,7 @@ impl SavedTails {
     }
 
     /// Returns once the tail is on disk.
-    pub(crate) fn save(&self, run_id: RunId, tail: &Tail) -> io::Result<SavedTail> {
+    pub(crate) fn save(&self, run_id: RunId, tail: &Tail, fence: &FenceMark) -> io::Result<SavedTail> {
         let room = (MAX_TOTAL_MIB << 20).checked_sub(tail.size());
         let room = room.ok_or_else(|| io::Error::other(format!("it is larger than {MAX_TOTAL_MIB} MiB")))?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
@@ -37,7 +39,9 @@ impl SavedTails {
         self.prune(room)?;
         let path = self.0.join(format!("{run_id}.{EXTENSION}"));
         self.write(&path, |file| tail.write_to(file))?;
-        let saved = SavedTail::new(run_id, tail.gtids.to_string(), path.display().to_string());
+        let mut saved = SavedTail::new(run_id, tail.gtids.to_string(), path.display().to_string());
+        saved.server_start_time = tail.last_start;
+        saved.unfenced_shutdown_time = tail.shutdown.filter(|_| fence.was_stopped_unfenced(tail));
         self.write(&self.0.join(LATEST), |file| {
             file.write_all(&serde_json::to_vec(&saved)?)
         })?;
