@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Result;
 use bloodraven_archive::{RequestStep, next_request_step, running_operation};
 use bloodraven_ports::{Clock as _, GroupStore as _, StoreError};
-use bloodraven_types::Group;
 use bloodraven_types::backup::OperationKind;
+use bloodraven_types::latest::Group;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 

@@ -8,8 +8,9 @@ use anyhow::{Context as _, Result};
 use bloodraven_archive::can_cancel;
 use bloodraven_kubernetes::{JobState, KubernetesJobs};
 use bloodraven_ports::Clock as _;
+use bloodraven_types::GroupStatus;
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::{Group, GroupStatus};
+use bloodraven_types::latest::Group;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

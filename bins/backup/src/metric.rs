@@ -1,7 +1,8 @@
 //! The archiver's metrics.
 
+use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind, OperationPhase};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::latest::Group;
 
 const LAG: &str = "bloodraven_backup_archive_lag_seconds";
 const GAP: &str = "bloodraven_backup_archive_gap";

@@ -6,8 +6,9 @@ use anyhow::Result;
 use bloodraven_archive::{Entry, Outline, running_operation};
 use bloodraven_bucket::Catalog;
 use bloodraven_ports::Clock as _;
+use bloodraven_types::Timestamp;
 use bloodraven_types::backup::{ArchiveStatus, Operation, OperationKind, OperationPhase};
-use bloodraven_types::{Group, Timestamp};
+use bloodraven_types::latest::Group;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -117,6 +118,8 @@ async fn measure(
             .map_or(complete_to, Timestamp::new);
         let (lag, mut archive) = (now.since(complete_to), ArchiveStatus::default());
         clients.bucket.url().clone_into(&mut archive.url);
+        archive.gtid_set = own_head.map(|head| head.end.to_string());
+        archive.complete_time = own_head.map(|_| complete_to.whole_seconds());
         if lag > TOLERATED_LAG {
             let behind =
                 || "the archive is behind; check that the group has a writer, and that the bucket responds".to_owned();
@@ -190,7 +193,9 @@ async fn write_status(
         .update_time
         .take()
         .is_some_and(|time| now.since(time) < STATUS_INTERVAL);
-    written.restorable_to = archive.restorable_to;
+    // These advance all the time, and do not justify a write of their own.
+    (written.restorable_to, written.complete_time) = (archive.restorable_to, archive.complete_time);
+    written.gtid_set.clone_from(&archive.gtid_set);
     if is_recent && written == archive && !is_due(&group) {
         return Ok(());
     }

@@ -7,10 +7,11 @@ use bloodraven_failover::fitness;
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::Administrator;
 use bloodraven_ports::ServerAddress;
+use bloodraven_types::SiteRole;
 use bloodraven_types::enums::ConvergenceState;
 use bloodraven_types::fitness::SiteJob;
 use bloodraven_types::group::SiteSpec;
-use bloodraven_types::{Group, SiteRole};
+use bloodraven_types::latest::Group;
 use jiff::Timestamp;
 use tokio::time::timeout;
 

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use bloodraven_archive::{operation_uuid, running_operation};
+use bloodraven_types::GroupStatus;
 use bloodraven_types::backup::{Operation, OperationKind};
-use bloodraven_types::{Group, GroupStatus};
+use bloodraven_types::latest::Group;
 use uuid::Uuid;
 
 use crate::clients::Clients;

@@ -5,9 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use bloodraven_archive::{can_cancel, must_finish, operation_uuid};
 use bloodraven_ports::Clock as _;
+use bloodraven_types::GroupStatus;
 use bloodraven_types::backup::OperationKind;
+use bloodraven_types::latest::Group;
 use bloodraven_types::text::escape_controls;
-use bloodraven_types::{Group, GroupStatus};
 use futures::FutureExt as _;
 use tokio::time::sleep;
 

@@ -89,7 +89,7 @@ pub struct Section {
     pub intermediate: Vec<Promotion>,
     /// If set, the earlier transactions outside this set are discarded.
     pub kept: Option<GtidSet>,
-    /// The GTID that a restore has added to identify the timeline. It has no transaction.
+    /// The GTIDs that a restore has added without a transaction: one that identifies the timeline, and the discarded ones.
     pub marker: GtidSet,
     /// The history at its beginning.
     pub start: GtidSet,

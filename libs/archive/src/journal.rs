@@ -1,7 +1,7 @@
 //! Derives the journal's next entry from its latest one.
 
 use bloodraven_gtid::{GtidSet, parse_uuid};
-use bloodraven_types::Group;
+use bloodraven_types::latest::Group;
 use jiff::Timestamp;
 
 use crate::format::{Cause, Commit, Entry, Owner, Promotion, Section, Segment, Timeline};
@@ -22,7 +22,7 @@ pub struct Restored {
     pub owner: Owner,
     /// Its primary, whose set includes the marker.
     pub primary: Promotion,
-    /// The GTID that identifies the new timeline.
+    /// The GTID that identifies the new timeline, and the discarded GTIDs that the restore has reserved.
     pub marker: GtidSet,
     /// The entry at which the plan ended. `None` if it belongs to another archive.
     pub parent: Option<u64>,
@@ -113,7 +113,8 @@ impl Entry {
         }
         (section.first_entry, section.timeline.first_entry) = (entry.number, entry.number);
         (section.cause, section.parent) = (Cause::Restore, restored.parent);
-        (section.kept, section.marker) = (Some(start), restored.marker);
+        // Earlier timelines have transactions with the reserved GTIDs, and this one has not kept them.
+        (section.kept, section.marker) = (Some(start.subtract(&restored.marker)), restored.marker);
         entry
     }
 

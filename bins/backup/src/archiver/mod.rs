@@ -13,7 +13,7 @@ use bloodraven_failover::restore::{is_replacing_data, unfinished};
 use bloodraven_gtid::GtidSet;
 use bloodraven_mysql::binlog::Received;
 use bloodraven_ports::Clock as _;
-use bloodraven_types::Group;
+use bloodraven_types::latest::Group;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -255,7 +255,12 @@ impl Session<'_> {
                         Ok(sample) => sample,
                         Err(error) => return Ok(End::Failed(error)),
                     };
-                    if self.head.end.union(self.spool.gtids()).contains(&sample.purged) {
+                    let received = self.head.end.union(self.spool.gtids());
+                    // After a reset of the logs the stream only goes idle, and the new commits seem to be archived already.
+                    if !sample.logged.contains(&received) {
+                        return Ok(End::SourceChanged);
+                    }
+                    if received.contains(&sample.purged) {
                         last_unpurged = Instant::now();
                         if source.is_replica() {
                             return Ok(End::SourceChanged);

@@ -7,7 +7,8 @@ use bloodraven_types::backup::OperationPhase::{self, Failed, Running};
 use bloodraven_types::backup::{Operation, RESTORE_CLAIM_HOLDER};
 use bloodraven_types::enums::Durability;
 use bloodraven_types::group::{ClaimKind, GroupSpec};
-use bloodraven_types::{ConfigDuration, Group, GroupKey, ObjectUid, ResourceVersion, Timestamp};
+use bloodraven_types::latest::Group;
+use bloodraven_types::{ConfigDuration, GroupKey, ObjectUid, ResourceVersion, Timestamp};
 use serde_json::json;
 
 use crate::world::{IAD, at, gtid, uuid};
@@ -176,7 +177,7 @@ fn state(group: &Group, kind: OperationKind) -> (&str, OperationPhase) {
 
 fn group() -> Group {
     let second = ConfigDuration::seconds(1);
-    Group {
+    Group::from(bloodraven_types::Group {
         key: GroupKey::new("shop", "orders"),
         uid: ObjectUid::new("uid-1"),
         resource_version: ResourceVersion::new("1"),
@@ -205,5 +206,5 @@ fn group() -> Group {
         status: Default::default(),
         holds: Vec::new(),
         problems: Vec::new(),
-    }
+    })
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, anyhow};
 use bloodraven_failover::restore;
 use bloodraven_mysql::{Administrator, GUARD_SCHEMA, TextRows};
 use bloodraven_ports::DatabaseSession as _;
-use bloodraven_types::Group;
+use bloodraven_types::latest::Group;
 use bloodraven_types::sql::quoted;
 use tokio::time::timeout;
 

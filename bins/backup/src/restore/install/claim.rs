@@ -6,8 +6,8 @@ use anyhow::Result;
 use bloodraven_failover::ownership::claimant::ClaimRefusal;
 use bloodraven_failover::ownership::hold::{self, HoldWatch};
 use bloodraven_ports::{Clock as _, GroupStore as _};
-use bloodraven_types::Group;
 use bloodraven_types::hold::StandingHold;
+use bloodraven_types::latest::Group;
 use tokio::time::sleep;
 
 use super::record;
@@ -21,10 +21,8 @@ pub(super) async fn take(task: &Task) -> Result<()> {
     loop {
         let holds = active_holds(task).await?;
         let taken = task.update(|group, status, _| {
-            let group = Group {
-                holds: holds.clone(),
-                ..group.clone()
-            };
+            let mut group = group.clone();
+            group.holds.clone_from(&holds);
             status.claim = record::take_claim(&group, task.clients.clock.now())?;
             Ok(())
         });

@@ -60,12 +60,13 @@ pub(super) struct Donor {
 }
 
 impl Donor {
-    /// Rebuilds the copy, unless an earlier attempt has left it.
+    /// Rebuilds the copy, unless an earlier attempt has left it. That attempt may have given it the `reserved` GTIDs.
     pub(super) async fn start(
         task: &Task,
         source: &Bucket,
         plan: &Plan,
         marker: &GtidSet,
+        reserved: &GtidSet,
         needs_guard: bool,
     ) -> Result<Self> {
         let config = &task.clients.config.backup;
@@ -102,7 +103,7 @@ impl Donor {
         }
         let mut scratch = started?;
         ensure!(
-            scratch.executed().await? == plan.expected.union(marker),
+            scratch.executed().await?.subtract(reserved) == plan.expected.union(marker),
             "the copy has lost transactions in its restart"
         );
         // A server does not read its grant tables again. The accounts therefore keep working, but no clone has them.
@@ -147,6 +148,23 @@ impl Donor {
             .await
             .context("cannot give the copy the group's current accounts")?;
         session.query("SET GLOBAL super_read_only = ON").await?;
+        Ok(())
+    }
+
+    /// Gives the copy the GTIDs that it lacks of `expected`, as purged ones. An earlier attempt may have done so.
+    pub(super) async fn reserve_gtids(&mut self, expected: &GtidSet) -> Result<()> {
+        let missing = expected.subtract(&self.scratch.executed().await?);
+        if !missing.is_empty() {
+            let reserve = format!(
+                "SET GLOBAL super_read_only = OFF; SET GLOBAL gtid_purged = '+{missing}'; SET GLOBAL super_read_only = ON"
+            );
+            self.scratch.session.query(&reserve).await?;
+        }
+        let executed = self.scratch.executed().await?;
+        ensure!(
+            executed == *expected,
+            "the copy has the transactions {executed} instead of {expected}"
+        );
         Ok(())
     }
 

@@ -30,9 +30,10 @@ use bloodraven_failover::{durability, restore};
 use bloodraven_gtid::GtidSet;
 use bloodraven_ports::Clock as _;
 use bloodraven_types::group::{SiteSpec, SiteStatus};
+use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::reclone::GIVEN_UP;
-use bloodraven_types::{Group, ServerUuid, SiteName, SiteState};
+use bloodraven_types::{ServerUuid, SiteName, SiteState};
 use tokio::time::timeout;
 
 use self::accounts::Accounts;
@@ -52,19 +53,15 @@ struct Installation<'a> {
     source: &'a Bucket,
     plan: &'a Plan,
     marker: GtidSet,
-    /// The `gtid_executed` of a restored site.
-    expected: GtidSet,
 }
 
 pub(super) async fn install(task: &Task, source: &Bucket, plan: &Plan) -> Result<()> {
     let marker: GtidSet = format!("{}:1", task.uuid).parse()?;
-    let expected = plan.expected.union(&marker);
     let installation = Installation {
         task,
         source,
         plan,
         marker,
-        expected,
     };
     if !record::is_complete(&task.clients.group().await?, installation.id())
         && let Err(error) = Box::pin(installation.replace_data()).await
@@ -92,6 +89,24 @@ impl Installation<'_> {
         ServerUuid::new(self.task.uuid)
     }
 
+    /// The discarded GTIDs that the restored sites keep as purged ones. Empty before the point of no return.
+    fn reserved(&self, group: &Group) -> GtidSet {
+        let restore = group.status.restore.as_deref();
+        let own = restore.filter(|restore| restore.marker == self.id());
+        own.and_then(|restore| restore.reserved_gtid.as_ref()?.parse().ok())
+            .unwrap_or_default()
+    }
+
+    /// The GTIDs of a restored site that no transaction has.
+    fn purged(&self, group: &Group) -> GtidSet {
+        self.marker.union(&self.reserved(group))
+    }
+
+    /// The `gtid_executed` of a restored site.
+    fn expected(&self, group: &Group) -> GtidSet {
+        self.plan.expected.union(&self.purged(group))
+    }
+
     async fn replace_data(&self) -> Result<()> {
         let Self { task, source, plan, .. } = *self;
         task.progress.begin("Preflight", "checking the sites and the archive");
@@ -102,7 +117,8 @@ impl Installation<'_> {
         let former_head = timeline::check_ownership(task, source).await?;
         let group = task.clients.group().await?;
         let mut sites = preflight::check_sites(task, &group, plan).await?;
-        if sites.iter().any(|site| site.executed != self.expected) {
+        let expected = self.expected(&group);
+        if sites.iter().any(|site| site.executed != expected) {
             Accounts::read(&group, &mut sites).await?;
             let needs_guard = preflight::needs_guard(&group, &mut sites).await?;
             // Only the later checks are conclusive. These save the time of the rebuild, and an outage.
@@ -113,7 +129,8 @@ impl Installation<'_> {
                 }
             }
             drop(sites);
-            let mut donor = Box::pin(Donor::start(task, source, plan, &self.marker, needs_guard)).await?;
+            let reserved = self.reserved(&group);
+            let mut donor = Box::pin(Donor::start(task, source, plan, &self.marker, &reserved, needs_guard)).await?;
             if restore::unfinished(&group).is_none() {
                 // Once data is discarded, an estimate must not block the restore that brings the group back.
                 space::require_room(task, donor.size).await?;
@@ -153,6 +170,11 @@ impl Installation<'_> {
         record::check_writer_stopped(&group, |name| {
             sites.iter().chain(&paused).any(|site| site.name() == name)
         })?;
+        let executed = sites
+            .iter()
+            .chain(&paused)
+            .map(|site| (site.seen.server_uuid, &site.executed));
+        let reserved = restore::assigned_gtids(&group, executed).subtract(&self.plan.expected);
         donor.adopt(task, &Accounts::read(&group, &mut sites).await?).await?;
         if restore::unfinished(&group).is_none() {
             task.progress.begin("Archiving", "archiving the last transactions");
@@ -169,12 +191,13 @@ impl Installation<'_> {
             }
         }
         let now = task.clients.clock.now();
-        let begun = task.update(|group, status, _| record::begin(group, status, self.id(), &channels, now));
+        let begun = task.update(|group, status, _| record::begin(group, status, self.id(), &channels, &reserved, now));
+        let begun = begun.await?;
         ensure!(
-            restore::unfinished(&begun.await?).is_some(),
+            restore::unfinished(&begun).is_some(),
             "the API server does not store status.restore; apply this release's CustomResourceDefinition"
         );
-        Ok(())
+        donor.reserve_gtids(&self.expected(&begun)).await
     }
 
     /// Returns those that respond.
@@ -205,7 +228,8 @@ impl Installation<'_> {
             // A site may have been resumed, or have restarted, during the previous clone.
             let group = claim::read(self.task).await?;
             let mut sites = Site::open_all(self.task, &group).await?;
-            sites.retain(|site| site.executed != self.expected);
+            let expected = self.expected(&group);
+            sites.retain(|site| site.executed != expected);
             for site in &mut sites {
                 site.close().await?;
             }
@@ -215,7 +239,7 @@ impl Installation<'_> {
                 .min_by_key(|site| record::last_primary(&group) == Some(site.name()));
             let Some(site) = next else { return Ok(()) };
             let name = site.name().clone();
-            let replaced = Box::pin(site.replace_data(donor, &self.expected)).await;
+            let replaced = Box::pin(site.replace_data(donor, &expected)).await;
             replaced.map_err(|error| site::with_pause_advice(&group, &name, &error))?;
         }
     }
@@ -225,20 +249,17 @@ impl Installation<'_> {
         task.progress.begin("Attaching", "starting replication");
         let group = claim::read(task).await?;
         let primary = record::choose_primary(&group)?;
+        let expected = self.expected(&group);
         let (mut restored, mut promotion) = (Vec::new(), None);
         for mut site in Site::open_all(task, &group).await? {
             site.fence().await?;
-            ensure!(
-                site.executed == self.expected,
-                "\"{}\" is not restored yet",
-                site.name()
-            );
+            ensure!(site.executed == expected, "\"{}\" is not restored yet", site.name());
             site.attach(&group, primary).await?;
             if *site.name() == primary.name {
                 promotion = Some(LineageEntry::new(
                     primary.name.clone(),
                     site.seen.server_uuid,
-                    self.expected.to_string(),
+                    expected.to_string(),
                 ));
             }
             restored.push(site.name().clone());
@@ -251,7 +272,7 @@ impl Installation<'_> {
 
         task.progress.begin("Recording", "beginning a new timeline");
         let promotion = promotion.context("the new primary is not restored")?;
-        let lineage = timeline::begin(task, source, plan, &self.marker, promotion).await?;
+        let lineage = timeline::begin(task, source, plan, &self.purged(&group), promotion).await?;
         self.warn_about_omissions(&group, &restored);
         let result = record::Completion {
             marker: self.id(),

@@ -8,8 +8,9 @@ use bloodraven_failover::fitness::{self, code};
 use bloodraven_failover::repair::reclone::check_droppable;
 use bloodraven_failover::restore;
 use bloodraven_ports::DatabaseSession as _;
+use bloodraven_types::SiteName;
 use bloodraven_types::group::SiteStatus;
-use bloodraven_types::{Group, SiteName};
+use bloodraven_types::latest::Group;
 use tokio::time::{Instant, sleep};
 
 use super::donor::Donor;

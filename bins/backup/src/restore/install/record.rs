@@ -6,13 +6,15 @@ use bloodraven_failover::ownership::claimant::{self, ClaimRefusal, Claimant};
 use bloodraven_failover::planned::follow_up;
 use bloodraven_failover::status::{history, roles};
 use bloodraven_failover::{durability, emergency, fitness, restore};
+use bloodraven_gtid::GtidSet;
 use bloodraven_types::backup::RESTORE_CLAIM_HOLDER;
 use bloodraven_types::enums::{EmergencyOutcome, EmergencyPhase};
 use bloodraven_types::fitness::FullCopy;
 use bloodraven_types::group::{ClaimKind, ClaimStatus, FailoverRecord, SiteSpec};
+use bloodraven_types::latest::Group;
 use bloodraven_types::lineage::LineageEntry;
 use bloodraven_types::restore::{Restore, SavedChannel};
-use bloodraven_types::{Group, GroupStatus, Phase, Reassert, ServerUuid, SiteName, SiteRole, StepState, Timestamp};
+use bloodraven_types::{GroupStatus, Phase, Reassert, ServerUuid, SiteName, SiteRole, StepState, Timestamp};
 
 /// The sites whose data is replaced.
 pub(super) fn participants(group: &Group) -> impl Iterator<Item = &SiteSpec> {
@@ -163,6 +165,7 @@ pub(super) fn begin(
     status: &mut GroupStatus,
     marker: ServerUuid,
     channels: &[SavedChannel],
+    reserved: &GtidSet,
     now: Timestamp,
 ) -> Result<()> {
     require_claim(group)?;
@@ -170,7 +173,9 @@ pub(super) fn begin(
     if earlier.is_none_or(|earlier| earlier.marker != marker) {
         // The restore that this one supersedes may have discarded the channels.
         let channels = earlier.map_or(channels, |earlier| &earlier.channels).to_vec();
-        status.restore = Some(Box::new(Restore::new(marker, group.epoch(), channels, now)));
+        let mut restore = Restore::new(marker, group.epoch(), channels, now);
+        restore.reserved_gtid = (!reserved.is_empty()).then(|| reserved.to_string());
+        status.restore = Some(Box::new(restore));
         (status.reclone, status.reassert) = (None, None);
         // This expires the differences that `verify` has reported.
         status.topology_generation += 1;
@@ -224,10 +229,7 @@ impl Completion {
             status.unconfirmed_promotion,
             status.unattributed_fence,
         ) = (None, None, None);
-        let after = Group {
-            status: status.clone(),
-            ..group.clone()
-        };
+        let after = group.with_status(status.clone());
         if follow_up::fenced_source(&after).is_some() || follow_up::unattributed_fence(&after).is_some() {
             status.planned_failover = None;
         }

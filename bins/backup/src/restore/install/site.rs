@@ -12,11 +12,12 @@ use bloodraven_mysql::{Administrator, MysqlDatabase, MysqlOptions, MysqlSession,
 use bloodraven_ports::{
     Database as _, DatabaseError, DatabaseSession as _, KillScope, ReplicationSource, ServerAddress,
 };
+use bloodraven_types::SiteName;
 use bloodraven_types::fact::NamedSession;
 use bloodraven_types::group::SiteSpec;
+use bloodraven_types::latest::Group;
 use bloodraven_types::observation::{BlockerKind, ServerObservation};
 use bloodraven_types::restore::SavedChannel;
-use bloodraven_types::{Group, SiteName};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::donor::{COMPARED_SETTINGS, Donor, VolumeTooSmall};
@@ -29,6 +30,8 @@ pub(super) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(90);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A limit on the whole clone would restart a large one forever.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A server restarts after every clone. One that is away for longer than this may not come back.
+const NORMAL_RESTART_TIME: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Site<'a> {
@@ -291,14 +294,16 @@ impl<'a> Site<'a> {
                         ));
                     }
                 }
-                Err(_) => report_absence(task, group, &spec.name),
+                Err(_) => task
+                    .progress
+                    .report(describe_absence(group, &spec.name, since.elapsed())),
             }
         }
     }
 
     async fn wait_for_restart(task: &'a Task, group: &Group, spec: &SiteSpec, expected: &GtidSet) -> Result<()> {
         // A server still responds for a moment after it has been told to restart.
-        let mut responses = 0..20;
+        let (mut responses, since) = (0..20, Instant::now());
         loop {
             sleep(POLL_INTERVAL).await;
             match Self::open(task, group, spec).await {
@@ -308,7 +313,9 @@ impl<'a> Site<'a> {
                     "it has the transactions \"{}\" after its clone; see its error log",
                     site.executed
                 ),
-                Err(_) => report_absence(task, group, &spec.name),
+                Err(_) => task
+                    .progress
+                    .report(describe_absence(group, &spec.name, since.elapsed())),
             }
         }
     }
@@ -343,8 +350,13 @@ impl<'a> Site<'a> {
     }
 }
 
-fn report_absence(task: &Task, group: &Group, site: &SiteName) {
-    let advice = fitness::annotations::pause_advice(group, site);
-    task.progress
-        .report(format!("waiting for \"{site}\" to restart; {advice}"));
+pub(super) fn describe_absence(group: &Group, site: &SiteName, absence: Duration) -> String {
+    let waiting = format!("waiting for \"{site}\" to restart");
+    if absence < NORMAL_RESTART_TIME {
+        return waiting;
+    }
+    format!(
+        "{waiting}, which takes unusually long; {}",
+        fitness::annotations::pause_advice(group, site)
+    )
 }

@@ -23,7 +23,8 @@ fn group(paused: &str) -> Group {
         "annotations": { annotation::PAUSED_SITES: paused },
     });
     let spec = json!({ "sites": sites, "durability": "SemiSync" });
-    bloodraven_crd::read(json!({ "metadata": metadata, "spec": spec, "status": { "lineage": lineage } })).unwrap()
+    bloodraven_crd::latest::read(json!({ "metadata": metadata, "spec": spec, "status": { "lineage": lineage } }))
+        .unwrap()
 }
 
 fn claimed(mut group: Group) -> Group {
@@ -32,7 +33,15 @@ fn claimed(mut group: Group) -> Group {
 }
 
 fn begun(mut group: Group, marker: ServerUuid, channels: &[SavedChannel]) -> Group {
-    begin(&group.clone(), &mut group.status, marker, channels, now()).unwrap();
+    begin(
+        &group.clone(),
+        &mut group.status,
+        marker,
+        channels,
+        &GtidSet::new(),
+        now(),
+    )
+    .unwrap();
     group
 }
 
@@ -146,4 +155,14 @@ fn a_site_without_the_marker_has_no_data() {
     assert!(!durability::possible_ackers(&group, &"iad".into()).contains(&ord));
     group.status.lineage[0].gtid_executed = old.to_string();
     assert!(!reclone::has_no_data(&group, &ord, &old));
+}
+
+/// The restart that ends every clone is no reason to pause a site, but a long absence is.
+#[test]
+fn only_a_long_absence_suggests_a_pause() {
+    let suggests_pause = |seconds| {
+        let absence = std::time::Duration::from_secs(seconds);
+        crate::restore::install::site::describe_absence(&group(""), &"iad".into(), absence).contains("pause")
+    };
+    assert_eq!([0, 20, 60].map(suggests_pause), [false, false, true]);
 }
